@@ -4,8 +4,8 @@ use crate::base::machine;
 
 /// The maximum number of concurrent consume queue file reads per shard.
 pub(crate) const COLD_READS_MAX: usize = 32;
-/// Descriptors reserved for the process. `RESERVE_A_SHARD` is added per shard, for its cold reads and for the consume
-/// queue and extension files that it flushes concurrently.
+/// File descriptors that client connections may not use. `RESERVE_A_SHARD` is added per shard, for the consume queue
+/// files that it reads and the consume queue and extension files that it flushes concurrently.
 const RESERVE: usize = 64;
 const RESERVE_A_SHARD: usize = 4 * COLD_READS_MAX;
 

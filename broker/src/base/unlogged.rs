@@ -1,4 +1,5 @@
-//! Tracks the rows of a table whose current values are not in the state log.
+//! Tracks the rows of a table whose current values are not in the state log, the system topic through which a master
+//! replicates its metadata and offsets.
 use hashbrown::HashSet;
 use std::hash::Hash;
 

@@ -35,9 +35,9 @@ pub(crate) fn readable_queue(topic: &Topic, queue: u32) -> u32 {
     if queue < queues { queue } else { queue % topic.config.read_queue_nums.max(1) as u32 }
 }
 
-/// Like [`destination`], but also rejects an [orphan](is_orphan). Call this for every copy of a waiting record, and do
-/// not await before adding the copy to the append group: a copy belongs to whichever generation of the topic is current
-/// when it is stored.
+/// Like [`destination`], but also rejects an [orphan](is_orphan): a record whose destination was deleted while it
+/// waited. Call this whenever a waiting record is copied, and do not await before appending the copy. The topic could
+/// be deleted and recreated during the await, and the new topic would then receive the old message.
 pub(crate) fn live_destination(
     shard: &Shard,
     record: &Record<'_>,
@@ -74,8 +74,8 @@ pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreErr
     gathered.stored().await
 }
 
-/// Adds one message to the shard's current append group. The caller must call `push_appends` before awaiting the
-/// result.
+/// Adds one message to the shard's append group, the records that it will submit to the writer together. The caller
+/// must call `push_appends` before awaiting the result.
 pub fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
     shard.gather_in(m, &light_queues::keys_of(shard, m)?)
 }

@@ -11,8 +11,8 @@ use uringmq_proto::types::PhyOffset;
 /// retention is about to free.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(1);
-/// A batch ends with the record that brings it to this size. Its copies then reach the writer as one append group, so
-/// no copy is stored after one that was rejected.
+/// A batch of copied messages ends with the record that brings it to this size. Such a batch is small enough to reach
+/// the writer in one submission, so no copy is stored after one that the writer rejected.
 const BATCH_BYTES: u32 = 128 << 10;
 const BATCH_RECORDS: usize = 512;
 
@@ -35,8 +35,8 @@ pub(crate) enum Mode {
     Drop,
 }
 
-/// The result of carrying messages forward. Services update it in place, so that copies made before an error are
-/// counted.
+/// The result of copying pending messages out of an expiring segment. The delivery services update it in place, so that
+/// copies made before an error are counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub carried: u64,
@@ -62,7 +62,7 @@ pub(crate) enum Kind {
     Pop,
 }
 
-/// Messages carried forward since the process started, indexed by `Kind`.
+/// The number of messages copied out of expiring segments since the process started, indexed by `Kind`.
 static CARRIED: [AtomicU64; Kind::ALL.len()] = [const { AtomicU64::new(0) }; Kind::ALL.len()];
 static DROPPED: [AtomicU64; Kind::ALL.len()] = [const { AtomicU64::new(0) }; Kind::ALL.len()];
 

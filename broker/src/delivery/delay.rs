@@ -51,7 +51,8 @@ const CLOCK_CHECK_MS: i64 = 100;
 const IDLE_MS: std::ops::RangeInclusive<i64> = 100..=1000;
 /// How often a slave checks whether it has started acting as master.
 const OFF_DUTY_MS: i64 = 200;
-/// How often a blocked level checks whether its messages that retention turned into timers have been delivered.
+/// Retention turns the delayed messages of an expiring segment into timer messages. To keep the order, their delay
+/// level pauses until these are delivered, and rechecks at this interval.
 const CARRIED_MS: i64 = 5;
 /// The retry backoff. It doubles from the start of this range to its end.
 const RETRY_MS: std::ops::RangeInclusive<u64> = 100..=10_000;
@@ -78,7 +79,7 @@ pub struct Delay {
     delivering: RefCell<BTreeSet<usize>>,
     /// The level whose messages are being copied out of an expiring segment. That level starts no delivery meanwhile.
     carrying: Cell<Option<usize>>,
-    /// Offsets read from the state log. At startup they replace those in `delayOffset.json`.
+    /// The delay offsets replicated through the state log. At startup they replace those in `delayOffset.json`.
     logged: RefCell<Option<DelayOffsetTable>>,
 }
 
@@ -199,9 +200,9 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
             info!(level, own = own.get(&number), used = found, "using the delay offset reached by an acting slave");
             shard.get::<Delay>().file.mark_changed();
         }
-        // A slave's queue may start later than its master's, and the earlier entries may be undelivered, so the offset
-        // is not raised to `min`. It is capped at `max`, because entries appended after a truncation are undelivered
-        // too.
+        // On a slave, the offset is not raised to `min`: the master may still have undelivered entries from before the
+        // start of the slave's queue. The offset is capped at `max`, because it would otherwise skip the entries that
+        // are appended after a log truncation.
         let offset = match shard.follows() {
             true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max),
             false => clamp(found, min, max),

@@ -1,9 +1,9 @@
-//! Lets a new master determine exactly which timers, delayed messages and transactions the previous master had
-//! finished. Runs on shard 0.
+//! Lets a new master determine exactly which timers, delayed messages and transactions the previous master had finished
+//! (delivered, recalled, committed or rolled back). Runs on shard 0.
 //!
-//! The state log holds each service's progress, and lists of the items finished beyond that point. The newest
-//! deliveries are in no list yet, but each delivered copy records the offset of its source. So wherever the log ends,
-//! nothing is repeated or skipped.
+//! The replicated state log holds each service's progress, and lists of the items finished beyond that point. The
+//! newest deliveries are in no list yet, but each delivered message holds the offset of the waiting record that it was
+//! copied from. So wherever the new master's commit log ends, nothing is repeated or skipped.
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use hashbrown::HashSet;
@@ -17,13 +17,14 @@ use uringmq_proto::types::PhyOffset;
 /// When this bit is set in a record's prepared transaction offset, the other bits are the commit log offset of the
 /// record that it was copied from. Clients cannot set that field.
 const SOURCE_BIT: i64 = 1 << 62;
-/// The maximum length of each list of finished items. Deliveries that do not fit may be repeated after a failover.
+/// The maximum number of delivered messages, or of ended transactions, that are remembered in one list. Deliveries that
+/// do not fit may be repeated after a failover.
 const LISTED_MAX: usize = 1 << 21;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Finished {
-    /// The commit log offsets of finished timer and delayed messages.
+    /// The commit log offsets of timer and delayed messages that need no further delivery.
     pub records: Vec<u64>,
     /// For each finished transaction, the half queue offset at which its message was first stored.
     pub halves: Vec<u64>,
@@ -36,12 +37,12 @@ pub(crate) struct Delivered {
     in_progress: RefCell<Slab<u64>>,
     inherited_records: RefCell<HashSet<u64>>,
     inherited_halves: RefCell<Vec<u64>>,
-    /// Future lists of finished items are written at or after this offset of the state log's queue.
+    /// An offset in the state log's queue. Deliveries that finish from now on will be recorded at or after it.
     pub next_list: Cell<u64>,
 }
 
-/// A guard that marks a delivery as in progress. Hold it from before the copy joins an append group until the source is
-/// recorded as finished.
+/// A guard that marks the delivery of a waiting message as in progress, so that the state log does not claim to cover
+/// it yet. Hold it from before the message is appended to its real topic until the delivery is recorded as finished.
 pub(crate) struct Delivery<'s> {
     shard: &'s Shard,
     key: usize,
@@ -75,14 +76,16 @@ impl Delivered {
         self.in_progress.borrow_mut().remove(key);
     }
 
-    /// Takes the finished items that are not in the state log yet, and returns them with a commit log offset. Once they
-    /// are logged, the state log lists the source of every copy before that offset.
+    /// Takes the finished deliveries that are not in the state log yet, and returns them with a commit log offset. Once
+    /// they are logged, the state log covers every delivery stored before that offset, so a new master needs to scan
+    /// the commit log only from there.
     pub fn take_unlogged(&self, shard: &Shard) -> (Finished, u64) {
         let written = shard.marks.written.load(Ordering::Acquire);
         (self.unlogged.take(), self.in_progress.borrow().iter().map(|(_, begun)| *begun).fold(written, u64::min))
     }
 
-    /// Registers items that the previous master finished. Call before the delivery services start.
+    /// Registers the messages that the previous master delivered and the transactions that it ended, so that they are
+    /// not processed again. Call before the delivery services start.
     pub fn inherit(&self, finished: &Finished) {
         let mut records = self.inherited_records.borrow_mut();
         let room = LISTED_MAX.saturating_sub(records.len());
@@ -90,7 +93,8 @@ impl Delivered {
         self.inherited_halves.borrow_mut().extend(&finished.halves);
     }
 
-    /// Like `inherit`, for items that the state log does not list yet. They are also queued to be logged.
+    /// Like `inherit`, for the previous master's deliveries that were found in the commit log but are missing from the
+    /// state log. Also queues them to be written to the state log.
     pub fn inherit_unlisted(&self, finished: Finished) {
         self.inherit(&finished);
         self.unlogged.replace(finished);
@@ -125,7 +129,8 @@ pub(crate) fn half_finished(shard: &Shard, first_offset: u64) {
     list(shard, |finished| &mut finished.halves, first_offset);
 }
 
-/// Embeds the commit log offset of `source` in `copy`, if the state log is in use.
+/// If the state log is in use, embeds the commit log offset of the waiting record `source` in its delivered `copy`. A
+/// new master can then tell that `source` was already delivered.
 pub(super) fn with_source_offset<'a>(shard: &Shard, source: &Record<'_>, copy: NewMessage<'a>) -> NewMessage<'a> {
     if shard.logs_state() {
         NewMessage { prepared_transaction_offset: SOURCE_BIT | source.phy_offset, ..copy }

@@ -1,6 +1,6 @@
-//! Stores due timer and delayed messages in their real topics. Shard 0 decides what is due. If shard 0 is dedicated,
-//! another shard encodes each large batch, so that shard 0 can keep serving the other delay levels and enqueuing
-//! timers.
+//! Stores due timer and delayed messages in their real topics. Shard 0 decides what is due. On a broker with so many
+//! shards that shard 0 owns no queues, another shard encodes each large batch, so that shard 0 can keep serving the
+//! other delay levels and enqueuing timers.
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};
 use crate::delivery::light_queues;
@@ -10,7 +10,8 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 
-/// The smallest batch that is offloaded. Encoding fewer messages takes less time than waking another shard.
+/// The smallest batch of due messages that shard 0 hands to another shard for encoding. Encoding fewer messages takes
+/// less time than waking that shard.
 const SHARED_BATCH_MIN: usize = 16;
 
 /// Why a due message was not copied to its real topic.
@@ -37,7 +38,7 @@ pub(super) fn parse(stored: &[u8]) -> Result<Record<'_>, CopyError> {
     }
 }
 
-/// Chooses the shard that encodes the copies of these stored records.
+/// Chooses the shard that re-encodes this batch of due messages for their real topics.
 pub(super) fn encoder<'a>(shard: &Shard, mut batch: impl ExactSizeIterator<Item = &'a [u8]>) -> ShardId {
     let serving = placement::serving(shard.shards);
     let stays = batch.len() < SHARED_BATCH_MIN

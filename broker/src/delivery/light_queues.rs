@@ -54,8 +54,8 @@ pub fn check(lights: &str) -> Result<(), BrokerError> {
     }
 }
 
-/// Validates the properties of one message of a client batch. Batched messages belong to no light queue, but a reader
-/// of the commit log would dispatch one that states its own light queue offsets.
+/// Validates the properties of one message of a client batch. Batched messages must not enter light queues. If the
+/// client set `INNER_MULTI_QUEUE_OFFSET` itself, rebuilding the queues from the commit log would put the message there.
 ///
 /// # Errors
 /// Fails if light queues are enabled and the properties contain `INNER_MULTI_QUEUE_OFFSET`.
@@ -74,8 +74,8 @@ pub fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKey
     lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()
 }
 
-/// Whether the copy of this waiting record may go into a light queue. Shard 0 must store such a copy: the queue may
-/// have expired or been forgotten in a restart, and only there does [`keys_of`] create it.
+/// Whether the waiting message encoded in `stored` may be addressed to light queues. Shard 0 must deliver such a
+/// message: a light queue may have expired or been lost in a restart, and [`keys_of`] can create it only on shard 0.
 pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
     shard.config.borrow().light_queues()
         && matches!(record::parse(stored, false), Ok(Found::Record(it)) if it.properties.contains(prop::INNER_MULTI_DISPATCH))
@@ -131,8 +131,8 @@ impl Sends {
         !self.closed.borrow().contains(&queue)
     }
 
-    /// Closes `queues` to sends and reopens all other queues. Returns the closed queues that had a send in the last
-    /// minute.
+    /// Blocks this shard's sends to `queues`, which are about to expire, and unblocks all other queues. Returns those
+    /// of `queues` that this shard sent to in the last minute; they must not expire.
     pub(super) fn close(&self, queues: Arc<HashSet<TopicId>>, now_ms: i64) -> Vec<TopicId> {
         let mut last_ms = self.last_ms.borrow_mut();
         last_ms.retain(|_, ms| now_ms - *ms < MINUTE_MS);
@@ -142,8 +142,8 @@ impl Sends {
     }
 }
 
-/// Whether a message may be stored in this queue now. Admitting a message to a lite topic keeps the topic from
-/// expiring.
+/// Whether a message may be stored in this queue now; false for a lite topic that is about to expire. Also records the
+/// send, which keeps a lite topic from expiring.
 pub fn admit(shard: &Shard, queue: &Topic) -> bool {
     names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.now_ms())
 }
@@ -152,7 +152,7 @@ pub fn admit(shard: &Shard, queue: &Topic) -> bool {
 mod tests {
     use super::*;
 
-    /// In particular, a name must not be able to point outside the queue directory.
+    /// Invalid light queue names must be rejected, above all names that point outside the queue directory.
     #[test]
     fn names_that_are_no_light_queues_are_refused() {
         for bad in ["", "%LMQ%", "a", "%LMQ%a,b", "%LMQ%a/1", "%LMQ%../../x", "%LMQ%a,", "%LMQ%a,%LMQ%a", "%LMQ%$a"] {

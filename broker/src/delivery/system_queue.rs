@@ -121,7 +121,8 @@ pub(crate) async fn count_expiring(
     }
 }
 
-/// Reads the record of each entry. An item is `None` if the entry is a hole, or its record has expired or is corrupt.
+/// Reads the record of each consume queue entry. An item is `None` if the entry is a placeholder without a message, or
+/// its record has expired or is corrupt.
 pub(crate) async fn records_of(shard: &Shard, entries: &[Entry]) -> Vec<Result<Option<Vec<u8>>, StoreError>> {
     let stored = entries.iter().filter(|entry| !entry.is_hole()).map(|entry| (entry.phy, entry.bytes));
     let mut reads = shard.stored_records(stored).await.into_iter();

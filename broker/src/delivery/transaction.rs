@@ -63,8 +63,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The property in which a copied half message keeps the original's store time. The born time is no substitute, because
 /// it comes from the client's clock.
 pub(crate) const FIRST_STORE_MS: &str = "TRAN_FIRST_STORE_MS";
-/// The check scan may stay at a half message that has no connected producer, until this many ended half messages have
-/// accumulated after it.
+/// The check scan waits at a half message without a connected producer instead of requeuing it on every pass. Ended
+/// transactions behind it stay in memory meanwhile, so the scan moves on once there are more than this many.
 const SETTLED_BEHIND_MAX: usize = 65_536;
 
 /// The state of the transaction service. Lives on shard 0.
@@ -80,11 +80,13 @@ pub struct HalfMessages {
     turn: Cell<usize>,
     /// Serializes the tasks that advance through the half queue: the check scan and retention.
     passing: Turn,
-    /// Retention may be deleting the log before this offset.
+    /// The commit log offset at which the last expiring segment ends. Earlier records may be deleted at any moment, so
+    /// a half message stored there is read from its newest copy.
     carried_to: Cell<u64>,
-    /// Ended transactions that have no op message yet are listed in the state log, at or after this queue offset.
+    /// The offset in the state log's queue from which a new master must read to find the transactions that have ended
+    /// but have no op message yet.
     lists_from: Cell<u64>,
-    /// The topic of discarded half messages, once it is known to be on stable storage.
+    /// The id of `TRANS_CHECK_MAX_TIME_TOPIC`, once that topic's configuration is known to be saved on disk.
     saved_discard_topic: Cell<Option<TopicId>>,
     checks: Cell<u64>,
     discarded: Cell<u64>,
@@ -105,8 +107,8 @@ impl HalfMessages {
         self.halves.borrow_mut().give_back(offset);
     }
 
-    /// Marks a claimed half message as ended. Triggers an immediate op message once the pending offsets exceed
-    /// `op_bytes` of text.
+    /// Marks a half message that `claim` reserved as committed or rolled back. Triggers an immediate op message once
+    /// the pending offsets exceed `op_bytes` of text.
     pub fn end(&self, offset: u64, op_bytes: usize) {
         let mut halves = self.halves.borrow_mut();
         halves.end(offset);
@@ -171,7 +173,8 @@ pub fn has_escaped(shard: &Shard, offset: u64) -> bool {
     escape::was_done(shard, &Item::Half(offset)) || shard.get::<HalfMessages>().escaped.borrow().contains(&offset)
 }
 
-/// Determines the open half messages by scanning the op and half queues from their saved offsets.
+/// Determines which half messages await a commit or rollback, by scanning the op and half queues from their saved
+/// offsets.
 async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
     let (half, op) = (queue_of(shard, names::TRANS_HALF_TOPIC)?.2, queue_of(shard, names::TRANS_OP_HALF_TOPIC)?.2);
     let half_at = system_queue::stored_progress(shard, half, names::TRANS_CONSUMER).await?;
@@ -418,7 +421,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         return Ok(false);
     }
     match need_of(&half, shard.now_ms(), &Policy::of(shard)) {
-        // The transaction may have been ended or claimed while the record was read.
+        // A commit or rollback may have started or completed while the record was read.
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),
         _ if append::is_orphan(shard, &half) => {}
@@ -433,7 +436,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         CheckAction::Time | CheckAction::Check => drop(requeue(shard, &half, 0).await?),
         CheckAction::Discard(why) => discard(shard, &half, why).await?,
     }
-    // A commit or rollback may have started meanwhile, and the pass must not move past a claimed message.
+    // A commit or rollback may have started meanwhile. It can still fail, so the pass must not move past the message.
     Ok(state() != State::Claimed)
 }
 

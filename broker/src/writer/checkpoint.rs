@@ -18,14 +18,14 @@ use uringmq_store::derived::{self, Synced};
 /// startup takes about 0.25 s.
 const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
 
-/// The size trigger also requires this many bytes per dirty queue, because writing and syncing one queue file costs as
-/// much as a dozen sends.
+/// Log growth of `CHECKPOINT_BYTES` triggers a checkpoint only if it also amounts to this many bytes per unsynced
+/// consume queue, because writing and syncing one queue file costs as much as a dozen sends.
 const CHECKPOINT_BYTES_A_QUEUE: u64 = 64 * 1024;
 
 const CHECKPOINT_MS: i64 = 10_000;
 
-/// Syncs this shard's consume queues, and returns the log position that they cover. On the shard that has the key
-/// index, also returns the result of the index's `prepare`.
+/// Syncs this shard's consume queues, and returns the commit log position that they cover. The shard that has the key
+/// index also syncs its entries, and returns the index's end timestamp (ms) for the checkpoint.
 async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreError> {
     let (last, last_ms) = shard.dispatch.last();
     let queues = shard.queues.all();

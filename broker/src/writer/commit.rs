@@ -15,7 +15,7 @@ pub(super) struct Unsynced {
     pub(super) waiting: PendingBatch,
     pub(super) written: Written,
     pub(super) since: Instant,
-    /// The batch's announcement, if it was already built for replication.
+    /// The batch's queue entries and record buffers for the shards, if they were already collected for replication.
     committed: Option<Committed>,
 }
 
@@ -25,9 +25,9 @@ pub(super) fn announce(shard: &Shard, mut waiting: PendingBatch, written: Writte
         return Unsynced::begin(shard, waiting, written).commit(shard, OpKind::Acked);
     }
     let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(written.to);
-    // Advance the watermarks and announce the batch before acknowledging, because the client may read its message
-    // immediately, on any shard. A pull needs the announcement's queue entry, and a record that is only in the
-    // shared-memory ring can be found only through the announcement.
+    // Advance the watermarks and send the batch to the shards before acknowledging, because the client may read its
+    // message immediately, on any shard. A pull needs the batch's queue entries. With `asyncFlushAck=MEMORY` it also
+    // needs the batch's buffers, since the record may not be in the log files yet.
     marks::advance_written(&shard.marks, written.to);
     marks::advance_readable(&shard.marks, written.to);
     tell_all(shard, waiting.committed(shard, written.from, written.to));

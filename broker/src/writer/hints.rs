@@ -7,14 +7,14 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A shard with this many unprocessed messages is sent no further batch announcements. It catches up by reading the
-/// commit log.
+/// A shard with this many unprocessed inter-shard messages is not notified of further written batches. It catches up by
+/// reading the commit log.
 const BACKLOG_MAX: usize = 64;
-/// An idle shard is woken once its unprocessed announcements cover this many bytes, because they keep their record
-/// buffers allocated.
+/// An idle shard is woken once the written batches queued for it total this many bytes, because their record buffers
+/// stay allocated until it processes them.
 const QUIET_BYTES_MAX: u64 = 4 << 20;
 
-/// The announcements sent to a shard since it was last woken.
+/// The number and total size of the written batches that were queued for a shard since it was last woken.
 #[derive(Clone, Copy, Default)]
 struct Unseen {
     hints: usize,
@@ -43,7 +43,8 @@ impl Hints {
         }
         let mut shards = self.shards.borrow_mut();
         shards.resize(shard.shards.into(), Unseen::default());
-        // After a gap in the announcements, wake every shard, because each must read the missing range from the log.
+        // If this batch does not start where the previous one ended, wake every shard, because each must read the
+        // missing range from the commit log.
         let follows = self.told_to.replace(hint.to.0) == hint.from.0;
         for (owner, unseen) in (0..).zip(shards.iter_mut()) {
             (unseen.hints, unseen.bytes) = (unseen.hints + 1, unseen.bytes + hint.to.0 - hint.from.0);
@@ -52,8 +53,8 @@ impl Hints {
         }
         shards[usize::from(shard.ha_shard)].has_work |= shard.marks.slaves.load(Ordering::Relaxed) > 0;
         shards[usize::from(shard.id)].has_work = true;
-        // Deliver to the sleeping shards first: a woken shard may immediately ask one of them to send these records to
-        // a consumer.
+        // First queue the batch for the shards that are not woken. A woken shard may immediately ask one of them to
+        // send these records to a consumer, and that shard must have the batch by then.
         for (to, _) in (0..).zip(shards.iter()).filter(|(_, unseen)| !unseen.has_work) {
             shard.mesh.push_quiet(to, hint.clone());
         }

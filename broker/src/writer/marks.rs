@@ -4,7 +4,7 @@ use crate::shard::Marks;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uringmq_proto::types::PhyOffset;
 
-/// Each of these watermarks has one writing thread, so the load and the store cannot race.
+/// Raises a commit log watermark to `to`. Only one thread writes each watermark, so the load and the store cannot race.
 fn advance(name: &str, mark: &AtomicU64, to: PhyOffset) {
     let from = mark.load(Ordering::Relaxed);
     assert!(from <= to.0, "the {name} offset would move back from {from} to {to}");

@@ -31,7 +31,7 @@ pub(super) struct WriteBehind {
     log: SharedLog,
     /// The arrival time of the oldest record that no disk write covers yet.
     since: Cell<Option<Instant>>,
-    /// A task is waiting for the next write, which should therefore start without lingering.
+    /// A task is waiting for the next disk write, so that write starts at once instead of waiting for more records.
     awaited: Cell<bool>,
     bell: Event,
     /// Counts completed writes, including failed ones.
@@ -172,7 +172,8 @@ pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
         behind.with_log(|log| acknowledge_arrived(&shard, behind, log));
         let left = writer.inbox.borrow().front().map(|group| group.bytes.len());
         match left {
-            // A failed ring write also takes this path, where the log rejects the group.
+            // Bypass the shared-memory ring if it cannot take these records. That includes a failed write of the ring
+            // to disk, after which the commit log rejects them with an error.
             Some(bytes) if !behind.await_room(&shard, bytes).await.unwrap_or(false) => {
                 write_alone(&shard, behind).await
             }

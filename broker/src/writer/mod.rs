@@ -80,7 +80,7 @@ pub struct Writer {
     /// The trace of the log's I/O operations, if one is recorded. Acknowledgements are added to it.
     pub ops: Option<OpLog>,
     pub held: HeldAcks,
-    /// Counts the calls of [`Writer::release`].
+    /// Incremented by each [`Writer::release`], so that tasks can wait for replication to advance.
     releases: Progress,
     /// In controller mode, the batches that are hidden from consumers until the SyncStateSet has them.
     pub unconfirmed: Unconfirmed,
@@ -122,7 +122,7 @@ impl Writer {
             ops,
         }
     }
-    /// Queues an append group for writing. Returns the time since its shard submitted it.
+    /// Queues a group of records that one shard submitted for writing. Returns the time since the submission.
     pub fn take(&self, mut group: Box<AppendGroup>) -> Duration {
         group.stamps.taken = Instant::now();
         let way = group.stamps.taken - group.stamps.pushed;
@@ -175,7 +175,8 @@ impl Writer {
 /// The appends of one write batch that await their results, in log order.
 struct PendingBatch {
     groups: Vec<AppendGroup>,
-    /// `(index in groups, index in that group's runs, receipt)` for each append that was assigned a log offset.
+    /// `(index in groups, index in that group's runs, receipt)` for each run (a message or a client batch) that was
+    /// assigned a commit log offset.
     placed: Vec<(u32, u32, Receipt)>,
     refused: Vec<(ShardId, u32, Refusal)>,
 }
@@ -322,8 +323,8 @@ impl PendingBatch {
         self.answer(shard, Some(Refusal::of(e)), which);
     }
 
-    /// Builds the batch's announcement for the shards. The groups' buffers move into it, and become the shards' tail
-    /// caches.
+    /// Collects the written batch's queue entries and record buffers for the shards. The buffers are moved out of the
+    /// groups, and the shards keep them as their cache of the log's tail.
     fn committed(&mut self, shard: &Shard, from: PhyOffset, to: PhyOffset) -> Committed {
         let count: usize = self.groups.iter().map(|g| g.records.len()).sum();
         let mut entries = Vec::with_capacity(count);
@@ -336,8 +337,8 @@ impl PendingBatch {
             hashes.extend_from_slice(&g.hashes);
             let mut bytes = std::mem::take(&mut g.bytes);
             if bytes.len() < bytes.capacity() / 4 * 3 {
-                // Cache an exact-size copy, because the tail cache counts length and not capacity. The original buffer
-                // is still warm, so it is reused.
+                // Cache an exact-size copy, because the tail cache's size limit does not count unused capacity. The
+                // original buffer was just used and is likely in the CPU cache, so it is recycled for new appends.
                 let exact = bytes.as_slice().to_vec();
                 shard.appends.recycle(std::mem::replace(&mut bytes, exact));
             }
@@ -390,8 +391,8 @@ impl PendingBatch {
     }
 }
 
-/// Adds the properties that only the writer knows to the record of run `n`: an inner batch's base queue offset, and the
-/// record's light queue offsets. These offsets are consumed only when the record is placed in the log.
+/// Adds the properties that only the writer knows to the group's `n`th append: an inner batch's base queue offset, and
+/// the record's light queue offsets. The queues' next offsets advance only later, when the record is placed in the log.
 fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
     let run = &mut group.runs[n];
     let late = run.late;
@@ -499,8 +500,8 @@ mod tests {
         QueueKey { topic: TopicId(1), queue }
     }
 
-    /// Builds a group whose runs each have two 10-byte records and one light queue. Each record has one hash. Tokens,
-    /// hashes and contents are numbered from `first`.
+    /// Builds a group of `runs` appends, each with two 10-byte records and one light queue. Each record has one index
+    /// key hash. Tokens, hashes and contents are numbered from `first`.
     fn group(first: u32, runs: u32) -> AppendGroup {
         let now = Instant::now();
         let records = 0..2 * runs;
@@ -534,8 +535,8 @@ mod tests {
         }
     }
 
-    /// A batch at log offset 1000 with two groups. The first has three runs, of which the second was rejected, and the
-    /// other has one.
+    /// A batch at log offset 1000 with two groups. The first has three appends, of which the second was rejected, and
+    /// the other has one.
     fn waiting() -> PendingBatch {
         let receipt =
             |at| Receipt { phy: PhyOffset(at), queue_offset: QueueOffset(0), store_timestamp_ms: 0, replicated: true };

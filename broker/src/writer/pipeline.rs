@@ -34,7 +34,8 @@ const FULL_FLIGHTS_MAX: usize = 16;
 /// The smallest batch that is written while another write or sync is in flight. A smaller batch waits and merges with
 /// later arrivals, because each write costs about 40 us of CPU time.
 const CONCURRENT_WRITE_BYTES_MIN: usize = 192 * 1024;
-/// Replaces `CONCURRENT_WRITE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the wait is longer.
+/// Replaces `CONCURRENT_WRITE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the I/O in flight includes a sync, so
+/// a batch that is held back waits longer.
 const BESIDE_SYNCED_BYTES_MIN: usize = 64 * 1024;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -150,8 +151,9 @@ impl Pipeline {
         if under_way >= if is_full { FULL_FLIGHTS_MAX } else { FLIGHTS_MAX } || (beside && !is_large && !is_full) {
             return false;
         }
-        // Under load, write only whole blocks, so that the next write can run concurrently. A large batch with several
-        // groups suggests that more appends will follow.
+        // Under load, write only whole disk blocks. The next write then shares no block with this one, and can run
+        // concurrently. A large batch made of several submissions counts as load, because more appends are likely to
+        // follow.
         let queue = under_way > 0 || is_full || (self.filling.groups.len() > 1 && is_large);
         let whole_to = queue.then(|| self.filling.end_of_run(self.log.whole_blocks_to())).flatten();
         if under_way > 0 && whole_to.is_none() {

@@ -46,15 +46,17 @@ pub(crate) struct Vacated {
 pub(super) struct Removal {
     /// No segment is removed before this is set.
     vacate: Cell<Option<Vacate>>,
-    /// `(end offset, bytes)` of each round of copied messages that is still in the log.
+    /// For each time that pending messages were copied out of an expiring segment: the commit log's end offset
+    /// afterwards, and the bytes copied. An entry is dropped once those copies are deleted too.
     copies: RefCell<VecDeque<(PhyOffset, u64)>>,
     /// The end offset of the last segment for which a warning was logged, so that each kept segment is reported once.
     logged: Cell<u64>,
 }
 
 impl Removal {
-    /// Whether copies make up less than half of the log. Without this limit, waiting messages that exceed
-    /// `commitLogBytesMax` would be copied for ever. With it, copying costs at most as much as the other traffic.
+    /// Whether messages copied out of expiring segments make up less than half of the commit log. Without this limit,
+    /// waiting messages that exceed `commitLogBytesMax` would be copied for ever. With it, copying costs at most as
+    /// much as the other traffic.
     fn copying_pays(&self, min: PhyOffset, end: PhyOffset) -> bool {
         let mut copies = self.copies.borrow_mut();
         copies.retain(|(before, _)| *before > min);
@@ -94,7 +96,8 @@ async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool
 }
 
 /// Deletes the oldest segments as `decision` specifies, and returns how many were deleted. A segment is kept until the
-/// checkpoint is past it and it is [released](release). A forced deletion writes a checkpoint if necessary.
+/// checkpoint is past it and [`release`] has saved the messages still needed from it. A forced deletion writes a
+/// checkpoint if necessary.
 pub(super) async fn remove_oldest(
     shard: &Rc<Shard>,
     config: &BrokerConfig,

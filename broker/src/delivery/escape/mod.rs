@@ -29,8 +29,8 @@ use uringmq_store::turn::Turn;
 
 /// The timeout for sending one message to another broker. The Apache broker uses the same value.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum age of a cached route. It is shorter than for clients, because the escape bridge is used just when
-/// masters are failing.
+/// The maximum age of a cached topic route. It is shorter than for clients, because the escape bridge runs while
+/// masters are failing, when routes go stale quickly.
 const ROUTE_LIFE: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent sends to other masters, per background task or delay level.
 pub const AT_ONCE: usize = 16;
@@ -228,7 +228,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         properties: &properties,
         reconsume_times: record.reconsume_times,
         unit_mode: false,
-        // This is the same delivery attempt, so the receiver must not apply a retry limit to it.
+        // Forwarding a message is not a new consumption attempt, so the receiving broker must not apply a retry limit.
         max_reconsume_times: Some(i32::MAX),
         batch: false,
         broker_name: Some(broker),

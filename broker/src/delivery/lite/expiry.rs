@@ -1,9 +1,9 @@
-//! Expires inactive clients, and lite topics whose last message, consumed or not, is older than their parent's
-//! `lite.topic.expiration`. Runs on shard 0.
+//! Removes inactive clients and idle lite topics. A lite topic is idle if its last message, consumed or not, is older
+//! than the parent topic's `lite.topic.expiration`. Runs on shard 0.
 //!
-//! A send that was admitted to a queue must not be lost when the queue expires. Every shard therefore first closes the
-//! idle queues to its sends and reports which of them it sent to recently; those are kept. A send to a closed queue
-//! waits on the control shard and starts the queue's next generation.
+//! A send that is in progress must not be lost when its lite topic expires. So before the deletion, every shard blocks
+//! new sends to the idle topics, and reports those that it sent to recently. The reported topics are kept. A blocked
+//! send waits on shard 0 until the deletion is over, and then recreates the topic.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{Control, making};
 use crate::delivery::light_queues::{MINUTE_MS, Sends};
@@ -20,8 +20,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
-/// Deletes the old generations of lite topics that expired on the master. `lives` maps each topic to the commit log
-/// offset at which its next generation starts. Call on shard 0 of a slave.
+/// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
+/// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     let told = lives.clone();
     let note = move |s: Rc<Shard>| {
@@ -36,8 +36,8 @@ pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
     end_at_slave(shard, &gone, |queue| lives.get(queue).copied()).await;
 }
 
-/// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset at which a
-/// topic's next generation starts; see [`making::bury`]. Call on shard 0 of a slave.
+/// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset from which
+/// messages belong to a recreated topic of the same name; see [`making::bury`]. Call on shard 0 of a slave.
 pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
@@ -111,7 +111,7 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Calls [`Sends::close`] on every shard. Returns the queues that any shard sent to recently.
+/// Blocks sends to `queues` on every shard, with [`Sends::close`]. Returns those that any shard sent to recently.
 async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
     let used = shard.run_on_all(move |s| std::future::ready(s.get::<Sends>().close(queues.clone(), now_ms))).await;

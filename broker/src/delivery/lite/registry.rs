@@ -61,7 +61,8 @@ impl Members {
         self.wildcard.is_some()
     }
 
-    /// Returns true if the mode changed. The caller must then schedule a new check of all queues.
+    /// Sets whether the group consumes all lite topics of the parent topic. Returns true if that changed; the caller
+    /// must then have all queues checked for messages again.
     pub fn set_wildcard(&mut self, wildcard: bool) -> bool {
         let changes = wildcard != self.is_wildcard();
         if changes {

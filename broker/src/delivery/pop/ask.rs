@@ -118,8 +118,8 @@ impl Job {
         }
     }
 
-    /// Whether this attempt reads the queues in priority order. The round-robin counter `turn` selects the percentage
-    /// of attempts that the group's priority factor specifies.
+    /// Whether this pop reads a priority topic's queues in priority order. The group's priority factor is the
+    /// percentage of pops that do so, and the round-robin counter `turn` decides whether this is one of them.
     pub fn by_priority(&self, turn: u32) -> bool {
         let factor = || attributes::priority_factor(&self.group.config.attributes);
         self.mode == Mode::Pop && attributes::is_priority(&self.topic().config) && percent(turn) < factor()
@@ -200,7 +200,8 @@ impl Job {
         };
         let targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
         let mut ask = self.ask(shard, turn);
-        // The pop time must not precede an earlier offset reset or deletion, even if the clock was set back.
+        // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
+        // time so that this cannot happen to a new pop, even if the clock was set back.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
             let moved_ms = shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
             ask.pop_ms = ask.pop_ms.max(moved_ms);
@@ -275,7 +276,8 @@ impl Job {
         body: &mut Vec<u8>,
     ) -> bool {
         let Ok(Found::Record(mut record)) = record::parse(stored, false) else { return false };
-        // Clients ignore `orderCountInfo` for a message that has its own `POP_CK`, so the count goes into the record.
+        // Clients ignore `orderCountInfo` for a message that has its own `POP_CK`, so an ordered pop's redelivery count
+        // is added to the record's reconsume times instead.
         let repeats = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset).copied());
         record.reconsume_times = record.reconsume_times.saturating_add(repeats.unwrap_or(0));
         let receipt = Receipt {

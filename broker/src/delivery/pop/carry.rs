@@ -25,7 +25,8 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     for owner in 0..shard.shards {
         let mut sum = *tally;
         let carried = shard.run_on(owner, move |owner| async move {
-            // Copy retries before leases, because a concurrent pop turns a retry into a lease.
+            // Copy unread retries before in-flight messages. In the other order, a retry that is popped between the two
+            // steps would be missed by both.
             let outcome = async {
                 carry_queues(&owner, segment, &mut sum).await?;
                 carry_leases(&owner, segment, &mut sum).await
@@ -104,7 +105,8 @@ async fn carry_leases(owner: &Shard, segment: Expiring, tally: &mut Tally) -> Re
             }
             let Some(bytes) = source::read(owner, key, lease.offset, lease.carried).await? else { continue };
             let (Some(lease), Some(from)) = (leases.current(key, &lease), source::log_offset(&bytes)) else { continue };
-            // `to` is not known yet. A replay at startup takes it from the new record's own offset.
+            // The copy's commit log offset, `to`, is unknown until it is stored. When startup replays the copy, it
+            // takes `to` from the record's own offset.
             let lease = Lease { carried: Some(Carried { from, to: 0 }), ..lease };
             let gathered = log::gather_carried(owner, &lease, &bytes)?;
             owner.push_appends();
@@ -123,7 +125,8 @@ async fn is_stored_before(owner: &Shard, key: QueueKey, lease: &Lease, end: PhyO
     if lease.carried.is_some_and(|carried| expires(PhyOffset(carried.to))) {
         return Ok(true);
     }
-    // A copy made by an earlier attempt may have been lost in a power failure.
+    // Even if the lease names a copy of the message, check that the copy is readable: a power failure may have lost it,
+    // and the original must then be copied again.
     let original = source::entry(owner, key, lease.offset).await?;
     Ok(original.is_some_and(|entry| expires(entry.phy)) && source::read_carried(owner, lease.carried).await?.is_none())
 }

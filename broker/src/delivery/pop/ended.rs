@@ -1,4 +1,4 @@
-//! Invalidates the pops whose topic or group was deleted, or whose messages were skipped.
+//! Invalidates earlier pops when their topic or group is deleted, or an operator skips the group's backlog.
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::{Pop, order_file};
 use crate::metadata::generations::Ended;
@@ -7,15 +7,15 @@ use std::rc::Rc;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// Whether the pop's topic or group was deleted, or its messages were skipped, after the pop. Its receipt handles then
-/// have no effect, and its messages are not revived.
+/// Whether, after this pop, its topic or group was deleted or an operator skipped the group's backlog. Its receipt
+/// handles then have no effect, and its messages are not revived.
 pub(super) fn is_void(shard: &Shard, key: QueueKey, grant: &Grant) -> bool {
     shard.topics.borrow().by_id(key.topic).is_none()
         || grant.pop_ms < shard.generations.borrow().void_before_ms(&grant.topic, &grant.group)
 }
 
-/// Drops the leases and order locks of the pops that `ended` invalidates. Call on shard 0, after every shard has seen
-/// the change.
+/// Drops the in-flight state of the ordered and unordered pops that `ended`, a deletion or a backlog skip, invalidates.
+/// Call on shard 0, after every shard has seen the change.
 pub(crate) async fn forget(shard: &Rc<Shard>, ended: &Ended) -> Result<(), StoreError> {
     let ended = ended.clone();
     shard.run_on_all(move |owner| forget_own(owner, ended.clone())).await;

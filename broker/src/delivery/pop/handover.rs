@@ -23,9 +23,10 @@ use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
 const ROUND: Duration = Duration::from_secs(1);
-/// Consumers that have not read for this long count as stopped. A long-polling pop reads every 2 s.
+/// A group that has not pulled (or popped) for this long counts as having stopped doing so, and its retries may be
+/// moved. This exceeds the 2 s between the reads of a long-polling pop.
 const QUIET: Duration = Duration::from_secs(5);
-/// How long a group is tracked after its last read. A long-polling pull lasts for up to 30 s.
+/// How long a group's last pull or pop is remembered. This exceeds the 30 s for which a pull can be long polling.
 const WATCHED: Duration = Duration::from_secs(60);
 /// The maximum number of batches moved out of one queue per round.
 const STEPS_MAX: usize = 64;
@@ -121,8 +122,9 @@ async fn follow(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), Bro
     }
     let started = shard.get::<Pop>().readers.started;
     for topic in subscribed().filter(|topic| !reads.popped.contains_key(*topic)).chain(reads.popped.keys()) {
-        // A client that rebalances by itself pulls even if the group is in POP mode, so that mode only lengthens the
-        // wait.
+        // Move the POP retries to `%RETRY%group` once the topic has not been popped for `quiet`. A group set to POP
+        // mode gets a longer wait but is not exempt, because a client that rebalances by itself pulls even in that
+        // mode.
         let quiet = match shard.get::<Control>().modes.borrow().get(topic, name).0 {
             MessageRequestMode::Pop => WATCHED,
             MessageRequestMode::Pull => QUIET,

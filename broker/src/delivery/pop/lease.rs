@@ -133,8 +133,8 @@ fn ids(key: QueueKey, group: &Arc<str>, offsets: RangeInclusive<i64>) -> RangeIn
 pub(super) struct Leases {
     all: RefCell<BTreeMap<Id, Lease>>,
     counts: RefCell<HashMap<(QueueKey, Arc<str>), u64>>,
-    /// For each [`Carried`] message, maps its original log offset to the offset of its newest copy and its number of
-    /// leases.
+    /// The in-flight messages that were copied out of expiring segments. Maps a message's original commit log offset to
+    /// the offset of its newest copy and the number of leases on the message.
     carried: RefCell<HashMap<u64, (u64, usize)>>,
     limit: Cell<usize>,
     /// The table contains every lease whose pop time is later than this.
@@ -154,14 +154,14 @@ impl Leases {
         self.complete_after_ms.get()
     }
 
-    /// Whether the table has tracked the checkpoint with this pop time ever since it was stored. Only then may the
-    /// table override what was read from the revive topic.
+    /// Whether the leases of a pop at `pop_ms` were all tracked from the start: the pop came after startup, and after
+    /// the table was last full. Only then does a missing lease prove that the message need not be revived.
     pub fn has_followed(&self, pop_ms: i64) -> bool {
         pop_ms > self.complete_after_ms.get().max(self.started_ms.get())
     }
 
-    /// Whether a new checkpoint may bypass the timer service. Such a checkpoint occupies memory until it is
-    /// acknowledged or revived, so their number is limited.
+    /// Whether a new POP checkpoint may be written straight to the revive topic instead of waiting as a timer message.
+    /// Such a checkpoint occupies memory until it is acknowledged or revived, so their number is limited.
     pub fn allows_direct(&self, invisible_ms: i64) -> bool {
         invisible_ms <= DIRECT_MS_MAX && self.all.borrow().len() < self.limit.get() / 4
     }
@@ -170,8 +170,9 @@ impl Leases {
         self.all.borrow().is_empty()
     }
 
-    /// Adds a lease, or replaces the lease of the same delivery while keeping its `carried` location. A full table
-    /// accepts only carried leases.
+    /// Adds a lease, or replaces the lease of the same delivery. A full table drops the new lease, unless its message
+    /// was copied out of an expiring segment: only the lease's `carried` field locates that copy. A replacement keeps
+    /// that field.
     pub fn put(&self, key: QueueKey, mut lease: Lease) {
         let before = self.remove(key, &lease);
         lease.carried = lease.carried.or(before.and_then(|before| before.carried));

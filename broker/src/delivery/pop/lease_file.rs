@@ -40,7 +40,7 @@ struct Stored {
 #[derive(Default)]
 pub(super) struct LeaseFile {
     file: TableFile,
-    /// The commit log offset of the last saved snapshot.
+    /// The commit log offset as of which `popLeases.json` was last written.
     log_offset: Cell<u64>,
 }
 

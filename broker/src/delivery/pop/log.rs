@@ -25,20 +25,21 @@ const BATCH_ACK_TAG: &str = "bAck";
 /// The tag of a UringMQ-specific record that preserves an in-flight message from an expiring segment. The body is the
 /// message's whole record. The Apache broker ignores this tag.
 pub(super) const CARRIED_TAG: &str = "carried";
-/// A UringMQ-specific property that holds the lease as JSON. Set on carried messages and renewed checkpoints.
+/// A UringMQ-specific property that holds a popped message's lease as JSON, so that startup can restore the lease. Set
+/// on copies of in-flight messages from expiring segments, and on checkpoints that change the invisible time.
 pub(super) const LEASE_PROPERTY: &str = "POP_LEASE";
 /// The timer service delivers a checkpoint to the revive topic this long before its messages become visible again.
 const LEAD_MS: i64 = 1000;
 /// The value of the `ao` (ack offset) field in a batch acknowledgement.
 const OF_SEVERAL: i64 = -1;
 
-/// The longest invisible time for which a checkpoint is written directly to the revive topic. It is limited because a
-/// restart rereads the revive queue from the first open checkpoint, and because the Apache broker revives nothing after
-/// a checkpoint that is not due.
+/// The longest invisible time for which a checkpoint is written straight to the revive topic instead of waiting as a
+/// timer message. A checkpoint that stays there for long has two costs: a restart rereads the revive queue from the
+/// first unacknowledged checkpoint, and an Apache broker on this store would revive nothing behind it until it is due.
 pub(super) const DIRECT_MS_MAX: i64 = 120_000;
 
-/// How a record reaches the revive topic. An acknowledgement must not arrive long before its checkpoint, so it may be
-/// direct only if the checkpoint was.
+/// How a POP checkpoint or acknowledgement reaches the revive topic. An acknowledgement may bypass the timer service
+/// only if its checkpoint did, because one that arrives long before its checkpoint is discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
     /// Written to the revive topic immediately. The record's delivery time is the current time, because the Apache
@@ -54,7 +55,7 @@ impl Route {
         if message::property(record.properties, prop::TIMER_OUT_MS).is_some() { Route::Timers } else { Route::Direct }
     }
 
-    /// The delivery time for a record that must be in the revive topic by `due_ms`.
+    /// The `TIMER_DELIVER_MS` value for a checkpoint or acknowledgement that must be in the revive topic by `due_ms`.
     pub fn deliver_ms(self, shard: &Shard, due_ms: i64) -> i64 {
         match self {
             Route::Direct => due_ms.min(shard.now_ms()),
@@ -107,8 +108,8 @@ pub(super) fn is_own_tag(tags_code: i64) -> bool {
     [CHECK_POINT_TAG, ACK_TAG, BATCH_ACK_TAG, CARRIED_TAG].iter().any(|tag| message::tags_code(Some(tag)) == tags_code)
 }
 
-/// The id of the revive queue that a record is destined for. Returns `None` for a user's timer message, and for a copy
-/// of an earlier record.
+/// The id of the revive queue that a record is destined for. Returns `None` for a user's timer message. Also returns
+/// `None` for a copy made by the timer service or by retention, so that a scan sees each POP record only once.
 pub(super) fn queue_of_original(record: &Record<'_>) -> Option<i32> {
     let property = |name| message::property(record.properties, name);
     let is_copy = property(prop::TIMER_ROLL_TIMES).is_some() || record.prepared_transaction_offset < 0;
@@ -188,7 +189,8 @@ pub fn gather_check_point(shard: &Shard, revive_queue: i32, c: &CheckPoint) -> R
     gather_check_point_with(shard, (revive_queue, Route::Timers), c, String::new())
 }
 
-/// Adds a copy of an open checkpoint to the append group, addressed to the end of its revive queue.
+/// Appends a copy of a checkpoint with unacknowledged messages to its revive queue, so that the original's segment can
+/// be deleted. The caller must call `push_appends`.
 pub(super) fn gather_copy(shard: &Shard, queue: QueueKey, c: &CheckPoint) -> Result<Gathered, StoreError> {
     let (topic, mut text) = (shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?, String::new());
     message::push_property(&mut text, prop::TIMER_ROLL_TIMES, "1");

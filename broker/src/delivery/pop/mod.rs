@@ -83,10 +83,11 @@ pub struct Pop {
     lease_file: lease_file::LeaseFile,
     readers: handover::Readers,
     rests: rests::RemainingCache,
-    /// Set by retention to make the revive readers copy open checkpoints stored before this commit log offset.
-    /// Otherwise 0.
+    /// While retention waits to delete a segment, the commit log offset at which that segment ends; otherwise 0. The
+    /// revive queue readers store earlier checkpoints again if these still have unacknowledged messages.
     carry_before: Cell<u64>,
-    /// The retry and dead-letter topics that this shard knows to be on stable storage.
+    /// The retry and dead-letter topics whose configuration is known to be saved on disk, so that this shard can use
+    /// them without a call to shard 0.
     saved_topics: RefCell<HashSet<TopicId>>,
     /// A round-robin counter that spreads checkpoints over the revive queues, and pops over a topic's queues.
     turn: Cell<u32>,
@@ -155,8 +156,8 @@ pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked
     }
 }
 
-/// Whether an offset reset or a deletion happened after the pop at `pop_ms`. Such a pop must not affect the group's
-/// offset.
+/// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `pop_ms`. Such a pop must
+/// not affect the group's offset.
 fn was_moved(shard: &Shard, key: QueueKey, group: &str, pop_ms: i64) -> bool {
     let (topics, generations) = (shard.topics.borrow(), shard.generations.borrow());
     topics.by_id(key.topic).is_none_or(|topic| pop_ms < generations.moved_before_ms(&topic.name, group))

@@ -13,7 +13,8 @@ use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
-/// A batch is dropped this long after its pop, unless it has out-of-order acknowledgements.
+/// The state of an ordered pop is dropped this long after the pop. It is kept if messages were acknowledged out of
+/// order, because the group's offset does not record those acknowledgements.
 const KEPT_MS: i64 = 24 * 3_600_000;
 
 /// The maximum batch size: each message needs one bit of the `u64` acknowledgement mask.
@@ -33,8 +34,8 @@ struct OrderedBatch {
     counts: BTreeMap<i64, i32>,
     /// When a message becomes visible again, by queue offset. Holds only messages whose invisible time was changed.
     visible_ms: BTreeMap<i64, i64>,
-    /// Offsets whose invisible time the consumer has set itself, and which a gateway may therefore not renew. Not
-    /// persisted.
+    /// The queue offsets of messages whose invisible time the consumer has set itself. The gRPC gateway's automatic
+    /// renewal must not override that time. Not persisted.
     unrenewable: BTreeSet<i64>,
     /// Offsets for which this pop does not count as a delivery attempt. Not persisted.
     uncounted: BTreeSet<i64>,
@@ -216,8 +217,8 @@ impl Orders {
         true
     }
 
-    /// Stops gateway renewals of a message, because the consumer has set its invisible time. With `suspend`, the last
-    /// pop does not count as a delivery attempt of the message.
+    /// Stops the gRPC gateway's automatic extension of a message's invisible time, because the consumer has set that
+    /// time itself. With `suspend`, the last pop does not count as a delivery attempt of the message.
     pub(super) fn end_renewals(&self, key: QueueKey, group: &Arc<str>, offset: i64, suspend: bool) {
         if let Some(last) = self.given.borrow_mut().get_mut(&(key, group.clone())) {
             last.unrenewable.insert(offset);
@@ -273,12 +274,12 @@ impl Orders {
         }
     }
 
-    /// Whether a batch is recorded for this queue and group.
+    /// Whether the group's last ordered pop of this queue is still tracked.
     pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.given.borrow().contains_key(&(key, group.clone()))
     }
 
-    /// The number of recorded batches on the queues for which `counts` is true.
+    /// The number of `(queue, group)` pairs with a tracked ordered pop, among the queues for which `counts` is true.
     pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
         self.given.borrow().keys().filter(|(key, _)| counts(*key)).count()
     }

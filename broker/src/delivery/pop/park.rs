@@ -95,7 +95,8 @@ pub struct Parked {
 struct Watched {
     /// At least one queue has messages to pop.
     available: bool,
-    /// The earliest time at which a blocked queue may become available.
+    /// The earliest time at which a queue that is blocked, by an ordered pop or the in-flight threshold, may be popped
+    /// again.
     again_ms: Option<i64>,
 }
 

@@ -1,15 +1,18 @@
-//! Stores the progress of each revive queue as consumer offsets, on the queue's owner.
+//! Stores the progress of each revive queue as consumer offsets, on the shard that owns the queue.
 //!
-//! Apache's broker stores the offset of the last processed record under [`REVIVE_GROUP`], and resumes after it.
-//! UringMQ's store formats 1 and 2 hold the offset of the next record there. A second offset distinguishes the two
-//! conventions; without it, the record at the stored offset is read again.
+//! The offset of [`REVIVE_GROUP`] is ambiguous. Apache's broker and this module store the last processed record there,
+//! but UringMQ's store formats 1 and 2 hold the next record to process. This module therefore also stores the next
+//! record under a second group. Unless the two offsets agree, reading resumes at the ambiguous offset, which may repeat
+//! one record but skips none.
 use super::REVIVE_GROUP;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use uringmq_proto::types::QueueKey;
 
-/// The group whose offset is the next record to process. That offset is valid only if it is one more than the offset of
-/// [`REVIVE_GROUP`].
+/// A second consumer group, whose offset is the next revive record to process. It is needed because the offset of
+/// [`REVIVE_GROUP`] can mean the last processed record or, in older store formats, the next one. The two are committed
+/// together as `next` and `next - 1`. If they do not differ by one, a broker that does not know this group may have run
+/// since, so this group's offset is ignored.
 pub(crate) const REVIVE_NEXT_GROUP: &str = "CID_RMQ_SYS_REVIVE_NEXT";
 
 /// The queue offset of the first record that may not have been processed.

@@ -15,7 +15,8 @@ use uringmq_proto::{message, names};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 
-/// A safety margin: the offsets are collected some time before their file gets its modification time.
+/// The scan for checkpoints reaches back this much further than the last save of the consumer offsets, because the
+/// offsets are collected some time before their file is written.
 const MARGIN_MS: i64 = 5000;
 const CHUNK: u64 = 256;
 
@@ -96,8 +97,8 @@ async fn scan(
     Ok(())
 }
 
-/// Decodes a checkpoint that a pop wrote. Checkpoints of renewals are ignored, because a renewal moves no offset and
-/// may come after an offset reset.
+/// Decodes a checkpoint that a pop wrote. Checkpoints written for a change of the invisible time are ignored: such a
+/// change does not advance the consumer offset, and replaying it could undo an earlier offset reset.
 fn check_point_in(record: &Record<'_>) -> Option<CheckPoint> {
     log::queue_of_original(record).filter(|_| message::property(record.properties, log::LEASE_PROPERTY).is_none())?;
     match Entry::read(record.properties, record.body)? {

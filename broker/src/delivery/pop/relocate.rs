@@ -49,7 +49,7 @@ pub(super) async fn step(
     owner.entries(&queue, from, count, &mut entries).await?;
     entries.retain(|entry| !matches!(how, Move::Forward(end) if entry.phy >= end));
     let acked = owner.get::<Pop>().orders.acked_ahead(key, group);
-    // An offset reset or a deletion can happen during any await.
+    // The group's offset can be reset, or the queue deleted, during any await. The move must then stop.
     let is_undisturbed = || owner.queues.get(key).is_some() && owner.offsets.get(key, group) == committed;
     let (mut next, mut read, mut copies) = (from, 0, Vec::new());
     for entry in &entries {

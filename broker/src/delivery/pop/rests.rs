@@ -1,6 +1,6 @@
 //! Caches the number of messages remaining in other shards' queues, so that a pop that already has enough messages can
-//! report `restNum` without querying those shards. A cache entry also shows that the group's initial offset has been
-//! set in those queues.
+//! report `restNum` without querying those shards. Skipping the query is safe, because the pop that filled the cache
+//! entry has already set the group's initial offsets in those queues.
 use crate::delivery::pop::take::{Ask, Mode, Target};
 use crate::shard::Shard;
 use hashbrown::HashMap;

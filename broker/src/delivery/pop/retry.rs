@@ -19,7 +19,8 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
-/// The limits on how much of a shared retry queue is read to attribute its lag to a group.
+/// Several groups can share a retry topic, because V1 names are ambiguous. At most this many messages, and about this
+/// many bytes, are read to exclude the other groups' messages from a group's lag.
 const SORTED_MESSAGES_MAX: u64 = 256;
 const SORTED_BYTES_ENOUGH: usize = 1 << 20;
 

@@ -1,11 +1,12 @@
-//! Consumes the revive topic, each queue on the shard that owns it. A checkpoint opens a set of messages and
-//! acknowledgements settle them. Messages still unacknowledged when their invisible time ends are stored again in the
-//! group's retry topic.
+//! Consumes the revive topic, each queue on the shard that owns it. A checkpoint lists popped messages. It is "open"
+//! until all of them are acknowledged or revived, and "settled" afterwards. Messages still unacknowledged when their
+//! invisible time ends are revived: stored again in the group's retry topic.
 //!
-//! A checkpoint is due once every acknowledgement due by that time has reached the queue and been read; the timer
-//! service reports its progress for this purpose. A revived message is acknowledged in the same append group as its
-//! copy, so rereading the queue after a restart does not revive it again. After a crash the timer service redelivers
-//! some records; checkpoints that were settled shortly before the restart are recognized by their keys.
+//! Acknowledgements can travel as timer messages. A checkpoint is therefore revived only once the timer service has
+//! delivered everything due by the end of the invisible time, and those records have been read. A retry is stored
+//! together with an acknowledgement of the original, so rereading the queue after a restart does not revive the message
+//! again. After a crash the timer service redelivers some records; checkpoints that were settled shortly before the
+//! restart are recognized by their keys.
 pub mod acting;
 mod copy;
 mod table;
@@ -41,7 +42,8 @@ use uringmq_store::consume_queue::Entry as QueueEntry;
 
 /// The pause between two passes over the revive queues.
 const ROUND: Duration = Duration::from_millis(100);
-/// How far back startup scans for settled checkpoints, which the timer service may redeliver.
+/// How far back startup scans a revive queue for checkpoints that were already processed. The timer service may
+/// redeliver them after a crash, and they must not be revived again.
 const LOOK_BACK_MS: i64 = 30_000;
 const LOOK_BACK_ENTRIES: u64 = 256;
 
@@ -81,7 +83,7 @@ pub(super) fn queue_keys(shard: &Shard) -> Vec<QueueKey> {
     queues(shard).into_iter().map(|(topic, queue)| QueueKey { topic: topic.id, queue }).collect()
 }
 
-/// The number of revive queues that have an open checkpoint, or records that are not read yet.
+/// The number of revive queues that have a checkpoint with unacknowledged messages, or records that are not read yet.
 pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
     let mut count = 0;
     for key in queue_keys(shard) {
@@ -137,8 +139,8 @@ async fn round(shard: &Rc<Shard>, followers: &mut [ReviveReader]) -> Result<(), 
     }
     let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
     let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
-    // An acknowledgement that the timer service has delivered may not be readable yet: it may still await replication,
-    // or dispatch on this shard.
+    // Wait until everything written so far is in this shard's queues. An acknowledgement that the timer service has
+    // delivered may still await replication or dispatch, and missing it would revive an acknowledged message.
     let written = shard.marks.written.load(Ordering::Acquire);
     let is_dispatched = || {
         shard.take_quiet_hints();
@@ -157,7 +159,8 @@ async fn round(shard: &Rc<Shard>, followers: &mut [ReviveReader]) -> Result<(), 
 }
 
 impl ReviveReader {
-    /// Resumes at the saved offset, and loads the keys of the checkpoints settled shortly before it.
+    /// Creates a reader at the revive queue's saved offset. Also loads the keys of the checkpoints processed shortly
+    /// before that offset, in order to ignore duplicates of them.
     async fn start(shard: &Rc<Shard>, key: QueueKey) -> Result<Self, StoreError> {
         let (min, max) = shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
         let next = progress::next(shard, key);
@@ -170,8 +173,8 @@ impl ReviveReader {
         Ok(follower)
     }
 
-    /// Collects the keys of the settled checkpoints shortly before `self.next`, so that redelivered duplicates are
-    /// ignored. Returns their number.
+    /// Collects the keys of the already processed checkpoints shortly before `self.next`, so that they are ignored if
+    /// the timer service redelivers them. Returns their number.
     async fn look_back(&mut self, min: u64) -> Result<usize, StoreError> {
         let mut to = self.next;
         let mut limit_ms = None;
@@ -184,8 +187,9 @@ impl ReviveReader {
                 let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
                 oldest_ms = oldest_ms.min(record.store_timestamp_ms);
                 limit_ms = limit_ms.max(Some(record.store_timestamp_ms - LOOK_BACK_MS));
-                // Direct checkpoints are left out. They reappear only when copied out of an expiring segment, and such
-                // a copy is still open.
+                // Only checkpoints that came through the timer service can be redelivered. Any other checkpoint
+                // reappears only when retention copies it, and that copy must not be ignored: it still has
+                // unacknowledged messages.
                 if Route::of(&record) == Route::Timers
                     && let Some(Entry::CheckPoint(check_point)) = Entry::read(record.properties, record.body)
                 {
@@ -256,7 +260,8 @@ impl ReviveReader {
         Ok(())
     }
 
-    /// Stores the open checkpoints of an expiring segment again.
+    /// Copies the checkpoints that still have unacknowledged messages out of the segment that retention is about to
+    /// delete, to the end of the revive queue.
     async fn carry(&mut self) -> Result<(), StoreError> {
         loop {
             let expiring = self.table.stored_before(self.shard.get::<Pop>().carry_before.get());
@@ -276,7 +281,7 @@ impl ReviveReader {
         }
     }
 
-    /// Commits the revive offset, up to the first checkpoint that is still open.
+    /// Commits the revive queue's offset, up to the first checkpoint that still has unacknowledged messages.
     fn note_progress(&self) {
         let at = self.table.open.first_key_value().map_or(self.next, |(at, _)| *at);
         progress::commit(&self.shard, self.key, at);

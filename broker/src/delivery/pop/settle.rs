@@ -164,8 +164,8 @@ pub(crate) struct Change {
     pub invisible_ms: i64,
     /// The next delivery does not count as a further attempt.
     pub suspend: bool,
-    /// Set when a gateway renews on behalf of a consumer: the pop time in the consumer's handle. Such a renewal never
-    /// overrides a change made by the consumer.
+    /// Set when the gRPC gateway extends the invisible time automatically for a consumer. Holds the pop time in the
+    /// consumer's receipt handle. Such a renewal never overrides a change made by the consumer.
     pub renews_ms: Option<i64>,
 }
 
@@ -195,12 +195,14 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
         may_be_missing.then(|| Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, offset) })
     };
     let old = handle.lease(owner, offset).or_else(unknown);
-    // Reject a gateway's renewal if the consumer has a newer handle. `first_ms` is compared too, because a lease
-    // rebuilt from another broker's checkpoint starts at that checkpoint, not at the original pop.
+    // Reject the gRPC gateway's automatic renewal if the consumer has since changed the invisible time itself, which
+    // raises `holder_ms`. `holder_ms` must also exceed `first_ms`: in a lease rebuilt from another broker's checkpoint,
+    // both can be later than the original pop without any such change.
     let is_overruled = |old: &Lease| renews_ms.is_some_and(|ms| old.holder_ms > ms.max(old.first_ms));
     let old = old.filter(|old| !is_overruled(old) && !ended::is_void(owner, key, &old.grant));
     let old = old.ok_or_else(|| not_in_flight(offset))?;
-    // The pop time must differ, or acknowledging the old checkpoint would settle the new one too.
+    // Acknowledgements are matched to checkpoints by pop time. The new checkpoint needs a different one, or the old
+    // checkpoint's acknowledgement would apply to it too.
     let pop_ms = owner.now_ms().max(old.grant.pop_ms.saturating_add(1));
     let broker = owner.config().broker_name.as_str().into();
     let is_direct = pop.leases.allows_direct(invisible_ms);
@@ -210,7 +212,8 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let new = Lease { first_ms: old.first_ms, holder_ms, ..Lease::new(&grant, offset) };
     let check_point = CheckPoint { suspended: change.suspend, ..grant.check_point([offset].into_iter()) };
     let system_error = |e: BrokerError| BrokerError::refused(code::SYSTEM_ERROR, e.to_string());
-    // Both records go into one append group, which keeps their order, so the message always has an open checkpoint.
+    // The new checkpoint is stored before the old one's acknowledgement, in the same submission to the writer. Wherever
+    // a crash ends the log, one of the two checkpoints can still revive the message.
     let renewed = log::gather_check_point_with(
         owner,
         (grant.revive_queue, grant.route()),

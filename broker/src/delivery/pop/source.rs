@@ -19,7 +19,8 @@ pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<O
     Ok(entry_from(owner, &queue, offset).await?.filter(|entry| entry.base <= offset && !entry.is_hole()))
 }
 
-/// Reads the original record of a popped message, from its `carried` copy if there is one. Call on the queue's owner.
+/// Reads the original record of a popped message. If the message was copied out of an expiring segment, `carried`
+/// locates the copy to read. Call on the queue's owner.
 pub(super) async fn read(
     owner: &Shard,
     key: QueueKey,

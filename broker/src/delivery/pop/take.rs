@@ -281,7 +281,8 @@ async fn take_one(
     Ok(remaining(shard, key, if ask.mode == Mode::Peek { first } else { offset }))
 }
 
-/// Whether an offset reset or a deletion has happened since the pop began.
+/// Whether this pop is outdated, because the group's offset was reset, or the topic or group was deleted, since it
+/// began.
 fn is_overtaken(shard: &Shard, ask: &Ask, target: &Target) -> bool {
     let group = &ask.group.name;
     let is_void = || ask.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
@@ -351,8 +352,9 @@ async fn note_taken(
             part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
         })?;
         if !receipt.replicated && (!shard.holds_lease() || shard.doors.is_closed()) {
-            // Withhold the messages: a new master that lacks the checkpoint would redeliver them immediately. A new
-            // master that has the checkpoint revives them.
+            // The checkpoint is not replicated, and this broker may be about to lose the master role, so do not return
+            // the messages. A new master without the checkpoint would deliver them again immediately. They are not lost
+            // if it does have the checkpoint, because it then revives them.
             return Ok(());
         }
         count(&shard.get::<Pop>().popped, part.positions.len());

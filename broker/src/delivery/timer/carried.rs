@@ -1,9 +1,9 @@
-//! Tracks which timer records were replaced by copies when their segment expired, and pauses deliveries until the
-//! copies are on the wheel.
+//! Before retention deletes a segment, the pending timers in it are copied to the end of the commit log. This module
+//! tracks which originals were replaced in this way, and pauses deliveries until the copies are on the wheel.
 //!
-//! Timers are copied in log order, and each copy records the offset of its source. The newest copy therefore proves
-//! that every timer up to its source is finished or has a copy. This holds for any prefix of the log, so neither a
-//! crash nor a failover delivers both a source and its copy.
+//! Timers are copied in log order, and each copy holds the offset of its original. The newest copy therefore proves
+//! that every timer up to its original is no longer pending or has a copy. This holds for any prefix of the log, so
+//! neither a crash nor a failover delivers both an original and its copy.
 use super::{Timers, queue_of};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::system_queue;
@@ -27,19 +27,21 @@ const FILE: &str = "timerCarried.json";
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Saved {
-    /// The timer queue offset of the newest copy. Its source offset is not saved but read from the record, because a
-    /// truncation may have removed the copy.
+    /// The timer queue offset of the newest timer copied out of an expiring segment. The original's offset is read from
+    /// that record instead of being saved here, because the original is valid again if a truncation removes the copy.
     newest_copy: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Carried {
-    /// Every timer record before this commit log offset is finished or replaced by a copy.
+    /// Timer records before this commit log offset must not be delivered: each is no longer pending, or was replaced by
+    /// a copy when its segment expired.
     replaced_to: Cell<u64>,
     newest_copy: Cell<u64>,
     file: TableFile,
+    /// Pauses deliveries while timers copied out of an expiring segment are enqueued:
     /// `(timer queue offset, time in ms)`. Until all records before the offset are on the wheel, nothing due at or
-    /// after the time is delivered or counted as finished.
+    /// after the time is delivered or counted as delivered.
     pub hold: Cell<(u64, i64)>,
     /// Where retention's search for pending timers resumes: a timer log offset on a master, or a timer queue offset on
     /// a slave.
@@ -51,8 +53,8 @@ impl Carried {
         self.replaced_to.set(self.replaced_to.get().max(end.0));
     }
 
-    /// If `record` is a copy, marks the timers up to its source as replaced. Call for each timer queue record, in
-    /// order.
+    /// If `record` was copied out of an expiring segment, marks its original and all earlier timers as replaced, so
+    /// that they are not delivered. Call for each timer queue record, in order.
     pub fn observe(&self, record: &Record<'_>) {
         if let Some(source) = source_of(record) {
             self.replace_before(source + 1);
@@ -62,8 +64,8 @@ impl Carried {
     }
 }
 
-/// Encodes a source's commit log offset for the prepared transaction offset field of its copy. Unlike a property, that
-/// field cannot be set by a client.
+/// Encodes the commit log offset of a timer that is copied out of an expiring segment. The copy holds the value in its
+/// prepared transaction offset field, which, unlike a property, a client cannot set.
 pub(super) fn encode_source(source: PhyOffset) -> i64 {
     !(source.0 as i64)
 }
@@ -84,7 +86,7 @@ pub(super) fn is_replaced(shard: &Shard, phy: PhyOffset) -> bool {
     phy.0 < shard.get::<Timers>().carried.replaced_to.get() || phy < shard.marks.min()
 }
 
-/// At startup, restores which records are replaced, from the newest copy that the previous run enqueued.
+/// At startup, restores the offset up to which retention has replaced timers with copies, by rereading the newest copy.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
     let Some(saved) = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await? else {
@@ -100,8 +102,8 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Saves the offset of the newest copy. Call before saving the timer queue's progress, because a restart observes only
-/// the records after that point.
+/// Saves the queue offset of the newest timer copied out of an expiring segment. Call before saving the timer queue's
+/// progress: a restart reads only the records after that point, and would not see the copy.
 pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let carried = &shard.get::<Timers>().carried;
     let text = async { Ok(fastjson::to_vec(&Saved { newest_copy: carried.newest_copy.get() })) };

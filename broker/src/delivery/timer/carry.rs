@@ -58,7 +58,8 @@ fn is_on_wheel(shard: &Shard, at: u64, unit: &Unit) -> bool {
     slot.is_some_and(|slot| slot.first <= at) && !carried::is_replaced(shard, unit.phy)
 }
 
-/// Takes a timer log unit off the wheel. All earlier units must already be finished or replaced.
+/// Takes a timer log unit off the wheel. This also disables all earlier units, so any of them that must still be
+/// delivered must already have been copied.
 fn retire(timers: &Timers, unit: &Unit) {
     timers.carried.replace_before(unit.phy + 1);
     if let Some(mut slot) = timers.store().wheel.get(unit.slot_ms()) {
@@ -82,8 +83,8 @@ fn forget(shard: &Shard, units: &[(u64, Unit)]) -> u64 {
     units.len() as u64
 }
 
-/// A guard that pauses deliveries due at or after `from_ms` until a batch of copies is on the wheel. Otherwise a
-/// message could overtake an earlier one, or miss its recall.
+/// A guard that pauses deliveries due at or after `from_ms` until the timers copied out of an expiring segment are on
+/// the wheel. Otherwise a message could overtake an earlier one, or be delivered although it was recalled.
 pub(crate) struct Hold<'s> {
     timers: &'s Timers,
     from_ms: i64,
@@ -156,8 +157,8 @@ impl<'r> Source<'r> {
             message::push_property(&mut text, ORDER, &record.phy_offset.to_string());
         }
         if text.len() > record::PROPERTIES_BYTES_MAX {
-            // The added properties do not fit. Without them, the message is delivered by the end of its slot at the
-            // latest.
+            // The added properties exceed the size limit, so keep the original ones. The copy may then lose its exact
+            // due time, but is delivered by the end of its wheel slot at the latest.
             text = message::without(record.properties, &[prop::CRC32]);
         }
         let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
@@ -177,7 +178,8 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
     }
     let from_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
     let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));
-    // Wait before pausing deliveries too, because a large slot finishes loading only while it is being delivered.
+    // Let these timers' slots finish loading before deliveries are paused. A large slot loads only as fast as its
+    // messages are delivered, so it could not finish during the pause.
     if !wait_until(shard, is_loaded).await {
         return Ok(false);
     }

@@ -57,7 +57,8 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Delivers a batch, retrying until every message is finished. Returns false if shutdown begins first.
+/// Delivers a batch, retrying until every message is stored, recalled or skipped. Returns false if shutdown begins
+/// first.
 async fn deliver(shard: &Rc<Shard>, mut open: Vec<(PhyOffset, Waiting)>) -> bool {
     let mut tries = 0;
     while !open.is_empty() {
@@ -97,8 +98,9 @@ async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, t
             false => delivered::record_finished(shard, phy),
         }
     }
-    // Rolled timers are encoded on shard 0, which also handles deletions, so that the copy reaches the log before any
-    // later deletion of its topic.
+    // A timer that rolls over is stored again by shard 0, which also runs topic deletions. On another shard, the new
+    // record could reach the log after a concurrent deletion of its topic, and would count as a message of a recreated
+    // topic.
     let encoder = if due.iter().any(|(_, waiting, _)| waiting.rolls) {
         shard.id
     } else {

@@ -66,8 +66,9 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         let entries;
         (entries, rest) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
         let reads = system_queue::records_of(shard, entries).await;
-        // A restart ignores slots before the saved read time, so lower it before adding to such a slot. The saved time
-        // can be ahead after a clean shutdown, or if the clock was set back.
+        // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
+        // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown, or if the
+        // clock was set back.
         while earliest_slot(shard) < timers.saved.get().read_ms {
             super::sweep(shard, true);
             super::save(shard, false).await?;
@@ -91,7 +92,8 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
     Ok(!fetched.is_empty())
 }
 
-/// The earliest slot that accepts new timers. It precedes the read time if the clock was set back since the last sweep.
+/// The time of the earliest wheel slot that accepts new timers. This is normally `read_ms`, the first slot that is not
+/// fully delivered, but is earlier if the clock was set back since `read_ms` was updated.
 fn earliest_slot(shard: &Shard) -> i64 {
     let timers = shard.get::<Timers>();
     let precision_ms = timers.store().wheel.precision_ms();
@@ -118,7 +120,7 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
             _ => {}
         }
     }
-    // In a store written by the Apache broker, a batch with timer properties lacks this property.
+    // The Apache broker stores a client batch with timer properties in the timer topic without `TIMER_OUT_MS`.
     let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
     let due_ms = wish.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms);
     Ok(Times { out_ms, due_ms })
@@ -149,8 +151,8 @@ fn latest_master_slot(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
     slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
 }
 
-/// Whether a master has finished a timer record, given that it has enqueued all queue offsets before `enqueued_to` and
-/// finished all slots before `done_ms`.
+/// Whether the master's progress shows that it has delivered this timer record. The master has put all timer queue
+/// offsets before `enqueued_to` on its wheel, and delivered all slots before `done_ms`.
 pub fn master_delivered(
     config: &BrokerConfig,
     (enqueued_to, done_ms): (i64, i64),
@@ -215,8 +217,8 @@ impl<'s> Batch<'s> {
         }
         let earliest_ms = earliest_slot(self.shard);
         let (slot_ms, rolls) = match own_slot(&record, &times, precision_ms, window_ms) {
-            // Never use a slot later than `own_ms`: once that slot is finished, the replicated progress counts the
-            // timer as finished.
+            // Roll the timer no later than `own_ms`, the slot that replicas compute from its store time. Once the
+            // replicated progress passes that slot, a new master would assume that the timer has rolled, and skip it.
             (own_ms, true) if out_ms > self.write_ms => (own_ms.min(self.write_ms + window_ms).max(earliest_ms), true),
             _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms),
         };

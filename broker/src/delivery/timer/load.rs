@@ -86,8 +86,9 @@ fn is_copy(bytes: &[u8]) -> bool {
     matches!(record::parse(bytes, false), Ok(Found::Record(record)) if carried::source_of(&record).is_some())
 }
 
-/// Loads the recalls from the rest of a slot's chain in advance. The chain is read newest first, and a large slot is
-/// delivered while it loads. A copy made by retention may be newer than its recall, and would otherwise miss it.
+/// Loads the recalls among a slot's unread timer log units ahead of the messages. Units are read newest first, so a
+/// recall normally comes before its message. But a message copied out of an expiring segment can be newer than its
+/// recall, and a large slot is delivered while it loads, so the recall could come too late.
 async fn load_recalls(shard: &Shard, slot_ms: i64, next: Option<u64>) {
     let mut chain = Chain { window: Window::default(), next };
     loop {
@@ -176,7 +177,8 @@ where
         {
             let unit: Result<Option<Unit>, StoreError> = log.unit(at, &mut self.window).await;
             match unit {
-                // If this unit is replaced, all older units are too.
+                // Retention has copied or deleted this timer. It works in log order, so the older units can be ignored
+                // too.
                 Ok(Some(unit)) if carried::is_replaced(shard, unit.phy) => self.next = None,
                 // A valid unit belongs to this slot and links backward.
                 Ok(Some(unit)) if unit.slot_ms() == slot_ms && unit.prev.is_none_or(|prev| prev < at) => {

@@ -88,13 +88,15 @@ pub struct Timers {
     firing: Cell<Option<(i64, i64)>>,
     /// The timer queue offset of the next message to put on the wheel.
     queue_offset: Cell<u64>,
-    /// The read time: all slots before it are finished.
+    /// The wheel's read time: all slots before it are finished, meaning that none of their messages is still pending.
     read_ms: Cell<i64>,
-    /// The earliest slot of the units being written to the timer log. The read time must not pass it.
+    /// The earliest slot of the timers being written to the timer log. They are not on the wheel yet, so `read_ms` must
+    /// not pass this slot.
     writing_from_ms: Cell<Option<i64>>,
-    /// All messages delivered or rolled so far start before this commit log offset.
+    /// The records stored so far by delivering or rolling timers all start before this commit log offset.
     copied_to: Cell<u64>,
-    /// A snapshot of `(read_ms, copied_to)`. Its read time is saved once the commit log is durable up to its offset.
+    /// A snapshot of `(read_ms, copied_to)`. This `read_ms` is saved to `timercheck` only once the commit log is
+    /// durable up to this `copied_to`, so that a crash cannot lose a delivery that was saved as done.
     candidate: Cell<Option<(i64, u64)>>,
     saved: Cell<TimerCheck>,
     saved_at_ms: Cell<i64>,
@@ -114,8 +116,8 @@ pub struct Timers {
     due: Event,
     /// Wakes the loading task when a slot may need loading.
     slot: Event,
-    /// The read time at a moment when the whole queue was enqueued. It moves to `delivered_to` once its slot is
-    /// finished.
+    /// The value of `read_ms` at a moment when the whole timer queue was on the wheel. Once `read_ms` passes it, every
+    /// timer due before it has been delivered, and it becomes the new `delivered_to`.
     caught_up: Cell<Option<i64>>,
     delivered_to: Cell<Option<i64>>,
     /// `(time in ms, enqueued, delivered)` at the start of the current sampling period of [`Timers::rates`].
@@ -203,7 +205,7 @@ impl Timers {
         self.store.get().map_or(0, |store| store.wheel.total().max(0))
     }
 
-    /// How far the read time lags behind `now_ms`, in seconds.
+    /// How far timer delivery (the wheel's read time) lags behind `now_ms`, in seconds.
     pub fn read_behind_s(&self, now_ms: i64) -> i64 {
         self.store.get().map_or(0, |_| (now_ms - self.read_ms.get()).max(0) / 1000)
     }
@@ -392,7 +394,7 @@ async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), Store
 }
 
 /// Sets the timer queue offset at which enqueuing resumes: after the message of the newest timer log unit, but not
-/// beyond the saved master offset.
+/// beyond the `master_queue_offset` saved in `timercheck`.
 async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let mut behind_last = None;
@@ -466,8 +468,9 @@ fn note_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
     }
 }
 
-/// Removes finished slots and advances the read time past them. Moves the read time back if the clock was set back.
-/// `more` means that timers may still be added to the current slot; if it is false, that slot can be finished too.
+/// Removes the fully delivered slots from the wheel, and advances `read_ms` past them. Moves `read_ms` back if the
+/// clock was set back. `more` means that timers may still be added to the current slot; if it is false, that slot can
+/// be removed too.
 fn sweep(shard: &Shard, more: bool) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
@@ -552,8 +555,9 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Runs `sync`, a sync of the commit log, and then saves the read time reached before it. Retention needs this because
-/// a finished slot must not be reread once the segment with its recalls is deleted.
+/// Runs `sync`, a sync of the commit log, and then saves the delivery progress made before the sync. Retention calls
+/// this before deleting a segment. Otherwise a restart could reread a slot whose recalls were in that segment, and
+/// deliver recalled messages.
 pub(crate) async fn save_after(
     shard: &Rc<Shard>,
     sync: impl Future<Output = Result<(), StoreError>>,

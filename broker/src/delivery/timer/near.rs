@@ -29,11 +29,11 @@ pub struct Waiting {
 struct Slot {
     /// Whether the slot is still being read from the timer log.
     loading: bool,
-    /// The number of loaded messages that are not finished.
+    /// The number of the slot's loaded messages that still await delivery.
     open: usize,
     /// The keys of recalled messages: `UNIQ_KEY` or `topic+UNIQ_KEY`.
     deletes: HashSet<String>,
-    /// The number of finished messages per topic.
+    /// Per topic, the number of the slot's messages that were delivered, rolled, recalled or skipped.
     done: BTreeMap<String, i64>,
 }
 
@@ -148,7 +148,7 @@ impl Near {
         }
     }
 
-    /// Yields `(topic, number of finished messages)` for the slots that have not been swept yet.
+    /// Yields `(topic, number of messages no longer pending)` for each slot that is still tracked.
     pub fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
         self.slots.values().flat_map(|slot| slot.done.iter().map(|(topic, count)| (topic.as_str(), *count)))
     }

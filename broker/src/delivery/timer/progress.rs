@@ -1,5 +1,6 @@
-//! The timer progress that the state log replicates. It is valid on every replica, whichever slots that replica's own
-//! wheel would choose.
+//! The timer delivery progress that a master replicates through the state log, so that a new master repeats no
+//! delivery. A timer is "finished" once it is delivered, rolled, recalled or skipped. Brokers may put the same timer in
+//! different wheel slots, so the progress refers to a slot computed from the record alone (`own_slot`).
 use super::follow::{LATE_MS, Times, own_slot};
 use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
 use crate::delivery::delivered::Delivered;
@@ -12,23 +13,25 @@ use uringmq_store::StoreError;
 use uringmq_store::timer::{self as files, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
 
-/// How long the progress keeps advancing after the last timer activity. It must exceed [`LATE_MS`], the margin that
-/// readers of `timercheck` allow before they count a timer as delivered.
+/// How long the replicated `done_ms` keeps advancing after the last timer activity. It must exceed [`LATE_MS`]: a
+/// replica that reads `timercheck` counts a timer as delivered only once the progress is that far past its store time.
 const SETTLE_MS: i64 = LATE_MS + 5000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TimerProgress {
-    /// All records before this timer queue offset are finished.
+    /// No record before this timer queue offset still awaits delivery.
     first_waiting: u64,
-    /// A record before this timer queue offset is finished if its `own_slot` is before `done_ms`.
+    /// The master has put all records before this timer queue offset on its wheel. Such a record is no longer pending
+    /// if the slot computed from it (`own_slot`) is before `done_ms`.
     enqueued: u64,
     done_ms: i64,
-    /// The master's `timerPrecisionMs`. Together with its roll window, `window_ms`, it determines a record's
-    /// `own_slot`.
+    /// The master's `timerPrecisionMs`. With the master's roll window, `window_ms`, it lets a replica compute the same
+    /// wheel slot for a record as the master.
     precision_ms: i64,
     window_ms: i64,
-    /// Finished timers that the other fields do not cover are listed in the state log, at or after this queue offset.
+    /// The offset in the state log's queue from which a new master must read the lists of delivered timers. The other
+    /// fields already cover the timers in earlier lists.
     pub lists_from: u64,
 }
 
@@ -45,7 +48,8 @@ impl TimerProgress {
     }
 }
 
-/// A snapshot of the enqueuing state. It is published as progress once the slot `until_ms` is finished.
+/// A snapshot of how far the timer queue has been put on the wheel. It becomes part of the replicated progress once all
+/// slots up to `until_ms` are delivered.
 #[derive(Clone, Copy)]
 struct Sample {
     enqueued: u64,
@@ -59,13 +63,16 @@ pub(super) struct Sampler {
     /// The progress of the previous master, or of this broker's previous run.
     pub inherited: Cell<Option<TimerProgress>>,
     current: Cell<Option<TimerProgress>>,
-    /// The value of `Timers::work` that `current` covers.
+    /// The sum of the timer activity counters (`Timers::work`) as of the progress in `current`. Used to detect
+    /// idleness.
     covered_work: Cell<Option<u64>>,
-    /// The read time at which `covered_work` last changed.
+    /// The wheel's read time when timer activity was last seen, that is, when `covered_work` last changed.
     worked_ms: Cell<i64>,
-    /// A sample that is published when the then-current slot, which receives overdue timers, is finished.
+    /// The snapshot that will next advance the progress's `enqueued`. It waits for the delivery of the slot that was
+    /// current when it was taken, because overdue timers were put into that slot.
     overdue: Cell<Option<Sample>>,
-    /// A sample that is published when the then-last occupied slot is finished. It advances `first_waiting`.
+    /// The snapshot that will next advance the progress's `first_waiting`. It waits for the delivery of every slot that
+    /// held timers when it was taken.
     all: Cell<Option<Sample>>,
 }
 
@@ -80,7 +87,8 @@ fn with_layout(shard: &Shard, progress: TimerProgress) -> TimerProgress {
     TimerProgress { precision_ms: config.timer_precision_ms, window_ms, ..progress }
 }
 
-/// Sets the initial progress, which applies until the first sample is published.
+/// Sets the progress to replicate until `advance` updates it: the one from the state log, or else one derived from
+/// `check`.
 pub(super) fn start(shard: &Shard, check: &TimerCheck) {
     let sampler = &shard.get::<Timers>().sampler;
     let saved = TimerProgress {
@@ -92,8 +100,8 @@ pub(super) fn start(shard: &Shard, check: &TimerCheck) {
     sampler.current.set(sampler.inherited.get().or(Some(with_layout(shard, saved))));
 }
 
-/// Publishes the samples whose slots are finished, and takes new ones. Called periodically, after a sweep. The progress
-/// does not change while the service is idle.
+/// Updates the progress to replicate. Takes snapshots of the enqueue offset, and applies each once the slots that it
+/// waits for are delivered. Called periodically, after `sweep`. The progress does not change while the service is idle.
 pub(super) fn advance(shard: &Shard) {
     let timers = shard.get::<Timers>();
     let (sampler, wheel, read_ms) = (&timers.sampler, &timers.store().wheel, timers.read_ms.get());

@@ -104,8 +104,8 @@ impl<'a> Wish<'a> {
         self.fate_within(config.timer_max_delay_sec, config, now_ms)
     }
 
-    /// Like [`Wish::fate`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for follow-up records of a
-    /// message that was already accepted, possibly under other settings.
+    /// Like [`Wish::fate`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for transaction commits and POP
+    /// acknowledgements, which must not fail because these settings changed after the send or pop was accepted.
     pub(crate) fn fate_of_admitted(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
         if self.is_timer() { self.fate_within(i32::MAX.into(), config, now_ms) } else { Ok(Fate::Now) }
     }

@@ -46,7 +46,8 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
         }
         at = before;
     }
-    // Correct the slots' counts. After a crash or a failover, a slot may count both a copied timer and its source.
+    // Correct the slots' counts. After a crash or a failover, a timer that was copied out of an expiring segment may be
+    // counted twice, as the original and as the copy.
     for (row, (slot_ms, num)) in by_slot.into_iter().enumerate() {
         pace(row, OFFSET_ROWS).await;
         if let Some(slot) = store.wheel.get(slot_ms).filter(|slot| slot.last < end && slot.num != num) {

@@ -14,8 +14,8 @@ use uringmq_store::timer_check::TimerCheck;
 
 const FILE: &str = "timerStops.json";
 
-/// The delivery position at one shutdown. A timer was delivered if its queue offset, slot and due time all precede
-/// these fields.
+/// How far timer delivery had got at one clean shutdown. A timer was delivered if its timer queue offset, slot and due
+/// time all precede these fields.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Stop {
@@ -28,16 +28,16 @@ struct Stop {
 
 #[derive(Serialize, Deserialize)]
 struct Saved {
-    /// Identifies the `timercheck` saved with these positions. They are ignored once a truncation or a master's
-    /// progress has replaced it.
+    /// Identifies the `timercheck` that was saved together with `stops`. If that file has changed since, by a log
+    /// truncation or by replication from a master, `stops` is ignored.
     check: [i64; 4],
     stops: Vec<Stop>,
 }
 
 #[derive(Default)]
 pub(super) struct Stops {
-    /// The positions of earlier shutdowns. There are several if the broker stopped again before it finished the slots
-    /// left from the previous shutdown.
+    /// How far delivery had got at earlier shutdowns. There are several entries if the broker stopped again before it
+    /// finished the slots left from the previous shutdown.
     earlier: RefCell<Vec<Stop>>,
     /// The due time and send order of the first message in the batch that is being delivered.
     pub unfinished: Cell<Option<(i64, u64)>>,
@@ -48,7 +48,8 @@ fn identity(check: &TimerCheck) -> [i64; 4] {
     [check.read_ms, check.log_at, check.queue_offset, check.version.timestamp]
 }
 
-/// Whether a timer on the wheel was delivered before this start, by this broker or by a slave that acted for it.
+/// Whether a timer on the wheel was delivered before this start: by this broker, by the previous master, or by a slave
+/// that acted for this broker.
 pub(super) fn was_done(shard: &Shard, record: &Record<'_>, slot_ms: i64, due_ms: i64) -> bool {
     let covers = |stop: &Stop| {
         slot_ms < stop.slot_ms
@@ -71,7 +72,7 @@ pub(super) async fn load(shard: &Shard, check: &TimerCheck) -> Result<(), StoreE
     Ok(())
 }
 
-/// Saves the delivery position. Call at shutdown, after `check` is saved.
+/// Saves how far delivery got within the partly delivered slots. Call at shutdown, after `check` is saved.
 pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
     let (timers, now_ms) = (shard.get::<Timers>(), shard.now_ms());
     let mut stops = timers.stops.earlier.borrow().clone();

@@ -1,5 +1,6 @@
-//! Copies open half messages out of an expiring segment. They are requeued as for a check, but their check count stays
-//! the same. Op messages need no copies, because each is newer than the half messages that it lists.
+//! Copies the half messages that await a commit or rollback out of an expiring segment. They are requeued as for a
+//! check, but their check count stays the same. Op messages need no copies, because each is newer than the half
+//! messages that it lists, and so is not deleted before them.
 use super::halves::State;
 use super::{HalfMessages, flush_ops, half_in, queue_of, requeue};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -25,7 +26,8 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         })
     };
     if shard.config().broker_id != 0 {
-        // A slave knows only the offset of its master's check scan, so all later half messages count as open.
+        // A slave knows only how far its master's transaction checks have got, so it counts all later half messages as
+        // pending.
         tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;
         return Ok(());
     }
@@ -33,7 +35,8 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     if segment.mode == Mode::Copy && count(next()).await? > 0 {
         let _turn = service.passing.take().await;
         while copy_batch(shard, key, segment.end, tally).await? {}
-        // A half message that was ended while it was copied needs an op message for the copy.
+        // If a transaction ended while its half message was being copied, an op message must list the copy too.
+        // Otherwise a restart would take the copy for a pending transaction.
         flush_ops(shard).await?;
     }
     tally.left += count(next()).await?;
@@ -48,7 +51,7 @@ async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mu
     let (next, state) = (halves.borrow().next(), |at| halves.borrow().state(at));
     let (first, mut entries) = system_queue::step_below(shard, key, next, end).await?;
     entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
-    // A claimed half message is copied too, because its commit or rollback may fail.
+    // A half message whose commit or rollback is in progress is copied too, because that operation may fail.
     let waits = |at| state(at) != State::Settled && !escape::was_done(shard, &Item::Half(at));
     let open = (first..).zip(&entries).filter(|(at, entry)| !entry.is_hole() && waits(*at));
     let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;

@@ -11,23 +11,24 @@ use uringmq_store::StoreError;
 
 /// An exclusive claim to end a transaction. The holder must call `finish` or `give_back`.
 pub(crate) struct Ending {
-    /// The half queue offset of the original record. `claimed` is the offset under which the claim was made.
+    /// The half queue offset at which the message was first stored. `claimed` is the offset that was reserved for this
+    /// commit or rollback: either `first`, or that of a requeued copy.
     first: u64,
     claimed: u64,
-    /// The check scan has, or may have, discarded the half message.
+    /// The periodic transaction check has given up on the half message and discarded it, or may have done so.
     pub was_discarded: bool,
     delivery: usize,
 }
 
 impl Ending {
-    /// Claims the transaction of `half`. The inner error means that it is already ended, or is being ended by another
-    /// request.
+    /// Reserves the transaction of `half` for one commit or rollback. The inner error means that it is already ended,
+    /// or is being ended by another request.
     pub async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
         let (first, own) = (first_offset(half), half.queue_offset as u64);
         let asked = shard.run_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
-            // If a newer copy exists, claim by the original offset, which is the only older offset that is always
-            // remembered.
+            // If the half message was requeued again after this record, identify it by its original offset. That offset
+            // always maps to the newest copy, whereas the offsets of intermediate copies may have been forgotten.
             let claimed = if service.halves.borrow().newest(first) > own { first } else { own };
             let claim = if has_escaped(&shard, claimed) { Claim::Ended } else { service.claim(claimed) };
             let was_discarded = claim == Claim::Past && service.passed.borrow_mut().reclaim(first);
@@ -45,7 +46,8 @@ impl Ending {
             let service = shard.get::<HalfMessages>();
             delivered::half_finished(&shard, self.first);
             if !self.was_discarded {
-                // The check scan may have discarded the message since the claim.
+                // The periodic check may have discarded the message meanwhile. Clear that mark, or a repeated commit
+                // would store the message a second time.
                 service.passed.borrow_mut().reclaim(self.first);
                 service.end(self.claimed, shard.config.borrow().transaction_op_bytes);
             }

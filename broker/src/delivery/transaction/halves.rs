@@ -1,17 +1,18 @@
-//! Tracks which half messages are open. In-memory state with no clock and no file I/O. Offsets refer to the half queue
-//! unless they are described as op offsets.
+//! Tracks which half messages are open, meaning neither committed nor rolled back. In-memory state with no clock and no
+//! file I/O. Offsets refer to the half queue unless they are described as op offsets.
 //!
-//! A half message that is appended again (for a check, or because it is still immune) is represented by its newest
-//! copy. Ending the transaction by the offset of an older copy ends the newest one.
+//! A half message that is appended again (for a check, or because its check immunity time has not elapsed) is
+//! represented by its newest copy. Ending the transaction by the offset of an older copy ends the newest one.
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use std::collections::BTreeMap;
 
-/// How many older offsets are remembered per open half message. They are the original, which the producer got in the
-/// send response, and the most recent copies, which check requests named.
+/// A half message gets a new queue offset each time it is requeued, and this many of its older offsets are remembered.
+/// A producer may end the transaction by the original offset, from the send response, or by a recent one, from a check
+/// request.
 const OLD_OFFSETS_MAX: usize = 17;
 
-/// The state of a half message that is no longer open.
+/// The state of a half message whose commit or rollback has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndState {
     /// A commit or rollback is in progress.
@@ -22,10 +23,10 @@ enum EndState {
     Written(u64),
 }
 
-/// The result of claiming a half message for a commit or rollback.
+/// The result of trying to reserve a half message, so that only one request commits or rolls it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The claim succeeded. The caller must call `end` or `give_back`.
+    /// The half message is now reserved for the caller, which must call `end` or `give_back`.
     Open,
     /// The transaction is already ended, or another request is ending it.
     Ended,
@@ -45,9 +46,9 @@ pub enum State {
 
 #[derive(Debug, Default)]
 pub struct Halves {
-    /// The position of the check scan. No half message before this offset is open.
+    /// The half queue offset at which the periodic check resumes. No earlier entry awaits a commit or rollback.
     next: u64,
-    /// The claimed and ended half messages at or after `next`.
+    /// The half messages at or after `next` whose commit or rollback is in progress or complete, by queue offset.
     ended: HashMap<u64, EndState>,
     /// Maps each older offset of a requeued half message to its newest offset.
     newest: HashMap<u64, u64>,
@@ -113,7 +114,7 @@ impl Halves {
         }
     }
 
-    /// Releases a claim after a failed commit or rollback, which reopens the half message.
+    /// Undoes `claim` after a failed commit or rollback, so that the transaction can be checked or ended again.
     pub fn give_back(&mut self, offset: u64) {
         let at = self.newest(offset);
         if self.ended.get(&at) == Some(&EndState::Claimed) {
@@ -121,7 +122,8 @@ impl Halves {
         }
     }
 
-    /// Marks a claimed half message as ended, and queues its offset for the next op message.
+    /// Marks a half message that `claim` reserved as committed or rolled back, and queues its offset for the next op
+    /// message.
     pub fn end(&mut self, offset: u64) {
         let at = self.newest(offset);
         if self.ended.get(&at) == Some(&EndState::Claimed) {
@@ -167,11 +169,11 @@ impl Halves {
         self.op_next = self.op_next.max(op + 1);
     }
 
-    /// Records that the half message at `old` was copied to `new`. If it was claimed or ended meanwhile, the copy
-    /// inherits that state.
+    /// Records that the half message at `old` was copied to `new`. If a commit or rollback started or completed
+    /// meanwhile, the copy inherits that state.
     pub fn moved(&mut self, old: u64, new: u64) {
         match self.ended.get(&old) {
-            // During recovery, an op message may list the copy already.
+            // During recovery, an op message may list the copy already; keep that state.
             _ if matches!(self.ended.get(&new), Some(EndState::Written(_))) => {}
             None => {}
             Some(EndState::Claimed) => drop(self.ended.insert(new, EndState::Claimed)),
@@ -199,8 +201,8 @@ impl Halves {
         }
     }
 
-    /// Advances the scan past `offset` and drops its state. That entry and all earlier ones must be settled or
-    /// discarded.
+    /// Advances the check scan past `offset` and drops its state. That half message and all earlier ones must have been
+    /// committed, rolled back, requeued or discarded.
     pub fn pass(&mut self, offset: u64) {
         debug_assert_ne!(self.state(offset), State::Claimed, "it may be given back");
         self.next = self.next.max(offset + 1);
@@ -318,7 +320,7 @@ mod tests {
     fn an_end_while_it_is_copied_ends_the_copy() {
         let mut halves = Halves::default();
         halves.claim(0);
-        halves.moved(0, 10); // the copy was being stored when the claim arrived
+        halves.moved(0, 10); // the commit began while the half message was being requeued
         assert_eq!((halves.state(0), halves.state(10)), (State::Settled, State::Claimed));
         halves.pass(0);
         halves.end(0);

@@ -6,10 +6,10 @@ const DISCARDED_MAX: usize = 65_536;
 
 #[derive(Default)]
 pub(super) struct Passed {
-    /// `discarded` is complete for half messages at or after this offset.
+    /// From this half queue offset on, every discarded half message is in `discarded`. Earlier outcomes may be unknown.
     known_from: u64,
-    /// Half messages before `known_from` for which `discarded` is also complete, because their state was known at
-    /// startup, or they have ended since.
+    /// The half messages before `known_from` whose outcome is known nevertheless, because they were tracked at startup
+    /// or have ended since. Such a message was discarded only if it is in `discarded`.
     inherited: HashSet<u64>,
     discarded: HashSet<u64>,
 }

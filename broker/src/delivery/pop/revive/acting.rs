@@ -1,7 +1,7 @@
-//! Revives popped messages on a slave that acts for its dead master. No timer service moves checkpoints and
-//! acknowledgements to the revive topic there, so both are read in place, from the revive queues and the timer queue. A
-//! checkpoint counts unless the master is known to have processed it. Every acknowledgement in the log counts. Runs on
-//! shard 0.
+//! Revives popped messages on a slave that acts for its dead master. A slave has no timer service to move checkpoints
+//! and acknowledgements to the revive topic, so it reads them from both the revive queues and the timer queue. It
+//! collects the checkpoints that the master is not known to have processed, and applies every acknowledgement in the
+//! log to them. Runs on shard 0.
 use super::{Open, Position, Table, queue_keys, retried_text, retried_times};
 use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
@@ -16,7 +16,8 @@ use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 
-/// The maximum number of open checkpoints held during the scan. Further checkpoints are left for the master.
+/// The maximum number of checkpoints with unacknowledged messages that an acting slave holds in memory. Further
+/// checkpoints wait for the master's return.
 const OPEN_MAX: usize = 1 << 17;
 
 /// Finds the checkpoints that the master left with unacknowledged messages.
@@ -46,8 +47,8 @@ impl Unsettled {
     }
 
     /// Processes the next timer queue record that is destined for the revive topic. `waits` is true if the master has
-    /// not delivered it. A rolled checkpoint is left for the master, because it may come after its acknowledgements in
-    /// the queue.
+    /// not delivered it. A checkpoint that the timer service has rolled (stored again) is left for the master: the scan
+    /// may already have passed its acknowledgements, and would revive acknowledged messages.
     pub fn take_timer(&mut self, record: &Record<'_>, waits: bool) {
         self.take(record, waits && message::property(record.properties, prop::TIMER_ROLL_TIMES).is_none());
     }
@@ -63,7 +64,8 @@ impl Unsettled {
             }
             None => {}
         }
-        // Unmatched acknowledgements need not be kept: each is read at least once after its checkpoint.
+        // Drop acknowledgements that matched no checkpoint. None is missed: in the timer queue they follow their
+        // checkpoints, and `finish` rereads those in the revive queues.
         self.table.orphans.clear();
     }
 

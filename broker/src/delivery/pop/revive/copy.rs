@@ -56,8 +56,8 @@ impl Revival {
         if open.queue(&owner) != Some(*key) {
             return Ok(());
         }
-        // Skip messages that were acknowledged or renewed since the revive queue was read. This check cannot be used
-        // for a deleted group, which has no leases.
+        // A message without a lease was acknowledged, or got a new invisible time, since the revive queue was read, so
+        // skip it. That does not hold for a deleted group, whose leases were all dropped.
         if pop.leases.has_followed(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
@@ -121,7 +121,9 @@ async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
             };
             let check_point = grant.check_point([lease.offset].into_iter());
             let open = Open { check_point, key: grant.key(), left: vec![lease.offset] };
-            // If the lease is not needed, just drop it: a late checkpoint can still revive the message.
+            // Revive the message here if its checkpoint could not do so once the lease is gone: the missing lease would
+            // be taken for an acknowledgement, or only the lease locates the message's copy. Otherwise just drop the
+            // lease.
             let needs_lease = leases.has_followed(grant.pop_ms) || lease.carried.is_some();
             if needs_lease && let Some(revival) = Revival::prepare(owner, open, grant.revive_queue).await? {
                 revival.run(owner).await?;

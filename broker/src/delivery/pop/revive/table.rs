@@ -1,4 +1,4 @@
-//! The open checkpoints of one revive queue. No I/O.
+//! Tracks the open checkpoints of one revive queue: those that still have unacknowledged messages. No I/O.
 use crate::delivery::escape::Item;
 use crate::delivery::pop::log::{self, Entry, Key, Route};
 use crate::shard::Shard;
@@ -44,7 +44,7 @@ impl Open {
     }
 
     /// The queue that the messages were popped from. Returns `None` if they must not be revived, because the topic or
-    /// group was deleted or the messages were skipped.
+    /// group was deleted or an operator skipped the group's backlog.
     pub(super) fn queue(&self, shard: &Shard) -> Option<QueueKey> {
         let c = &self.check_point;
         let void_before_ms = match shard.groups.borrow().get(&c.group) {
@@ -60,16 +60,18 @@ impl Open {
 /// Matches the checkpoints of one revive queue with their acknowledgements, in memory.
 #[derive(Default)]
 pub(super) struct Table {
-    /// The open checkpoints, by revive queue offset.
+    /// The checkpoints that still have unacknowledged messages, by revive queue offset.
     pub(super) open: BTreeMap<u64, Open>,
     by_key: HashMap<Key, Position>,
     /// `(due time in ms, revive queue offset)` of each open checkpoint.
     by_time: BTreeSet<(i64, u64)>,
-    /// The queue offsets of checkpoint copies that are already in the table, and that the reader must skip.
+    /// The revive queue offsets of checkpoints copied out of an expiring segment. They entered the table when they were
+    /// stored, so the reader skips them when it gets there.
     relocated: HashSet<u64>,
     /// Acknowledgements that arrived before their checkpoint, as `(arrival time in ms, key, message offsets)`.
     pub(super) orphans: Vec<(i64, Key, Vec<i64>)>,
-    /// Recently settled checkpoints. Kept only just after startup, while the timer service may redeliver them.
+    /// The checkpoints whose messages were all recently acknowledged or revived, so that duplicates are ignored. Kept
+    /// only just after startup, while the timer service may redeliver them.
     pub(super) settled: Option<HashSet<Key>>,
 }
 
