@@ -341,9 +341,10 @@ run_stage() {
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
+    large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -354,11 +355,11 @@ run_stage() {
 FIRST=(tools format tree clients lint build clippy api readme)
 # Each list has its longest stages first.
 QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model campaign-short)
-# In place of QUICK, with the whole of each short stage.
-FULL=(unit interop stores controller campaign grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
-# After FULL, with a release build.
-SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers deb kill-20 kill-sync-20 deny)
-# Before FULL, with a release build. Beside busier stages, their short timeouts would cause elections that no fault explains.
+# RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
+RUST=(unit campaign)
+FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
+SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers large-tables deb kill-20 kill-sync-20 deny)
+# Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade)
 
 case ${1:-} in
@@ -369,14 +370,16 @@ case ${1:-} in
     ;;
   long)
     for name in "${FIRST[@]}" release; do run_stage "$name"; done
-    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 2 "${CLUSTERS[@]}"
+    side_by_side 2 "${RUST[@]}"
+    # A debug build would take a fraction of the load, and leave less CPU time to the clients.
+    export URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq}
+    side_by_side 2 "${CLUSTERS[@]}"
     side_by_side 3 "${FULL[@]}"
-    # A debug build would take a fraction of the load.
-    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} side_by_side 5 "${SOAKS[@]}"
+    side_by_side 5 "${SOAKS[@]}"
     # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
     run_stage differential
     # Alone: the clients keep their timeouts of 3 s.
-    URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq} run_stage availability
+    run_stage availability
     ;;
   *) for name in "$@"; do run_stage "$name"; done ;;
 esac

@@ -16,7 +16,7 @@ needs_of() {
     lint) echo python3 venv shellcheck npm ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
-    unit | model* | million-timers) echo locked-memory ;;
+    unit | model* | million-timers | large-tables) echo locked-memory ;;
     kill* | chaos*) echo locked-memory python3 ;;
     cluster-upgrade) echo root ip tc git ;;
     cluster*) echo root ip tc ;;

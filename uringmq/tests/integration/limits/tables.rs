@@ -169,6 +169,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
 
 /// Long names make the tables exceed the frame size limit with fewer entries.
 #[test]
+#[ignore = "takes minutes on a debug build; ./test.sh large-tables runs it"]
 fn tables_beyond_a_frame_are_listed_and_copied() {
     const COUNT: usize = 26_000;
     // The connection to one broker is idle while the test waits for the other.

@@ -99,6 +99,8 @@ fn changing_one_of_50_000_topics_sends_the_slave_under_4_kib() {
     let mut client = pair.master.client();
     let topic = |n| json!({"topicName": format!("t{n}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6});
     let topics = json!({"topicConfigList": Value::from_iter((0..50_000).map(topic))});
+    // A debug build on a busy machine needs over a minute for this request.
+    client.stream.set_read_timeout(Some(std::time::Duration::from_secs(300))).unwrap();
     client.ok(UPDATE_AND_CREATE_TOPIC_LIST, &[], topics.to_string().as_bytes());
     start_slave(&mut pair);
     let mut slave = pair.slave.client();
