@@ -401,9 +401,14 @@ impl<I: Io> TimerLog<I> {
 
     /// Deletes the oldest files whose units all point below commit log offset `min`. The newest file is always kept.
     pub async fn retire(&self, min: PhyOffset) -> Result<(), StoreError> {
+        let _turn = self.turn.take().await;
         loop {
             let first = self.first.get();
             if first + self.file_bytes > self.start(self.end.get()) {
+                return Ok(());
+            }
+            // A last unit that is not written yet would read as missing, and the file would count as expired.
+            if self.unwritten.borrow().first().is_some_and(|(at, _)| *at < first + self.file_bytes) {
                 return Ok(());
             }
             let last = self.units_end(first) - UNIT_BYTES as u64;
@@ -569,6 +574,18 @@ mod tests {
         let last = log(&io, 179);
         block_on(last.recover(500, |_, _| true)).unwrap();
         assert_eq!(last.end(), 500 - 500 % 179, "a walk from behind the end finds none, and cuts there");
+    }
+
+    #[test]
+    fn a_file_whose_last_unit_is_unwritten_is_not_deleted() {
+        let small = log(&disk(3), 179);
+        small.append(&unit(0, None));
+        block_on(small.write()).unwrap();
+        for n in 1..4 {
+            small.append(&unit(n * 100, None));
+        }
+        block_on(small.retire(PhyOffset(0))).unwrap();
+        assert_eq!(block_on(small.unit(0, &mut Window::default())).unwrap(), Some(unit(0, None)));
     }
 
     #[test]
