@@ -184,10 +184,7 @@ impl Replicas {
     /// See [`AlterError`].
     pub async fn alter(&self, change: Change) -> Result<View, AlterError> {
         let (done, answer) = flume::bounded(1);
-        self.orders.try_send(Order::Alter { change, done }).map_err(|e| match e {
-            flume::TrySendError::Full(_) => AlterError::NotMade("too many requests wait for the controller".to_owned()),
-            flume::TrySendError::Disconnected(_) => AlterError::Stopping,
-        })?;
+        self.orders.send_async(Order::Alter { change, done }).await.map_err(|_| AlterError::Stopping)?;
         answer.recv_async().await.unwrap_or(Err(AlterError::Stopping))
     }
 
