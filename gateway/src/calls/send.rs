@@ -11,6 +11,7 @@ use crate::clients::client::Client;
 use crate::clients::transaction_id::TransactionId;
 use crate::cluster::link::{Frame, Request};
 use crate::cluster::route::{Route, Target, type_name};
+use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use std::sync::Arc;
 use std::time::Instant;
@@ -70,7 +71,10 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
             return Err(too_large(bytes_max));
         }
         if message.body.len() > sent_bytes {
-            inflated.get_or_insert_with(|| call.cluster.budgets.requests.charge(0)).grow(message.body.len())?;
+            let budget = &call.cluster.budgets.requests;
+            let (charge, request_bytes) = inflated.get_or_insert_with(|| (budget.charge(0), request.encoded_len()));
+            charge.add(message.body.len());
+            budget.check(*request_bytes + body_bytes)?;
         }
         let check = |route: &Route| check_type(call, topic, route, message.kind);
         if check(&route).is_err() {
