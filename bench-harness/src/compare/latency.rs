@@ -9,7 +9,7 @@ const SIZE: (u32, u32) = (720, 400);
 /// Server names in the order of [`COLOURS`], so that each has the same colour in every plot and the null server is
 /// grey.
 const SIDES: [&str; COLOURS.len()] = ["apache", "uringmq", "null", "writing", "memory", "rust"];
-/// The labels of x = 0, 1 and so on.
+/// The labels of the latency plot's evenly spaced x-axis ticks.
 const PERCENTILES: [&str; 5] = ["p50", "p90", "p99", "p99.9", "p99.99"];
 
 /// Renders the plot. Returns `None` if no server completed the load.

@@ -72,7 +72,8 @@ const SETTLED_BEHIND_MAX: usize = 65_536;
 pub struct HalfMessages {
     halves: RefCell<Halves>,
     passed: RefCell<Passed>,
-    /// The queue offsets of older copies of the half messages that an acting slave sent to another master.
+    /// For half messages that an acting slave sent to another master: the queue offsets that they had before a check
+    /// stored them again. A producer may still name a transaction by such an offset.
     escaped: RefCell<hashbrown::HashSet<u64>>,
     /// Set when enough transactions have ended to fill an op message.
     full: Event,

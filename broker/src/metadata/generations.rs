@@ -140,8 +140,8 @@ impl Generations {
         self.groups.insert(name, next);
     }
 
-    /// Forgets that `group` consumed deleted topics. Such an entry acts as a consumer offset at the start of the
-    /// recreated topic, so it is removed with the group's offsets.
+    /// Removes `group` from the former consumers of deleted topics. A former consumer starts at the first message of a
+    /// recreated topic, as if it had an offset there, so this is called when the group's offsets are deleted.
     pub fn remove_heir(&mut self, group: &str) {
         self.heirs.values_mut().for_each(|groups| _ = groups.remove(group));
     }

@@ -208,8 +208,8 @@ pub async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
     look_all(shard, job, false, None).await.map(|watched| watched.available)
 }
 
-/// Checks the request's queues, like [`available`]. With `pops`, a queue over the in-flight threshold counts as
-/// blocked. With `ring`, that wait list is registered to be woken when a queue changes.
+/// Asks the owners of the request's queues whether they have messages to pop. With `pops`, a queue over the in-flight
+/// threshold counts as blocked. With `ring`, that wait list is registered to be woken when a queue changes.
 async fn look_all(
     shard: &Rc<Shard>,
     job: &Job,

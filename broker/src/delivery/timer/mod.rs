@@ -116,8 +116,8 @@ pub struct Timers {
     due: Event,
     /// Wakes the loading task when a slot may need loading.
     slot: Event,
-    /// The value of `read_ms` at a moment when the whole timer queue was on the wheel. Once `read_ms` passes it, every
-    /// timer due before it has been delivered, and it becomes the new `delivered_to`.
+    /// The wheel's read time, sampled when every stored timer was on the wheel. Once the wheel has been read past this
+    /// time, all earlier timers are known to be delivered, and the sample moves to `delivered_to`.
     caught_up: Cell<Option<i64>>,
     delivered_to: Cell<Option<i64>>,
     /// `(time in ms, enqueued, delivered)` at the start of the current sampling period of [`Timers::rates`].
