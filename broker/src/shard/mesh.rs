@@ -209,6 +209,11 @@ impl Mesh {
         self.outboxes[to as usize].waiting.borrow().len()
     }
 
+    /// Returns the number of messages that shard `to` has yet to take, including those in this shard's outbox.
+    pub(crate) fn unread(&self, to: ShardId) -> usize {
+        self.senders[to as usize].len() + self.backlog(to)
+    }
+
     /// Whether shard `to` is so far behind that requests for it are refused.
     pub(crate) fn is_jammed(&self, to: ShardId) -> bool {
         if to == self.me { self.local.borrow().len() > JAM_MESSAGES } else { self.backlog(to) > JAM_MESSAGES }

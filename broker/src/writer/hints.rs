@@ -1,24 +1,24 @@
 //! Announces each written batch to every shard. An announcement, called a hint, holds the batch's queue entries and
 //! record buffers. Only shards with work in the batch are woken; the others process their hints when they next run.
+use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
-use crate::shard::mesh::{Msg, QUIET_HINTS_MAX};
+use crate::shard::mesh::{Mesh, Msg, QUIET_HINTS_MAX};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_remoting::memory::{Account, Charge};
 
 /// A shard with this many unprocessed inter-shard messages is not notified of further written batches. It catches up by
 /// reading the commit log.
 const BACKLOG_MAX: usize = 64;
-/// An idle shard is woken once the written batches queued for it total this many bytes, because their record buffers
-/// stay allocated until it processes them.
-const QUIET_BYTES_MAX: u64 = 4 << 20;
+/// Announced batches are charged to the memory for sends in steps of this size. Each step wakes all shards.
+const CHARGE_STEP_BYTES: usize = 2 << 20;
 
-/// The number and total size of the written batches that were queued for a shard since it was last woken.
+/// The number of written batches that were queued for a shard since it was last woken.
 #[derive(Clone, Copy, Default)]
 struct Unseen {
     hints: usize,
-    bytes: u64,
     has_work: bool,
 }
 
@@ -27,6 +27,8 @@ pub(super) struct Hints {
     shards: RefCell<Vec<Unseen>>,
     /// The commit log offset at which the last announced batch ended.
     told_to: Cell<u64>,
+    /// The record bytes announced since the last charge.
+    uncharged_bytes: Cell<usize>,
 }
 
 impl Hints {
@@ -46,9 +48,11 @@ impl Hints {
         // If this batch does not start where the previous one ended, wake every shard, because each must read the
         // missing range from the commit log.
         let follows = self.told_to.replace(hint.to.0) == hint.from.0;
+        let is_short = is_memory_short(&shard.appends.memory);
+        let charge = self.charge(&shard.appends.memory, &hint);
         for (owner, unseen) in (0..).zip(shards.iter_mut()) {
-            (unseen.hints, unseen.bytes) = (unseen.hints + 1, unseen.bytes + hint.to.0 - hint.from.0);
-            unseen.has_work = !follows || unseen.hints >= QUIET_HINTS_MAX / 2 || unseen.bytes >= QUIET_BYTES_MAX;
+            unseen.hints += 1;
+            unseen.has_work = !follows || unseen.hints >= QUIET_HINTS_MAX / 2 || charge.is_some();
             unseen.has_work |= !hint.entries_of(owner, shard.shards).is_empty();
         }
         shards[usize::from(shard.ha_shard)].has_work |= shard.marks.slaves.load(Ordering::Relaxed) > 0;
@@ -56,13 +60,78 @@ impl Hints {
         // First queue the batch for the shards that are not woken. A woken shard may immediately ask one of them to
         // send these records to a consumer, and that shard must have the batch by then.
         for (to, _) in (0..).zip(shards.iter()).filter(|(_, unseen)| !unseen.has_work) {
-            shard.mesh.push_quiet(to, hint.clone());
+            if takes_hints(&shard.mesh, is_short, to) {
+                shard.mesh.push_quiet(to, hint.clone());
+            }
         }
         for (to, unseen) in (0..).zip(shards.iter_mut()).filter(|(_, unseen)| unseen.has_work) {
             *unseen = Unseen::default();
-            if shard.mesh.backlog(to) < BACKLOG_MAX {
-                shard.mesh.push(to, Msg::Committed(hint.clone()));
-            }
+            wake(&shard.mesh, is_short, to, &hint, charge.as_ref());
         }
+    }
+
+    /// Counts a batch, and returns a charge to `sends` if that completes a step. Record buffers stay allocated until
+    /// every shard has processed them, so a shard that falls behind must slow the producers as a slow disk does.
+    fn charge(&self, sends: &Account, hint: &Committed) -> Option<Arc<Charge>> {
+        let bytes: usize = hint.spans.iter().map(|span| span.bytes as usize).sum();
+        self.uncharged_bytes.set(self.uncharged_bytes.get() + bytes);
+        let step = CHARGE_STEP_BYTES.min(sends.limit() / 8);
+        (self.uncharged_bytes.get() >= step).then(|| Arc::new(sends.pool().charge(self.uncharged_bytes.take())))
+    }
+}
+
+/// Sends a hint that wakes shard `to`, unless it is too far behind. `charge` lasts until the shard has taken the hint.
+fn wake(mesh: &Mesh, is_short: bool, to: ShardId, hint: &Arc<Committed>, charge: Option<&Arc<Charge>>) {
+    if takes_hints(mesh, is_short, to) {
+        mesh.push(to, Msg::Committed(hint.clone()));
+        if let Some(charge) = charge.cloned() {
+            mesh.push(to, Msg::Run(Box::new(move |_| drop(charge))));
+        }
+    }
+}
+
+/// Whether refusing sends has failed to limit their memory. A slave's copies and the broker's own appends are never
+/// refused. Ask before a batch is charged, so that the shard that is behind keeps the charge that crosses the limit.
+fn is_memory_short(sends: &Account) -> bool {
+    !sends.is_below(6)
+}
+
+/// Whether shard `to` may be sent another hint. If memory `is_short`, its channel counts as backlog too.
+fn takes_hints(mesh: &Mesh, is_short: bool, to: ShardId) -> bool {
+    let backlog = if is_short { mesh.unread(to) } else { mesh.backlog(to) };
+    backlog < BACKLOG_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::committed::Span;
+    use crate::shard::mesh::Wires;
+    use futures_lite::future::block_on;
+    use smallvec::smallvec;
+    use std::time::Instant;
+    use uringmq_proto::types::PhyOffset;
+    use uringmq_remoting::memory::Pool;
+
+    #[test]
+    fn batches_that_wait_for_a_stalled_shard_are_charged_and_bounded() {
+        let (wires, sends, hints) = (Wires::new(3), Account::new(Pool::new(32 << 20)), Hints::default());
+        let [writer, running, stalled] = [0, 1, 2].map(|id| Mesh::new(id, &wires));
+        let (from, to, buffer) = (PhyOffset(0), PhyOffset(1 << 20), Arc::new(vec![0; 1 << 20]));
+        let spans = smallvec![Span { phy: from, at: 0, bytes: 1 << 20, buffer }];
+        let hint = Arc::new(Committed { since: Instant::now(), from, to, spans, entries: vec![], hashes: vec![] });
+        let announce = |batches| {
+            for _ in 0..batches {
+                let (is_short, charge) = (is_memory_short(&sends), hints.charge(&sends, &hint));
+                [1, 2].into_iter().for_each(|to| wake(&writer, is_short, to, &hint, charge.as_ref()));
+                assert!(writer.unread(1) > 0, "a shard that keeps up gets every hint");
+                block_on(running.receive(drop));
+            }
+            (sends.used() >> 20, Arc::strong_count(&hint) - 1)
+        };
+        assert_eq!(announce(32), (32, 32));
+        assert_eq!(announce(500), (48, 48));
+        block_on(stalled.receive(drop));
+        assert_eq!(announce(0), (0, 0));
     }
 }
