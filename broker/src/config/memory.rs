@@ -35,13 +35,14 @@ impl BrokerConfig {
             0 => half.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_DEFAULT).max(self.large_cache_bytes().saturating_mul(2)),
             given => given,
         };
-        let cut = |asked: usize| if asked > CACHE_BYTES_DEFAULT { asked } else { asked.min(limit / 8) };
+        let shared = limit - self.extra_reserve_bytes(limit);
+        let cut = |asked: usize| if asked > CACHE_BYTES_DEFAULT { asked } else { asked.min(shared / 8) };
         let (tail_cache, read_cache) = (cut(self.tail_cache_bytes), cut(self.read_cache_bytes));
-        let least = READ_SHARE_BYTES_MIN.min(read_cache).min(limit / 4 / shards);
+        let least = READ_SHARE_BYTES_MIN.min(read_cache).min(shared / 4 / shards);
         let read_cache_a_shard = (read_cache / shards).max(least);
         // Divide the memory left after the caches into twelfths. The budgets below take nine; three remain for the
         // program, the metadata tables and connection state.
-        let twelfth = limit.saturating_sub(tail_cache).saturating_sub(read_cache_a_shard * shards) / 12;
+        let twelfth = shared.saturating_sub(tail_cache).saturating_sub(read_cache_a_shard * shards) / 12;
         MemoryPlan {
             limit,
             tail_cache,
@@ -52,6 +53,14 @@ impl BrokerConfig {
             work: twelfth,
             held: twelfth,
         }
+    }
+
+    /// Returns how much of a ceiling below the default is set aside before it is divided. Under load, the program, the
+    /// key index, write buffers and the allocator's free pages take about 125 MiB whatever the ceiling is, which is more
+    /// than three twelfths of a small one. The smallest ceilings have nothing to spare.
+    fn extra_reserve_bytes(&self, limit: usize) -> usize {
+        let spare = limit.saturating_sub(self.large_cache_bytes()).saturating_sub(2 * LIMIT_BYTES_MIN);
+        (LIMIT_BYTES_DEFAULT.saturating_sub(limit) / 8).min(spare / 2)
     }
 
     /// The total size of the caches that are configured above their default. The memory plan never shrinks such caches.
@@ -96,13 +105,23 @@ mod tests {
     fn the_shares_stay_below_the_ceiling() {
         let plan = config(256, 64).memory_plan(1 << 40, 2);
         let shares = [plan.tail_cache, plan.read_cache_a_shard, plan.requests, plan.responses, plan.sends, plan.held];
-        assert_eq!(shares.map(|bytes| bytes / MIB), [32, 16, 32, 48, 32, 16]);
+        assert_eq!(shares.map(|bytes| bytes / MIB), [20, 10, 20, 30, 20, 10]);
         for (limit, tail, shards) in [(32, 64, 1), (32, 64, 64), (256, 128, 1024), (1024, 64, 32)] {
             let p = config(limit, tail).memory_plan(1 << 40, shards);
             let all =
                 p.tail_cache + p.read_cache_a_shard * shards + p.requests + p.responses + p.sends + p.work + p.held;
             assert!(p.work > 0 && all < p.limit, "{p:?}");
         }
+    }
+
+    #[test]
+    fn a_ceiling_of_256_mib_or_more_leaves_room_for_uncounted_memory() {
+        for limit in 256..2048 {
+            let p = config(limit, 64).memory_plan(1 << 40, 1);
+            let counted = p.tail_cache + p.read_cache_a_shard + p.requests + p.responses + p.sends + p.work + p.held;
+            assert!(p.limit - counted >= 125 * MIB, "{p:?}");
+        }
+        assert_eq!(config(1024, 64).memory_plan(1 << 40, 1).sends / MIB, 149);
     }
 
     #[test]

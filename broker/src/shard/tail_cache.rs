@@ -11,6 +11,11 @@ pub struct TailCache {
     bytes_max: usize,
 }
 
+/// Returns the span's part of its buffer's allocation, including unused capacity.
+fn allocated_bytes(span: &Span) -> usize {
+    span.bytes as usize * span.buffer.capacity() / span.buffer.len().max(1)
+}
+
 impl TailCache {
     pub fn new(bytes_max: usize) -> Self {
         TailCache { spans: VecDeque::new(), bytes: 0, bytes_max }
@@ -22,11 +27,11 @@ impl TailCache {
         if self.spans.back().is_some_and(|last| span.phy < last.phy + last.bytes as u64) {
             return;
         }
-        self.bytes += span.bytes as usize;
+        self.bytes += allocated_bytes(&span);
         self.spans.push_back(span);
         while self.bytes > self.bytes_max && self.spans.len() > 1 {
             let old = self.spans.pop_front().expect("more than one");
-            self.bytes -= old.bytes as usize;
+            self.bytes -= allocated_bytes(&old);
             if let Ok(buffer) = Arc::try_unwrap(old.buffer) {
                 freed(buffer);
             }
@@ -81,6 +86,17 @@ mod tests {
         assert_eq!(cache.get(PhyOffset(20), 4), Some(&b"ghij"[..]));
         assert_eq!((cache.rest(PhyOffset(13)), cache.rest(PhyOffset(16))), (Some(&b"def"[..]), None));
         assert_eq!((cache.rest(PhyOffset(23)), cache.rest(PhyOffset(24))), (Some(&b"j"[..]), None));
+    }
+
+    #[test]
+    fn unused_capacity_counts_against_the_budget() {
+        let mut cache = TailCache::new(24);
+        for n in 0..5 {
+            let mut buffer = b"abcdefgh".to_vec();
+            buffer.truncate(6);
+            cache.push(Span { phy: PhyOffset(n * 6), at: 0, bytes: 6, buffer: Arc::new(buffer) }, |_| {});
+        }
+        assert_eq!(cache.first(), Some(PhyOffset(12)));
     }
 
     #[test]

@@ -337,7 +337,7 @@ impl PendingBatch {
             hashes.extend_from_slice(&g.hashes);
             let mut bytes = std::mem::take(&mut g.bytes);
             if bytes.len() < bytes.capacity() / 4 * 3 {
-                // Cache an exact-size copy, because the tail cache's size limit does not count unused capacity. The
+                // Cache an exact-size copy, because unused capacity would take up the tail cache's budget. The
                 // original buffer was just used and is likely in the CPU cache, so it is recycled for new appends.
                 let exact = bytes.as_slice().to_vec();
                 shard.appends.recycle(std::mem::replace(&mut bytes, exact));
