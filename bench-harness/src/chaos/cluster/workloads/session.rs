@@ -106,7 +106,12 @@ impl Session {
         self.last.begun_ms = now_ms();
         let outcome = self.exchange(code, ext, body).and_then(|response| match refusal(&response) {
             Some(why) if !expected.contains(&response.code) => Err(why),
-            None if response.get("replicated") == Some("false") => Err("not replicated".to_owned()),
+            None if response.get("replicated") == Some("false") => {
+                // The broker has become a slave and changed only its own copy. A read there would mix that copy with
+                // the answers that it gets from the master.
+                self.link = None;
+                Err("not replicated".to_owned())
+            }
             _ => Ok(response),
         });
         (self.last.done_ms, self.last.failure) = (now_ms(), outcome.as_ref().err().cloned());
