@@ -624,9 +624,7 @@ impl Bench<'_> {
         backlog.create()?;
         backlog.fill(self.args.cold_gb)?;
         stop(server, Signal::SIGTERM)?;
-        if let Err(e) = std::fs::write("/proc/sys/vm/drop_caches", "1") {
-            eprintln!("failed to drop the page cache, which needs root ({e}): this drain may not be cold");
-        }
+        evict::evict(None, &self.dir().join("store/commitlog"))?;
         let server = self.started(Flush::Async, false, &[])?;
         answered_after(self.args, &server)?;
         self.warm_up()?;

@@ -49,7 +49,7 @@ impl Bench<'_> {
         let prepared = match load.method {
             Method::AsItIs => Ok(()),
             Method::Cached => run(args, load.command).map(drop),
-            Method::Evicted | Method::BesideProducer => evict(pid, &log_dir),
+            Method::Evicted | Method::BesideProducer => evict(Some(pid), &log_dir),
         };
         if let Err(error @ BenchError::Io { source, .. }) = &prepared
             && source.kind() == ErrorKind::PermissionDenied

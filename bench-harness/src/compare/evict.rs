@@ -6,11 +6,12 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-pub(super) fn evict(pid: u32, log_dir: &Path) -> Result<(), BenchError> {
+/// `pid` is the server that has the log open, unless it is stopped.
+pub(super) fn evict(pid: Option<u32>, log_dir: &Path) -> Result<(), BenchError> {
     let evicted = log_dir.canonicalize().and_then(|dir| {
         std::fs::read_dir(dir)?.try_for_each(|segment| {
             let path = segment?.path();
-            page_out(pid, &path)?;
+            pid.map_or(Ok(()), |pid| page_out(pid, &path))?;
             let file = File::open(path)?;
             file.sync_data()?;
             Ok(posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
