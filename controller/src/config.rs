@@ -45,7 +45,7 @@ const ACCEPTED: &[(&str, &str)] = &[
 listed_config! {
     /// The configuration with every default filled in.
     ControllerConfig own {
-        /// Whether the configuration file sets `listenPort`.
+        /// Whether `listenPort` is set explicitly.
         listen_port_given: bool = false;
         /// Whether the controller runs inside a NameServer and shares its configuration file.
         inside: bool = false;
@@ -120,9 +120,12 @@ impl Settings for ControllerConfig {
         &self.config_black_list
     }
 
-    fn read_from(&mut self, path: &Path, names: impl Fn(&str) -> bool) {
+    fn read_from(&mut self, path: &Path, _: impl Fn(&str) -> bool) {
         self.store_path = path.to_owned();
-        self.listen_port_given = names("listenPort");
+    }
+
+    fn note_given(&mut self, is_given: impl Fn(&str) -> bool) {
+        self.listen_port_given = is_given("listenPort");
     }
 
     fn has_data(&self) -> bool {

@@ -2,6 +2,7 @@
 //! typed values, the source of a value, and the error that reports both.
 //! Apache's servers ignore a value that they cannot parse; UringMQ reports an error.
 mod doubt;
+pub mod environment;
 pub mod file;
 mod ignored;
 pub mod key;
@@ -173,13 +174,19 @@ pub trait Settings: Listed {
     /// Called after the file at `path` has been read. `names` reports whether a key was set explicitly.
     fn read_from(&mut self, path: &Path, names: impl Fn(&str) -> bool);
 
+    /// Called when all sources have been read. `is_given` reports whether any of them set a key.
+    fn note_given(&mut self, is_given: impl Fn(&str) -> bool) {
+        let _ = is_given;
+    }
+
     /// Whether the configured paths already hold data. If so, a suspicious value causes a warning instead of preventing
     /// startup.
     fn has_data(&self) -> bool {
         false
     }
 
-    /// Loads the defaults, overridden by `file`. Also returns warnings, which the caller should log once each.
+    /// Loads the defaults, overridden by `file` and then by the [environment]. Also returns warnings, which the caller
+    /// should log once each.
     ///
     /// # Errors
     /// Fails if the file cannot be read or a value is invalid. The error for a value names its key, file and line.
@@ -203,6 +210,7 @@ pub trait Settings: Listed {
         if let Some(path) = path {
             reader.file(path, text)?;
         }
+        reader.environment()?;
         reader.finish(|_, _| Ok(()))
     }
 

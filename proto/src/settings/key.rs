@@ -120,14 +120,18 @@ impl Key {
     }
 }
 
+/// The letters and digits of a name, in lower case.
+pub(super) fn simplified(name: &str) -> String {
+    name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase()
+}
+
 /// The key that `name` is probably a misspelling of.
 pub(super) fn most_similar<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
-    let simple = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase();
     // Allow an edit distance of one per eight characters, and at most two. Compare lengths first, because `name` may be
     // huge.
-    let (text, most) = (simple(name), (name.len() / 8).min(2));
-    let near = keys.iter().filter(|known| simple(known.name).len().abs_diff(text.len()) <= most);
-    let slips = near.map(|known| (strsim::osa_distance(&simple(known.name), &text), known));
+    let (text, most) = (simplified(name), (name.len() / 8).min(2));
+    let near = keys.iter().filter(|known| simplified(known.name).len().abs_diff(text.len()) <= most);
+    let slips = near.map(|known| (strsim::osa_distance(&simplified(known.name), &text), known));
     slips.filter(|slip| slip.0 <= most).min_by_key(|slip| slip.0).map(|slip| slip.1)
 }
 

@@ -2,7 +2,7 @@
 use super::key::{Effect, most_similar};
 use super::listed::{Fault, Settings};
 use super::unmet::{self, UnrecognizedSecuritySetting};
-use super::{ConfigError, Place, doubt, ignored, readable, security};
+use super::{ConfigError, Place, doubt, environment, ignored, readable, security};
 use crate::properties;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 /// The end of the warning about a key that the server does not know.
 pub const UNKNOWN: &str = "is not a known key";
 
-/// Builds a configuration from successive sources, such as a file and command-line flags.
+/// Builds a configuration from successive sources, such as a file, the environment and command-line flags.
 pub struct Reader<C> {
     loaded: Loaded<C>,
     /// The trimmed text of each key that was given.
@@ -61,6 +61,22 @@ impl<C: Settings> Reader<C> {
         Ok(())
     }
 
+    /// Applies the keys in this process's environment variables. A variable that names no key only causes a warning,
+    /// because the environment is shared with other programs.
+    pub fn environment(&mut self) -> Result<(), ConfigError> {
+        for variable in environment::variables() {
+            match variable.key::<C>() {
+                Some(key) => self.set(key, &variable.value, Place::Environment(&variable.name))?,
+                None if !self.serves || variable.has_other_purpose() => {}
+                None => {
+                    let warning = unknown(&variable.name, variable.similar::<C>().as_deref());
+                    self.loaded.warnings.push(format!("environment variable {warning}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Sets one key, overriding earlier sources.
     pub fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), ConfigError> {
         if !self.serves && C::key(key).is_some_and(|row| row.is_guarded) {
@@ -73,7 +89,9 @@ impl<C: Settings> Reader<C> {
         }
         let bad = |why| value_error(place.clone(), key, value.trim(), why);
         let text = readable(value).map_err(bad)?;
-        if let (Some(before), Place::File { .. }) = (places.insert(key.to_owned(), place.clone()), &place) {
+        if let Some(before) = places.insert(key.to_owned(), place.clone())
+            && matches!((&before, &place), (_, Place::File { .. }) | (Place::Environment(_), Place::Environment(_)))
+        {
             warnings.push(format!("{place}: {key} was already given at {before}; the later value counts"));
         }
         if let Some(used) = config.put_within_limit(key, text).map_err(bad)? {
@@ -90,6 +108,7 @@ impl<C: Settings> Reader<C> {
         complete: impl FnOnce(&mut C, &mut Vec<String>) -> Result<(), Fault>,
     ) -> Result<Loaded<C>, ConfigError> {
         let loaded = &mut self.loaded;
+        loaded.config.note_given(|key| self.given.contains_key(key));
         if let Some((key, value, why)) = loaded.config.refusal().filter(|_| self.serves) {
             return Err(value_error(loaded.place(key), key, value, why));
         }
@@ -132,12 +151,13 @@ pub(super) fn not_honoured<C: Settings>(key: &str, value: &str, cpus: usize) -> 
     match C::ignored_default(key, cpus) {
         Some(default) if ignored::is_default(&default, value) => None,
         Some(_) => Some(format!("{key} is ignored: {}", ignored::reason(key))),
-        None => {
-            let similar = most_similar(C::keys(), key);
-            let hint = similar.map(|known| format!("; did you mean {}?", known.name)).unwrap_or_default();
-            Some(format!("{} {UNKNOWN}{hint}", key.escape_debug()))
-        }
+        None => Some(unknown(key, most_similar(C::keys(), key).map(|known| known.name))),
     }
+}
+
+fn unknown(name: &str, similar: Option<&str>) -> String {
+    let hint = similar.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
+    format!("{} {UNKNOWN}{hint}", name.escape_debug())
 }
 
 /// Adds the likely cause, such as a trailing comment, to what is wrong with a value.

@@ -2,7 +2,7 @@
 use super::key::{Effect, names_path};
 use super::listed::{IS_GUARDED, NAMES_A_PATH, Settings, UpdateError};
 use super::reader::{not_honoured, with_cause};
-use super::{doubt, file, readable, security, unmet};
+use super::{doubt, environment, file, readable, security, unmet};
 use crate::command::Response;
 use crate::properties;
 use std::collections::BTreeMap;
@@ -96,6 +96,12 @@ impl<C: Settings> Update<C> {
         }
         if let Some(used) = self.next.put_within_limit(key, value)?.filter(|_| self.notes.len() < NOTES_MAX) {
             self.notes.push(format!("{key} is clamped to {used}"));
+        }
+        if let Some(variable) =
+            environment::find(key).filter(|it| it.value.trim() != value && self.notes.len() < NOTES_MAX)
+        {
+            self.notes
+                .push(format!("the environment variable {} will override {key} at the next start", variable.name));
         }
         match effect {
             Effect::Restart => drop(self.pending.insert(key.to_owned(), value.to_owned())),
