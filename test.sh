@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
-# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md).
+# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md). `epoll:STAGE` runs it on epoll.
 # Installs missing tools if this user may, and otherwise skips what needs them. With FORBID_SKIPS=1, a skip for lack of
 # rights or tools is a failure. No stage starts after one has failed, except that KEEP_GOING=1 goes on after
 # a failure among stages that run side by side. Ends with the skips and "N passed, M failed".
@@ -21,14 +21,14 @@ HAS_FAILED=
 ulimit -Sn "$(ulimit -Hn)"
 # All processes of a user share the locked-memory limit. Under a higher one, the first servers would register their
 # buffers and leave nothing for the rings of the others.
-if locked_memory_is_limited && has locked-memory; then ulimit -l "$LOCKED_KIB"; fi
+if locked_memory_is_limited && [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; then ulimit -l "$LOCKED_KIB"; fi
 
 # stage NAME COMMAND...: prints what it is and how long it took; ends the whole run if it fails.
 stage() {
-  local name=$1 begun=$SECONDS code=0
+  local name=${STAGE_PREFIX:-}$1 begun=$SECONDS code=0
   shift
   echo "=== $name"
-  if can_run "$name"; then "$@"; fi > >(tee "$LOGS/$name.log") 2>&1 || code=$?
+  if can_run "${name#epoll:}"; then "$@"; fi > >(tee "$LOGS/$name.log") 2>&1 || code=$?
   wait "$!" # the log is complete only when tee has ended
   count "$LOGS/$name.log"
   # Rust's test harness has counted the skipped tests as passed.
@@ -144,8 +144,8 @@ lint() {
 # Limited locked memory holds the rings of only a few tests, and only if no server starts a shard on each of many cores.
 unit() {
   local threads=6 pinned=()
-  if locked_memory_is_limited; then threads=2 pinned=(taskset -c "$(two_cpus)"); fi
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" cargo test --quiet --no-fail-fast -- --skip campaign::
+  if rings_are_limited; then threads=2 pinned=(taskset -c "$(two_cpus)"); fi
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" cargo test --quiet --no-fail-fast -- --skip campaign:: "$@"
 }
 
 # The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length.
@@ -155,7 +155,7 @@ campaign() { nice -n 5 cargo test --test integration --quiet -- --nocapture "cam
 # Random sequences of operations on real brokers, compared with a model of what each group is owed.
 model() {
   local jobs=6
-  if locked_memory_is_limited; then jobs=1; fi
+  if rings_are_limited; then jobs=1; fi
   "$(server_binary)" bench model --jobs "$jobs" "$@"
 }
 
@@ -225,7 +225,7 @@ kill_loop() (
 cluster() (
   bin=$(server_binary)
   dir=${TMPDIR:-/tmp}/uringmq-cluster-$1
-  if as_root timeout $(($2 + 900)) "$bin" bench cluster --dir "$dir" --prefix "uq$1" --subnet "$(printf '10.231.%d' "'$1")" \
+  if as_root env URINGMQ_IO_BACKEND="${URINGMQ_IO_BACKEND:-}" timeout $(($2 + 900)) "$bin" bench cluster --dir "$dir" --prefix "uq$1" --subnet "$(printf '10.231.%d' "'$1")" \
     --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}"; then
     as_root rm -rf "$dir"
     echo "1 passed, 0 failed"
@@ -283,25 +283,35 @@ interop_short() { interop --only java5 --tests "$SHORT" && interop --only go --o
 # The classes that touch sends, pulls, groups, locks and retries: for the short run, and for other numbers of shards.
 SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 
+# The Rust tests that lean most on sockets, files and task order: for the short run on epoll.
+BACKEND_TESTS=(differential:: log_on_real_disk:: kill::async_flush kill::sync_flush failover::kills_of_masters)
+
 run_stage() {
   case $1 in
-    tools) stage tools tools ;;
+    epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: run_stage "${1#epoll:}" ;;
+    tools)
+      stage tools tools
+      choose_backend >"$LOGS/backend.log"
+      ;;
     format) stage format format ;;
     clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
     api) stage api api ;;
     lint) stage lint lint ;;
     tree) stage tree tree ;;
     unit) stage unit unit ;;
+    unit-short) stage unit-short unit "${BACKEND_TESTS[@]}" ;;
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
     campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
     model) stage model model --seed 1 --sequences 24 ;;
+    model-short) stage model-short model --seed 1 --sequences 6 ;;
     model-30) stage model-30 model --seconds 1800 ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
     release) stage release cargo build --release --quiet ;;
     clients) stage clients clients ;;
     install) stage install scripts/check-install ;;
     readme) stage readme scripts/check-readme ;;
+    readme-confined) stage readme-confined scripts/check-readme --confined ;;
     stores-short) stage stores-short stores --only apache-kill ;;
     stores) stage stores stores ;;
     pairs-short) stage pairs-short pairs --only ours-leads ;;
@@ -321,6 +331,7 @@ run_stage() {
     storm) stage storm storm ;;
     storm-10) stage storm-10 storm 600 ;;
     interop-short) stage interop-short interop_short ;;
+    java-short) stage java-short interop --only java5 --tests SendTest,PushTest ;;
     interop) stage interop interop --shards 2 ;;
     interop-1) stage interop-1 interop --shards 1 --split --only java5 --tests "$SHORT" ;;
     interop-3) stage interop-3 interop_3 ;;
@@ -328,6 +339,7 @@ run_stage() {
     kill-sync) stage kill-sync kill_loop SYNC_FLUSH 4 ;;
     kill-20) stage kill-20 kill_loop ASYNC_FLUSH 20 ;;
     kill-sync-20) stage kill-sync-20 kill_loop SYNC_FLUSH 20 ;;
+    kill-50) stage kill-50 kill_loop ASYNC_FLUSH 50 ;;
     kill-memory-200) stage kill-memory-200 kill_loop ASYNC_FLUSH 200 memory ;;
     chaos) stage chaos kill_loop ASYNC_FLUSH 8 chaos ;;
     chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
@@ -344,7 +356,7 @@ run_stage() {
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -352,12 +364,13 @@ run_stage() {
 }
 
 # One by one: the compiler takes every core, and the Java example has the default of 3 s for its first send.
-FIRST=(tools format tree clients lint build clippy api readme)
+FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 # Each list has its longest stages first.
-QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model campaign-short)
+QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
-RUST=(unit campaign)
+RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
+EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade)
@@ -375,13 +388,17 @@ case ${1:-} in
     export URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq}
     side_by_side 2 "${CLUSTERS[@]}"
     side_by_side 3 "${FULL[@]}"
+    side_by_side 3 "${EPOLL[@]}"
     side_by_side 5 "${SOAKS[@]}"
     # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
     run_stage differential
     # Alone: the clients keep their timeouts of 3 s.
     run_stage availability
     ;;
-  *) for name in "$@"; do run_stage "$name"; done ;;
+  *)
+    choose_backend >"$LOGS/backend.log"
+    for name in "$@"; do run_stage "$name"; done
+    ;;
 esac
 if [ -n "$HAS_FAILED" ]; then fail; fi
 echo "all stages done in $SECONDS s"

@@ -8,7 +8,7 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
 needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
-    tools | build | release | campaign* | deny) ;;
+    tools | build | release | campaign* | deny | unit | unit-short | model* | million-timers | large-tables) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git ;;
@@ -16,18 +16,17 @@ needs_of() {
     lint) echo python3 venv shellcheck npm ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
-    unit | model* | million-timers | large-tables) echo locked-memory ;;
-    kill* | chaos*) echo locked-memory python3 ;;
+    kill* | chaos*) echo python3 ;;
     cluster-upgrade) echo root ip tc git ;;
     cluster*) echo root ip tc ;;
-    deb) echo root ip dpkg-shlibdeps systemd-analyze /usr/bin/python3 ;;
-    readme) echo "locked-memory $clients ip namespaces" ;;
-    availability) echo "locked-memory $clients ip mkfs.ext4" ;;
-    install) echo "locked-memory $clients git" ;;
-    interop | interop-short | interop-3 | security*) echo "locked-memory $clients go" ;;
-    grpc | grpc-apache) echo "locked-memory $clients npm" ;;
-    operations*) echo "locked-memory $clients chromium promtool" ;;
-    *) echo "locked-memory $clients" ;;
+    deb) echo root ip dpkg-shlibdeps lintian systemd-analyze /usr/bin/python3 ;;
+    readme*) echo "$clients ip namespaces" ;;
+    availability) echo "$clients ip mkfs.ext4" ;;
+    install) echo "$clients git" ;;
+    interop | interop-short | interop-3 | security*) echo "$clients go" ;;
+    grpc | grpc-apache) echo "$clients npm" ;;
+    operations*) echo "$clients chromium promtool" ;;
+    *) echo "$clients" ;;
   esac
 }
 
@@ -37,6 +36,22 @@ LOCKED_KIB=8192
 # Whether the kernel limits the locked memory of this user. CAP_IPC_LOCK, which is bit 14, lifts the limit.
 locked_memory_is_limited() {
   [ "$(ulimit -Hl)" != unlimited ] && ! (("0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status)" >> 14 & 1))
+}
+
+# Whether the servers of this run take their rings from a locked-memory limit.
+rings_are_limited() { [ "${URINGMQ_IO_BACKEND:-}" != epoll ] && locked_memory_is_limited; }
+
+# Whether io_uring_setup succeeds. The probe is in C, because the build needs that compiler anyway.
+io_uring_is_allowed() {
+  echo 'long syscall(long, ...); int params[30]; int main(void) { return syscall(425, 2L, params) < 0; }' \
+    | cc -x c -o "$LOGS/io_uring_probe" - && "$LOGS/io_uring_probe"
+}
+
+# Runs all tests on epoll if io_uring is forbidden, or locked memory is too small for several servers at once.
+choose_backend() {
+  if [ -n "${URINGMQ_IO_BACKEND:-}" ] || has io_uring; then return; fi
+  export URINGMQ_IO_BACKEND=epoll
+  echo "skip  back end io_uring: needs io_uring and ulimit -l $LOCKED_KIB; all tests run on epoll [machine]"
 }
 
 # The API check reads rustdoc's JSON, whose format changes between Rust releases.
@@ -49,7 +64,7 @@ has() {
   case $1 in
     root) as_root true ;;
     namespaces) unshare --net true || unshare --net --map-root-user true ;;
-    locked-memory) ! locked_memory_is_limited || [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ] ;;
+    io_uring) io_uring_is_allowed && { ! locked_memory_is_limited || [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; } ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;
     rustdoc) rustdoc_format_is_known ;;
@@ -71,7 +86,6 @@ can_run() {
     case $need in
       root) lack=rights need='root or sudo without a password' ;;
       namespaces) lack=rights need='the right to create namespaces' ;;
-      locked-memory) lack=rights need="ulimit -l $LOCKED_KIB" ;;
       python3) need='Python 3.11' ;;
       venv) need="Python's venv" ;;
       rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;
@@ -91,7 +105,7 @@ install_tools() {
   for row in cc:build-essential make:build-essential git:git /usr/bin/python3:python3 venv:python3-venv \
     jdk:openjdk-17-jdk-headless mvn:maven go:golang-go ip:iproute2 tc:iproute2 strace:strace mkfs.ext4:e2fsprogs \
     shellcheck:shellcheck dpkg-shlibdeps:dpkg-dev npm:npm chromium:chromium chromium:fonts-dejavu-core \
-    systemd-analyze:systemd; do
+    systemd-analyze:systemd lintian:lintian; do
     has "${row%:*}" || [[ " ${missing[*]} " == *" ${row#*:} "* ]] || missing+=("${row#*:}")
   done
   # promtool is fetched later, which needs the package lists.

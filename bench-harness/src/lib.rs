@@ -25,11 +25,11 @@ use crate::compare::sweep;
 use crate::load::{e2e, mixed, null, pop, pull, send};
 use crate::support::error::BenchError;
 use clap::{Args, Subcommand};
-use glommio::{LocalExecutorBuilder, Placement};
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_runtime::Executor;
 
 pub use crate::support::clock::Clock;
 pub use crate::support::ports::free_port;
@@ -196,14 +196,12 @@ pub fn main(args: BenchArgs) -> i32 {
     }
 }
 
-/// Runs `work` on a glommio executor of its own, pinned to `cpu` when given.
+/// Runs `work` on an executor of its own, pinned to `cpu` when given.
 fn on_executor<T, F>(cpu: Option<usize>, work: impl FnOnce() -> F + Send + 'static) -> Result<T, BenchError>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, BenchError>> + 'static,
 {
-    let placement = cpu.map_or(Placement::Unbound, Placement::Fixed);
-    let builder = LocalExecutorBuilder::new(placement).name("bench").spin_before_park(Duration::from_micros(20));
-    let failed = |error: glommio::GlommioError<()>| BenchError::Executor(error.to_string());
-    builder.spawn(work).map_err(failed)?.join().map_err(failed)?
+    let run = |executor: Executor| executor.cpu(cpu).spin_before_park(Duration::from_micros(20)).run(work);
+    Executor::for_tool("bench").and_then(run).map_err(|error| BenchError::Executor(error.to_string()))?
 }

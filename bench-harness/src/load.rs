@@ -16,7 +16,6 @@ pub(crate) mod send;
 use crate::support::error::BenchError;
 use crate::support::peer::{Half, Outgoing, dial, mix, write_commit, write_send};
 use crate::support::report::{MEASURING, Tally, Totals};
-use glommio::timer::Timer;
 use std::cell::{Cell, Ref, RefCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -26,6 +25,7 @@ use uringmq_proto::message::{BatchItem, UniqKeys, prop, push_batch_item, push_pr
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_runtime::{Timer, spawn_local};
 
 /// How long to wait for outstanding responses after the last request.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -188,7 +188,7 @@ impl Load {
             });
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
-        let _refilling = glommio::spawn_local(self.clone().refill(lanes.clone(), refills));
+        let _refilling = spawn_local(self.clone().refill(lanes.clone(), refills));
         self.started.set(Instant::now());
         let pacer = match self.plan.pace {
             Pace::Closed(inflight) => {
@@ -200,7 +200,7 @@ impl Load {
             Pace::Open(rate) => {
                 let each = self.plan.batch as f64 * 1e9 / rate;
                 let (load, lanes) = (self.clone(), lanes.clone());
-                Some(glommio::spawn_local(async move { load.pace(&lanes, each).await }))
+                Some(spawn_local(async move { load.pace(&lanes, each).await }))
             }
         };
         self.watch_until_the_end(watch).await?;

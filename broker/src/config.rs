@@ -7,10 +7,12 @@
 //! - `values.rs` parses and formats values.
 //! - `machine.rs` provides the machine information that defaults depend on.
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
+//! - `io_mode.rs` holds what `ioBackend` came to on this machine.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
 mod address_server;
 mod grpc;
+mod io_mode;
 mod keys;
 mod machine;
 pub(crate) mod memory;
@@ -25,6 +27,7 @@ mod tests;
 mod values;
 
 pub use grpc::GrpcConfig;
+pub(crate) use io_mode::IoMode;
 pub use keys::BrokerConfig;
 pub use machine::{Address, Machine};
 pub use rates::Rates;
@@ -109,9 +112,9 @@ impl Settings for BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// Loads the configuration, and returns it with warnings for the caller to log. The file overrides the defaults.
-    /// `NAMESRV_ADDR` applies if the file names no NameServer. The `-n` flag overrides both, whatever its position on
-    /// the command line.
+    /// Loads the configuration, and returns it with warnings for the caller to log. The file overrides the defaults,
+    /// and `URINGMQ_` variables override the file. `NAMESRV_ADDR` applies if neither names a NameServer. The `-n` flag
+    /// overrides all of them, whatever its position on the command line.
     pub fn load(
         file: Option<&Path>,
         namesrv_flag: Option<&str>,
@@ -178,6 +181,7 @@ impl BrokerConfig {
         more: &dyn Fn(&mut Reader<BrokerConfig>) -> Result<(), ConfigError>,
     ) -> Result<Loaded<BrokerConfig>, ConfigError> {
         reader.file(path.unwrap_or(Path::new("-")), text)?;
+        reader.environment()?;
         reader.config().path = path.map(Path::to_owned);
         if let Some(addr) = machine.namesrv_addr.as_deref().filter(|text| !text.trim().is_empty())
             && reader.config().namesrv_addr.0.is_empty()

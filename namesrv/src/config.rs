@@ -7,6 +7,7 @@ use std::sync::Arc;
 use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
+use uringmq_runtime::IoBackend;
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that are accepted but have no effect, with their defaults. They configure the Java server's thread
@@ -73,12 +74,16 @@ listed_config! {
     "notifyMinBrokerIdChanged" => notify_min_broker_id_changed: bool = false, AtOnce;
     /// Serves no routes for `waitSecondsForService` after the start.
     "needWaitForService" => wait_for_service: bool = false, AtOnce;
+    /// UringMQ only. `/readyz` fails until a broker has registered, for at most `waitSecondsForService` after the start.
+    "readinessNeedsRoutes" => readiness_needs_routes: bool = false, AtOnce;
     /// See `needWaitForService`.
     "waitSecondsForService" => wait_seconds: u64 = 45, AtOnce;
     /// A registration removes the broker from the routes of topics that it no longer lists.
     "deleteTopicWithBrokerRegistration" => delete_topic_with_broker_registration: bool = false, AtOnce;
     /// More keys, separated by `;`, that a request may not change.
     "configBlackList" => config_black_list: String = "configBlackList;configStorePath;kvConfigPath".to_owned(), Restart;
+    /// UringMQ only. `auto` uses io_uring where it can, and otherwise warns and falls back to epoll.
+    "ioBackend" => io_backend: IoBackend = IoBackend::Auto, Restart;
     /// A connection without traffic for this long is closed.
     "serverChannelMaxIdleTimeSeconds" => idle_seconds: u64 = 120, Restart, 1..;
 }

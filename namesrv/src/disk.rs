@@ -10,6 +10,7 @@ use std::rc::Rc;
 use thiserror::Error;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::wake::Progress;
+use uringmq_runtime::{blocking, spawn_local};
 
 /// Why a file could not be loaded.
 #[derive(Debug, Error)]
@@ -86,7 +87,7 @@ impl Saver {
     pub fn submit(self: &Rc<Self>, path: &Path, bytes: Vec<u8>, done: impl FnOnce(&Result<(), String>) + 'static) {
         self.jobs.borrow_mut().push(Job { path: path.to_owned(), bytes, done: Box::new(done) });
         if !self.running.replace(true) {
-            glommio::spawn_local(self.clone().work()).detach();
+            spawn_local(self.clone().work()).detach();
         }
     }
 
@@ -113,7 +114,7 @@ impl Saver {
                 }
                 let (path, bytes) = (paths[newest].clone(), std::mem::take(&mut jobs[newest].bytes));
                 let saving = move || save(&path, &bytes).map_err(|error| format!("{}: {error}", path.display()));
-                let outcome = glommio::executor().spawn_blocking(saving).await;
+                let outcome = blocking::in_order(saving).await;
                 for at in (0..=newest).filter(|at| paths[*at] == paths[newest]) {
                     outcomes[at] = Some(outcome.clone());
                 }
@@ -128,7 +129,7 @@ impl Saver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use glommio::LocalExecutor;
+    use uringmq_runtime::Executor;
 
     fn text(bytes: &[u8]) -> Result<String, String> {
         let text = String::from_utf8_lossy(bytes).into_owned();
@@ -166,14 +167,13 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("store");
         let (one, two) = (dir.join("one"), dir.join("two"));
-        let order = Rc::new(RefCell::new(Vec::new()));
-        let (sender, receiver) = (order.clone(), order.clone());
-        LocalExecutor::default().run(async {
+        let test = move || async move {
+            let order = Rc::new(RefCell::new(Vec::new()));
             let saver = Rc::new(Saver::default());
             let (last, all_done) = flume::bounded(1);
             for n in 0..10 {
                 let path = if n % 3 == 0 { &two } else { &one };
-                let (order, last) = (sender.clone(), last.clone());
+                let (order, last) = (order.clone(), last.clone());
                 saver.submit(path, format!("good {n}").into_bytes(), move |outcome| {
                     assert_eq!(outcome, &Ok(()));
                     order.borrow_mut().push(n);
@@ -190,7 +190,8 @@ mod tests {
                 last.send(()).unwrap();
             });
             all_done.recv_async().await.unwrap();
-        });
-        assert_eq!(*receiver.borrow(), (0..10).collect::<Vec<_>>());
+            assert_eq!(*order.borrow(), (0..10).collect::<Vec<_>>());
+        };
+        Executor::for_tool("test").unwrap().run(test).unwrap();
     }
 }

@@ -13,8 +13,6 @@ pub use config::NamesrvConfig;
 
 use disk::{DiskError, Saver};
 use futures_lite::future::or;
-use glommio::sync::Semaphore;
-use glommio::timer::Timer;
 use kv::Kv;
 use route_table::{MinIdNotice, RouteTable};
 use std::cell::{Cell, RefCell};
@@ -39,6 +37,7 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::{Executor, Semaphore, Timer, blocking, spawn_local};
 use uringmq_security::Transport;
 use uringmq_security::tls::TlsError;
 
@@ -174,8 +173,11 @@ impl Namesrv {
 
     /// Whether `needWaitForService` still withholds routes.
     fn waits_for_brokers(&self) -> bool {
-        let config = self.config.borrow();
-        config.wait_for_service && self.started.elapsed().as_secs() < config.wait_seconds
+        self.config.borrow().wait_for_service && self.has_just_started()
+    }
+
+    fn has_just_started(&self) -> bool {
+        self.started.elapsed().as_secs() < self.config.borrow().wait_seconds
     }
 
     /// Saves the key-value table, and responds to the request once the write has succeeded or failed.
@@ -188,9 +190,9 @@ impl Namesrv {
     fn save_config(&self, changes: Changes, ask: &Ask<'_>) {
         let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
         let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let _writing = file.acquire_permit(1).await;
-            let response = glommio::executor().spawn_blocking(move || changes.save(Some(&path))).await;
+            let response = blocking::in_order(move || changes.save(Some(&path))).await;
             response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
             if !oneway {
                 conn.respond(opaque, &response);
@@ -283,12 +285,12 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let open = move || {
         Transport::load_for("NameServer", &security, addr.ip(), "register brokers and change its configuration")
     };
-    let opened = glommio::executor().spawn_blocking(open).await;
+    let opened = blocking::in_order(open).await;
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
     let bound = listener::bind(addr).map_err(|source| StartError::Bind { addr, source })?;
     let addr = bound.addr;
     let path = config.kv_path.clone();
-    let (kv, warning) = glommio::executor().spawn_blocking(move || disk::load(&path, Kv::decode)).await?;
+    let (kv, warning) = blocking::in_order(move || disk::load(&path, Kv::decode)).await?;
     if let Some(warning) = warning {
         warn!("{warning}");
     }
@@ -299,7 +301,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let spread = Spread::new(1);
     let behind = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 task.await;
                 drop(pass);
             })
@@ -348,11 +350,13 @@ pub fn run(
     stop: impl Future<Output = ()> + Send + 'static,
     ready: impl FnOnce(SocketAddr) + Send + 'static,
 ) -> i32 {
-    let executor = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
-        .name("namesrv")
-        .ring_depth(RING_DEPTH)
-        .io_memory(IO_MEMORY_BYTES)
-        .spawn(move || async move {
+    let selection = match config.io_backend.select(1) {
+        Ok(selection) => selection,
+        Err(why) => return failed(&why.refusal()),
+    };
+    selection.fallback_warning().iter().for_each(|warning| warn!("{warning}"));
+    let served =
+        Executor::new(selection.backend, "namesrv").rings(RING_DEPTH, IO_MEMORY_BYTES).run(move || async move {
             let gate = Gate::new();
             ready(start(config, gate.clone()).await?);
             stop.await;
@@ -360,9 +364,8 @@ pub fn run(
             gate.drained().await;
             Ok::<(), StartError>(())
         });
-    match executor.map(glommio::ExecutorJoinHandle::join) {
-        Ok(Ok(Ok(()))) => 0,
-        Ok(Ok(Err(error))) => failed(&error),
+    match served {
+        Ok(Ok(())) => 0,
         Ok(Err(error)) => failed(&error),
         Err(error) => failed(&error),
     }

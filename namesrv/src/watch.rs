@@ -6,6 +6,7 @@ use std::rc::Rc;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_monitor::watch::Seen;
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::Backend;
 
 pub(crate) async fn answer_until_closed(server: Rc<Namesrv>, addr: SocketAddr, gate: Rc<Gate>) {
     let watch = server.config.borrow().monitor.watch.clone();
@@ -24,7 +25,16 @@ fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
     metrics.set(m::NAMESRV_TOPICS, topics as f64);
     metrics.set(m::NAMESRV_CONNECTIONS, server.conns.count() as f64);
     metrics.set(m::NAMESRV_REQUESTS, server.requests.get() as f64);
-    let unready =
-        server.waits_for_brokers().then(|| "the NameServer waits for brokers (needWaitForService)".to_owned());
+    metrics.add(m::IO_BACKEND, &[Backend::current().name()], 1.0);
+    let unready = unready(server, brokers).map(str::to_owned);
     Seen { unready, transport: server.transport.clone(), metrics, ..Seen::default() }
+}
+
+/// Why `/readyz` fails while so many `brokers` are registered.
+fn unready(server: &Namesrv, brokers: usize) -> Option<&'static str> {
+    if server.waits_for_brokers() {
+        return Some("the NameServer waits for brokers (needWaitForService)");
+    }
+    let lacks_routes = brokers == 0 && server.config.borrow().readiness_needs_routes && server.has_just_started();
+    lacks_routes.then_some("no broker has registered yet (readinessNeedsRoutes)")
 }

@@ -1,5 +1,5 @@
 //! Networking that does not need io_uring. [`client`] is the logic of every remoting client, and does no I/O.
-//! [`blocking`] and [`tokio`] add sockets to it. The driver for glommio is the crate `uringmq-remoting`.
+//! [`blocking`] and [`tokio`] add sockets to it. The driver for shards is the crate `uringmq-remoting`.
 //!
 //! The modules are layers, listed from the lowest.
 #[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))] // `client` also runs on shards.

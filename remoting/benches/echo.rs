@@ -2,7 +2,6 @@
 //!
 //! On a busy machine, compare CPU time rather than the rate. Each request has the header fields of a small send and a
 //! 100-byte body. Each response has the header fields of a send response.
-use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -12,6 +11,8 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::Executor;
+use uringmq_runtime::spawn_local;
 
 const SECONDS: u64 = 2;
 
@@ -29,13 +30,13 @@ impl Service for Answerer {
 fn main() {
     let bound = listener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
     let addr = bound.addr;
-    let server = LocalExecutorBuilder::new(Placement::Fixed(0)).spawn(move || async move {
+    let server = Executor::for_tool("server").expect("a back end").cpu(Some(0)).spawn(move || async move {
         let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-        glommio::spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+        spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
         listener::serve(spread, 0, conns, Rc::new(Answerer), Limits::default(), gate).await;
     });
     let server = server.expect("an executor");
-    let client = LocalExecutorBuilder::new(Placement::Fixed(1)).spawn(move || async move {
+    let client = Executor::for_tool("client").expect("a back end").cpu(Some(1)).spawn(move || async move {
         for (conns, inflight) in [(1, 1), (1, 32), (1, 256), (8, 32), (8, 256)] {
             let (all, mine) = (cpu(libc::CLOCK_PROCESS_CPUTIME_ID), cpu(libc::CLOCK_THREAD_CPUTIME_ID));
             let (requests, rate) = measure(addr, conns, inflight).await;
@@ -76,7 +77,7 @@ async fn measure(addr: std::net::SocketAddr, conns: usize, inflight: usize) -> (
             connect(addr, &table, Rc::new(NoService), Limits::default(), wait).await.expect("the server listens");
         for queue in 0..inflight {
             let (conn, done) = (conn.clone(), done.clone());
-            tasks.push(glommio::spawn_local(async move {
+            tasks.push(spawn_local(async move {
                 let ext = [("a", "group".into()), ("b", "SomeTopic".into()), ("e", queue.to_string().into())];
                 while Instant::now() < until {
                     conn.call(310, &ext, &[b'x'; 100], wait).await.expect("an answer");

@@ -1,12 +1,14 @@
 //! The client side of one connection. It sends requests to a peer and passes the peer's requests to a service.
 use crate::connection::{self, CallError, Conn, Conns, Start};
 use crate::{Limits, Service, greeting};
-use glommio::net::TcpStream;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, Response};
+use uringmq_runtime::net::Stream;
+use uringmq_runtime::spawn_local;
 use uringmq_security::tls::Purpose;
 
 /// Connects and runs the connection as a detached task of this executor.
@@ -23,17 +25,17 @@ pub async fn connect<S: Service>(
 ) -> Result<Rc<Conn>, CallError> {
     let failed = |source| CallError::Connect { peer, source };
     let timeout = timeout.max(Duration::from_millis(1));
-    let mut stream = TcpStream::connect_timeout(peer, timeout).await.map_err(|error| failed(error.into()))?;
+    let mut stream = Stream::connect(peer, timeout).await.map_err(failed)?;
     let transport = conns.transport();
     let tls = transport.as_ref().map_or(Ok(None), |transport| transport.client_session(Purpose::Remoting, peer.ip()));
     let mut tls = tls.map_err(failed)?;
     if let Some(session) = &mut tls {
-        let shaken = glommio::timer::timeout(timeout, async { Ok(greeting::handshake(session, &mut stream).await?) });
-        shaken.await.map_err(|error| failed(error.into()))?;
+        let shaken = uringmq_runtime::timeout(timeout, greeting::secure(session, &mut stream)).await;
+        shaken.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())).map_err(failed)?;
     }
     let conn = connection::open(stream, conns, &limits, transport).map_err(failed)?;
     tls.into_iter().for_each(|session| conn.set_tls(session));
-    glommio::spawn_local(connection::drive(conn.clone(), conns.clone(), service, Start::With(Vec::new()))).detach();
+    spawn_local(connection::drive(conn.clone(), conns.clone(), service, Start::With(Vec::new()))).detach();
     Ok(conn)
 }
 

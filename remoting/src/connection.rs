@@ -17,15 +17,12 @@ use crate::{ConnId, Limits, Service};
 use backlog::{Backlog, SOCKET_BYTES};
 use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
-use glommio::net::TcpStream;
-use glommio::timer::Timer;
 use pressure::{ConnectionUsage, ROUND};
 use reader::{End, Reader};
 use shared::Shared;
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +34,8 @@ use tracing::debug;
 use uringmq_base::wake::{Event, WaitQueue};
 use uringmq_net::client::Request;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
+use uringmq_runtime::net::Stream;
+use uringmq_runtime::{Timer, spawn_local};
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Session;
@@ -93,7 +92,7 @@ pub struct Conn {
     calls: Waiters,
     phase: Cell<Phase>,
     /// `None` once the connection has ended. The read and write tasks borrow it only for the duration of a poll.
-    socket: RefCell<Option<TcpStream>>,
+    socket: RefCell<Option<Stream>>,
     tls: RefCell<Option<Session>>,
     /// For an outgoing connection, the transport whose credentials sign its requests.
     signer: Option<Arc<Transport>>,
@@ -481,10 +480,7 @@ impl Conn {
 
     fn with_socket<T>(&self, call: impl FnOnce(&socket2::Socket) -> io::Result<T>) -> io::Result<T> {
         let socket = self.socket.borrow();
-        let socket = socket.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        // SAFETY: the descriptor is owned by `socket`, which is borrowed for longer than `fd` lives.
-        let fd = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) };
-        call(&socket2::SockRef::from(&fd))
+        call(&socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.socket())
     }
 
     pub(crate) async fn closing(&self) {
@@ -531,17 +527,23 @@ impl std::fmt::Debug for Conn {
     }
 }
 
-/// Serves an accepted or connected socket until it closes. Dispatches requests to `service`, and responses to their
-/// callers.
-pub async fn run<S: Service>(stream: TcpStream, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
-    run_for(None, stream, shard, conns, service, limits).await;
+/// Serves an accepted or connected socket of glommio's until it closes. Dispatches requests to `service`, and responses
+/// to their callers.
+pub async fn run<S: Service>(
+    stream: glommio::net::TcpStream,
+    shard: u16,
+    conns: Rc<Conns>,
+    service: Rc<S>,
+    limits: Limits,
+) {
+    run_for(None, stream.into(), shard, conns, service, limits).await;
 }
 
 /// Like [`run`]. `party` is set for an in-process connection, which has no TCP options, PROXY protocol header or TLS
 /// handshake.
 pub(crate) async fn run_for<S: Service>(
     party: Option<Party>,
-    stream: TcpStream,
+    stream: Stream,
     shard: u16,
     conns: Rc<Conns>,
     service: Rc<S>,
@@ -571,18 +573,18 @@ pub(crate) async fn run_for<S: Service>(
 
 /// Wraps a connected socket in a `Conn`, and registers it in `conns`.
 pub(crate) fn open(
-    stream: TcpStream,
+    stream: Stream,
     conns: &Rc<Conns>,
     limits: &Limits,
     signer: Option<Arc<Transport>>,
 ) -> io::Result<Rc<Conn>> {
-    stream.set_nodelay(true)?;
+    stream.socket().set_tcp_nodelay(true)?;
     let ends = (canonical(stream.peer_addr()?), canonical(stream.local_addr()?));
     Ok(register(stream, ends, conns, limits, signer))
 }
 
 fn register(
-    stream: TcpStream,
+    stream: Stream,
     (peer, local): (SocketAddr, SocketAddr),
     conns: &Rc<Conns>,
     limits: &Limits,
@@ -638,7 +640,7 @@ pub(crate) enum Start {
 pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service: Rc<S>, start: Start) {
     service.on_open(&conn);
     let writing = conn.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         writer::run(writing.clone()).await;
         writing.write_ended.set(true);
         writing.closing.wake_all();

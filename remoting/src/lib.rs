@@ -1,4 +1,4 @@
-//! Framed connections on glommio, used by the broker, the NameServer and UringMQ's own clients. This crate handles
+//! Framed connections on either I/O back end, used by the broker, the NameServer and UringMQ's own clients. This crate handles
 //! sockets, frames and commands, but does not interpret the commands.
 //!
 //! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other
@@ -16,6 +16,7 @@ pub mod stop;
 #[doc(hidden)]
 #[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
 pub mod task;
+#[doc(hidden)]
 pub mod turn;
 
 use connection::Conn;

@@ -7,13 +7,11 @@ use crate::party::Party;
 use crate::stop::Gate;
 use crate::{Limits, Service};
 use futures_lite::future::or;
-use glommio::net::{AcceptedTcpStream, TcpListener, TcpStream};
-use glommio::timer::Timer;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,6 +19,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_proto::refusal_log::RefusalLog;
+use uringmq_runtime::net::{Accepted, Listener, Stream};
+use uringmq_runtime::{Timer, spawn_local};
 
 const BACKLOG: i32 = 1024;
 /// The maximum number of accepted sockets queued for one shard.
@@ -197,7 +197,7 @@ fn bind_once(addr: SocketAddr) -> std::io::Result<Bound> {
 pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
     let mut accepting = Accepting::new(bound, gate);
     let mut refusals = RefusalLog::default();
-    while let Some(stream) = accepting.next().await {
+    while let Some(stream) = accepting.accept().await {
         match Seat::take() {
             Ok(seat) => {
                 let (lane, counted) = spread.assign(seat);
@@ -205,9 +205,9 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
                 assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
             }
             Err(why) => {
-                let stream = stream.bind_to_executor();
+                let peer = stream.bind_to_executor().and_then(|stream| stream.peer_addr());
                 let line = || {
-                    let peer = stream.peer_addr().map_or("a client".to_owned(), |peer| peer.to_string());
+                    let peer = peer.map_or("a client".to_owned(), |peer| peer.to_string());
                     format!("closed the connection of {peer}: {why}")
                 };
                 if let Some(line) = refusals.paced(Instant::now(), line) {
@@ -228,7 +228,7 @@ pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: 
 
 /// Accepts sockets on this executor until the gate closes. It does no framing, so other protocols can use it too.
 pub struct Accepting {
-    listener: TcpListener,
+    listener: Listener,
     addr: SocketAddr,
     gate: Rc<Gate>,
     exhausted: bool,
@@ -236,16 +236,24 @@ pub struct Accepting {
 
 impl Accepting {
     pub fn new(bound: Bound, gate: Rc<Gate>) -> Self {
-        // SAFETY: `into_raw_fd` gives up the only ownership of a listening socket; the glommio listener takes it over.
-        let listener = unsafe { TcpListener::from_raw_fd(bound.socket.into_raw_fd()) };
+        let listener = Listener::adopt(bound.socket).expect("the kernel has the memory to watch a listener");
         Accepting { listener, addr: bound.addr, gate, exhausted: false }
+    }
+
+    /// As [`Accepting::accept`], for a program that runs a glommio executor.
+    #[doc(hidden)]
+    pub async fn next(&mut self) -> Option<glommio::net::AcceptedTcpStream> {
+        match self.accept().await? {
+            Accepted::IoUring(stream) => Some(stream),
+            Accepted::Epoll(_) => panic!("a socket of glommio's needs an io_uring executor"),
+        }
     }
 
     /// Waits for the next connection, or returns `None` once the gate is closed. Pauses and retries while file
     /// descriptors or memory are exhausted.
-    pub async fn next(&mut self) -> Option<AcceptedTcpStream> {
+    pub async fn accept(&mut self) -> Option<Accepted> {
         loop {
-            let accepted = or(async { Some(self.listener.shared_accept().await) }, async {
+            let accepted = or(async { Some(self.listener.accept().await) }, async {
                 self.gate.closed().await;
                 None
             });
@@ -255,7 +263,6 @@ impl Accepting {
                     return Some(stream);
                 }
                 Err(error) => {
-                    let error = std::io::Error::from(error);
                     if !is_exhaustion(&error) {
                         // The peer went away before it was accepted; the listener itself is sound.
                         debug!(%error, "accept on {}", self.addr);
@@ -296,7 +303,7 @@ pub async fn serve<S: Service>(
         });
         let Some((handed, counted)) = handed.await else { break };
         let (conns, service, limits) = (conns.clone(), service.clone(), limits.clone());
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             handed.run(shard, conns, service, limits).await;
             drop(counted);
         })
@@ -312,7 +319,7 @@ pub async fn serve<S: Service>(
 
 /// A socket on its way to a shard.
 pub(crate) enum QueuedSocket {
-    Accepted(AcceptedTcpStream),
+    Accepted(Accepted),
     Local(UnixStream, Party),
     /// The socket of a detached connection, its peer address, and the frames already read from it.
     Resumed(OwnedFd, SocketAddr, Vec<u8>),
@@ -322,21 +329,20 @@ impl QueuedSocket {
     async fn run<S: Service>(self, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
         let (stream, party) = match self {
             QueuedSocket::Accepted(stream) => (stream.bind_to_executor(), None),
-            QueuedSocket::Local(stream, party) => (stream_of(stream.into()), Some(party)),
+            QueuedSocket::Local(stream, party) => (Stream::adopt(stream.into()), Some(party)),
             QueuedSocket::Resumed(socket, peer, unread) => {
                 conns.shard.set(shard);
-                let Ok(conn) = connection::open(stream_of(socket), &conns, &limits, None) else { return };
+                let opened = Stream::adopt(socket).and_then(|stream| connection::open(stream, &conns, &limits, None));
+                let Ok(conn) = opened else { return };
                 conn.set_peer(peer);
                 return connection::drive(conn, conns, service, Start::With(unread)).await;
             }
         };
-        connection::run_for(party, stream, shard, conns, service, limits).await;
+        match stream {
+            Ok(stream) => connection::run_for(party, stream, shard, conns, service, limits).await,
+            Err(error) => warn!(%error, "closed a connection that epoll cannot watch; see fs.epoll.max_user_watches"),
+        }
     }
-}
-
-fn stream_of(socket: OwnedFd) -> TcpStream {
-    // SAFETY: `into_raw_fd` gives up the only ownership of a connected stream socket; the glommio stream takes it over.
-    unsafe { TcpStream::from_raw_fd(socket.into_raw_fd()) }
 }
 
 /// Counts one connection of a shard until it ends.

@@ -5,13 +5,14 @@
 //! the executor thread's CPU time per record in ns, and percentiles of one group's write time in us. CPU time is given
 //! in total and for placing records alone; other load on the machine does not distort it. `cargo test --benches` runs a
 //! small version.
-use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::record::{NewRecord, encode};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+use uringmq_runtime::Executor;
+use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::{Appender, Keeper};
 use uringmq_store::io::glommio::GlommioIo;
@@ -23,12 +24,12 @@ struct Options {
     quick: bool,
     drain_only: bool,
     dir: PathBuf,
-    placement: Placement,
+    cpu: Option<usize>,
 }
 
 fn main() {
     let options = options();
-    let executor = LocalExecutorBuilder::new(options.placement.clone()).spin_before_park(Duration::from_micros(0));
+    let executor = Executor::for_tool("bench").expect("a back end").cpu(options.cpu);
     let run = executor.spawn(move || async move { measure(&options).await }).expect("an executor");
     run.join().expect("the measurement ends");
 }
@@ -37,20 +38,18 @@ fn options() -> Options {
     let mut quick = cfg!(debug_assertions);
     let mut drain_only = false;
     let mut dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
-    let mut placement = Placement::Unbound;
+    let mut cpu = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--quick" | "--test" => quick = true,
             "--drain" => drain_only = true,
             "--dir" => dir = args.next().expect("--dir takes a directory").into(),
-            "--cpu" => {
-                placement = Placement::Fixed(args.next().and_then(|n| n.parse().ok()).expect("--cpu takes a number"))
-            }
+            "--cpu" => cpu = Some(args.next().and_then(|n| n.parse().ok()).expect("--cpu takes a number")),
             _ => {} // Ignore the arguments that cargo adds.
         }
     }
-    Options { quick, drain_only, dir: dir.join(format!("append-bench-{}", std::process::id())), placement }
+    Options { quick, drain_only, dir: dir.join(format!("append-bench-{}", std::process::id())), cpu }
 }
 
 fn config(root: &Path, warm: bool, quick: bool) -> StoreConfig {
@@ -119,11 +118,11 @@ fn one_record() -> Vec<u8> {
 }
 
 /// Spawns a task that runs log maintenance steps until `stop` is set, like the writer's background task.
-fn keep(keeper: Keeper<GlommioIo>, stop: Rc<Cell<bool>>) -> glommio::task::JoinHandle<()> {
-    glommio::spawn_local(async move {
+fn keep(keeper: Keeper<GlommioIo>, stop: Rc<Cell<bool>>) -> uringmq_runtime::JoinHandle<()> {
+    spawn_local(async move {
         while !stop.get() {
             if !keeper.step().await.expect("a step") {
-                glommio::timer::sleep(Duration::from_millis(2)).await;
+                sleep(Duration::from_millis(2)).await;
             }
         }
     })
@@ -145,7 +144,7 @@ async fn append(options: &Options, group: usize, warm: bool, durable: bool) {
     let keeper = keep(log.keeper(), stop.clone());
     if warm && !options.quick {
         // Give the keeper time to write zeros ahead of the tail, as on an idle broker.
-        glommio::timer::sleep(Duration::from_millis(500)).await;
+        sleep(Duration::from_millis(500)).await;
     }
     let mut record = one_record();
     let lens = [record.len() as u32];
@@ -215,7 +214,7 @@ async fn drain(options: &Options) {
             sum = out.iter().step_by(61).fold(sum, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
             if ahead && reader.wants_ahead().is_some() {
                 let reader = reader.clone();
-                glommio::spawn_local(async move { reader.read_ahead().await }).detach();
+                spawn_local(async move { reader.read_ahead().await }).detach();
             }
         }
         let cpu = (cpu_time() - cpu).as_nanos() as f64 / places.len() as f64;

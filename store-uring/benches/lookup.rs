@@ -1,10 +1,10 @@
 //! Measures consume queue lookups: the 32 entries of a pull at random offsets, from memory and from files, and lookup
 //! by timestamp. Run with `cargo bench -p uringmq-store --bench lookup`. Under `cargo test` it runs only a few rounds,
 //! to check that it still works.
-use glommio::LocalExecutorBuilder;
 use std::path::PathBuf;
 use std::time::Instant;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
+use uringmq_runtime::Executor;
 use uringmq_store::consume_queue::{Appended, ConsumeQueue, Entry};
 use uringmq_store::io::glommio::GlommioIo;
 
@@ -24,7 +24,7 @@ fn main() {
     let full = std::env::args().any(|arg| arg == "--bench");
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory for this run");
     let at = dir.path().join("queue");
-    let run = LocalExecutorBuilder::default().spawn(move || async move { measure(at, full).await });
+    let run = Executor::for_tool("bench").expect("a back end").spawn(move || async move { measure(at, full).await });
     run.expect("an executor").join().expect("the measurement ends");
 }
 

@@ -5,11 +5,11 @@
 //! DIR]`. The directory (default: `tmp` in the target directory) must be on the disk to be measured. `--cold` drops the
 //! page cache before each open (requires root). Each output line shows the wall time of the open and how much of the
 //! log it read. `cargo test --benches` runs a small version.
-use glommio::{LocalExecutorBuilder, Placement};
 use std::path::PathBuf;
 use std::time::Instant;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
+use uringmq_runtime::Executor;
 use uringmq_store::checkpoint::{self, Checkpoint};
 use uringmq_store::commit_log::Appender;
 use uringmq_store::consume_queue::{ConsumeQueue, Entry};
@@ -75,7 +75,7 @@ fn config(options: &Options) -> StoreConfig {
 
 fn main() {
     let options = options();
-    let executor = LocalExecutorBuilder::new(Placement::Unbound);
+    let executor = Executor::for_tool("bench").expect("a back end");
     let run = executor.spawn(move || async move { measure(&options).await }).expect("an executor");
     run.join().expect("the measurement ends");
 }

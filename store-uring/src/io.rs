@@ -1,8 +1,11 @@
 //! The I/O abstraction. Everything that can differ between two runs goes through it, including the clock. It has two
-//! implementations: `GlommioIo` (production) and `SimIo` (the simulated disk, feature `sim`).
+//! implementations: `GlommioIo` (production, on io_uring or epoll) and `SimIo` (the simulated disk, feature `sim`).
 pub mod blocks;
 mod cached_reads;
+pub mod direct;
 pub mod glommio;
+mod pages;
+mod plain;
 #[cfg(not(feature = "seeded-bugs"))]
 pub(crate) mod seeded;
 #[cfg(feature = "seeded-bugs")]
@@ -10,6 +13,7 @@ pub mod seeded;
 pub mod shared;
 #[cfg(feature = "sim")]
 pub mod sim;
+mod space;
 pub(crate) mod together;
 pub mod turn;
 
@@ -31,8 +35,8 @@ pub enum Access {
     CreateNew,
 }
 
-/// Options for opening a file. `direct` selects `O_DIRECT`, which requires buffers and offsets aligned to [`ALIGN`].
-/// Otherwise I/O goes through the page cache and needs no alignment.
+/// Options for opening a file. `direct` selects `O_DIRECT` where the filesystem has it, and requires buffers and offsets
+/// aligned to [`ALIGN`]. Otherwise I/O goes through the page cache and needs no alignment.
 #[derive(Clone, Copy, Debug)]
 pub struct Open {
     pub access: Access,

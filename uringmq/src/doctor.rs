@@ -2,7 +2,8 @@
 use std::path::Path;
 use uringmq_admin::cli::Check;
 use uringmq_broker::config::{BrokerConfig, Machine};
-use uringmq_broker::start_checks;
+use uringmq_broker::start_checks::{self, StartError};
+use uringmq_runtime::{Backend, IoBackend};
 use uringmq_store::commit_log::known_dirs;
 
 pub fn check_file(file: &Path) -> Vec<Check> {
@@ -20,28 +21,39 @@ pub fn check_file(file: &Path) -> Vec<Check> {
         Ok(warnings) => checks.extend(warnings.into_iter().map(|warning| Check::warn("commit log", warning, ""))),
         Err(error) => checks.push(Check::fail("commit log", error.to_string(), "")),
     }
-    let mut outcomes = [
-        ("io_uring", start_checks::io_uring().map(|()| None)),
-        ("locked memory", start_checks::locked_memory(config.shard_count(machine.cpus))),
-        ("open files", Ok(start_checks::open_files())),
-    ]
-    .into_iter()
-    .map(|(subject, outcome)| (subject.to_owned(), outcome))
-    .collect::<Vec<_>>();
+    checks.extend(of_backend(config.io_backend, config.shard_count(machine.cpus)));
+    checks.push(judged("open files", Ok(start_checks::open_files())));
     for dir in dirs.all() {
         // Do not create a missing directory. Test its nearest existing ancestor, which is on the same filesystem.
         let existing = dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
         let subject =
             if dirs.are_several() { format!("direct I/O in {}", dir.display()) } else { "direct I/O".to_owned() };
-        outcomes.push((subject, start_checks::direct_io(existing)));
-    }
-    for (subject, outcome) in outcomes {
-        let subject = subject.as_str();
-        checks.push(match outcome {
-            Ok(None) => Check::ok(subject, "is sufficient".to_owned()),
-            Ok(Some(warning)) => Check::warn(subject, warning, ""),
-            Err(error) => Check::fail(subject, error.to_string(), ""),
-        });
+        checks.push(judged(&subject, start_checks::buffered_writes(config.io_backend, existing)));
     }
     checks
+}
+
+fn of_backend(choice: IoBackend, shards: usize) -> Vec<Check> {
+    const SUBJECT: &str = "io_uring";
+    let selection = match choice.select(shards) {
+        Ok(selection) => selection,
+        Err(why) => return vec![Check::fail(SUBJECT, why.refusal(), "")],
+    };
+    match (selection.backend, selection.fallback_warning()) {
+        (Backend::Epoll, Some(warning)) => vec![Check::warn(SUBJECT, warning, "")],
+        (Backend::Epoll, None) => vec![Check::ok(SUBJECT, "is not needed, because ioBackend is epoll".to_owned())],
+        (Backend::IoUring, _) => {
+            let advice = selection.locked_memory_advice().map(str::to_owned);
+            vec![judged(SUBJECT, Ok(None)), judged("locked memory", Ok(advice))]
+        }
+    }
+}
+
+/// Turns the outcome of a startup check, which may be a warning, into a finding.
+fn judged(subject: &str, outcome: Result<Option<String>, StartError>) -> Check {
+    match outcome {
+        Ok(None) => Check::ok(subject, "is sufficient".to_owned()),
+        Ok(Some(warning)) => Check::warn(subject, warning, ""),
+        Err(error) => Check::fail(subject, error.to_string(), ""),
+    }
 }

@@ -112,6 +112,7 @@ pub(crate) fn restore_process_name() {
 pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
     let (config, warnings) = BrokerConfig::load_offline(file, &Machine::this()).map_err(|error| error.to_string())?;
     warn_of(&warnings);
+    uringmq_runtime::configure_tools(config.io_backend);
     Ok(config.to_store_config())
 }
 
@@ -143,10 +144,6 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
         Ok((stop, _)) => stop,
         Err(error) => return refuse("namesrv", &error),
     };
-    // Ignore the warning about locked memory: it concerns direct I/O buffers, which a NameServer does not use.
-    if let Err(error) = start_checks::io_uring().and_then(|()| start_checks::locked_memory(1)) {
-        return refuse("namesrv", &error);
-    }
     warn_of(&Vec::from_iter(start_checks::open_files()));
     descriptors::share_out(0);
     let inside = inside.map(|(config, _)| controller_inside(config, stop.clone()));

@@ -95,7 +95,7 @@ fn answer(of_kernel: libc::c_long) -> libc::c_long {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Error;
+    use std::io::{Error, Write};
     use std::sync::atomic::Ordering;
     use uringmq_broker::machine::COOPERATIVE_RINGS;
 
@@ -118,6 +118,10 @@ mod tests {
 
     #[test]
     fn rings_are_cooperative_when_the_broker_says_so() {
+        if uringmq_runtime::check_io_uring().is_err() {
+            let line = "\nskip  test system_calls::rings_are_cooperative: io_uring is unavailable [machine]\n";
+            return std::io::stderr().write_all(line.as_bytes()).unwrap();
+        }
         let make = |flags: u32| {
             let mut params = [0u32; 30]; // struct io_uring_params
             params[super::FLAGS_AT / 4] = flags;

@@ -166,6 +166,8 @@ fn of_runtime_info(cluster: &Cluster, broker: &Broker, subject: &str) -> Vec<Che
             let remedy = "Start or add consumers, keep the log longer, or delete the group if it is unused.";
             Some(Check::warn(subject, value, remedy))
         }
+        None if key == "ioBackend" => Some(Check::ok(subject, format!("runs on {value}"))),
+        None if key.starts_with("ioFallback.") => Some(Check::warn(subject, value, "")),
         _ => None,
     };
     table.into_iter().flatten().filter_map(check).collect()

@@ -18,10 +18,10 @@ mod stat;
 
 use clap::{Args, Subcommand};
 use files::SegmentFiles;
-use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use uringmq_runtime::Executor;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::{known_dirs, ring};
 use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
@@ -133,8 +133,8 @@ pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
 fn on_executor<T: Send + 'static, F: Future<Output = Result<T, ToolError>> + 'static>(
     job: impl FnOnce() -> F + Send + 'static,
 ) -> Result<T, ToolError> {
-    let failed = |e: glommio::GlommioError<()>| ToolError::Unusable(format!("io_uring executor: {e}"));
-    LocalExecutorBuilder::new(Placement::Unbound).spawn(job).map_err(failed)?.join().map_err(failed)?
+    let done = Executor::for_tool("store").and_then(|executor| executor.run(job));
+    done.map_err(|error| ToolError::Unusable(error.to_string()))?
 }
 
 /// A store whose lock is held for as long as this value lives.

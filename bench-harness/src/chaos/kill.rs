@@ -22,7 +22,6 @@ use book::{SendLedger, Verdict, verify};
 use clap::Args;
 use commits::{Commits, commit_on};
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
@@ -36,6 +35,7 @@ use uringmq_proto::message::parse_offset_id;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_runtime::{Timer, spawn_local};
 
 /// Timeout for the final shutdown by SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(60);
@@ -354,8 +354,7 @@ async fn load_and_kill(
         move |queue: u32| book.borrow().queues[queue as usize].acknowledged_end()
     };
     let caller = Caller::dial(broker).await?;
-    let committing =
-        glommio::spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
+    let committing = spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
     for n in 0..args.conns {
         let lane = Rc::new(KillLane {
             book: book.clone(),

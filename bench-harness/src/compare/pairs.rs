@@ -13,13 +13,13 @@ use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing};
 use crate::support::process::{Server, shown};
-use glommio::timer::Timer;
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_runtime::{Timer, spawn_local};
 
 /// The slave's port minus the master's. Each broker also binds the ports next to its own.
 const SLAVE: u16 = 10;
@@ -215,7 +215,7 @@ async fn send_until_closed(at: SocketAddr) -> Result<Acknowledged, BenchError> {
     let acknowledged = Rc::new(RefCell::new(vec![Vec::new(); QUEUES as usize]));
     let sender = |n: u32| {
         let (caller, acknowledged, queue) = (caller.clone(), acknowledged.clone(), n % QUEUES);
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let body = [b'x'; 1024];
             let message = Outgoing { topic: LOST_TOPIC, half: false, queue, properties: "", body: &body, batch: false };
             while let Ok(offset) = caller.send_for_offset(&message).await {

@@ -4,11 +4,11 @@ use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::Caller;
 use crate::support::process::Server;
-use glommio::timer::Timer;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
+use uringmq_runtime::Timer;
 
 pub(super) use crate::support::usage::{ResourceUsage, memory_kb};
 

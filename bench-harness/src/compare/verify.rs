@@ -7,10 +7,10 @@ use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, PullRequest, mix};
-use glommio::timer::Timer;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{prop, property};
+use uringmq_runtime::Timer;
 
 /// Number of keys queried after each timed send load. `BEHIND_MAX` is how long the consume queues and the index may lag
 /// behind the log.

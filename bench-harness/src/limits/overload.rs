@@ -7,7 +7,6 @@ use crate::load::idle;
 use crate::support::error::BenchError;
 use crate::support::peer::{self, Caller, Outgoing, PullRequest, write_send};
 use futures_lite::future::zip;
-use glommio::timer::sleep;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,6 +14,7 @@ use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_runtime::{sleep, spawn_local};
 
 const TOPIC: &str = "Overload";
 const QUEUES: u32 = 8;
@@ -141,7 +141,7 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);
     let read_back = |queue| {
         let (tally, broker) = (tally.clone(), subject.broker);
-        glommio::spawn_local(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
+        spawn_local(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
     };
     let mut lost = 0;
     for task in (0..QUEUES).map(read_back).collect::<Vec<_>>() {

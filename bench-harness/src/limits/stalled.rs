@@ -4,12 +4,12 @@ use super::subject::Subject;
 use crate::load::idle;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, PullRequest, write_send};
-use glommio::timer::sleep;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::write_request;
+use uringmq_runtime::sleep;
 
 const TOPIC: &str = "Stalled";
 const PULLS: i32 = 16;

@@ -6,13 +6,13 @@ use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
 use crate::support::usage::{ResourceUsage, memory_kb};
 use futures_lite::future::zip;
-use glommio::timer::sleep;
 use nix::sys::signal::Signal;
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
+use uringmq_runtime::sleep;
 
 const START_MAX: Duration = Duration::from_secs(120);
 const HEALTHY_TOPIC: &str = "Healthy";

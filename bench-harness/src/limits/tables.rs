@@ -4,7 +4,6 @@ use super::LimitsArgs;
 use super::subject::Subject;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing};
-use glommio::timer::sleep;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig};
@@ -12,6 +11,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{prop, push_property};
 use uringmq_proto::{body, fastjson};
+use uringmq_runtime::sleep;
 
 const ROUTES_MAX: Duration = Duration::from_secs(60);
 const LIST_TOPICS: usize = 500;

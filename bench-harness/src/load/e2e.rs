@@ -11,11 +11,11 @@ use crate::support::peer::{Caller, PullRequest};
 use crate::support::report::{Report, Tally};
 use crate::{Target, Timing, on_executor};
 use clap::Args;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_runtime::{Timer, spawn_local};
 
 /// How long the last messages may take to arrive.
 const ARRIVAL_MAX: Duration = Duration::from_secs(5);
@@ -52,8 +52,7 @@ async fn run(args: E2eArgs) -> Result<(), BenchError> {
     let mut replays = Report::new("replay", args.timing.json, None)?;
     let mut missing = 0;
     for _ in 0..args.timing.rounds {
-        let replaying =
-            args.replay.clone().map(|topic| glommio::spawn_local(replay(broker, topic, args.target.queues)));
+        let replaying = args.replay.clone().map(|topic| spawn_local(replay(broker, topic, args.target.queues)));
         let tally = round(broker, &caller, &args, &report).await?;
         report.round(&tally, Duration::from_secs_f64(args.timing.secs));
         missing += tally.missing;
@@ -127,7 +126,7 @@ async fn round(broker: SocketAddr, caller: &Caller, args: &E2eArgs, report: &Rep
         for of_group in consumers.chunks(each as usize) {
             let consumer = of_group[queue as usize % of_group.len()].clone();
             let (arrivals, topic) = (arrivals.clone(), args.target.topic.clone());
-            tasks.push(glommio::spawn_local(async move {
+            tasks.push(spawn_local(async move {
                 if let Err(error) = consume(&consumer, &topic, queue, offset, &[&arrivals]).await {
                     arrivals.failed.borrow_mut().get_or_insert(error);
                 }

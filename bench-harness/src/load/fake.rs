@@ -7,7 +7,6 @@ use crate::{BenchArgs, on_executor};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
-use glommio::timer::Timer;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use std::cell::{Cell, RefCell};
@@ -28,6 +27,7 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::{Timer, spawn_local};
 
 #[derive(Clone, Copy, Default)]
 struct Faults {
@@ -127,7 +127,7 @@ impl Fake {
         if at == send {
             self.stalled.set(true);
             let (stalled, late) = (self.stalled.clone(), self.late.clone());
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 Timer::new(span).await;
                 stalled.set(false);
                 late.take().iter().for_each(|(conn, opaque, answer)| conn.respond(*opaque, answer));
@@ -211,7 +211,7 @@ fn serve(faults: Faults) -> SocketAddr {
     std::thread::spawn(move || {
         on_executor(None, move || async move {
             let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-            glommio::spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+            spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
             let fake = Rc::new(Fake { faults, ..Fake::default() });
             listener::serve(spread, 0, conns, fake, Limits::default(), gate).await;
             Ok(())

@@ -10,8 +10,8 @@ use clap::Args;
 use futures_lite::future::{or, pending};
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
-use glommio::timer::sleep;
 use std::time::Duration;
+use uringmq_runtime::sleep;
 
 const GROUPS: usize = 20;
 const LAGGING_GROUPS: usize = 2;

@@ -22,6 +22,7 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::spawn_local;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct NullArgs {
@@ -65,7 +66,7 @@ pub(crate) fn main(args: NullArgs) -> Result<(), BenchError> {
 /// Serves until the process ends.
 pub(crate) async fn serve(bound: Bound, null: Null) {
     let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-    glommio::spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+    spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
     listener::serve(spread, 0, conns, Rc::new(null), Limits::default(), gate).await;
 }
 

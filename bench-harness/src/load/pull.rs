@@ -5,12 +5,12 @@ use crate::support::report::{Report, Tally};
 use crate::{Target, on_executor};
 use clap::Args;
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_runtime::{Timer, spawn_local};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct PullArgs {
@@ -95,7 +95,7 @@ pub(crate) async fn drain_all(
     let mut tasks = Vec::new();
     for queue in drain.queues.clone() {
         let (caller, drain, tally) = (callers[queue as usize % callers.len()].clone(), drain.clone(), tally.clone());
-        tasks.push(glommio::spawn_local(async move {
+        tasks.push(spawn_local(async move {
             let draining = drain_queue(&caller, &drain, queue, &tally);
             match drain.follow {
                 None => draining.await,

@@ -22,7 +22,7 @@ pub(crate) enum BenchError {
         #[source]
         source: io::Error,
     },
-    #[error("the load generator's io_uring executor: {0}")]
+    #[error("the load generator's executor: {0}")]
     Executor(String),
     #[error("{0}")]
     Process(String),

@@ -3,7 +3,6 @@
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::VecDeque;
@@ -14,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
+use uringmq_runtime::Timer;
 
 /// Lines of output kept to explain a failure.
 const TAIL_LINES: usize = 30;

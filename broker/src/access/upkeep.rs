@@ -6,12 +6,12 @@
 use super::{Access, ConnectionUsers};
 use crate::base::aside::aside;
 use crate::shard::Shard;
-use glommio::timer::sleep;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_runtime::sleep;
 use uringmq_security::acl::{Caller, Keeper, Table};
 
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Runs work that is proportional to a table's size on a new thread, so that the shard keeps serving requests.
-//! glommio's blocking thread is not used, because the store's directory operations would queue behind that work.
+//! The executor's blocking thread is not used, because the store's directory operations would queue behind that work.
 
 /// Work on up to this many entries takes less than a millisecond, so it runs on the shard's own thread.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;

@@ -61,18 +61,7 @@ fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
 
 /// Returns this process's soft and hard limit for `resource`.
 pub fn limit(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is a writable rlimit.
-    match unsafe { libc::getrlimit(resource, &mut limit) } {
-        0 => Ok(limit),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Sets a resource limit of this process. Returns false if the kernel refuses.
-pub(crate) fn set_limit(resource: libc::__rlimit_resource_t, limit: libc::rlimit) -> bool {
-    // SAFETY: `limit` is a readable rlimit.
-    unsafe { libc::setrlimit(resource, &limit) == 0 }
+    uringmq_runtime::limits::get(resource)
 }
 
 /// The soft limit on open files, or 0 if it cannot be read.

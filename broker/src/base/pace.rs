@@ -1,6 +1,6 @@
 //! Yields periodically during a long table scan, so that the shard keeps serving requests.
 use super::aside::INLINE_ENTRIES_MAX;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 
 /// Statistics rows to process per event loop iteration. The number is small because most rows miss the CPU caches, and
 /// a concurrent send needs several iterations to complete.

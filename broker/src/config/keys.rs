@@ -2,10 +2,10 @@
 //! description. The configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are
 //! all generated from this table. Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says
 //! "UringMQ only".
-use super::QUEUES_MAX;
 use super::memory::CACHE_BYTES_DEFAULT;
 use super::rates::Rates;
 use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
+use super::{IoMode, QUEUES_MAX};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use uringmq_proto::settings::key::Limit;
 use uringmq_proto::settings::update::Pending;
 use uringmq_proto::{frame, ha, listed_config};
 use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
+use uringmq_runtime::IoBackend;
 use uringmq_security::{AclConfig, SecurityConfig, Transport};
 
 /// The upper limit of `maxMessageSize`: the largest frame minus the space reserved for the request header.
@@ -32,6 +33,8 @@ listed_config! {
         pub(crate) stamp: String = String::new();
         /// The TLS and signing state, built from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
+        /// What `io_backend` came to when the broker started.
+        pub(crate) io: Arc<IoMode> = Arc::default();
     }
     shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }
     guarded { console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }
@@ -496,8 +499,11 @@ listed_config! {
     "sendRateByClient" => client_rates: Rates<IpAddr> = Rates::default(), AtOnce;
 
     ["Cores and memory (UringMQ only)"]
+    /// `auto` uses io_uring and direct I/O where it can, and otherwise warns and falls back to epoll or to buffered
+    /// writes. `io_uring` refuses to start without both. `epoll` never uses io_uring.
+    "ioBackend" => io_backend: IoBackend = IoBackend::Auto, Restart;
     /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two), within the CPU
-    /// quota and the locked-memory limit.
+    /// quota and, on io_uring, the locked-memory limit.
     "shards" => shards: usize = 0, Restart, 0..=1024;
     /// The cores to run on. Empty: all that the process may use.
     "cpuSet" => cpu_set: CpuSet = CpuSet::default(), Restart;
@@ -505,7 +511,7 @@ listed_config! {
     "writerCpu" => writer_cpu: i64 = -1, Restart, -1..;
     /// Whether the writer's core also serves connections: 1 yes, 0 no, -1 with at most 3 shards.
     "writerConnections" => writer_connections: i64 = -1, Restart, -1..=1;
-    /// How long an idle executor spins before it sleeps. Lowers latency and costs CPU time.
+    /// How long an idle executor spins before it sleeps. Lowers latency and costs CPU time. No effect on epoll.
     "spinBeforeParkUs" => spin_before_park_us: u64 = 0, Restart;
     /// The cache of the newest records, for the whole process. Up to the default, it is cut to an eighth of
     /// `memoryLimitBytes`.

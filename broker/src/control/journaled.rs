@@ -12,8 +12,6 @@ use crate::control::table_file;
 use crate::metadata::error::DecodeError;
 use crate::shard::Shard;
 use futures_lite::future::{self, or};
-use glommio::Task;
-use glommio::timer::Timer;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
@@ -21,6 +19,7 @@ use tracing::{error, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
+use uringmq_runtime::{Task, Timer, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
 
@@ -134,8 +133,8 @@ impl JournaledFile {
 }
 
 pub(super) fn start(shard: &Rc<Shard>) {
-    glommio::spawn_local(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
-    glommio::spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
+    spawn_local(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
+    spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
 }
 
 /// Rewrites the table's file. `version`, if given, is written in place of the table's current data version.
@@ -236,7 +235,7 @@ impl<T: Table> JournalWriter<T> {
         let whole = T::file(self.shard.get::<Control>()).whole.get();
         if let Some(place) = self.journal.end().filter(|_| self.fold.is_none() && !whole) {
             let shard = self.shard.clone();
-            let task = glommio::spawn_local(async move { save_whole::<T>(&shard, Some(place.version)).await });
+            let task = spawn_local(async move { save_whole::<T>(&shard, Some(place.version)).await });
             self.fold = Some((place, task));
         }
     }

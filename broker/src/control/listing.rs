@@ -6,7 +6,7 @@ use crate::shard::Shard;
 use std::collections::BTreeMap;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 
 /// The number of entries copied between yields. A smaller table is copied without yielding.
 const STEP_ENTRIES: usize = INLINE_ENTRIES_MAX;

@@ -36,7 +36,6 @@ use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
 use futures_lite::future;
-use glommio::timer::Timer;
 use journaled::JournaledFile;
 use making::{Deletions, Making};
 use offsets_file::OffsetsFile;
@@ -57,6 +56,7 @@ use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::Value;
 use uringmq_proto::names::{self, BootNames};
 use uringmq_remoting::ConnId;
+use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 use uringmq_store::io::Io as _;
@@ -545,11 +545,11 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
         (|c| &c.filters_file, |c| c.filters.borrow().file_text()),
     ];
     for (saver, text) in savers {
-        glommio::spawn_local(persist::run(shard.clone(), saver, text)).detach();
+        spawn_local(persist::run(shard.clone(), saver, text)).detach();
     }
-    glommio::spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
-    glommio::spawn_local(scan_periodically(shard.clone())).detach();
-    glommio::spawn_local(keep_filters(shard.clone())).detach();
+    spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
+    spawn_local(scan_periodically(shard.clone())).detach();
+    spawn_local(keep_filters(shard.clone())).detach();
 }
 
 /// Unregisters the broker from the NameServers, with a timeout, and stops further registrations.

@@ -9,6 +9,7 @@ pub use crate::compat::in_control_persist::*;
 pub use crate::control::offsets_file::OffsetsFile;
 use crate::control::table_file::TableFile;
 pub use crate::control::table_file::{Watch, path};
+use uringmq_runtime::{Timer, spawn_local};
 
 use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
@@ -20,7 +21,6 @@ use crate::control::{
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
 use futures_lite::future;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -325,7 +325,7 @@ pub(crate) async fn save_start(shard: &Rc<Shard>) {
         if !is_small || is_stopping(&first) {
             return first.get::<Control>().offsets_due.set();
         }
-        let saving = glommio::spawn_local(async move { save_or_warn(&first).await }).detach();
+        let saving = spawn_local(async move { save_or_warn(&first).await }).detach();
         future::or(async { _ = saving.await }, async { _ = Timer::new(START_WAIT_MAX).await }).await;
     };
     shard.run_on(0, save).await;

@@ -17,7 +17,6 @@ use crate::control::{Control, is_stopping};
 use crate::shard::Shard;
 use discovery::Discovery;
 use futures_lite::future;
-use glommio::timer::Timer;
 use hashbrown::HashMap;
 use payload::{PART_TOPICS, Parts};
 use server::{Health, LinkError, PendingChanges, Server};
@@ -37,6 +36,7 @@ use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_runtime::{Timer, spawn_local};
 
 const PERIOD_MIN_MS: u64 = 10_000;
 const PERIOD_MAX_MS: u64 = 60_000;
@@ -253,13 +253,13 @@ pub fn start(shard: &Rc<Shard>) {
     discovery::start(shard);
     follow_list(shard);
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         while !is_stopping(&shard) {
             Timer::new(resolve_period(&shard.config())).await;
             follow_list(&shard);
             let servers = shard.get::<Control>().registration.servers.borrow().clone();
             // Resolve concurrently, so that one slow lookup does not delay the others.
-            let check = |server: Rc<Server>| glommio::spawn_local(async move { server.check_address().await });
+            let check = |server: Rc<Server>| spawn_local(async move { server.check_address().await });
             let checks: Vec<_> = servers.into_iter().map(check).collect();
             for check in checks {
                 check.await;
@@ -322,9 +322,9 @@ fn follow_list(shard: &Rc<Shard>) {
         let server = Server::new(at.clone());
         servers.push(server.clone());
         if shard.config().slave_acting_master {
-            glommio::spawn_local(keep_alive(shard.clone(), server.clone())).detach();
+            spawn_local(keep_alive(shard.clone(), server.clone())).detach();
         }
-        glommio::spawn_local(keep_registered(shard.clone(), server)).detach();
+        spawn_local(keep_registered(shard.clone(), server)).detach();
     }
 }
 
@@ -338,7 +338,7 @@ pub fn permission_changed(shard: &Rc<Shard>) {
 pub async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
     let conns: Vec<Rc<Conn>> = registration.servers.borrow().iter().filter_map(|server| server.open_conn()).collect();
-    let leaving: Vec<_> = conns.into_iter().map(|conn| glommio::spawn_local(leave(shard.clone(), conn))).collect();
+    let leaving: Vec<_> = conns.into_iter().map(|conn| spawn_local(leave(shard.clone(), conn))).collect();
     let all = async {
         for task in leaving {
             task.await;

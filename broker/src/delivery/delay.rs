@@ -27,7 +27,6 @@ use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage};
 use crate::shard::components::{Component, Slot};
 use futures_util::future::join_all;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -39,6 +38,7 @@ use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
+use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -221,7 +221,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         return Ok(());
     }
     for (level, delay_ms) in (1..).zip(&delays_ms) {
-        glommio::spawn_local(run_level(shard.clone(), level, *delay_ms as i64)).detach();
+        spawn_local(run_level(shard.clone(), level, *delay_ms as i64)).detach();
     }
     Ok(())
 }

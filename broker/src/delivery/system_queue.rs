@@ -7,6 +7,7 @@ use crate::shard::queue_info::bounds;
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_runtime::{yield_if_needed, yield_to_io};
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::{StoreError, dispatch};
 
@@ -49,7 +50,7 @@ pub async fn each_record(
             }
             at += 1;
         }
-        glommio::yield_if_needed().await;
+        yield_if_needed().await;
     }
     Err(stopping())
 }
@@ -91,7 +92,7 @@ pub(crate) async fn step_below(
     end: PhyOffset,
 ) -> Result<(u64, Vec<Entry>), StoreError> {
     while !shard.doors.is_closed() {
-        uringmq_remoting::turn::yield_to_io().await;
+        yield_to_io().await;
         match step(shard, key, from).await? {
             Step::Outside(first) if first > from => from = first,
             found => return Ok((from, found.into_entries().into_iter().take_while(|entry| entry.phy < end).collect())),

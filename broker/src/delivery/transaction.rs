@@ -51,6 +51,7 @@ use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::turn::Turn;
@@ -150,7 +151,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
                 Claim::Ended | Claim::Past => service.passed.borrow_mut().inherit(first),
             }
         }
-        glommio::spawn_local(write_ops(shard.clone())).detach();
+        spawn_local(write_ops(shard.clone())).detach();
     }
     Ok(())
 }
@@ -164,7 +165,7 @@ pub fn start_checks(shard: &Rc<Shard>) {
         let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
         shard.get::<HalfMessages>().escaped.replace(escaped.map(|(older, _)| older).collect());
         drop(halves);
-        glommio::spawn_local(check_periodically(shard.clone())).detach();
+        spawn_local(check_periodically(shard.clone())).detach();
     }
 }
 
@@ -396,7 +397,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
             }
             at += 1;
         }
-        uringmq_remoting::turn::yield_to_io().await;
+        yield_to_io().await;
     }
     Ok(at > first)
 }

@@ -29,6 +29,7 @@ use uringmq_proto::headers::admin::ResetMasterFlushOffset;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::settings::update::{self, Update};
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::blocking;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::{Io as _, Space};
 
@@ -75,7 +76,7 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerE
     }
     shard.taken_by_all().await;
     info!(?keys, "configuration updated");
-    let response = glommio::executor().spawn_blocking(move || changes.save(new.path.as_deref())).await;
+    let response = blocking::in_order(move || changes.save(new.path.as_deref())).await;
     response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
     Ok(response)
 }
@@ -247,6 +248,10 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "bootTimestamp", started_ms);
     put(table, "runtime", up_time((now_ms - started_ms).max(0) as u64 / 1000));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
+    put(table, "ioBackend", config.io.selection.backend.name());
+    for (index, warning) in config.io.fallbacks().enumerate() {
+        put(table, &format!("ioFallback.{index}"), warning);
+    }
 }
 
 /// Adds the memory limit and the usage of each memory pool other than the caches.

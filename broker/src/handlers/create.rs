@@ -28,6 +28,7 @@ use uringmq_proto::headers::pull::PullMessage;
 use uringmq_proto::headers::send::{ConsumerSendMsgBack, SendMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
+use uringmq_runtime::spawn_local;
 
 /// Client version 3.4.9. The `maxReconsumeTimes` of older clients is ignored.
 const OWN_LIMIT_FROM_VERSION: i32 = 121;
@@ -107,7 +108,7 @@ fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     let pending = shard.get::<Control>().deletions.pending();
     if pending {
         let (shard, again, task) = (shard.clone(), forward_of(req), shard.memory.task(req.frame.len()));
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let _task = task;
             shard.get::<Control>().deletions.over().await;
             shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
@@ -169,7 +170,7 @@ fn with_topic(
     control.making.begin(name, forward_of(req));
     control.making.count(name, shard.memory.task(req.frame.len()));
     let (saved, shard) = (control.topics_made(), shard.clone());
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let control = shard.get::<Control>();
         // A failed save does not block the sends: the topic stays in memory, and the save is retried.
         if let Err(e) = control.topics_saved(saved).await {
@@ -227,7 +228,7 @@ fn store_dead_letter(
         properties,
     };
     let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let _task = task;
         let response = letter.store(&shard, origin).await.unwrap_or_else(|e| responses::of_error(&e));
         let response = with_region(&shard, response);

@@ -20,6 +20,7 @@ use uringmq_proto::frame::FRAME_BYTES_MAX;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetAllSubscriptionGroup;
 use uringmq_proto::headers::topic::GetAllTopicConfig;
+use uringmq_runtime::spawn_local;
 
 const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// The approximate encoded size of one topic or group.
@@ -67,7 +68,7 @@ fn answer(
         return made.map(|response| marked(response).into());
     }
     let (shard, origin, code, task) = (shard.clone(), req.origin, req.cmd.code, shard.memory.task(0));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
             return;
         };

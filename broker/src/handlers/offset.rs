@@ -36,6 +36,7 @@ use uringmq_proto::headers::offset::{
 use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
+use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 
 /// Looks up a queue on its owner shard. `None` if the queue is unknown or was never written to.
@@ -154,7 +155,7 @@ fn check_commit(offset: i64) -> Result<(), BrokerError> {
 fn respond_when_safe(shard: &Rc<Shard>, req: &Request<'_>, response: Response, is_start: bool) -> Answer {
     let (answer, later) = if req.retried { (response.into(), None) } else { (Answer::Later, Some(response)) };
     let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let _task = task;
         if is_start {
             persist::save_start(&shard).await;
@@ -187,7 +188,7 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
 fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
     let (shard, topic, group, offset) =
         (shard.clone(), h.topic.to_owned(), h.consumer_group.to_owned(), h.commit_offset);
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let name = topic.clone();
         let made = shard.run_on(0, move |s| async move {
             s.get::<Control>().deletions.over().await;

@@ -19,6 +19,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMessage};
 use uringmq_proto::names::{self, perm};
+use uringmq_runtime::spawn_local;
 
 /// The maximum number of messages per pop. A checkpoint has one bit for each.
 pub const MESSAGES_MAX: i32 = 32;
@@ -176,7 +177,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         by_properties,
     };
     let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let _task = task;
         match job.run(&shard).await {
             Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
@@ -226,7 +227,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         by_properties: PropertyFilter::None,
     };
     let (shard, task) = (shard.clone(), shard.memory.task(0));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let _task = task;
         let response = match job.run(&shard).await {
             Ok(outcome) => outcome.response,
@@ -268,7 +269,7 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
         by_properties: PropertyFilter::None,
     };
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let response = match park::available(&shard, &job).await {
             Some(false) if job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
                 let origin = job.origin;

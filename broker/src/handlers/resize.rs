@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 
 /// Applies a topic's new read queue count to its consumer groups. Sets their offsets to the start of added queues, or
 /// logs a warning if removed queues have unconsumed messages. Returns whether there are new offsets to save.

@@ -21,6 +21,7 @@ use uringmq_proto::headers::send::ConsumerSendMsgBack;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_runtime::spawn_local;
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 
@@ -70,7 +71,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     };
     let (shard, origin): (Rc<Shard>, Origin) = (shard.clone(), req.origin);
     let task = shard.memory.task(0);
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let _task = task;
         shard.await_append_room().await;
         let stored = back.store(&shard).await;

@@ -25,6 +25,7 @@ use uringmq_proto::command::{Command, Response, Value, write_request};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::headers::topic::CreateTopic;
+use uringmq_runtime::spawn_local;
 
 const SET_ZERO: &str = "setZeroIfNotFound";
 
@@ -149,7 +150,7 @@ pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMe
         ("suspendTimeoutMillis".to_owned(), "0".to_owned()),
     ]);
     let (shard, code, origin) = (shard.clone(), req.cmd.code, req.origin);
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let response = match ask_peer(&shard, part.broker.unwrap_or_default(), code, ext).await {
             Ok(response) => pull_translated(response, place),
             Err(e) => responses::of_error(&e),
@@ -209,7 +210,7 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
         ext.extend(req.cmd.ext.get(SET_ZERO).map(|value| (SET_ZERO.to_owned(), value.to_owned())));
     }
     let asked = LogicalRequest { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
-    glommio::spawn_local(answer(shard.clone(), asked, tries)).detach();
+    spawn_local(answer(shard.clone(), asked, tries)).detach();
     Some(Ok(Answer::Later))
 }
 

@@ -4,12 +4,11 @@
 use crate::replication::pace::ProducerPriority;
 use crate::shard::Shard;
 use crate::{Io, LogReader};
-use glommio::task::JoinHandle;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::{JoinHandle, sleep, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
@@ -74,7 +73,7 @@ impl Backlog {
 
     fn start(&self, from: PhyOffset, written: PhyOffset) -> Read {
         let (reader, to) = (self.reader.clone(), self.reader.stretch_end(from, READ_BYTES, written));
-        Read { from, task: glommio::spawn_local(async move { reader.read_stretch(from, to).await }).detach() }
+        Read { from, task: spawn_local(async move { reader.read_stretch(from, to).await }).detach() }
     }
 
     /// Whether to pause reading in favour of producers (`haProducersFirst`). Never pauses while sends wait for these

@@ -7,7 +7,6 @@ use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
 use crate::shard::Shard;
 use futures_lite::future;
-use glommio::timer::sleep;
 use serde::de::DeserializeOwned;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,6 +20,7 @@ use uringmq_proto::fastjson;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 
 /// The time allowed for one response. It is long, because giving up on a slow peer only adds to its work.

@@ -19,6 +19,7 @@ use uringmq_proto::names::TOOLS_CONSUMER;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_remoting::connection::Conn;
+use uringmq_runtime::yield_if_needed;
 use uringmq_store::derived::compaction::Draft;
 
 /// Copies the compacted messages of each queue not yet in `complete`, and adds the queue to that set. A failed queue
@@ -55,7 +56,7 @@ async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
             let queues = 0..topic.config.read_queue_nums.max(0) as u32;
             keys.extend(queues.map(|queue| (QueueKey { topic: id, queue }, topic.name.clone())));
         }
-        glommio::yield_if_needed().await;
+        yield_if_needed().await;
     }
     keys
 }

@@ -1,32 +1,37 @@
 //! One HA protocol socket, read and written by different futures on the same executor. It is closed when dropped.
 use futures_lite::{AsyncRead, AsyncWrite};
-use glommio::net::TcpStream;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
-use uringmq_remoting::greeting::handshake;
+use uringmq_remoting::greeting;
+use uringmq_runtime::net::Stream;
 use uringmq_security::Transport;
 use uringmq_security::tls::{Purpose, Session};
 
 pub struct Link {
     pub peer: SocketAddr,
     /// Borrowed only within a single poll, so that the reading and writing futures can share it.
-    stream: RefCell<TcpStream>,
+    stream: RefCell<Stream>,
     tls: Option<RefCell<Session>>,
 }
 
 impl Link {
-    pub fn new(stream: TcpStream) -> io::Result<Self> {
-        stream.set_nodelay(true)?;
+    #[doc(hidden)]
+    pub fn new(stream: glommio::net::TcpStream) -> io::Result<Self> {
+        Link::over(stream.into())
+    }
+
+    pub(super) fn over(stream: Stream) -> io::Result<Self> {
+        stream.socket().set_tcp_nodelay(true)?;
         let peer = stream.peer_addr()?;
         Ok(Link { peer, stream: RefCell::new(stream), tls: None })
     }
 
     pub async fn connect(peer: SocketAddr, timeout: Duration) -> io::Result<Self> {
-        Link::new(TcpStream::connect_timeout(peer, timeout).await?)
+        Link::over(Stream::connect(peer, timeout).await?)
     }
 
     /// Performs a slave's TLS handshake with its master, if `haTlsEnable` is set.
@@ -44,7 +49,7 @@ impl Link {
     async fn secure(mut self, session: Option<Session>) -> io::Result<Self> {
         if let Some(mut session) = session {
             let explain = |e: io::Error| io::Error::new(e.kind(), format!("{e}; is haTlsEnable set at both ends?"));
-            handshake(&mut session, self.stream.get_mut()).await.map_err(explain)?;
+            greeting::secure(&mut session, self.stream.get_mut()).await.map_err(explain)?;
             self.tls = Some(RefCell::new(session));
         }
         Ok(self)

@@ -16,7 +16,6 @@ use crate::shard::Shard;
 use crate::shard::records::Located;
 use crate::shard::tail_cache::TailCache;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::cell::RefCell;
 use std::io;
 use std::net::IpAddr;
@@ -30,7 +29,7 @@ use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{sleep, spawn_local, yield_to_io};
 use uringmq_security::transport::NodeError;
 use uringmq_store::StoreError;
 
@@ -63,13 +62,13 @@ enum AdmitError {
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, shard.doors.clone());
     let (refusals, greeting) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
-    while let Some(stream) = accepting.next().await {
-        let link = match Link::new(stream.bind_to_executor()) {
+    while let Some(stream) = accepting.accept().await {
+        let link = match stream.bind_to_executor().and_then(Link::over) {
             Ok(link) => link,
             Err(_) => continue, // the peer has already disconnected
         };
         let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), Rc::clone(&greeting), link.peer);
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             match admit(&shard, link, &greeting).await {
                 Ok(link) => run(shard, link).await,
                 Err(why) => {

@@ -5,12 +5,12 @@ use crate::control::Control;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::{StoreError, deleted_topics};
 
 /// The most topic and group names listed in one warning.

@@ -5,11 +5,11 @@ use crate::control::Control;
 use crate::replication::sync_set::switch;
 use crate::shard::Shard;
 use crate::writer::sync_log;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
+use uringmq_runtime::sleep;
 
 const POLL: Duration = Duration::from_millis(10);
 

@@ -11,7 +11,6 @@ use crate::shard::queue_info::bounds;
 use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
 use futures_util::future::join_all;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::{CallError, Conn};
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 

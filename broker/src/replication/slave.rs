@@ -21,7 +21,6 @@ use crate::replication::{Replication, calls, epoch_file, qualify, truncate, user
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
@@ -35,7 +34,7 @@ use uringmq_proto::ha::{self, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::connection::Conns;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{sleep, spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 
 /// The shortest pause before reconnecting; `RETRY` is the longest. Only controller mode starts short, because sends may
@@ -445,7 +444,7 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     }
     let asked = needs.clone();
     // Use a detached task, because this future is cancelled when the connection ends.
-    shard.run_on(0, move |s| glommio::spawn_local(register_topics(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
+    shard.run_on(0, move |s| spawn_local(register_topics(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
     check(Some(&needs))?;
     Ok(())
 }
@@ -505,7 +504,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
         let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
         if names_users && shard.config().security.authentication {
             // Use a detached task, because this future is cancelled when the connection ends.
-            let fetched = shard.run_on(0, |s| glommio::spawn_local(users::fetch(s)).detach());
+            let fetched = shard.run_on(0, |s| spawn_local(users::fetch(s)).detach());
             fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
         }
         let appended = copy::submit(shard, piece);

@@ -17,7 +17,6 @@ use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use crate::writer::unconfirmed;
 use futures_lite::future;
-use glommio::timer::sleep;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -28,6 +27,7 @@ use tracing::{debug, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
+use uringmq_runtime::{sleep, spawn_local};
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
@@ -217,7 +217,7 @@ impl Switch {
 
 /// Periodically refreshes the heartbeat fields and the master's lease, until the broker stops.
 pub async fn tell(shard: Rc<Shard>) {
-    glommio::spawn_local(save_standing(shard.clone())).detach();
+    spawn_local(save_standing(shard.clone())).detach();
     let mut held_lease = true;
     while !shard.gate.is_closed() {
         switch(&shard).observe_log(&shard);
@@ -269,7 +269,7 @@ pub async fn watch(shard: Rc<Shard>) {
 /// On a master: periodically removes lagging members from the SyncStateSet, and drops expired epochs.
 pub async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
-    glommio::spawn_local(resign_if_cut_off(shard.clone())).detach();
+    spawn_local(resign_if_cut_off(shard.clone())).detach();
     while !shard.doors.is_closed() {
         future::or(shard.sleep(period), switch(&shard).departed.wait()).await;
         poll::until(period, || !switch(&shard).altering.get()).await;
@@ -340,7 +340,7 @@ pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
     }
     switch.altering.set(true);
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         join(&shard, id).await;
         let switch = self::switch(&shard);
         switch.altering.set(false);

@@ -9,11 +9,11 @@ use crate::replication::state_log::join::Session;
 use crate::replication::{history, qualify};
 use crate::shard::Shard;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_runtime::{sleep, spawn_local};
 
 /// The pause between two rounds of metadata sync.
 const GLANCE: Duration = Duration::from_millis(500);
@@ -66,7 +66,7 @@ pub async fn follow(shard: Rc<Shard>) {
             let outcome = while_followed(&shard, &master, &conns, round).await;
             let polled = source.as_ref().and_then(|source| source.polled.as_ref());
             if let Some(history) = history.take_if(|_| outcome.is_ok() || polled.is_some_and(Polled::has_topics)) {
-                glommio::spawn_local(history).detach();
+                spawn_local(history).detach();
             }
             match outcome {
                 Ok(()) if std::mem::replace(&mut failing, false) => {

@@ -3,11 +3,11 @@ use crate::base::placement::ShardId;
 use crate::replication::controller::AgentError;
 use crate::replication::epoch_file::EpochFileError;
 use crate::server::start_checks::StartError;
-use glommio::GlommioError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use thiserror::Error;
+use uringmq_runtime::Unavailable;
 use uringmq_security::acl::AclError;
 use uringmq_security::tls::TlsError;
 use uringmq_store::StoreError;
@@ -17,6 +17,8 @@ use uringmq_store::StoreError;
 pub(super) enum RunError {
     #[error("{key} {why}")]
     UnavailableCpu { key: &'static str, why: String },
+    #[error("{}", .0.refusal())]
+    Backend(Unavailable),
     #[error(transparent)]
     Check(#[from] StartError),
     #[error(transparent)]
@@ -34,13 +36,13 @@ pub(super) enum RunError {
     #[error(transparent)]
     Role(#[from] RoleError),
     #[error("failed to start the executor of shard {id}: {source}")]
-    SpawnShard { id: ShardId, source: GlommioError<()> },
+    SpawnShard { id: ShardId, source: io::Error },
     #[error(
         "shard {id} of {shards} did not start: {}; check cpuSet and writerCpu, raise the limits of locked memory \
          (ulimit -l) and open files (ulimit -n), or set fewer shards",
         .source.as_ref().map(ToString::to_string).unwrap_or_default()
     )]
-    StartShard { id: ShardId, shards: usize, source: Option<GlommioError<()>> },
+    StartShard { id: ShardId, shards: usize, source: Option<io::Error> },
     #[error("a shard panicked")]
     ShardPanicked,
     /// The message from the callback that starts another server in this process: the NameServer or the gateway.
@@ -56,9 +58,9 @@ pub(super) enum OpenError {
     #[error("{0} (asyncFlushRingDir, asyncFlushRingBytes)")]
     Ring(#[source] StoreError),
     #[error("failed to start the recovery executor: {0}")]
-    SpawnExecutor(#[source] GlommioError<()>),
+    SpawnExecutor(#[source] io::Error),
     #[error("recovery did not run: {0}; check cpuSet and the limit of locked memory (ulimit -l)")]
-    RunExecutor(#[source] GlommioError<()>),
+    RunExecutor(#[source] io::Error),
 }
 
 /// Why the broker cannot take a role from the controller.
@@ -71,7 +73,7 @@ pub(super) enum RoleError {
     #[error("failed to save the epoch file: {0}")]
     SaveEpochs(#[source] StoreError),
     #[error("failed to start the executor that saves the epoch file: {0}")]
-    SpawnExecutor(#[source] GlommioError<()>),
+    SpawnExecutor(#[source] io::Error),
     #[error("the executor that saves the epoch file failed: {0}")]
-    RunExecutor(#[source] GlommioError<()>),
+    RunExecutor(#[source] io::Error),
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::memory::Pool;
+use uringmq_runtime::{sleep, spawn_local};
 use uringmq_security::Transport;
 use uringmq_security::acl::Keeper;
 
@@ -78,7 +79,7 @@ pub(super) async fn start_embedded_service(shard: &Rc<Shard>, guest: Guest, host
     let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
     // Keep the normal thread priority, because the service's threads inherit it.
     aside_at(|| (), usize::MAX, move || guest(host)).await.map_err(RunError::EmbeddedServer)?;
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let mut connected = Instant::now();
         while let Some(config) = config.upgrade() {
             if !watched.config().controller_mode || !watched.follows() || watched.master_is_there() {
@@ -86,7 +87,7 @@ pub(super) async fn start_embedded_service(shard: &Rc<Shard>, guest: Guest, host
             }
             cut_off.store(connected.elapsed() > CUT_OFF_AFTER, Ordering::Relaxed);
             config.store(registration::config_in_use(&watched));
-            glommio::timer::sleep(CONFIG_PERIOD).await;
+            sleep(CONFIG_PERIOD).await;
         }
     })
     .detach();

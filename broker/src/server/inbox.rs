@@ -12,11 +12,11 @@ use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
 use crate::shard::upkeep::TICK_MS;
 use crate::writer::Writer;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+use uringmq_runtime::sleep;
 
 /// Handles one message from the shard's inbox.
 pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {

@@ -22,6 +22,7 @@ use uringmq_proto::frame::{self, Split};
 use uringmq_proto::types::QueueKey;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::Conn;
+use uringmq_runtime::spawn_local;
 
 /// The broker's service on one shard, for the main port or the fast one (listenPort - 2).
 pub struct BrokerService {
@@ -151,7 +152,7 @@ fn reads_unknown_topic(shard: &Shard, row: &Row, cmd: &Command<'_>) -> bool {
 
 fn route_after_control(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
     let (shard, charge, again) = (shard.clone(), shard.memory.task(req.frame.len()), postponed(row, req, route));
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         shard.hear_from(0).await;
         drop(charge);
         again(&shard);
@@ -260,7 +261,7 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
             let shard = shard.clone();
             let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);

@@ -8,7 +8,6 @@ pub mod guest;
 pub(crate) mod inbox;
 mod inherited;
 pub mod intake;
-pub(crate) mod locked_memory;
 pub mod requests;
 mod shutdown;
 pub mod start_checks;

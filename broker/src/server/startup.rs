@@ -7,14 +7,13 @@ mod shard_thread;
 use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
-use crate::config::{BrokerConfig, BrokerRole};
+use crate::config::{BrokerConfig, BrokerRole, IoMode};
 use crate::replication;
 use crate::replication::controller::{Kept, Replicas};
 use crate::server::cores::Cores;
 use crate::server::error::RunError;
 use crate::server::guest::{self, Guest, Host};
 use crate::server::inherited::{self, Kind, Ports, RestartSockets, Socket};
-use crate::server::locked_memory::Reserve;
 use crate::server::succession::ShutdownContext;
 use crate::server::{doors, start_checks};
 use crate::shard::Marks;
@@ -22,7 +21,6 @@ use crate::shard::memory::Pools;
 use crate::shard::mesh::Wires;
 use crate::shard::records::OnDisk;
 use arc_swap::ArcSwap;
-use glommio::{LocalExecutorBuilder, Placement};
 use recovery::open_store;
 use role::take_role;
 use shard_thread::run_shard;
@@ -38,6 +36,8 @@ use uringmq_proto::epochs::Epochs;
 use uringmq_remoting::listener::{self, Bound, Spread};
 use uringmq_remoting::local::Entrance;
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::locked_memory::{self, Reserve};
+use uringmq_runtime::{Backend, Executor, Selection};
 use uringmq_security::acl::Keeper;
 use uringmq_store::io::blocks;
 use uringmq_store::open::Opened;
@@ -123,12 +123,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     config.restamp();
     // Under a CPU quota, the available parallelism is less than the number of cores.
     let quota = std::thread::available_parallelism().map_or(cpus.len(), usize::from).min(cpus.len());
-    let mut shards = config.shard_count(quota);
-    if config.shards == 0 {
-        let (possible, warning) = start_checks::default_shards(shards);
-        warning.iter().for_each(|text| warn!("{text}"));
-        shards = possible;
-    }
+    let (selection, shards) = select_backend(&config, config.shard_count(quota))?;
     if let Some(why) = cpus.iter().take(shards).find_map(|cpu| machine::lacks_cpu(*cpu)) {
         return Err(RunError::UnavailableCpu { key: "cpuSet", why });
     }
@@ -139,8 +134,9 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     let is_pinned = quota == cpus.len() || !config.cpu_set.0.is_empty() || config.writer_cpu >= 0;
     machine::COOPERATIVE_RINGS.store(shards == 1 && config.spin_before_park_us == 0, Ordering::Relaxed);
     let log_dirs = config.log_dirs();
-    let checked = start_checks::check_store(shards, &config.store_root, &log_dirs)?;
-    checked.warnings.iter().for_each(|text| warn!("{text}"));
+    let (checked, buffered) = start_checks::prepare_store(config.io_backend, &config.store_root, &log_dirs)?;
+    config.io = Arc::new(IoMode { selection, buffered });
+    config.io.fallbacks().chain(checked.warnings).for_each(|text| warn!("{text}"));
     descriptors::share_out(shards);
     listener::configure_connections(config.connections_max);
     let available_bytes = machine::available_memory_bytes();
@@ -260,11 +256,11 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
         let extra = if id == 0 { first.take() } else { None };
         let ha = if id == parts.ha_shard { ha.take() } else { None };
         let spin = Duration::from_micros(parts.config.spin_before_park_us);
-        let placement = if is_pinned { Placement::Fixed(cores.cpus[id as usize]) } else { Placement::Unbound };
         // Start the shards one at a time, so that each has its locked memory before the next allocates.
         let _reserve = Reserve::for_rings(shards - 1 - usize::from(id));
         let (running, runs) = flume::bounded(1);
-        let thread = executor(&format!("shard-{id}"), placement)
+        let thread = executor(&parts.config, &format!("shard-{id}"))
+            .cpu(is_pinned.then(|| cores.cpus[id as usize]))
             .spin_before_park(spin)
             .spawn(move || {
                 let _ = running.send(()); // cannot fail: the main thread waits on `runs` below
@@ -297,8 +293,21 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     result.map(|()| replicas.map(|(replicas, _)| replicas.end()).unwrap_or_default())
 }
 
-fn executor(name: &str, placement: Placement) -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(placement).name(name).io_memory(start_checks::IO_MEMORY_BYTES).ring_depth(RING_DEPTH)
+/// Returns the back end and the number of shards. By default, io_uring gets only as many of the `wanted` shards as
+/// locked memory allows.
+fn select_backend(config: &BrokerConfig, wanted: usize) -> Result<(Selection, usize), RunError> {
+    let (possible, fewer) = if config.shards == 0 { locked_memory::default_shards(wanted) } else { (wanted, None) };
+    let selection = config.io_backend.select(possible).map_err(RunError::Backend)?;
+    if selection.backend == Backend::Epoll {
+        return Ok((selection, wanted));
+    }
+    fewer.as_deref().into_iter().chain(selection.locked_memory_advice()).for_each(|text| warn!("{text}"));
+    Ok((selection, possible))
+}
+
+fn executor(config: &BrokerConfig, name: &str) -> Executor {
+    let executor = Executor::new(config.io.selection.backend, name);
+    executor.rings(RING_DEPTH, locked_memory::IO_MEMORY_BYTES).pool_cpus(&config.cpu_set.0)
 }
 
 /// Binds a listener or reuses an inherited one. After a crash or self-restart, it waits longer for a port in use,

@@ -12,13 +12,13 @@ use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting};
 use crate::server::inherited::{Kind, RestartSockets, Socket};
 use crate::shard::Shard;
 use futures_util::future::join_all;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
+use uringmq_runtime::{sleep, spawn_local};
 
 /// How long a planned change of master waits for in-flight appends, including those of multi-step requests.
 const APPENDS_MAX: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ async fn quiesce(shard: &Rc<Shard>) {
     };
     let limit = Duration::from_millis(HAND_OVER_PREPARATION_MS);
     // Use a detached task, so that the timeout does not cancel its writes.
-    poll::within(limit, glommio::spawn_local(settled).detach()).await;
+    uringmq_runtime::timeout(limit, spawn_local(settled).detach()).await;
 }
 
 /// Handles `PREPARE_HAND_OVER`: pauses requests and lets the slaves catch up, because the controller is about to elect
@@ -60,7 +60,7 @@ pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Resp
     if !shard.follows() {
         let switch = Forwarding::of(shard).switches.get() + 1;
         quiesce(shard).await;
-        glommio::spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
+        spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
     }
     Ok(Response::ok())
 }
@@ -78,7 +78,7 @@ async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
 pub(super) fn begin_serving(shard: &Rc<Shard>) {
     let master = shard.clone();
     let joined = poll::until(HOLD_MAX, move || !master.config.borrow().too_few(master.marks.in_sync()));
-    glommio::spawn_local(serve_after(shard.clone(), 0, joined)).detach();
+    spawn_local(serve_after(shard.clone(), 0, joined)).detach();
 }
 
 /// Starts the control tasks and registration. `former` are inherited NameServer connections, which keep the routes
@@ -94,7 +94,7 @@ pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
         control::start(shard).await
     }
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         if waits {
             parting::await_successor(&shard, REGISTRATION_MAX).await;
             registration::start(&shard);
@@ -120,7 +120,7 @@ impl ShutdownContext {
         if !shard.follows() && !self.stop.again() && shard.marks.in_sync() > 1 && shard.holds_lease() {
             info!("handing over to another member of the SyncStateSet");
             quiesce(shard).await;
-            poll::within(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
+            uringmq_runtime::timeout(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
         }
         shard.run_on_all(|each| async move { parting::begin(&each) }).await;
     }

@@ -2,11 +2,10 @@
 //! iterations, so long iterations add to its latency. While the log grows, these reads therefore get only as much time
 //! per iteration as all other work took.
 use crate::shard::Shard;
-use glommio::sync::Semaphore;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{Semaphore, yield_to_io};
 
 /// How long after its last growth the log counts as growing.
 const GROWING: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::consume_queue::extension::Unit;
 use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, Form};
 use uringmq_store::dispatch;
@@ -343,7 +343,7 @@ impl Shard {
             return;
         }
         let shard = self.clone();
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let readable = shard.marks.readable();
             shard.catch_up().await;
             // Even if the log could not be read, release the waiting reads to use the entries that exist.

@@ -5,8 +5,6 @@ use crate::config::memory::MemoryPlan;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
-use glommio::sync::Semaphore;
-use glommio::timer::sleep;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,6 +13,7 @@ use std::time::Duration;
 use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::{Conns, Reserved};
 use uringmq_remoting::memory::{Account, Charge, Pool};
+use uringmq_runtime::{Semaphore, sleep, spawn_local};
 
 /// The estimated memory of a request's task, excluding the request frame.
 pub(crate) const TASK_BYTES: usize = 2048;
@@ -124,7 +123,7 @@ impl Shard {
         let ((grant, granted), (keep, kept)) = (flume::bounded(1), flume::bounded::<()>(0));
         let there = move |shard: Rc<Shard>| {
             let Some(conn) = shard.conns.get(origin.conn) else { return };
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 if let Some(_reserved) = conn.reserve(bytes).await
                     && grant.send(()).is_ok()
                 {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_remoting::memory::Pool;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{spawn_local, yield_to_io};
 
 /// The capacity of each shard's inbox. Further messages wait in the sender's outbox, which stays small because each
 /// stands for a request admitted at a socket.
@@ -68,7 +68,7 @@ impl Msg {
     pub(crate) fn task<Fut: Future<Output = ()> + 'static>(
         job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
     ) -> Self {
-        Msg::Run(Box::new(move |shard| drop(glommio::spawn_local(job(shard)).detach())))
+        Msg::Run(Box::new(move |shard| drop(spawn_local(job(shard)).detach())))
     }
 
     /// Returns the memory used by the request in this message, if it carries one.

@@ -46,7 +46,6 @@ use crate::shard::mesh::{Forward, Mesh, Msg};
 use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
 use futures_lite::future;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -58,6 +57,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::Turn;
 
@@ -269,7 +269,7 @@ impl Shard {
         job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
     ) {
         if to == self.id {
-            glommio::spawn_local(job(self.clone())).detach();
+            spawn_local(job(self.clone())).detach();
         } else {
             self.mesh.push(to, Msg::task(job));
         }

@@ -4,14 +4,12 @@
 //! the queue's owner looks up the entries of a later step. The connection's shard reads their records, unless it reads
 //! that part of the log in whole blocks. Each pass reads the steps of all the shard's consumers in log order, so
 //! records of different queues share a read.
-use crate::base::poll;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::pull_messages::PullAsk;
 use crate::shard::queues::Queue;
 use futures_util::future::join_all;
-use glommio::sync::Semaphore;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::iter::Peekable;
@@ -20,6 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use uringmq_base::wake::Progress;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
+use uringmq_runtime::{Semaphore, sleep, spawn_local};
 use uringmq_store::consume_queue::Entry;
 use uringmq_store::io::ALIGN;
 use uringmq_store::log_reader::Extent;
@@ -83,7 +82,7 @@ impl Prefetch {
                     self.progress.changed().await;
                 }
             };
-            Box::pin(poll::within(AWAIT_MAX, read)).await;
+            Box::pin(uringmq_runtime::timeout(AWAIT_MAX, read)).await;
         }
         waits
     }
@@ -150,7 +149,7 @@ impl Shard {
             return;
         };
         let (owner, filter, reader) = (self.clone(), ask.filter.clone(), ask.origin.conn.shard);
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let (records, _permit) = (look_up(&queue, offsets, &filter).await, permit);
             owner.mesh.push(reader, Msg::Run(Box::new(move |shard| shard.start_prefetch(at, records))));
         })
@@ -170,7 +169,7 @@ impl Shard {
         drop(waiting);
         self.memory.work.add(added * LISTED_BYTES);
         if was_idle {
-            glommio::spawn_local(self.run_prefetch()).detach();
+            spawn_local(self.run_prefetch()).detach();
         }
     }
 
@@ -183,7 +182,7 @@ impl Shard {
     async fn run_prefetch(self: Rc<Self>) {
         let Prefetch { waiting, reading, progress, .. } = &self.prefetch;
         while !self.prefetch.is_idle() {
-            glommio::timer::sleep(GATHERING).await;
+            sleep(GATHERING).await;
             let records = Vec::from_iter(waiting.take());
             reading.replace(records.clone().into());
             let mut groups = self.reader.merged(&records).peekable();

@@ -10,7 +10,6 @@ use crate::shard::queues::Queue;
 use crate::shard::records::Records;
 use crate::shard::traffic::{Count, Source};
 use futures_lite::future::poll_once;
-use glommio::sync::Semaphore;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -21,6 +20,7 @@ use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
+use uringmq_runtime::{Semaphore, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -96,7 +96,7 @@ impl Shard {
             }
             None => {
                 let (shard, task) = (self.clone(), self.memory.task(0));
-                glommio::spawn_local(async move {
+                spawn_local(async move {
                     let _task = task;
                     let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
                     if first {
@@ -350,7 +350,7 @@ impl Shard {
             return self.read_found(found, reserved);
         }
         let shard = self.clone();
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             if let Some(reserved) = conn.reserve(bytes).await {
                 shard.read_found(found, reserved);
             }
@@ -380,7 +380,7 @@ impl Shard {
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             let _reserved = reserved;
             match shard.read_cold(&found, cached, &mut records).await {
                 Ok(()) => shard.answer_cold(found, &records),

@@ -8,6 +8,7 @@ use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
 use uringmq_proto::record;
 use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
+use uringmq_runtime::yield_if_needed;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -139,7 +140,7 @@ pub async fn facts_of(
             let mut mine = Vec::new();
             for key in keys.iter().filter(|key| owner.owner(**key) == owner.id) {
                 mine.push((*key, facts(&owner, *key, group.as_deref(), wanted).await?));
-                glommio::yield_if_needed().await;
+                yield_if_needed().await;
             }
             Ok::<_, StoreError>(mine)
         }

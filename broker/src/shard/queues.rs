@@ -18,6 +18,7 @@ use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
+use uringmq_runtime::spawn_local;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
@@ -221,9 +222,9 @@ impl Queues {
         queue.pollers.swap(&former.pollers);
         former.compacted().inspect(|of| self.numbers.forget(of));
         let next = queue.clone();
-        // glommio runs a spawned task at once, up to its first wait. So `succeed` blocks the new queue's flushes before
+        // A spawned task runs at once, up to its first wait. So `succeed` blocks the new queue's flushes before
         // any can start, until the old files in the same directory are deleted.
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
@@ -309,7 +310,7 @@ impl Queues {
             let removed = self.removed.clone();
             self.widths.borrow_mut().remove(&queue.key.topic);
             queue.compacted().inspect(|of| self.numbers.forget(of));
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
                     warn!(
                         topic = %queue.topic.name, queue = queue.key.queue, error = %e,

@@ -8,7 +8,6 @@ use crate::shard::addresses::is_address;
 use crate::shard::sparse_reads::extents_of;
 use crate::shard::tail_cache::TailCache;
 use futures_lite::future::poll_once;
-use glommio::timer::sleep;
 use smallvec::SmallVec;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tracing::error;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{sleep, spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
@@ -276,12 +275,12 @@ impl Shard {
     /// Starts to read the blocks that sequential readers will want next.
     pub(crate) fn read_ahead(self: &Rc<Self>) {
         let mut started = None;
-        // glommio runs a spawned task at once, up to its first wait. Each task therefore removes its block from the
+        // A spawned task runs at once, up to its first wait. Each task therefore removes its block from the
         // read-ahead list before `wants_ahead` is called again.
         while let Some(next) = self.reader.wants_ahead().filter(|next| started != Some(*next)) {
             started = Some(next);
             let shard = self.clone();
-            glommio::spawn_local(async move { shard.reader.read_ahead().await }).detach();
+            spawn_local(async move { shard.reader.read_ahead().await }).detach();
         }
     }
 }

@@ -5,13 +5,13 @@ pub use crate::compat::in_shard_upkeep::*;
 
 use crate::ConsumeQueue;
 use crate::shard::Shard;
-use glommio::timer::sleep;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::derived::{self};
 
 pub(crate) const TICK_MS: u64 = 50;

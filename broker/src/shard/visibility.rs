@@ -8,6 +8,7 @@ use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use std::rc::Rc;
+use uringmq_runtime::spawn_local;
 
 impl Shard {
     /// The log offset that the shard has to dispatch before a read; `None` if it is up to date.
@@ -37,7 +38,7 @@ impl Shard {
     /// counts against the memory ceiling during the wait.
     pub(crate) fn defer_read(self: &Rc<Self>, bytes: usize, read: impl FnOnce(&Rc<Shard>) + 'static) {
         let (shard, charge) = (self.clone(), self.memory.task(bytes));
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             shard.caught_up().await;
             drop(charge);
             read(&shard);

@@ -4,12 +4,12 @@ use crate::base::placement;
 use crate::shard::Shard;
 use crate::shard::upkeep::{TICK_MS, files_max};
 use crate::writer::Writer;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, error, info};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::derived::{self, Synced};
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use tracing::{error, info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{yield_if_needed, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::{Entry, Form};
 use uringmq_store::derived::compaction::{self, Draft};
@@ -94,7 +94,7 @@ pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<()
                     copied?;
                 }
             }
-            glommio::yield_if_needed().await;
+            yield_if_needed().await;
         }
         Ok(())
     });
@@ -157,7 +157,7 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
                     }
                 }
             }
-            glommio::yield_if_needed().await;
+            yield_if_needed().await;
         }
     }
 }

@@ -8,7 +8,6 @@ use crate::shard::mesh::Msg;
 use crate::shard::slow::Wait;
 use crate::writer::Writer;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -16,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_base::wake::Event;
+use uringmq_runtime::sleep;
 
 /// The longest sleep of the timeout task. The first deadline can become earlier meanwhile, if `slaveTimeout` is
 /// lowered.

@@ -7,7 +7,6 @@ use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -15,6 +14,7 @@ use std::time::{Duration, Instant};
 use tracing::{error, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
+use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Written;
 
@@ -44,8 +44,7 @@ impl WriteBehind {
         let new = WriteBehind { log, since, awaited, bell: Event::default(), writes: Progress::default() };
         let behind = shard.get::<Writer>().behind.get_or_init(|| new);
         let shard = shard.clone();
-        glommio::spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await })
-            .detach();
+        spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await }).detach();
         behind
     }
 

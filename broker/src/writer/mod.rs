@@ -26,7 +26,6 @@ use crate::shard::components::{Component, Slot};
 use crate::{Keeper, Log};
 use copy::Copier;
 use futures_lite::future;
-use glommio::timer::sleep;
 use held::{Acks, HeldAcks};
 use pipeline::Pipeline;
 use smallvec::SmallVec;
@@ -44,6 +43,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::io::glommio::{OpKind, OpLog};
 

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::{Landed, Written};
 use uringmq_store::io::glommio::OpKind;

@@ -6,7 +6,6 @@ use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
 use crate::writer::compaction;
 use futures_util::future::LocalBoxFuture;
-use glommio::timer::sleep;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -14,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, error, info, warn};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::retention::{Decision, Situation};
 use uringmq_store::{StoreError, checkpoint};
 

@@ -29,6 +29,7 @@ use uringmq_proto::frame::{self, Split};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{message, names};
 use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::spawn_local;
 
 const GROUP: &str = "readers";
 
@@ -49,7 +50,7 @@ fn released_members_act_on_a_running_shard() {
     let guest: Guest = Box::new(|host| {
         let client = TcpStream::connect(&host.address).expect("the broker listens");
         assert!(host.with_shard(|shard| {
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 // A failed check must stop the broker too, or the test would hang.
                 let checked = AssertUnwindSafe(use_members(&shard)).catch_unwind().await;
                 passed.send(checked.is_ok()).expect("the test waits");

@@ -68,6 +68,8 @@ metrics! {
     LOGS_SET_ASIDE = Gauge "uringmq_replication_logs_set_aside" [] "Old commit logs of fresh starts that were still on disk at this start";
     DRAINING = Gauge "uringmq_draining" [] "1 while `admin drain` has stopped new sends";
     SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
+    IO_BACKEND = Gauge "uringmq_io_backend" [io_backend] "1 for the back end that a broker or NameServer uses: io_uring or epoll";
+    BUFFERED_WRITES = Gauge "uringmq_buffered_writes" [] "1 if a filesystem of the store has no direct I/O";
     CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "CPU time of each shard";
     CORE_CONNECTIONS = Gauge "uringmq_core_connections" [core] "Connections of each shard";
     PROXY_UP = Gauge "rocketmq_proxy_up" [] "1 while the gRPC port is open";

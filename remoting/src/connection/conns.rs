@@ -4,12 +4,12 @@ use super::shared::Shared;
 use super::table::{self, Table};
 use crate::ConnId;
 use crate::memory::Pool;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::WaitQueue;
+use uringmq_runtime::{Timer, spawn_local};
 use uringmq_security::Transport;
 
 /// The connections of one shard, by id.
@@ -99,7 +99,7 @@ impl Conns {
             return;
         }
         let conns = self.clone();
-        glommio::spawn_local(async move {
+        spawn_local(async move {
             while conns.count() > 0 {
                 Timer::new(Duration::from_millis(conns.tick_ms.get().unwrap_or(tick_ms))).await;
                 let now = Instant::now();

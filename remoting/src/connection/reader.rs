@@ -7,9 +7,7 @@
 //! never block each other.
 use super::Conn;
 use crate::Service;
-use crate::turn::yield_to_io;
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
@@ -17,6 +15,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use uringmq_net::client::{Decoded, Framing, InvalidFrame};
 use uringmq_proto::frame::FrameError;
+use uringmq_runtime::{Timer, yield_to_io};
 
 /// The number of bytes that a connection may always read and buffer, even when memory is short.
 const FREE_BYTES: usize = 8 * 1024;

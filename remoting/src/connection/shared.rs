@@ -7,7 +7,6 @@ use super::refusals::RefusalThrottle;
 use super::table::Table;
 use crate::Limits;
 use crate::memory::{Account, Pool};
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::refusal_log::RefusalLog;
+use uringmq_runtime::{Timer, spawn_local};
 
 /// The maximum number of output buffers kept for reuse. `SPARE_BYTES_MAX` limits the capacity of each.
 const SPARES_MAX: usize = 16;
@@ -93,7 +93,7 @@ impl Shared {
             && let Some(conns) = self.conns.borrow().upgrade()
         {
             self.watching.set(true);
-            glommio::spawn_local(self.clone().relieve_pressure(conns)).detach();
+            spawn_local(self.clone().relieve_pressure(conns)).detach();
         }
         self.round()
     }

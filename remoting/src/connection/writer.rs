@@ -3,12 +3,12 @@
 use super::Conn;
 use super::shared::SPARE_BYTES_MAX;
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use std::future::poll_fn;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
+use uringmq_runtime::Timer;
 
 /// How long a closing connection may take to flush its output.
 const FLUSH_MAX: Duration = Duration::from_secs(5);

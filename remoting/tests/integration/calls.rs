@@ -9,6 +9,7 @@ use uringmq_proto::command::{Command, Response};
 use uringmq_remoting::client::{NoService, connect};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::spawn_local;
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -26,7 +27,7 @@ fn calls_are_matched_whatever_the_order_of_answers() {
         let calls: Vec<_> = (0..500)
             .map(|n| {
                 let conn = conn.clone();
-                glommio::spawn_local(async move {
+                spawn_local(async move {
                     let code = if n % 5 == 0 { LATE } else { ECHO };
                     let answer = conn.call(code, &[("n", n.into())], &[n as u8; 10], LONG).await.unwrap();
                     assert_eq!(answer.code, 0);
@@ -76,7 +77,7 @@ fn a_closed_connection_fails_its_calls() {
             let (conn, conns) = dial(addr).await;
             let waiting = {
                 let conn = conn.clone();
-                glommio::spawn_local(async move { conn.call(SILENCE, &[], b"", LONG).await })
+                spawn_local(async move { conn.call(SILENCE, &[], b"", LONG).await })
             };
             conn.call(ECHO, &[], b"", LONG).await.unwrap();
             asked.send(()).unwrap();

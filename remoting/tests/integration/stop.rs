@@ -3,6 +3,7 @@ use crate::common::within;
 use std::cell::RefCell;
 use std::rc::Rc;
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::spawn_local;
 
 #[test]
 fn a_gate_drains_when_the_last_pass_is_gone() {
@@ -15,7 +16,7 @@ fn a_gate_drains_when_the_last_pass_is_gone() {
         let (first, second) = (gate.enter().unwrap(), gate.enter().unwrap());
         let closed = {
             let (gate, say) = (gate.clone(), say("closed"));
-            glommio::spawn_local(async move {
+            spawn_local(async move {
                 gate.closed().await;
                 say();
             })
@@ -23,7 +24,7 @@ fn a_gate_drains_when_the_last_pass_is_gone() {
         let drained: Vec<_> = (0..2)
             .map(|_| {
                 let (gate, say) = (gate.clone(), say("drained"));
-                glommio::spawn_local(async move {
+                spawn_local(async move {
                     gate.drained().await;
                     say();
                 })

@@ -11,7 +11,7 @@ mod verify;
 mod x509;
 
 pub use error::TlsError;
-pub use session::Session;
+pub use session::{Session, Socket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {

@@ -6,13 +6,14 @@ use io_uring::{IoUring, opcode, types};
 use std::cell::RefCell;
 use std::mem::MaybeUninit;
 use std::os::fd::RawFd;
+use uringmq_runtime::Backend;
 
 const BATCH: usize = 32;
 
 thread_local! {
-    /// This thread's io_uring, or `None` if it is unavailable, for example for lack of locked memory. Each range then
-    /// takes one system call.
-    static RING: RefCell<Option<IoUring>> = RefCell::new(IoUring::new(BATCH as u32).ok());
+    /// This thread's io_uring, or `None` on epoll and where it is unavailable, for example for lack of locked memory.
+    /// Each range then takes one system call.
+    static RING: RefCell<Option<IoUring>> = RefCell::new((Backend::current() == Backend::IoUring).then(|| IoUring::new(BATCH as u32).ok()).flatten());
 }
 
 /// Appends the `ranges`, each an offset and a size, to `out`. Stops at the first that is not cached as a whole.

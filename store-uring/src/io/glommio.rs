@@ -1,5 +1,5 @@
-//! Production I/O: glommio files, with O_DIRECT for the commit log. Used by every role; everything it creates stays on
-//! its core.
+//! Production I/O, with O_DIRECT for the commit log: glommio's files on an io_uring executor, and plain files on an
+//! epoll executor. Used by every role; everything it creates stays on its core.
 //!
 //! Workarounds for glommio 0.9.0, based on reading its 2024 sources:
 //! - Opening a `DmaFile` unwraps a `statfs` by path, so a concurrently removed file would abort the process. It also
@@ -13,6 +13,9 @@
 //!
 //! glommio has no io_uring operations for directory entries, so those run on the executor's blocking thread.
 #![expect(clippy::disallowed_methods, reason = "these calls go to the blocking thread")]
+use super::direct::{self, by_descriptor};
+use super::pages::Pages;
+use super::plain::PlainFile;
 use super::{Access, File, Io, Metadata, Open, Space};
 use glommio::GlommioError;
 use glommio::io::{BufferedFile, DmaBuffer, DmaFile, OpenOptions, ReadResult};
@@ -21,13 +24,14 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
+use uringmq_runtime::{Backend, blocking};
 
 /// A recorded file operation. `seq` gives the order in which this shard observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +131,7 @@ impl GlommioIo {
 
     /// Runs a blocking call on the executor's blocking thread, or inline during startup.
     async fn run_blocking<R: Send + 'static>(&self, call: impl FnOnce() -> R + Send + 'static) -> R {
-        if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await }
+        if self.blocking { call() } else { blocking::in_order(call).await }
     }
 }
 
@@ -137,8 +141,9 @@ impl Io for GlommioIo {
     async fn open(&self, path: &Path, how: Open) -> io::Result<GlommioFile> {
         // Make the path absolute, because glommio would resolve a relative path with blocking calls.
         let path: Rc<Path> = std::path::absolute(path)?.into();
-        if self.blocking && !how.direct {
-            let kind = Kind::Blocking(open_blocking(&path, how.access)?);
+        let is_inline = self.blocking && !how.direct;
+        if is_inline || Backend::current() == Backend::Epoll {
+            let kind = Kind::Plain(PlainFile::open(&path, how, is_inline).await?);
             return Ok(self.file(kind, path));
         }
         let mut options = OpenOptions::new();
@@ -233,19 +238,8 @@ impl Io for GlommioIo {
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
-        let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes())?;
-        self.run_blocking(move || {
-            // SAFETY: all-zero is a valid statvfs; the path is a C string and both pointers live through the call.
-            let (failed, found) = unsafe {
-                let mut found: libc::statvfs = std::mem::zeroed();
-                (libc::statvfs(path.as_ptr(), &mut found), found)
-            };
-            if failed != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            Ok(Space::of_blocks(found.f_frsize, found.f_blocks, found.f_bfree, found.f_bavail))
-        })
-        .await
+        let path = path.to_owned();
+        self.run_blocking(move || super::space::of(&path)).await
     }
 
     fn now_ms(&self) -> i64 {
@@ -257,28 +251,63 @@ impl Io for GlommioIo {
 enum Kind {
     Direct(DmaFile),
     Buffered(BufferedFile),
-    /// A file accessed with blocking system calls. Used only at startup, whose thousands of small page cache reads are
-    /// about ten times faster this way than through io_uring.
-    Blocking(std::fs::File),
+    Plain(PlainFile),
 }
 
-fn open_blocking(path: &Path, access: Access) -> io::Result<std::fs::File> {
-    let mut options = std::fs::OpenOptions::new();
-    options.read(true).write(access != Access::Read);
-    match access {
-        Access::Read | Access::Write => {}
-        Access::Create => _ = options.create(true).truncate(false),
-        Access::CreateNew => _ = options.create_new(true),
+impl Kind {
+    fn is_direct(&self) -> bool {
+        match self {
+            Kind::Direct(_) => true,
+            Kind::Buffered(_) => false,
+            Kind::Plain(file) => file.is_direct,
+        }
     }
-    options.open(path)
+
+    fn descriptor(&self) -> RawFd {
+        match self {
+            Kind::Direct(file) => file.as_raw_fd(),
+            Kind::Buffered(file) => file.as_raw_fd(),
+            Kind::Plain(file) => file.as_raw_fd(),
+        }
+    }
+
+    async fn write_at(&self, at: u64, buf: GlommioBuf) -> (io::Result<usize>, GlommioBuf) {
+        match self {
+            Kind::Direct(file) => {
+                let dma = buf.into_dma(file);
+                (file.write_rc_at(dma.clone(), at).await.map_err(os_error), GlommioBuf(Memory::Dma(dma)))
+            }
+            // glommio's buffered write consumes its vector, so pass a copy.
+            Kind::Buffered(file) => (file.write_at(buf.as_ref().to_vec(), at).await.map_err(os_error), buf),
+            Kind::Plain(file) if file.is_direct => {
+                let (wrote, pages) = file.write_at(at, buf.into_pages()).await;
+                (wrote, GlommioBuf(Memory::Pages(pages)))
+            }
+            Kind::Plain(file) => {
+                let (wrote, bytes) = file.write_at(at, buf.into_bytes()).await;
+                (wrote, GlommioBuf(Memory::Bytes(bytes)))
+            }
+        }
+    }
+
+    /// Opens this direct file again, for writes with `O_DSYNC`.
+    async fn open_synced(&self) -> io::Result<Kind> {
+        if let Kind::Plain(file) = self {
+            return file.open_synced().await.map(Kind::Plain);
+        }
+        let mut options = OpenOptions::new();
+        options.write(true).custom_flags(libc::O_DSYNC);
+        let opened = options.buffered_open(by_descriptor(self.descriptor())).await.map_err(os_error)?;
+        as_direct(opened).await.map(Kind::Direct)
+    }
 }
 
-/// An open file. After it is dropped, glommio's reactor closes the descriptor.
+/// An open file. After it is dropped, its descriptor is closed in the background.
 #[derive(Debug)]
 pub struct GlommioFile {
     kind: Kind,
     /// A second handle with `O_DSYNC`, opened on the first synchronous write.
-    synced: OnceCell<DmaFile>,
+    synced: OnceCell<Kind>,
     path: Rc<Path>,
     log: Option<OpLog>,
     blocking: bool,
@@ -297,43 +326,35 @@ impl GlommioFile {
         }
     }
 
-    /// Returns the `O_DSYNC` handle, opening it on first use. With it, one io_uring request replaces a write plus an
+    /// Returns the `O_DSYNC` handle, opening it on first use. With it, one request replaces a write plus an
     /// `fdatasync`, which would run on a kernel worker. A device that supports FUA needs only one command.
-    async fn opened_synced(&self, direct: &DmaFile) -> io::Result<&DmaFile> {
+    async fn opened_synced(&self) -> io::Result<&Kind> {
         if self.synced.get().is_none() {
-            let mut options = OpenOptions::new();
-            options.write(true).custom_flags(libc::O_DSYNC);
-            let opened = options.buffered_open(by_descriptor(direct.as_raw_fd())).await.map_err(os_error)?;
-            let opened = as_direct(opened).await?;
-            if let Err(second) = self.synced.set(opened) {
-                second.close().await.map_err(os_error)?; // A concurrent write opened the handle first.
-            }
+            let _ = self.synced.set(self.kind.open_synced().await?); // A concurrent write may have been first.
         }
         Ok(self.synced.get().expect("set above"))
     }
 
-    fn descriptor(&self) -> i32 {
+    /// Makes a system call on the descriptor that glommio has no operation for. `call` returns 0 for success.
+    async fn system_call(&self, call: impl FnOnce(RawFd) -> i32 + Send + 'static) -> io::Result<()> {
+        let checked = move |descriptor| if call(descriptor) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+        let descriptor = self.kind.descriptor();
         match &self.kind {
-            Kind::Direct(file) => file.as_raw_fd(),
-            Kind::Buffered(file) => file.as_raw_fd(),
-            Kind::Blocking(file) => file.as_raw_fd(),
+            Kind::Plain(file) => file.change(move |file| checked(file.as_raw_fd())).await,
+            _ if self.blocking => checked(descriptor),
+            _ => blocking::in_order(move || checked(descriptor)).await,
         }
+    }
+
+    async fn fallocate(&self, mode: i32, from: u64, to: u64) -> io::Result<()> {
+        // SAFETY: the caller keeps the file open until the call returns, and `fallocate` takes no pointers.
+        self.system_call(move |file| unsafe { libc::fallocate(file, mode, from as i64, (to - from) as i64) }).await
     }
 
     /// Zeroes `from..to` using the `fallocate` mode `how`. Writes zeros instead if the file system does not support
     /// that mode.
-    async fn fallocate(&self, how: i32, from: u64, to: u64) -> io::Result<()> {
-        let descriptor = self.descriptor();
-        let mode = how | libc::FALLOC_FL_KEEP_SIZE;
-        let call = move || {
-            // SAFETY: the caller keeps the file open until the call returns, and `fallocate` takes no pointers.
-            if unsafe { libc::fallocate(descriptor, mode, from as i64, (to - from) as i64) } == 0 {
-                Ok(())
-            } else {
-                Err(io::Error::last_os_error())
-            }
-        };
-        match if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await } {
+    async fn zero(&self, how: i32, from: u64, to: u64) -> io::Result<()> {
+        match self.fallocate(how | libc::FALLOC_FL_KEEP_SIZE, from, to).await {
             Err(e) if e.kind() == io::ErrorKind::Unsupported => super::write_zeros(self, from, to).await,
             done => done,
         }
@@ -352,7 +373,8 @@ impl File for GlommioFile {
     fn buffer_unzeroed(&self, bytes: usize) -> GlommioBuf {
         match &self.kind {
             Kind::Direct(file) if bytes > 0 => GlommioBuf(Memory::Dma(Rc::new(file.alloc_dma_buffer(bytes)))),
-            Kind::Direct(_) | Kind::Buffered(_) | Kind::Blocking(_) => GlommioBuf(Memory::Bytes(vec![0; bytes])),
+            Kind::Plain(file) if file.is_direct => GlommioBuf(Memory::Pages(Pages::unzeroed(bytes))),
+            Kind::Direct(_) | Kind::Buffered(_) | Kind::Plain(_) => GlommioBuf(Memory::Bytes(vec![0; bytes])),
         }
     }
 
@@ -369,6 +391,10 @@ impl File for GlommioFile {
                 vec.truncate(bytes);
                 GlommioBuf(Memory::Bytes(vec))
             }
+            Memory::Pages(mut pages) => {
+                pages.truncate(bytes);
+                GlommioBuf(Memory::Pages(pages))
+            }
             Memory::Read(read) => GlommioBuf(Memory::Bytes(read[..bytes].to_vec())),
         }
     }
@@ -378,68 +404,53 @@ impl File for GlommioFile {
         if noted {
             self.note(OpKind::WriteStart, at, buf.as_ref().len() as u64);
         }
-        let (wrote, buf) = match &self.kind {
-            Kind::Direct(file) => {
-                let dma = buf.into_dma(file);
-                let wrote = file.write_rc_at(dma.clone(), at).await;
-                (wrote, GlommioBuf(Memory::Dma(dma)))
-            }
-            // glommio's buffered write consumes its vector, so pass a copy.
-            Kind::Buffered(file) => (file.write_at(buf.as_ref().to_vec(), at).await, buf),
-            Kind::Blocking(file) => (file.write_at(buf.as_ref(), at).map_err(GlommioError::IoError), buf),
-        };
+        let (wrote, buf) = self.kind.write_at(at, buf).await;
         if let (Ok(bytes), true) = (&wrote, noted) {
             self.note(OpKind::WriteEnd, at, *bytes as u64);
         }
-        (wrote.map_err(os_error), buf)
+        (wrote, buf)
     }
 
     async fn write_synced_at(&self, at: u64, buf: GlommioBuf) -> (io::Result<usize>, GlommioBuf) {
-        let Kind::Direct(direct) = &self.kind else {
+        if !self.kind.is_direct() {
             return match self.write_at(at, buf).await {
                 (Ok(bytes), buf) => (self.datasync().await.map(|()| bytes), buf),
                 failed => failed,
             };
-        };
-        let file = match self.opened_synced(direct).await {
+        }
+        let file = match self.opened_synced().await {
             Ok(file) => file,
             Err(e) => return (Err(e), buf),
         };
         self.note(OpKind::WriteStart, at, buf.as_ref().len() as u64);
-        let dma = buf.into_dma(direct);
-        let wrote = file.write_rc_at(dma.clone(), at).await.map_err(os_error);
+        let (wrote, buf) = file.write_at(at, buf).await;
         if let Ok(bytes) = &wrote {
             self.note(OpKind::WriteEnd, at, *bytes as u64);
             self.note(OpKind::SyncStart, 0, 0);
             self.note(OpKind::SyncEnd, 0, 0);
         }
-        (wrote, GlommioBuf(Memory::Dma(dma)))
+        (wrote, buf)
     }
 
     async fn read_at(&self, at: u64, bytes: usize) -> io::Result<GlommioBuf> {
-        let read = match &self.kind {
-            Kind::Direct(file) => file.read_at_aligned(at, bytes).await,
-            Kind::Buffered(file) => file.read_at(at, bytes).await,
-            Kind::Blocking(file) => {
-                let mut read = vec![0; bytes];
-                let there = file.read_at(&mut read, at)?;
-                read.truncate(there);
-                return Ok(GlommioBuf(Memory::Bytes(read)));
-            }
-        };
-        Ok(GlommioBuf(Memory::Read(read.map_err(os_error)?)))
+        Ok(GlommioBuf(match &self.kind {
+            Kind::Direct(file) => Memory::Read(file.read_at_aligned(at, bytes).await.map_err(os_error)?),
+            Kind::Buffered(file) => Memory::Read(file.read_at(at, bytes).await.map_err(os_error)?),
+            Kind::Plain(file) if file.is_direct => Memory::Pages(file.read_direct(at, bytes).await?),
+            Kind::Plain(file) => Memory::Bytes(file.read_buffered(at, bytes).await?),
+        }))
     }
 
     /// Appends nothing on a filesystem that lacks `RWF_NOWAIT`.
     fn read_cached(&self, ranges: &[(u64, usize)], out: &mut Vec<u8>) {
-        if !matches!(self.kind, Kind::Direct(_)) {
-            super::cached_reads::append(self.descriptor(), ranges, out);
+        if !self.kind.is_direct() {
+            super::cached_reads::append(self.kind.descriptor(), ranges, out);
         }
     }
 
     fn advise_random(&self) {
         // The call only sets a flag, so it does not block. Reads are correct even if it fails.
-        let _ = posix_fadvise(self.descriptor(), 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+        let _ = posix_fadvise(self.kind.descriptor(), 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
     }
 
     /// On a filesystem without fallocate the file is only lengthened, and gets its blocks when they are written.
@@ -447,11 +458,7 @@ impl File for GlommioFile {
         let allocated = match &self.kind {
             Kind::Direct(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
             Kind::Buffered(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
-            Kind::Blocking(file) => {
-                // SAFETY: the descriptor is open for the whole call, which takes no pointers.
-                let failed = unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, bytes as i64) } != 0;
-                if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
-            }
+            Kind::Plain(_) => self.fallocate(0, 0, bytes).await,
         };
         match allocated {
             Err(e) if e.kind() == io::ErrorKind::Unsupported => self.set_len(bytes.max(self.len().await?)).await,
@@ -463,7 +470,7 @@ impl File for GlommioFile {
         match &self.kind {
             Kind::Direct(file) => file.truncate(bytes).await,
             Kind::Buffered(file) => file.truncate(bytes).await,
-            Kind::Blocking(file) => return file.set_len(bytes),
+            Kind::Plain(file) => return file.change(move |file| file.set_len(bytes)).await,
         }
         .map_err(os_error)
     }
@@ -471,15 +478,16 @@ impl File for GlommioFile {
     /// ext4, XFS and btrfs just mark the range as unwritten extents. On file systems without that support, zeros are
     /// written.
     async fn zero_range(&self, from: u64, to: u64) -> io::Result<()> {
-        self.fallocate(libc::FALLOC_FL_ZERO_RANGE, from, to).await
+        self.zero(libc::FALLOC_FL_ZERO_RANGE, from, to).await
     }
 
     async fn punch_hole(&self, from: u64, to: u64) -> io::Result<()> {
-        self.fallocate(libc::FALLOC_FL_PUNCH_HOLE, from, to).await
+        self.zero(libc::FALLOC_FL_PUNCH_HOLE, from, to).await
     }
 
     async fn len(&self) -> io::Result<u64> {
-        Ok(file_stat(self.descriptor())?.st_size as u64)
+        // The inode of an open file on a local file system is in memory, so this does not block the shard.
+        Ok(nix::sys::stat::fstat(self.kind.descriptor())?.st_size as u64)
     }
 
     async fn datasync(&self) -> io::Result<()> {
@@ -487,7 +495,7 @@ impl File for GlommioFile {
         match &self.kind {
             Kind::Direct(file) => file.fdatasync().await,
             Kind::Buffered(file) => file.fdatasync().await,
-            Kind::Blocking(file) => file.sync_data().map_err(GlommioError::IoError),
+            Kind::Plain(file) => file.change(std::fs::File::sync_data).await.map_err(GlommioError::IoError),
         }
         .map_err(os_error)?;
         self.note(OpKind::SyncEnd, 0, 0);
@@ -496,56 +504,31 @@ impl File for GlommioFile {
 
     async fn sync(&self) -> io::Result<()> {
         self.note(OpKind::SyncStart, 0, 0);
-        let descriptor = self.descriptor();
-        let call = move || {
-            // SAFETY: the caller keeps the file open until the call returns, and `fsync` takes no pointers.
-            if unsafe { libc::fsync(descriptor) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-        };
-        if self.blocking { call() } else { glommio::executor().spawn_blocking(call).await }?;
+        // SAFETY: the caller keeps the file open until the call returns, and `fsync` takes no pointers.
+        self.system_call(|file| unsafe { libc::fsync(file) }).await?;
         self.note(OpKind::SyncEnd, 0, 0);
         Ok(())
     }
 }
 
-/// Returns a path that refers to the open file even if it was renamed or deleted.
-fn by_descriptor(descriptor: i32) -> String {
-    format!("/proc/self/fd/{descriptor}")
-}
-
 /// Converts an open file to a `DmaFile` without letting glommio probe its device (see the module comment). glommio
 /// opens the write end of a pipe, which has no block device and is never polled, and `dup3` then swaps in the real
-/// file. A file on tmpfs stays buffered, since tmpfs has no direct I/O.
+/// file.
 async fn as_direct(file: BufferedFile) -> io::Result<DmaFile> {
     static PIPE: OnceLock<(io::PipeReader, io::PipeWriter)> = OnceLock::new();
     if PIPE.get().is_none() {
         let _ = PIPE.set(io::pipe()?); // Fails harmlessly if another thread set it first.
     }
     let pipe = by_descriptor(PIPE.get().expect("set above").1.as_raw_fd());
-    let direct = OpenOptions::new().write(true).dma_open(pipe).await.map_err(os_error)?;
-    let descriptor = file.as_raw_fd();
-    // SAFETY: both descriptors are owned by files that outlive the calls. All-zero is a valid `statfs`, and its pointer
-    // is valid during the call. `dup3` replaces the file that `direct` refers to, which has no I/O in flight.
-    let failed = unsafe {
-        let mut about: libc::statfs = std::mem::zeroed();
-        libc::fstatfs(descriptor, &mut about) != 0
-            || (about.f_type != libc::TMPFS_MAGIC && libc::fcntl(descriptor, libc::F_SETFL, libc::O_DIRECT) != 0)
-            || libc::dup3(descriptor, direct.as_raw_fd(), libc::O_CLOEXEC) < 0
-    };
-    if failed {
+    let dma = OpenOptions::new().write(true).dma_open(pipe).await.map_err(os_error)?;
+    direct::enable(file.as_raw_fd())?;
+    // SAFETY: both descriptors are owned by files that outlive the call. `dup3` replaces the file that `dma` refers to,
+    // which has no I/O in flight.
+    if unsafe { libc::dup3(file.as_raw_fd(), dma.as_raw_fd(), libc::O_CLOEXEC) } < 0 {
         return Err(io::Error::last_os_error());
     }
     file.close().await.map_err(os_error)?;
-    Ok(direct)
-}
-
-/// Calls `fstat`. For an open file on a local file system the inode is in memory, so this does not block the shard.
-fn file_stat(descriptor: i32) -> io::Result<libc::stat> {
-    // SAFETY: all-zero is a valid stat; the caller holds the descriptor open; the pointer lives through the call.
-    let (failed, found) = unsafe {
-        let mut found: libc::stat = std::mem::zeroed();
-        (libc::fstat(descriptor, &mut found), found)
-    };
-    if failed == 0 { Ok(found) } else { Err(io::Error::last_os_error()) }
+    Ok(dma)
 }
 
 /// A write buffer, or the result of a read.
@@ -556,6 +539,7 @@ pub struct GlommioBuf(Memory);
 enum Memory {
     Bytes(Vec<u8>),
     Dma(Rc<DmaBuffer>),
+    Pages(Pages),
     Read(ReadResult),
 }
 
@@ -573,6 +557,19 @@ impl GlommioBuf {
             }
         }
     }
+
+    fn into_pages(self) -> Pages {
+        if let Memory::Pages(pages) = self.0 {
+            return pages;
+        }
+        let mut pages = Pages::unzeroed(self.as_ref().len());
+        pages.as_mut().copy_from_slice(self.as_ref());
+        pages
+    }
+
+    fn into_bytes(self) -> Vec<u8> {
+        if let Memory::Bytes(bytes) = self.0 { bytes } else { self.as_ref().to_vec() }
+    }
 }
 
 impl AsRef<[u8]> for GlommioBuf {
@@ -580,6 +577,7 @@ impl AsRef<[u8]> for GlommioBuf {
         match &self.0 {
             Memory::Bytes(vec) => vec,
             Memory::Dma(dma) => dma.as_bytes(),
+            Memory::Pages(pages) => pages.as_ref(),
             Memory::Read(read) => read,
         }
     }
@@ -590,7 +588,7 @@ impl AsMut<[u8]> for GlommioBuf {
     /// cancelled write.
     fn as_mut(&mut self) -> &mut [u8] {
         let own = match &mut self.0 {
-            Memory::Bytes(_) => true,
+            Memory::Bytes(_) | Memory::Pages(_) => true,
             Memory::Dma(dma) => Rc::get_mut(dma).is_some(),
             Memory::Read(_) => false,
         };
@@ -600,6 +598,7 @@ impl AsMut<[u8]> for GlommioBuf {
         match &mut self.0 {
             Memory::Bytes(vec) => vec,
             Memory::Dma(dma) => Rc::get_mut(dma).expect("looked at above").as_bytes_mut(),
+            Memory::Pages(pages) => pages.as_mut(),
             Memory::Read(_) => unreachable!("replaced by a copy above"),
         }
     }

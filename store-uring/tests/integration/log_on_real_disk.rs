@@ -1,12 +1,13 @@
-//! Tests the commit log on glommio and a real filesystem: direct I/O, operation order, and segment removal during a
+//! Tests the commit log on a real executor and filesystem: direct I/O, operation order, and segment removal during a
 //! read.
 
 use crate::log_files::{SEGMENT_BYTES, config, key, record, scan};
-use glommio::{LocalExecutorBuilder, Placement};
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::Executor;
+use uringmq_runtime::{spawn_local, yield_if_needed};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Appender;
 use uringmq_store::io::glommio::{GlommioIo, OpKind, OpLog};
@@ -23,9 +24,9 @@ impl Dir {
     }
 }
 
-/// Runs `test` to completion on a new glommio executor.
+/// Runs `test` to completion on a new executor.
 fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
-    LocalExecutorBuilder::new(Placement::Unbound).io_memory(4 << 20).spawn(test).unwrap().join().unwrap();
+    Executor::for_tool("test").unwrap().rings(128, 4 << 20).run(test).unwrap();
 }
 
 fn place(log: &mut Appender<GlommioIo>, seed: u64, bytes: usize) -> (u64, Vec<u8>) {
@@ -178,7 +179,7 @@ fn removal_under_a_reader_is_an_error_or_the_same_bytes() {
         log.write(false).await.unwrap();
         let limit = log.written();
         let keeper = log.keeper();
-        let removing = glommio::spawn_local(async move {
+        let removing = spawn_local(async move {
             while !keeper.closed_segments().await.unwrap().is_empty() {
                 keeper.remove_oldest(keeper.written()).await.unwrap();
             }
@@ -209,13 +210,13 @@ fn a_name_removed_while_it_is_opened_is_an_error() {
         let path = root.join("file");
         let how = Open { access: Access::Read, direct: true };
         let (mut opened, mut missing) = (0, 0);
-        let remover = glommio::spawn_local({
+        let remover = spawn_local({
             let path = path.clone();
             let io = io.clone();
             async move {
                 for _ in 0..200 {
                     std::fs::write(&path, [1; 8192]).unwrap();
-                    glommio::yield_if_needed().await;
+                    yield_if_needed().await;
                     io.remove(&path).await.unwrap();
                 }
             }

@@ -7,7 +7,6 @@ use crate::chaos::kill::write_body;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
 use futures_lite::future::or;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -19,6 +18,7 @@ use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::route::GetRouteInfo;
 use uringmq_proto::message::parse_offset_id;
+use uringmq_runtime::{Timer, spawn_local};
 
 pub(super) const TOPIC: &str = "ClusterChaos";
 /// Request timeout, equal to the Java client's default `sendMsgTimeout`.
@@ -81,19 +81,19 @@ pub(super) async fn run(plan: Plan, history: Arc<History>, orders: Arc<Orders>) 
     let mut tasks = Vec::new();
     for index in 0..clients.plan.controllers.len() {
         let clients = clients.clone();
-        tasks.push(glommio::spawn_local(async move { clients.watch(index).await }));
+        tasks.push(spawn_local(async move { clients.watch(index).await }));
     }
     for index in 0..clients.plan.namesrvs.len() {
         let clients = clients.clone();
-        tasks.push(glommio::spawn_local(async move { clients.ask_routes(index).await }));
+        tasks.push(spawn_local(async move { clients.ask_routes(index).await }));
     }
     for queue in 0..clients.plan.queues {
         let clients = clients.clone();
-        tasks.push(glommio::spawn_local(async move { clients.consume(queue).await }));
+        tasks.push(spawn_local(async move { clients.consume(queue).await }));
     }
     for number in 0..clients.plan.producers {
         let clients = clients.clone();
-        tasks.push(glommio::spawn_local(async move { clients.produce(number).await }));
+        tasks.push(spawn_local(async move { clients.produce(number).await }));
     }
     for task in tasks {
         task.await;

@@ -6,7 +6,6 @@ use super::nodes::{BROKERS, NodeId, Nodes, SEGMENT_BYTES};
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, PullRequest};
-use glommio::timer::Timer;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -15,6 +14,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::{request, response};
+use uringmq_runtime::Timer;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const AGAIN: Duration = Duration::from_millis(200);

@@ -6,10 +6,10 @@
 //! file, so it must also survive the next restart.
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, now_ms};
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_runtime::Timer;
 
 /// Pause between two commits for the same queue.
 const PAUSE: Duration = Duration::from_millis(2);

@@ -3,14 +3,15 @@
 //! written (the first 1/32 of the file), and long writes go to new blocks (the rest); both regions wrap around. Two
 //! writes run concurrently when much data is waiting, and a sync follows each MiB.
 use crate::support::error::BenchError;
-use glommio::io::{DmaFile, OpenOptions};
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use uringmq_remoting::connection::Conn;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{spawn_local, yield_to_io};
+use uringmq_store::io::glommio::{GlommioFile, GlommioIo};
+use uringmq_store::io::{Access, File, Io, Open, write_whole};
 
 const BLOCK_BYTES: usize = 4096;
 /// A second, concurrent write starts once this many bytes are pending.
@@ -46,7 +47,7 @@ impl Ring {
 }
 
 pub(super) struct Log {
-    file: DmaFile,
+    file: GlommioFile,
     written: Ring,
     new: Ring,
     /// Bytes written since the last sync began, or `None` if every write is synced.
@@ -68,9 +69,8 @@ impl Log {
             file.sync_all()?;
             // SAFETY: the file stays open for the whole call, which takes no pointers.
             unsafe { libc::posix_fadvise(std::os::fd::AsRawFd::as_raw_fd(&file), 0, 0, libc::POSIX_FADV_DONTNEED) };
-            let flags = if sync { libc::O_DSYNC } else { 0 };
-            let file = OpenOptions::new().write(true).custom_flags(flags).dma_open(path).await?;
-            file.pre_allocate(end, false).await?;
+            let file = GlommioIo::new().open(path, Open { access: Access::Write, direct: true }).await?;
+            file.allocate(end).await?;
             io::Result::Ok(file)
         };
         Ok(Rc::new(Log {
@@ -92,7 +92,7 @@ impl Log {
         self.waiters.borrow_mut().push(Waiter { conn: conn.clone(), sent, bytes });
         if self.is_due(self.writing.get()) {
             self.writing.set(self.writing.get() + 1);
-            glommio::spawn_local(self.clone().write_while_due()).detach();
+            spawn_local(self.clone().write_while_due()).detach();
         }
     }
 
@@ -105,7 +105,7 @@ impl Log {
     }
 
     async fn write_while_due(self: Rc<Self>) {
-        // glommio runs a spawned task immediately. Yield, so that the connection's remaining frames join this write.
+        // A spawned task runs at once. Yield, so that the connection's remaining frames join this write.
         futures_lite::future::yield_now().await;
         while self.is_due(self.writing.get() - 1) {
             let waiters = self.waiters.take();
@@ -115,7 +115,7 @@ impl Log {
                 sent.answer(&conn, written.as_ref().err());
             }
             if self.unsynced.get() >= Some(UNSYNCED_BYTES_MAX) && !self.syncing.replace(true) {
-                glommio::spawn_local(self.clone().sync()).detach();
+                spawn_local(self.clone().sync()).detach();
             }
             if self.writing.get() == 1 && self.is_due(0) {
                 yield_to_io().await; // Like the broker, read more requests first to get fewer, larger writes.
@@ -126,7 +126,7 @@ impl Log {
 
     async fn sync(self: Rc<Self>) {
         self.unsynced.set(Some(0));
-        if let Err(e) = self.file.fdatasync().await {
+        if let Err(e) = self.file.datasync().await {
             eprintln!("sync: {e}");
         }
         self.syncing.set(false);
@@ -135,12 +135,12 @@ impl Log {
     async fn write(&self) -> io::Result<()> {
         let used = self.bytes.borrow().len();
         let whole = used.max(1).next_multiple_of(BLOCK_BYTES);
-        let mut buffer = self.file.alloc_dma_buffer(whole);
-        buffer.as_bytes_mut()[..used].copy_from_slice(&self.bytes.borrow());
-        buffer.as_bytes_mut()[used..].fill(0);
+        let mut buffer = self.file.buffer_unzeroed(whole);
+        buffer.as_mut()[..used].copy_from_slice(&self.bytes.borrow());
+        buffer.as_mut()[used..].fill(0);
         self.bytes.borrow_mut().clear();
         let at = if used < LONG_BYTES { self.written.take(used as u64) } else { self.new.take(whole as u64) };
         self.unsynced.update(|unsynced| Some(unsynced? + used));
-        if self.file.write_at(buffer, at).await? == whole { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+        write_whole(&self.file, (at, self.unsynced.get().is_none()), buffer).await.0
     }
 }

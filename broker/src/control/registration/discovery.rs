@@ -18,6 +18,7 @@ use tracing::{debug, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_proto::settings::ConfigValue;
+use uringmq_runtime::spawn_local;
 
 /// Limits the discovered list, because each NameServer costs a connection, a task and a copy of every registration.
 const SERVERS_MAX: usize = 64;
@@ -91,7 +92,7 @@ pub(super) async fn first(shard: &Rc<Shard>) {
 pub(super) fn start(shard: &Rc<Shard>) {
     let config = shard.config();
     if (config.namesrv_by_address_server || config.namesrv_by_dns) && !state(shard).is_running.replace(true) {
-        glommio::spawn_local(run(shard.clone())).detach();
+        spawn_local(run(shard.clone())).detach();
     }
 }
 

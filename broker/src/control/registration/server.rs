@@ -3,7 +3,6 @@
 use crate::config::HostPort;
 use crate::control::registration::resolve::look_up;
 use futures_lite::future;
-use glommio::timer::Timer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
@@ -16,6 +15,7 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};
+use uringmq_runtime::Timer;
 
 /// The backoff after the first failure. It doubles up to `PAUSE_LAST`.
 const PAUSE_FIRST: Duration = Duration::from_millis(500);

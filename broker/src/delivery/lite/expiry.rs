@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+use uringmq_runtime::spawn_local;
 
 /// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
 /// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
@@ -51,9 +52,9 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
 /// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
 pub fn start(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
-    glommio::spawn_local(drop_silent_clients(shard.clone())).detach();
+    spawn_local(drop_silent_clients(shard.clone())).detach();
     if shard.config().light_queues() {
-        glommio::spawn_local(expire_periodically(shard.clone())).detach();
+        spawn_local(expire_periodically(shard.clone())).detach();
     }
 }
 

@@ -13,7 +13,7 @@ use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 
 /// The estimated memory use of one lease in the table.
 pub(super) const LEASE_BYTES: usize = 384;

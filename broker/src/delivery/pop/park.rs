@@ -12,7 +12,6 @@ use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
-use glommio::timer::Timer;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,6 +22,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_runtime::{Timer, spawn_local};
 
 /// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
@@ -310,7 +310,7 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     }
     let line = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
     parked.lines.borrow_mut().insert(key, line.clone());
-    glommio::spawn_local(serve(shard.clone(), line)).detach();
+    spawn_local(serve(shard.clone(), line)).detach();
     true
 }
 
@@ -374,7 +374,7 @@ fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
         Reply::Taken(ask, taken) => (ask, taken),
     };
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         let outcome = waiter.job().answer(&shard, &ask, taken).await;
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })

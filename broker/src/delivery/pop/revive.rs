@@ -36,7 +36,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
 
@@ -54,8 +54,8 @@ pub async fn start(shard: &Rc<Shard>) {
         return;
     }
     let spawn = |s: Rc<Shard>| async move {
-        glommio::spawn_local(copy::sweep_periodically(s.clone())).detach();
-        glommio::spawn_local(run(s)).detach();
+        spawn_local(copy::sweep_periodically(s.clone())).detach();
+        spawn_local(run(s)).detach();
     };
     shard.run_on_all(spawn).await;
 }

@@ -16,6 +16,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
 /// The limits of one delivery batch. The first message is always included, whatever its size.
@@ -44,7 +45,7 @@ pub async fn run(shard: Rc<Shard>) {
             timers.near.borrow_mut().done(replaced.slot_ms, None);
         }
         if due.is_empty() {
-            uringmq_remoting::turn::yield_to_io().await;
+            yield_to_io().await;
         }
         timers.firing.set(next.map(|(from_ms, _)| (from_ms, to_ms)));
         timers.stops.unfinished.set(next);

@@ -56,6 +56,7 @@ use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
+use uringmq_runtime::spawn_local;
 use uringmq_store::open::Opened;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
@@ -299,10 +300,10 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     );
     let (_, key) = queue_of(shard)?;
     shard.run_on_all(move |s| async move { s.dispatch.watched.set(Some(key)) }).await;
-    glommio::spawn_local(follow::run(shard.clone())).detach();
-    glommio::spawn_local(load::run(shard.clone())).detach();
-    glommio::spawn_local(fire::run(shard.clone())).detach();
-    glommio::spawn_local(save_periodically(shard.clone())).detach();
+    spawn_local(follow::run(shard.clone())).detach();
+    spawn_local(load::run(shard.clone())).detach();
+    spawn_local(fire::run(shard.clone())).detach();
+    spawn_local(save_periodically(shard.clone())).detach();
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
+use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
@@ -17,7 +18,7 @@ pub(super) fn start(shard: &Rc<Shard>) {
     let (first, end) = (timers.store().wheel.first().unwrap_or(u64::MAX), timers.store().log.end());
     timers.counts.begin();
     let shard = shard.clone();
-    glommio::spawn_local(async move {
+    spawn_local(async move {
         if let Err(e) = recount(&shard, first, end).await {
             warn!(error = %e, "failed to read the timer log; pending timer messages are not counted");
         }

@@ -21,6 +21,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::names::perm;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Source};
+use uringmq_runtime::yield_if_needed;
 
 const WHAT: &str = "pop lite message";
 /// How often a long-polling pop checks that its connection, topic and group still exist.
@@ -173,7 +174,7 @@ async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> 
             Err(e) if all.body.is_empty() => return Err(e),
             Err(_) => break, // the queue is rescheduled, so a later pop reports the error
         }
-        glommio::yield_if_needed().await;
+        yield_if_needed().await;
     }
     Ok(all)
 }

@@ -17,7 +17,7 @@ use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Response, Value};
 use uringmq_proto::names;
 use uringmq_remoting::ConnId;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
 /// The maximum number of changes per request. Requests run one at a time, so a long request would delay the others.

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::places;
@@ -130,7 +131,7 @@ async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreErr
     if !doomed.is_empty() {
         for part in shard.run_on_all(move |owner| risks_on(owner, doomed.clone())).await {
             part?.0.into_iter().for_each(|(pair, risk)| risks.add(pair, risk));
-            uringmq_remoting::turn::yield_to_io().await;
+            yield_to_io().await;
         }
     }
     Ok(risks)

@@ -7,6 +7,7 @@ use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use uringmq_proto::body::topic::DataVersion;
+use uringmq_runtime::spawn_local;
 
 /// Statistics and configuration update state for administrative requests. Lives on shard 0.
 #[derive(Default)]
@@ -31,7 +32,7 @@ impl Component for Figures {
 pub async fn sample(shard: Rc<Shard>) {
     shard.assert_shard_zero();
     if !shard.follows() {
-        glommio::spawn_local(expiring::watch(shard.clone())).detach();
+        spawn_local(expiring::watch(shard.clone())).detach();
     }
     shard.get::<Figures>().started_ms.set(shard.now_ms());
     let history = shard.get::<History>();

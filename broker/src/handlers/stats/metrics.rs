@@ -21,14 +21,14 @@ use uringmq_proto::body::route::BrokerData;
 use uringmq_proto::codes::request_name;
 use uringmq_proto::command::language_name;
 use uringmq_proto::settings::ConfigValue;
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::{spawn_local, yield_to_io};
 
 pub(crate) async fn answer(shard: Rc<Shard>) {
     let watch = shard.config().monitor.watch.clone();
     loop {
         // Use one task per query, so that a health check never waits behind a scrape. The HTTP server limits
         // concurrency.
-        glommio::spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
+        spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
     }
 }
 
@@ -88,9 +88,11 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
         (m::RESERVE_TIME, earliest_ms.map_or(0, |first_ms| (now_ms - first_ms).max(0) as u64)),
         (m::DISK_FULL, marks.disk_full.load(Ordering::Relaxed)),
         (m::MEMORY_LIMIT, shard.memory.limit_bytes as u64),
+        (m::BUFFERED_WRITES, (!shard.config.borrow().io.buffered.is_empty()).into()),
     ] {
         out.set(metric, value as f64);
     }
+    out.add(m::IO_BACKEND, &[uringmq_runtime::Backend::current().name()], 1.0);
     shard.memory_used().into_iter().for_each(|(pool, bytes)| out.add(m::MEMORY, &[pool], bytes as f64));
     if shard.follows() {
         out.set(m::FOLLOWING, shard.master_is_there().into());

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_proto::names;
+use uringmq_runtime::yield_if_needed;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -151,7 +152,7 @@ impl<'s> Term<'s> {
                 agenda.jobs.clear();
             }
             match self.round(&mut agenda).await {
-                true => glommio::yield_if_needed().await,
+                true => yield_if_needed().await,
                 false => self.shard.sleep(LOOK).await,
             }
             if saved.elapsed() >= SAVE {

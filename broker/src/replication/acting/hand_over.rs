@@ -21,6 +21,7 @@ use tracing::{info, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 
 /// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
@@ -114,7 +115,7 @@ impl Report {
 async fn wait_while(most: Duration, waits: impl Fn() -> bool) {
     let begun = Instant::now();
     while waits() && begun.elapsed() < most {
-        glommio::timer::sleep(GLANCE).await;
+        sleep(GLANCE).await;
     }
 }
 

@@ -13,11 +13,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_proto::body::route::BrokerMemberGroup;
+use uringmq_runtime::spawn_local;
 
 /// Polls the group's live members, and acts as master while this slave has the smallest broker id. Runs until shutdown
 /// begins, on shard 0 of a slave that may act as master.
 pub async fn follow(shard: Rc<Shard>) {
-    glommio::spawn_local(duties::run(shard.clone())).detach();
+    spawn_local(duties::run(shard.clone())).detach();
     while !shard.doors.is_closed() {
         let (cluster, name, id) = {
             let config = shard.config.borrow();

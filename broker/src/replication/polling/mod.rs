@@ -32,7 +32,7 @@ use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_remoting::connection::{CallError, Conn};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
 
 /// Entries per page, like Apache's `splitMetadataSize`.

@@ -19,7 +19,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::dispatch::Dispatch;
 
 /// The value of `prepared_transaction_offset` in every genuine state log record. A client of an Apache master could

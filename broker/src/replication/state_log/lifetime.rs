@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::open::Opened;
 
@@ -117,9 +118,9 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     StateLog::of(shard).has_services.set(true);
     shard.get::<Control>().log_queue.wake();
     if shard.follows() {
-        glommio::spawn_local(reader::follow(shard.clone())).detach();
+        spawn_local(reader::follow(shard.clone())).detach();
     }
-    glommio::spawn_local(save_periodically(shard.clone())).detach();
+    spawn_local(save_periodically(shard.clone())).detach();
 }
 
 async fn save_periodically(shard: Rc<Shard>) {

@@ -11,12 +11,12 @@ use crate::delivery::delivered::Delivered;
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
 use uringmq_proto::names;
+use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Form;
 
@@ -33,8 +33,8 @@ pub(super) async fn write_snapshot(shard: &Rc<Shard>) {
         control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, Form::Plain))].into()).await;
         queue.is_running.set(true);
         position::set_in_use(shard, true).await;
-        shard.run_on_all(|owner| async move { drop(glommio::spawn_local(watch_offsets(owner)).detach()) }).await;
-        glommio::spawn_local(run(shard.clone())).detach();
+        shard.run_on_all(|owner| async move { drop(spawn_local(watch_offsets(owner)).detach()) }).await;
+        spawn_local(run(shard.clone())).detach();
     } else {
         queue.wants_snapshot.set(true);
     }

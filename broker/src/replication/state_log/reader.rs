@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::{error, warn};
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_remoting::turn::yield_to_io;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 

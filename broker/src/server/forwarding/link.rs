@@ -21,6 +21,7 @@ use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::Seat;
+use uringmq_runtime::spawn_local;
 
 /// How long to wait for outstanding responses before closing a forwarding connection to the master.
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(1);
@@ -60,9 +61,7 @@ impl Service for Exchange {
     fn on_request(&self, link: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
         match cmd.is_oneway() {
             true => self.client.conn.write(|out| out.extend_from_slice(frame)),
-            false => {
-                drop(glommio::spawn_local(ask_client(self.client.conn.clone(), link.clone(), cmd.into())).detach())
-            }
+            false => drop(spawn_local(ask_client(self.client.conn.clone(), link.clone(), cmd.into())).detach()),
         }
     }
 

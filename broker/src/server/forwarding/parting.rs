@@ -5,12 +5,12 @@ use crate::base::poll;
 use crate::replication::calls::SyncError;
 use crate::server::inherited::{Kind, Socket};
 use crate::shard::Shard;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::codes::response;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::Conn;
+use uringmq_runtime::{sleep, yield_to_io};
 
 /// How long shutdown waits for a connection to finish partly transferred frames and outstanding responses.
 const REST_MAX: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ pub(in crate::server) async fn await_successor(shard: &Shard, limit: Duration) {
             }
         }
     };
-    poll::within(limit, served).await;
+    uringmq_runtime::timeout(limit, served).await;
 }
 
 /// Waits briefly until queued client requests have been forwarded to the master. Connections that survive the restart
@@ -76,7 +76,7 @@ pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Sock
         refuse_all(shard, &state.client(conn), restarts);
         conn.close("the broker is stopping");
     });
-    uringmq_remoting::turn::yield_to_io().await;
+    yield_to_io().await;
     kept
 }
 

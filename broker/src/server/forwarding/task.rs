@@ -2,17 +2,16 @@
 use super::client::Client;
 use super::link::Link;
 use super::{Forwarding, HOLD_MAX, Mode};
-use crate::base::poll;
 use crate::replication::calls::SyncError;
 use crate::replication::controller::Replicas;
 use crate::shard::Shard;
 use futures_lite::future;
-use glommio::timer::sleep;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::codes::response;
+use uringmq_runtime::{sleep, spawn_local};
 
 /// The minimum pause between connection attempts. The pause grows with the time waited, up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(10);
@@ -27,9 +26,9 @@ pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
     }
     state.tasks.update(|count| count + 1);
     if !state.is_watching.replace(true) {
-        glommio::spawn_local(watch_master(shard.clone())).detach();
+        spawn_local(watch_master(shard.clone())).detach();
     }
-    glommio::spawn_local(run(shard.clone(), client)).detach();
+    spawn_local(run(shard.clone(), client)).detach();
 }
 
 /// Returns the address of the master to forward to; `None` if there is none or the broker is not forwarding.
@@ -56,8 +55,10 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
         let changed = || state.changes.reached(next_change);
         match &master {
             Some(master) => {
-                let opening =
-                    poll::within(HOLD_MAX.saturating_sub(waited), Link::open(&shard, &state.links, master, &client));
+                let opening = uringmq_runtime::timeout(
+                    HOLD_MAX.saturating_sub(waited),
+                    Link::open(&shard, &state.links, master, &client),
+                );
                 let abandoned = async {
                     changed().await;
                     None
@@ -74,7 +75,7 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
             None if state.mode.get() == Mode::Forward => state.outage.note_failure(None, false, Instant::now()),
             None => {}
         }
-        poll::within((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
+        uringmq_runtime::timeout((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
     }
     client.has_task.set(false);
     state.tasks.update(|count| count - 1);
@@ -123,7 +124,9 @@ async fn forward(shard: &Shard, client: &Client, link: &Link) {
     while link.is_usable() {
         drop_abandoned(client);
         shard.get::<Replicas>().forwarded.fetch_add(link.send_queue() as u64, Ordering::Relaxed);
-        if !client.conn.is_open() || (poll::within(IDLE_MAX, client.bell.wait()).await.is_none() && link.is_idle()) {
+        if !client.conn.is_open()
+            || (uringmq_runtime::timeout(IDLE_MAX, client.bell.wait()).await.is_none() && link.is_idle())
+        {
             return;
         }
     }

@@ -7,14 +7,15 @@ fn a_disk_passes_and_the_probe_leaves_nothing_behind() {
     let dir = TempDir::new().unwrap();
     let root = dir.path().join("a/b");
     let log = root.join("commitlog");
-    let checked = check(1, &root, &[&log]).unwrap();
+    let check = |root| prepare_store(IoBackend::Auto, root, &LogDirs::new([log.clone()], []));
+    let checked = check(&root).unwrap();
     let names: Vec<_> = fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len(), 2, "commitlog and lock, no probe: {names:?}");
     assert_eq!(fs::read_dir(&log).unwrap().count(), 0);
-    let second = check(1, &root, &[]).unwrap_err().to_string();
+    let second = check(&root).unwrap_err().to_string();
     assert!(second.contains("has this store open"), "{second}");
     drop(checked);
-    check(1, &root, &[]).unwrap();
+    check(&root).unwrap();
 }
 
 #[test]
@@ -29,69 +30,13 @@ fn a_store_that_is_a_file_is_named() {
 
 #[test]
 fn limits_are_raised_or_the_need_is_told() {
-    locked_memory(1).unwrap();
     let bytes =
         |limit: u64| StartError::LockedMemory { limit_bytes: limit, need_bytes: 1 << 20, need_kib: 1024, executors: 2 };
     let text = bytes(65536).to_string();
     assert!(text.contains("ulimit -l 1024") && text.contains("LimitMEMLOCK=1048576"), "{text}");
     open_files();
-    let limit = machine::limit(libc::RLIMIT_NOFILE).unwrap();
+    let limit = limits::get(libc::RLIMIT_NOFILE).unwrap();
     assert_eq!(limit.rlim_cur, limit.rlim_max);
-}
-
-#[test]
-fn a_forbidden_ring_is_told_apart() {
-    let case = |errno, disabled, filtered| diagnose(io::Error::from_raw_os_error(errno), disabled, filtered, "4.18");
-    assert!(matches!(case(libc::EPERM, Some(2), true), StartError::IoUringDisabled { value: 2 }));
-    assert!(matches!(case(libc::EPERM, Some(1), false), StartError::IoUringDisabled { value: 1 }));
-    assert!(matches!(case(libc::EPERM, Some(0), true), StartError::IoUringFiltered));
-    assert!(matches!(case(libc::EPERM, None, true), StartError::IoUringFiltered));
-    assert!(matches!(case(libc::ENOSYS, Some(0), true), StartError::IoUringFiltered));
-    assert!(matches!(case(libc::ENOSYS, None, false), StartError::NoIoUring { .. }));
-    assert!(matches!(case(libc::EPERM, Some(0), false), StartError::IoUring(_)));
-    assert!(matches!(case(libc::ENOMEM, Some(0), false), StartError::IoUring(_)));
-    let text = case(libc::ENOSYS, None, false).to_string();
-    assert!(text.contains("4.18") && text.contains("Linux 5.12"), "{text}");
-}
-
-#[test]
-fn kernels_before_5_12_are_too_old() {
-    assert!(["4.18.0-553.el8", "5.8.0", "5.11.22-generic"].into_iter().all(is_too_old));
-    assert!(!["5.12.0", "5.14.0-427.el9", "6.1", "7.3.0", ""].into_iter().any(is_too_old));
-}
-
-/// Installs a real seccomp filter on a separate thread, because a filter cannot be removed.
-#[test]
-fn a_real_seccomp_filter_is_recognised() {
-    for errno in [libc::EPERM, libc::ENOSYS] {
-        let refused = std::thread::spawn(move || {
-            forbid_io_uring(errno as u32);
-            io_uring().unwrap_err()
-        });
-        let refused = refused.join().unwrap();
-        assert!(matches!(refused, StartError::IoUringFiltered), "{refused}");
-        assert!(refused.to_string().contains("deploy/"), "{refused}");
-    }
-    io_uring().unwrap();
-}
-
-/// Makes `io_uring_setup` fail with `errno` on the calling thread.
-fn forbid_io_uring(errno: u32) {
-    const LOAD_WORD: u16 = 0x20; // BPF_LD | BPF_W | BPF_ABS
-    const JUMP_EQUAL: u16 = 0x15; // BPF_JMP | BPF_JEQ | BPF_K
-    const RETURN: u16 = 0x06; // BPF_RET | BPF_K
-    let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
-    let mut steps = [
-        step(LOAD_WORD, 0, 0, 0), // seccomp_data.nr
-        step(JUMP_EQUAL, 0, 1, libc::SYS_io_uring_setup as u32),
-        step(RETURN, 0, 0, libc::SECCOMP_RET_ERRNO | errno),
-        step(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
-    ];
-    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
-    // SAFETY: all arguments are integers, and the call affects only this thread.
-    assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
-    // SAFETY: `program` points to `steps`, both alive through the call, which copies them.
-    assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) }, 0);
 }
 
 const TABLE: &str = "           CPU0       CPU1       CPU3

@@ -6,7 +6,6 @@ use crate::control;
 use crate::delivery::timer;
 use crate::replication::healing::fresh_start;
 use crate::server::error::OpenError;
-use glommio::Placement;
 use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_store::commit_log::replay::replay;
@@ -24,7 +23,8 @@ pub(super) fn open_store(
     fresh_start::carry_out(&config)?;
     // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
-    executor("recovery", Placement::Fixed(cpu))
+    executor(&config, "recovery")
+        .cpu(Some(cpu))
         .spawn(move || async move {
             let io = Io::starting();
             let started = Instant::now();

@@ -7,7 +7,6 @@ use crate::replication::controller::{Agent, Replicas, Role, Told, Who};
 use crate::replication::epoch_file;
 use crate::replication::standing::ReplicaState;
 use crate::server::error::RoleError;
-use glommio::Placement;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::epochs::Epochs;
@@ -55,7 +54,8 @@ pub(super) fn take_role(
 
 fn save_epochs(config: &BrokerConfig, epochs: &Epochs, cpu: usize) -> Result<(), RoleError> {
     let (root, epochs) = (config.store_root.clone(), epochs.clone());
-    executor("epochs", Placement::Fixed(cpu))
+    executor(config, "epochs")
+        .cpu(Some(cpu))
         .spawn(move || async move {
             let saved = epoch_file::save(&Io::starting(), &root, &epochs).await;
             saved.map_err(RoleError::SaveEpochs)

@@ -18,12 +18,12 @@ use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::checkpoint::checkpoint_periodically;
 use crate::writer::{Writer, compaction};
-use glommio::spawn_local;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use tracing::{info, warn};
 use uringmq_remoting::listener::{self, Bound};
+use uringmq_runtime::spawn_local;
 use uringmq_store::{StoreError, cut};
 
 pub(super) async fn start_services(

@@ -22,7 +22,6 @@ use crate::shard::{self, Shard};
 use crate::writer::copy::Copier;
 use crate::writer::{self, Writer, compaction, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
-use glommio::{Latency, Shares, spawn_local, spawn_local_into};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +30,7 @@ use tracing::{info, warn};
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::{Background, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
@@ -176,10 +176,9 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
         let sending = shard.clone();
         spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
     }
-    // Background work gets only a small CPU share when it competes with requests.
-    let background = glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
-    let _ = spawn_local_into(shard::upkeep::tick(shard.clone()), background).map(|t| t.detach());
-    let _ = spawn_local_into(compaction::compact(shard.clone()), background).map(|t| t.detach());
+    let background = Background::create();
+    background.spawn(shard::upkeep::tick(shard.clone()));
+    background.spawn(compaction::compact(shard.clone()));
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     if sync_flush {
         spawn_local(watch_flushes(shard.clone())).detach();
@@ -205,10 +204,10 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
             spawn_local(writer::refuse_appends(shard.clone())).detach();
         }
     }
-    let _ = spawn_local_into(upkeep::keep_segments(shard.clone()), background).map(|t| t.detach());
-    let _ = spawn_local_into(upkeep::retain(shard.clone()), background).map(|t| t.detach());
+    background.spawn(upkeep::keep_segments(shard.clone()));
+    background.spawn(upkeep::retain(shard.clone()));
     if !sync_flush {
-        let _ = spawn_local_into(upkeep::sync_periodically(shard.clone()), background).map(|t| t.detach());
+        background.spawn(upkeep::sync_periodically(shard.clone()));
     }
 }
 
@@ -247,13 +246,7 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         }
     }
     parts.stop.wait().await;
-    if glommio::timer::timeout(STOP_MAX, async {
-        shutdown::stop(&shard, &parts.store.root, &departure).await;
-        Ok::<(), glommio::GlommioError<()>>(())
-    })
-    .await
-    .is_err()
-    {
+    if timeout(STOP_MAX, shutdown::stop(&shard, &parts.store.root, &departure)).await.is_none() {
         warn!("graceful shutdown timed out; the next start will run recovery");
         std::process::exit(1);
     }

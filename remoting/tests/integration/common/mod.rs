@@ -2,19 +2,18 @@
 mod client;
 
 pub use client::Client;
-use glommio::{LocalExecutorBuilder, Placement};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 use uringmq_proto::command::{Command, Head, Response, write_request};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Spread};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::{Executor, ExecutorThread, spawn_local};
 
 /// The request code for which [`Tester`] echoes the body.
 pub const ECHO: i32 = 1;
@@ -92,7 +91,7 @@ impl Service for Tester {
             SHARD => conn.respond(cmd.opaque, &Response::ok().with("shard", self.shard as u64)),
             CALL_BACK => {
                 let (conn, opaque, body) = (conn.clone(), cmd.opaque, cmd.body.to_vec());
-                glommio::spawn_local(async move {
+                spawn_local(async move {
                     let answer = conn.call(77, &[("asked", "yes".into())], &body, Duration::from_secs(20)).await;
                     let response = match answer {
                         Ok(answer) => Response::ok().with("code", answer.code).body(answer.body),
@@ -146,16 +145,16 @@ pub struct Server {
     pub addr: SocketAddr,
     pub events: flume::Receiver<Event>,
     orders: Vec<flume::Sender<Order>>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<ExecutorThread<()>>,
 }
 
-pub fn executor() -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(Placement::Unbound).ring_depth(64).io_memory(64 * 1024)
+pub fn executor() -> Executor {
+    Executor::for_tool("test").unwrap().rings(64, 64 * 1024)
 }
 
 /// Runs `work` on a new executor and returns its result.
 pub fn within<T: Send + 'static, F: Future<Output = T> + 'static>(work: impl FnOnce() -> F + Send + 'static) -> T {
-    executor().spawn(work).unwrap().join().unwrap()
+    executor().run(work).unwrap()
 }
 
 impl Server {
@@ -170,10 +169,7 @@ impl Server {
             let (order, inbox) = flume::unbounded();
             orders.push(order);
             let (bound, spread, limits, event) = (bound.take(), spread.clone(), limits.clone(), event.clone());
-            threads.push(std::thread::spawn(move || {
-                let executor = executor().make().unwrap();
-                executor.run(serve_one(bound, spread, shard, limits, event, inbox));
-            }));
+            threads.push(executor().spawn(move || serve_one(bound, spread, shard, limits, event, inbox)).unwrap());
         }
         Server { addr, events, orders, threads }
     }
@@ -213,10 +209,9 @@ async fn serve_one(
     let conns = Rc::new(Conns::default());
     let service = Rc::new(Tester { shard, events, held: RefCell::default(), late: RefCell::default() });
     if let Some(bound) = bound {
-        glommio::spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+        spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
     }
-    let serving =
-        glommio::spawn_local(listener::serve(spread, shard, conns.clone(), service.clone(), limits, gate.clone()));
+    let serving = spawn_local(listener::serve(spread, shard, conns.clone(), service.clone(), limits, gate.clone()));
     while let Ok(order) = inbox.recv_async().await {
         match order {
             Order::AnswerHeld => service.answer_held(&conns),

@@ -3,6 +3,7 @@
 use super::skip::{Lack, skip};
 use nix::unistd::geteuid;
 use std::process::Command;
+use uringmq_runtime::{Backend, IoBackend};
 
 /// Whether this user is root. If not, the skip reason is "only root may" followed by `purpose`.
 #[must_use]
@@ -12,6 +13,17 @@ pub fn root(purpose: &str) -> bool {
         skip(Lack::Rights, &format!("only root may {purpose}"));
     }
     is_root
+}
+
+/// Whether the servers of this run use io_uring.
+#[must_use]
+pub fn io_uring() -> bool {
+    let backend = uringmq_proto::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
+    let is_used = backend.select(1).is_ok_and(|selection| selection.backend == Backend::IoUring);
+    if !is_used {
+        skip(Lack::Machine, "this run does not use io_uring");
+    }
+    is_used
 }
 
 /// Whether all these programs are on the `PATH`.

@@ -15,8 +15,8 @@ fn machine_allows_locked_memory(kib: u32) -> bool {
 
 /// A server under a locked-memory limit, without the capabilities that lift it. The kernel counts by real user id, so
 /// each gets an id of its own; the effective one stays root's, for the files. `None` if the test is skipped.
-fn with_locked_memory(name: &str, settings: &str, kib: u32) -> Option<Server> {
-    if !(needs::root("change its real user id") && needs::tools(&["prlimit", "setpriv"])) {
+pub(super) fn with_locked_memory(name: &str, settings: &str, kib: u32) -> Option<Server> {
+    if !(needs::io_uring() && needs::root("change its real user id") && needs::tools(&["prlimit", "setpriv"])) {
         return None;
     }
     if !machine_allows_locked_memory(kib) {
@@ -56,7 +56,7 @@ fn the_default_number_of_shards_follows_the_locked_memory() {
     server.start_stopped();
     server.check_healthy("a start with fewer shards");
     assert!(cores == 1 || server.log().contains("so 1 shards are started instead of"), "{}", server.log());
-    let Some(mut server) = with_locked_memory("machines-too-many", "shards=8", 640) else { return };
+    let Some(mut server) = with_locked_memory("machines-too-many", "shards=8\nioBackend=io_uring", 640) else { return };
     assert!(server.refusal().contains("ulimit -l 1800"));
 }
 
@@ -148,23 +148,11 @@ fn the_broker_starts_where_minor_zero_of_its_device_is_a_partition() {
     server.check_healthy("a start on an odd device");
 }
 
-/// A stopped server whose store is on a new filesystem of this type. `None` if the test is skipped.
-fn with_store_on(filesystem: &str) -> Option<Server> {
-    let mut server = Server::stopped(&format!("machines-{filesystem}"), "shards=1");
-    server.through = needs::mounts(&format!("mkdir store; mount -t {filesystem} none store"))?;
-    Some(server)
-}
-
-#[test]
-fn a_store_on_ramfs_is_refused() {
-    let Some(mut server) = with_store_on("ramfs") else { return };
-    let refusal = server.refusal();
-    assert!(refusal.contains("direct I/O") && refusal.contains("put the store on"), "{refusal}");
-}
-
 #[test]
 fn a_store_on_tmpfs_causes_a_warning() {
-    let Some(mut server) = with_store_on("tmpfs") else { return };
+    let Some(mounted) = needs::mounts("mkdir store; mount -t tmpfs none store") else { return };
+    let mut server = Server::stopped("machines-tmpfs", "shards=1");
+    server.through = mounted;
     server.start_stopped();
     assert!(server.log().contains("store is in memory (tmpfs)"), "{}", server.log());
 }
@@ -204,18 +192,21 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
     };
     let through = ["strace", "-D", "-f", "-q", "-o", "trace"].map(str::to_owned).to_vec();
 
-    let mut server = Server::start("machines-seccomp", "shards=2\nmappedFileSizeCommitLog=1048576");
-    server.check_healthy("a start");
-    server.kill();
-    server.through.clone_from(&through);
-    server.start_stopped();
-    let mut client = server.client();
-    (0..15).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
-    client.ok(25, &[], b"brokerIP2=localhost");
-    client.delete_topic("T");
-    server.namesrv_client().ok(100, &[("namespace", "n"), ("key", "k"), ("value", "v")], b"");
-    server.check_healthy("a recovery");
-    finish(&mut server);
+    for backend in ["auto", "epoll"] {
+        let settings = format!("shards=2\nmappedFileSizeCommitLog=1048576\nioBackend={backend}");
+        let mut server = Server::start("machines-seccomp", &settings);
+        server.check_healthy("a start");
+        server.kill();
+        server.through.clone_from(&through);
+        server.start_stopped();
+        let mut client = server.client();
+        (0..15).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
+        client.ok(25, &[], b"brokerIP2=localhost");
+        client.delete_topic("T");
+        server.namesrv_client().ok(100, &[("namespace", "n"), ("key", "k"), ("value", "v")], b"");
+        server.check_healthy("a recovery");
+        finish(&mut server);
+    }
 
     let port = free_port();
     let conf = format!("listenPort={port}\nbindAddress=127.0.0.1\ncontrollerStorePath=store\n");
@@ -228,7 +219,8 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
 
     let call = |line: &'_ str| line.split_whitespace().nth(1)?.split_once('(').map(|(name, _)| name.to_owned());
     let made: BTreeSet<String> = traces.lines().filter_map(call).collect();
-    assert!(made.contains("io_uring_enter") && made.iter().any(|name| name.starts_with("symlink")), "{made:?}");
+    assert!(made.contains("pwrite64") && (made.contains("io_uring_enter") || !needs::io_uring()), "{made:?}");
+    assert!(made.iter().any(|name| name.starts_with("symlink")), "{made:?}");
     assert_eq!(made.iter().filter(|name| !allowed.contains(name.as_str())).collect::<Vec<_>>(), Vec::<&String>::new());
 }
 

@@ -4,10 +4,12 @@
 //!
 //! [`Server::check_healthy`]: crate::common::Server::check_healthy
 mod admin;
+mod backends;
 mod carrying;
 pub mod clock;
 mod config_files;
 mod durability;
+mod environment;
 pub mod extension;
 pub mod fields;
 mod filter;

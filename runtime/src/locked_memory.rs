@@ -1,7 +1,7 @@
-//! The locked memory that executors need. The kernel charges each executor's three rings, and its buffers once per ring
+//! The locked memory that io_uring executors need. The kernel charges each executor's three rings, and its buffers once per ring
 //! they are registered with, against a limit shared by all of a user's processes. The rings are required. Buffer
 //! registration is optional: without it, an executor only does more work per write.
-use crate::base::machine;
+use crate::{Unavailable, limits};
 
 /// The buffer memory that each executor registers with io_uring; glommio's default is much larger. If the locked-memory
 /// limit is too low, the executor runs without registering it.
@@ -13,19 +13,19 @@ const LIMIT_BYTES_MIN: u64 = 512 << 10;
 
 /// The minimum `RLIMIT_MEMLOCK` for `executors`. It allows for the recovery executor too, whose memory is released only
 /// some time after it exits.
-pub fn needed_bytes(executors: usize) -> u64 {
+fn needed_bytes(executors: usize) -> u64 {
     (RINGS_BYTES * (executors as u64 + 1)).max(LIMIT_BYTES_MIN)
 }
 
 /// The `RLIMIT_MEMLOCK` at which all executors can register their buffers.
-pub fn wanted_bytes(executors: usize) -> u64 {
+fn wanted_bytes(executors: usize) -> u64 {
     (RINGS_BYTES + 3 * IO_MEMORY_BYTES as u64) * (executors as u64 + 1)
 }
 
 /// Returns the locked-memory limit that the kernel actually enforces. `CAP_IPC_LOCK` lifts the limit, but only in the
 /// initial user namespace.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-pub fn enforced_bytes(limit_bytes: u64) -> u64 {
+fn enforced_bytes(limit_bytes: u64) -> u64 {
     const CAP_IPC_LOCK: u64 = 1 << 14;
     let read = |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
     let effective =
@@ -36,8 +36,44 @@ pub fn enforced_bytes(limit_bytes: u64) -> u64 {
 }
 
 /// How many executors to start by default: half of the limit is left to the user's other processes.
-pub fn executors_within(limit_bytes: u64) -> usize {
+fn executors_within(limit_bytes: u64) -> usize {
     usize::try_from(limit_bytes / 2 / RINGS_BYTES).unwrap_or(usize::MAX).max(1)
+}
+
+/// Raises the limit towards `wanted_bytes`, and returns the limit that is then enforced.
+fn raise_to(wanted_bytes: u64) -> u64 {
+    limits::raise(libc::RLIMIT_MEMLOCK, wanted_bytes).map_or(u64::MAX, enforced_bytes)
+}
+
+/// Raises the limit, and fails if the rings of `executors` do not fit. Returns a warning if their registered buffers do
+/// not fit.
+pub fn check(executors: usize) -> Result<Option<String>, Unavailable> {
+    let executors = executors.max(1);
+    let (need_bytes, wanted_bytes) = (needed_bytes(executors), wanted_bytes(executors));
+    let limit_bytes = raise_to(wanted_bytes);
+    if limit_bytes < need_bytes {
+        return Err(Unavailable::LockedMemory { limit_bytes, need_bytes, executors });
+    }
+    Ok((limit_bytes < wanted_bytes).then(|| {
+        format!(
+            "the locked-memory limit is {limit_bytes} bytes; with {wanted_bytes} the buffers of {executors} executors could be \
+             registered with the kernel, which saves work on every write (ulimit -l {}, LimitMEMLOCK= in a systemd unit)",
+            wanted_bytes >> 10
+        )
+    }))
+}
+
+/// Caps the default shard count at what the limit allows. Also returns a warning if the count was lowered.
+pub fn default_shards(wanted: usize) -> (usize, Option<String>) {
+    let wanted_bytes = wanted_bytes(wanted);
+    let limit_bytes = raise_to(wanted_bytes);
+    let shards = wanted.min(executors_within(limit_bytes));
+    let warning = format!(
+        "the locked-memory limit is {limit_bytes} bytes, so {shards} shards are started instead of {wanted}; raise it (ulimit -l {}, \
+         LimitMEMLOCK= in a systemd unit) or set shards",
+        wanted_bytes >> 10
+    );
+    (shards, (shards < wanted).then_some(warning))
 }
 
 /// A guard that lowers the soft `RLIMIT_MEMLOCK` until it is dropped, so that one executor's buffers leave enough for
@@ -46,10 +82,10 @@ pub struct Reserve(Option<libc::rlimit>);
 
 impl Reserve {
     pub fn for_rings(later_executors: usize) -> Self {
-        let limit = machine::limit(libc::RLIMIT_MEMLOCK).ok().filter(|limit| limit.rlim_cur != libc::RLIM_INFINITY);
+        let limit = limits::get(libc::RLIMIT_MEMLOCK).ok().filter(|limit| limit.rlim_cur != libc::RLIM_INFINITY);
         if let Some(limit) = limit {
             let lowered = limit.rlim_cur.saturating_sub(RINGS_BYTES * later_executors as u64).max(LIMIT_BYTES_MIN);
-            machine::set_limit(libc::RLIMIT_MEMLOCK, libc::rlimit { rlim_cur: lowered, ..limit });
+            limits::set(libc::RLIMIT_MEMLOCK, libc::rlimit { rlim_cur: lowered.min(limit.rlim_cur), ..limit });
         }
         Reserve(limit)
     }
@@ -58,7 +94,7 @@ impl Reserve {
 impl Drop for Reserve {
     fn drop(&mut self) {
         if let Some(limit) = self.0 {
-            machine::set_limit(libc::RLIMIT_MEMLOCK, limit);
+            limits::set(libc::RLIMIT_MEMLOCK, limit);
         }
     }
 }

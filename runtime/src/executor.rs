@@ -1,0 +1,146 @@
+//! Starts a thread that runs one executor.
+use crate::selection::tool_backend;
+use crate::{Backend, CURRENT, blocking};
+use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
+use std::io;
+use std::thread;
+use std::time::Duration;
+use tokio::runtime::LocalOptions;
+
+/// The pid by which the affinity calls refer to the calling thread.
+const THIS_THREAD: Pid = Pid::from_raw(0);
+
+/// The settings of an executor's thread.
+#[must_use]
+pub struct Executor {
+    backend: Backend,
+    name: String,
+    cpu: Option<usize>,
+    pool_cpus: Vec<usize>,
+    /// The depth of each ring, and the bytes of buffer memory to register.
+    rings: Option<(usize, usize)>,
+    spin: Option<Duration>,
+}
+
+impl Executor {
+    /// `name` begins the name of the thread.
+    pub fn new(backend: Backend, name: &str) -> Self {
+        Executor { backend, name: name.to_owned(), cpu: None, pool_cpus: Vec::new(), rings: None, spin: None }
+    }
+
+    /// An executor for a command-line tool or a test, on the back end that `URINGMQ_IO_BACKEND` or the machine decides.
+    pub fn for_tool(name: &str) -> io::Result<Self> {
+        Ok(Self::new(tool_backend()?, name))
+    }
+
+    /// Pins the thread to a core, unless `cpu` is `None`.
+    pub fn cpu(self, cpu: Option<usize>) -> Self {
+        Executor { cpu, ..self }
+    }
+
+    /// Sets the cores of the threads that do file I/O for epoll. By default they may use those of the spawning thread.
+    pub fn pool_cpus(self, cpus: &[usize]) -> Self {
+        Executor { pool_cpus: cpus.to_vec(), ..self }
+    }
+
+    /// Sets the depth of io_uring's rings and the size of their registered buffers.
+    pub fn rings(self, depth: usize, buffer_bytes: usize) -> Self {
+        Executor { rings: Some((depth, buffer_bytes)), ..self }
+    }
+
+    /// Sets how long an idle io_uring executor spins before it sleeps.
+    pub fn spin_before_park(self, spin: Duration) -> Self {
+        Executor { spin: Some(spin), ..self }
+    }
+
+    /// Runs `work` on a new thread. Tasks that remain when it returns do not run again. If the executor cannot be set
+    /// up on that thread, `work` is dropped and [`ExecutorThread::join`] returns the error.
+    pub fn spawn<T, F>(self, work: impl FnOnce() -> F + Send + 'static) -> io::Result<ExecutorThread<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        let thread = match self.backend {
+            Backend::IoUring => Thread::IoUring(self.glommio().spawn(work).map_err(from_glommio)?),
+            Backend::Epoll => {
+                let thread = thread::Builder::new().name(format!("{}-epoll", self.name));
+                Thread::Epoll(thread.spawn(move || self.run_on_epoll(work))?)
+            }
+        };
+        Ok(ExecutorThread(thread))
+    }
+
+    /// Runs `work` on a new thread, and blocks until it returns.
+    pub fn run<T, F>(self, work: impl FnOnce() -> F + Send + 'static) -> io::Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        self.spawn(work)?.join()
+    }
+
+    fn glommio(&self) -> LocalExecutorBuilder {
+        let mut builder = LocalExecutorBuilder::new(self.cpu.map_or(Placement::Unbound, Placement::Fixed));
+        if let Some((depth, buffer_bytes)) = self.rings {
+            builder = builder.ring_depth(depth).io_memory(buffer_bytes);
+        }
+        if let Some(spin) = self.spin {
+            builder = builder.spin_before_park(spin);
+        }
+        builder.name(&self.name)
+    }
+
+    fn run_on_epoll<T: 'static, F: Future<Output = T> + 'static>(self, work: impl FnOnce() -> F) -> io::Result<T> {
+        let pool_cpus = match self.pool_cpus.as_slice() {
+            [] => sched_getaffinity(THIS_THREAD)?,
+            cpus => cpu_set(cpus)?,
+        };
+        if let Some(cpu) = self.cpu {
+            sched_setaffinity(THIS_THREAD, &cpu_set(&[cpu])?)?;
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .enable_time()
+            .thread_name("file-io")
+            .max_blocking_threads(blocking::THREADS_MAX)
+            // A new thread inherits the executor's core, where it would wait for the executor. If the call fails, it
+            // stays there, which is only slower.
+            .on_thread_start(move || _ = sched_setaffinity(THIS_THREAD, &pool_cpus))
+            .build_local(LocalOptions::default())?;
+        CURRENT.set(Backend::Epoll);
+        // Run the work as a task, because tokio makes a system call for each wake-up of the future in `block_on`.
+        runtime.block_on(async { tokio::task::spawn_local(work()).await }).map_err(io::Error::other)
+    }
+}
+
+fn cpu_set(cpus: &[usize]) -> io::Result<CpuSet> {
+    let mut set = CpuSet::new();
+    cpus.iter().try_for_each(|cpu| set.set(*cpu))?;
+    Ok(set)
+}
+
+/// glommio's error cannot be kept as a source, because it is not `Sync`.
+fn from_glommio(error: GlommioError<()>) -> io::Error {
+    io::Error::other(error.to_string())
+}
+
+/// A thread that runs an executor until its work returns a `T`.
+pub struct ExecutorThread<T: Send + 'static>(Thread<T>);
+
+enum Thread<T: Send + 'static> {
+    IoUring(ExecutorJoinHandle<T>),
+    Epoll(thread::JoinHandle<io::Result<T>>),
+}
+
+impl<T: Send + 'static> ExecutorThread<T> {
+    /// Blocks until the thread ends. Fails if the executor could not be set up, or if its work panicked.
+    #[expect(clippy::disallowed_methods, reason = "called by the thread that started the executor")]
+    pub fn join(self) -> io::Result<T> {
+        match self.0 {
+            Thread::IoUring(thread) => thread.join().map_err(from_glommio),
+            Thread::Epoll(thread) => thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked"))),
+        }
+    }
+}

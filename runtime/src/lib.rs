@@ -1,0 +1,57 @@
+//! The single-threaded executor that shards, the NameServer and the tools run on. It has two back ends: glommio on
+//! io_uring, and tokio's local runtime on epoll, with a thread pool for file I/O.
+//!
+//! Both give tasks glommio's behaviour. A spawned task runs at once up to its first wait, which keeps requests in
+//! order, and a dropped task is cancelled. Every function here uses the back end of the calling thread.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+pub mod blocking;
+mod executor;
+pub mod limits;
+pub mod locked_memory;
+pub mod net;
+mod probe;
+mod selection;
+mod task;
+mod timer;
+
+pub use executor::{Executor, ExecutorThread};
+/// A semaphore for the tasks of one thread. It uses no I/O, so it works on both back ends.
+pub use glommio::sync::Semaphore;
+pub use probe::{Unavailable, check_io_uring};
+pub use selection::{IoBackend, Selection, configure_tools};
+pub use task::{Background, JoinHandle, Task, spawn_local};
+pub use timer::{Timer, sleep, timeout, yield_if_needed, yield_to_io};
+
+use std::cell::Cell;
+
+/// The kernel interface that an executor uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Backend {
+    #[default]
+    IoUring,
+    Epoll,
+}
+
+thread_local! {
+    /// io_uring is the default because other programs call these crates from glommio executors of their own.
+    static CURRENT: Cell<Backend> = const { Cell::new(Backend::IoUring) };
+}
+
+impl Backend {
+    /// The back end of the executor on this thread.
+    #[inline]
+    pub fn current() -> Self {
+        CURRENT.get()
+    }
+
+    /// The name used in the configuration, in metrics and in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Backend::IoUring => "io_uring",
+            Backend::Epoll => "epoll",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

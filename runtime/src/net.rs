@@ -1,0 +1,168 @@
+//! Stream sockets on the executor of this thread. Both back ends wait for readiness, and then make a non-blocking call.
+use crate::Backend;
+use futures_lite::{AsyncRead, AsyncWrite};
+use nix::sys::socket::{MsgFlags, recv};
+use socket2::{SockRef, Socket};
+use std::io::{self, ErrorKind};
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::unix::AsyncFd;
+
+/// A connected TCP or Unix stream socket.
+pub struct Stream(StreamKind);
+
+enum StreamKind {
+    IoUring(glommio::net::TcpStream),
+    Epoll(AsyncFd<Socket>),
+}
+
+impl From<glommio::net::TcpStream> for Stream {
+    fn from(stream: glommio::net::TcpStream) -> Self {
+        Stream(StreamKind::IoUring(stream))
+    }
+}
+
+impl Stream {
+    /// Connects to `peer`. `limit` must not be zero.
+    pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
+        match Backend::current() {
+            Backend::IoUring => Ok(glommio::net::TcpStream::connect_timeout(peer, limit).await?.into()),
+            Backend::Epoll => {
+                let stream = crate::timeout(limit, tokio::net::TcpStream::connect(peer)).await;
+                let timed_out = || io::Error::new(ErrorKind::TimedOut, "connection timed out");
+                Self::adopt(stream.ok_or_else(timed_out)??.into_std()?.into())
+            }
+        }
+    }
+
+    /// Takes over a connected socket.
+    pub fn adopt(socket: OwnedFd) -> io::Result<Self> {
+        Ok(Stream(match Backend::current() {
+            // SAFETY: `into_raw_fd` gives up the only ownership of the socket, and the glommio stream takes it over.
+            Backend::IoUring => StreamKind::IoUring(unsafe { FromRawFd::from_raw_fd(socket.into_raw_fd()) }),
+            // SAFETY: the registration owns the socket, which stays open and unchanged until it is dropped.
+            Backend::Epoll => StreamKind::Epoll(unsafe { AsyncFd::register(socket.into()) }?),
+        }))
+    }
+
+    /// The socket, for its options and addresses.
+    pub fn socket(&self) -> SockRef<'_> {
+        self.into()
+    }
+
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.socket().peer_addr()?.as_socket().ok_or_else(|| ErrorKind::InvalidInput.into())
+    }
+
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket().local_addr()?.as_socket().ok_or_else(|| ErrorKind::InvalidInput.into())
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match &self.0 {
+            // SAFETY: the stream owns the descriptor, and is borrowed for as long as the result lives.
+            StreamKind::IoUring(stream) => unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) },
+            StreamKind::Epoll(socket) => socket.as_fd(),
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    #[inline]
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        match &mut self.0 {
+            StreamKind::IoUring(stream) => Pin::new(stream).poll_read(cx, buf),
+            StreamKind::Epoll(socket) => poll_receive(socket, cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    #[inline]
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match &mut self.0 {
+            StreamKind::IoUring(stream) => Pin::new(stream).poll_write(cx, buf),
+            StreamKind::Epoll(socket) => poll_send(socket, cx, buf),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.socket().shutdown(Shutdown::Write))
+    }
+}
+
+fn poll_receive(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    loop {
+        let mut readable = ready!(socket.poll_read_ready(cx))?;
+        if let Ok(read) = readable.try_io(|socket| Ok(recv(socket.as_raw_fd(), buf, MsgFlags::MSG_DONTWAIT)?)) {
+            // A short read has emptied the socket, so the next one would fail until epoll reports more.
+            if read.as_ref().is_ok_and(|bytes| (1..buf.len()).contains(bytes)) {
+                readable.clear_ready();
+            }
+            return Poll::Ready(read);
+        }
+    }
+}
+
+/// Tries the call before it asks for readiness, because callers take `Pending` to mean that the socket is full.
+fn poll_send(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    loop {
+        match socket.get_ref().send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => ready!(socket.poll_write_ready(cx))?.clear_ready(),
+            sent => return Poll::Ready(sent),
+        }
+    }
+}
+
+/// A listening TCP socket.
+pub struct Listener(ListenerKind);
+
+enum ListenerKind {
+    IoUring(glommio::net::TcpListener),
+    Epoll(tokio::net::TcpListener),
+}
+
+impl Listener {
+    /// Takes over a listening socket.
+    pub fn adopt(socket: std::net::TcpListener) -> io::Result<Self> {
+        // Set the mode either way, because the socket may be inherited from a process with the other back end.
+        socket.set_nonblocking(Backend::current() == Backend::Epoll)?;
+        Ok(Listener(match Backend::current() {
+            // SAFETY: `into_raw_fd` gives up the only ownership of the socket, and the glommio listener takes it over.
+            Backend::IoUring => ListenerKind::IoUring(unsafe { FromRawFd::from_raw_fd(socket.into_raw_fd()) }),
+            Backend::Epoll => ListenerKind::Epoll(tokio::net::TcpListener::from_std(socket)?),
+        }))
+    }
+
+    pub async fn accept(&self) -> io::Result<Accepted> {
+        Ok(match &self.0 {
+            ListenerKind::IoUring(listener) => Accepted::IoUring(listener.shared_accept().await?),
+            ListenerKind::Epoll(listener) => Accepted::Epoll(listener.accept().await?.0.into_std()?.into()),
+        })
+    }
+}
+
+/// An accepted socket that can still move to another thread. Bind it in every case: glommio's does not close on drop.
+pub enum Accepted {
+    IoUring(glommio::net::AcceptedTcpStream),
+    Epoll(OwnedFd),
+}
+
+impl Accepted {
+    /// Attaches the socket to this thread's executor, which must have the listener's back end.
+    pub fn bind_to_executor(self) -> io::Result<Stream> {
+        match self {
+            Accepted::IoUring(accepted) => Ok(accepted.bind_to_executor().into()),
+            Accepted::Epoll(socket) => Stream::adopt(socket),
+        }
+    }
+}

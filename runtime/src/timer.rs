@@ -1,0 +1,82 @@
+//! Timers, and yields to other tasks and to I/O.
+use crate::Backend;
+use futures_lite::future::{or, poll_once};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// A future that completes a fixed time after its creation. On epoll, the time is rounded up to whole milliseconds.
+pub struct Timer(Kind);
+
+enum Kind {
+    IoUring(glommio::timer::Timer),
+    Epoll(Pin<Box<tokio::time::Sleep>>),
+    /// A timer of no length, for which tokio would wait until its next tick.
+    Elapsed,
+}
+
+impl Timer {
+    #[inline]
+    pub fn new(duration: Duration) -> Self {
+        Timer(match Backend::current() {
+            Backend::IoUring => Kind::IoUring(glommio::timer::Timer::new(duration)),
+            Backend::Epoll if duration.is_zero() => Kind::Elapsed,
+            Backend::Epoll => Kind::Epoll(Box::pin(tokio::time::sleep(duration))),
+        })
+    }
+}
+
+impl Future for Timer {
+    type Output = ();
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        match &mut self.0 {
+            Kind::IoUring(timer) => Pin::new(timer).poll(cx).map(drop),
+            Kind::Epoll(timer) => timer.as_mut().poll(cx),
+            Kind::Elapsed => Poll::Ready(()),
+        }
+    }
+}
+
+/// Waits for `duration`, counted from the first poll.
+pub async fn sleep(duration: Duration) {
+    Timer::new(duration).await;
+}
+
+/// Awaits `work` with a timeout. Drops it and returns `None` if `limit` elapses first.
+pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let elapsed = async {
+        sleep(limit).await;
+        None
+    };
+    or(async { Some(work.await) }, elapsed).await
+}
+
+/// Lets other tasks run if this one has used up its share. It is cheap enough for every round of a loop.
+pub async fn yield_if_needed() {
+    match Backend::current() {
+        Backend::IoUring => glommio::yield_if_needed().await,
+        Backend::Epoll => tokio::task::coop::consume_budget().await,
+    }
+}
+
+/// Yields until the executor has submitted pending I/O and woken the tasks whose I/O is complete. Call it in loops that
+/// might otherwise never suspend. It returns early if another future of the same task is woken first, and on epoll if
+/// it is the first wait of a new task.
+///
+/// glommio's own yields do no I/O: while any task is runnable, it neither submits nor reaps until its preemption timer
+/// fires after 100 ms.
+pub async fn yield_to_io() {
+    if Backend::current() == Backend::Epoll {
+        return tokio::task::yield_now().await;
+    }
+    // glommio fires timers when it polls its rings, but a timer that is already due completes without being registered.
+    // So register a long timer first, and then reset it to zero.
+    let mut timer = glommio::timer::Timer::new(Duration::from_secs(3600));
+    poll_once(&mut timer).await;
+    timer.reset(Duration::ZERO);
+    let mut woken = false;
+    poll_fn(|_| if std::mem::replace(&mut woken, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+}

@@ -1,0 +1,66 @@
+//! Configuration keys in environment variables.
+use crate::common::{Server, test_dir, uringmq};
+
+/// Runs `server -p` with a file and these variables. Returns its exit code, its output and its log.
+fn print(name: &str, server: &str, file: &str, variables: &[(&str, &str)]) -> (Option<i32>, String, String) {
+    let dir = test_dir(name);
+    std::fs::write(dir.join("my.conf"), file).unwrap();
+    let mut command = uringmq();
+    let output = command.args(server.split(' ')).args(["-c", "my.conf", "-p"]).envs(variables.iter().copied());
+    let output = output.current_dir(dir).output().unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn a_variable_overrides_the_file_and_a_flag_overrides_both() {
+    for server in ["broker", "standalone", "namesrv", "controller"] {
+        let variables = [("URINGMQ_LISTEN_PORT", "2001"), ("URINGMQ_logFormat", "json"), ("URINGMQ_LOG_LEVEL", "")];
+        let (code, keys, log) = print("environment-order", server, "listenPort=1001\nlogLevel=warn", &variables);
+        assert_eq!(code, Some(0), "{log}");
+        for line in ["environment variable URINGMQ_LISTEN_PORT\nlistenPort=2001", "logFormat=json", "logLevel=warn"] {
+            assert!(keys.contains(line), "{server}: {line}");
+        }
+    }
+    let variables = [("URINGMQ_NAMESRV_ADDR", "127.0.0.1:2"), ("NAMESRV_ADDR", "127.0.0.1:3")];
+    assert!(
+        print("environment-order", "broker", "", &variables).1.contains("source: environment variable URINGMQ_NAMESRV")
+    );
+    assert!(print("environment-order", "broker -n 127.0.0.1:4", "", &variables).1.contains("source: flag -n"));
+}
+
+#[test]
+fn a_bad_or_refused_value_names_its_variable() {
+    for (name, value, why) in [
+        ("URINGMQ_IO_BACKEND", "select", "ioBackend = 'select' is none of auto, io_uring, epoll"),
+        ("URINGMQ_BROKER_NAME", "a\nb", "contains a control character"),
+        ("URINGMQ_ENABLE_DLEGER_COMMIT_LOG", "true", "is not supported"),
+    ] {
+        let (code, _, log) = print("environment-bad", "broker", "", &[(name, value)]);
+        assert!(
+            code == Some(1) && log.contains(&format!("environment variable {name}: ")) && log.contains(why),
+            "{log}"
+        );
+    }
+}
+
+#[test]
+fn a_variable_that_names_no_key_only_causes_a_warning_and_is_not_shown() {
+    let variables = [
+        ("URINGMQ_BROKER_NAM", "hidden"),
+        ("URINGMQ_GRPC_PORT", "tcp://10.0.0.1:8081"),
+        ("URINGMQ_SERVICE_HOST", "10.0.0.1"),
+    ];
+    let (code, keys, log) = print("environment-unknown", "broker", "", &variables);
+    assert!(code == Some(0) && !keys.contains("hidden") && !log.contains("hidden"), "{log}");
+    assert!(log.contains("URINGMQ_BROKER_NAM is not a known key; did you mean URINGMQ_BROKER_NAME?"), "{log}");
+    assert_eq!(log.matches("is not a known key").count(), 1, "{log}");
+}
+
+#[test]
+fn an_update_says_that_the_environment_will_override_it() {
+    let mut server = Server::stopped("environment-update", "");
+    server.through = ["env", "URINGMQ_FILE_RESERVED_TIME=5"].map(str::to_owned).to_vec();
+    server.start_stopped();
+    let remark = server.client().ok(25, &[], b"fileReservedTime=6").remark.unwrap_or_default();
+    assert!(remark.contains("URINGMQ_FILE_RESERVED_TIME will override fileReservedTime at the next start"), "{remark}");
+}
