@@ -1,5 +1,5 @@
 # The one binary in a small image. From the repository's root:  docker build --build-arg URINGMQ_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile -t uringmq .
-# It runs only with a seccomp profile that allows io_uring: see deploy/README.md.
+# It needs no privileges. A seccomp profile that allows io_uring makes it faster: see deploy/README.md.
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -16,9 +16,9 @@ COPY deploy/broker.conf /etc/uringmq/broker.conf
 COPY deploy/namesrv.conf /etc/uringmq/namesrv.conf
 USER uringmq
 WORKDIR /var/lib/uringmq
-# The store must be a volume: an image's own layers are no place for direct I/O.
+# A volume keeps the store when the container is replaced.
 VOLUME /var/lib/uringmq
-EXPOSE 9876 10911 8081
+EXPOSE 9876 10909 10911 8081
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["uringmq"]
 CMD ["standalone", "-c", "/etc/uringmq/broker.conf"]

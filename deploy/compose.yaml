@@ -1,17 +1,14 @@
 # NameServer and broker as two containers on the host's network, so that the address which the broker advertises is the host's.
 #   docker build -f deploy/Dockerfile -t uringmq .  &&  docker compose -f deploy/compose.yaml up -d
+# It needs no privileges, and runs on epoll where Docker forbids io_uring. compose.io_uring.yaml allows it.
 x-server: &server
   image: uringmq
   network_mode: host
-  restart: on-failure
+  restart: unless-stopped
   stop_grace_period: 2m
   security_opt:
-    - seccomp=./seccomp.json
     - no-new-privileges:true
   cap_drop: [ALL]
-  ulimits:
-    memlock: -1
-    nofile: 655350
 
 services:
   namesrv:

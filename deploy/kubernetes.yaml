@@ -1,4 +1,5 @@
-# Two NameServers, three controllers, and one group of three brokers that fails over. README.md says what the nodes need.
+# Two NameServers, three controllers, and one group of three brokers that fails over. It needs no privileges, and runs on
+# epoll where the container runtime forbids io_uring. README.md says how to allow it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -20,6 +21,7 @@ data:
     logFormat=json
   namesrv.conf: |
     kvConfigPath=/var/lib/uringmq/kvConfig.json
+    readinessNeedsRoutes=true
   controller.conf: |
     controllerStorePath=/var/lib/uringmq/controller
     controllerDLegerGroup=uringmq
@@ -66,7 +68,8 @@ spec:
   serviceName: namesrv
   replicas: 2
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # Every broker registers within 30 s, so a restarted NameServer has all routes before the next one stops.
+  minReadySeconds: 35
   selector:
     matchLabels: &labels {app.kubernetes.io/name: uringmq, app.kubernetes.io/component: namesrv}
   template:
@@ -81,7 +84,7 @@ spec:
         runAsUser: 10911
         fsGroup: 10911
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
@@ -156,7 +159,7 @@ spec:
         runAsUser: 10911
         fsGroup: 10911
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
@@ -232,7 +235,7 @@ spec:
         runAsUser: 10911
         fsGroup: 10911
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: Localhost, localhostProfile: uringmq.json}
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:

@@ -99,7 +99,7 @@ def test_the_manifests_fit_the_schemas_and_configure_valid_servers(tmp_path):
     assert len(pods) == 3
     for pod in pods:
         [container] = pod["containers"]
-        assert pod["securityContext"]["seccompProfile"]["type"] == "Localhost" and {"livenessProbe", "readinessProbe"} <= set(container)
+        assert pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault" and {"livenessProbe", "readinessProbe"} <= set(container)
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "POD_NAME": f"{container['name']}-2", "POD_IP": "192.0.2.7"}
         words = [word.replace("/etc/uringmq", str(tmp_path)) for word in container["command"]]
         done = subprocess.run([*words, "-p"], env=env, capture_output=True, text=True)
