@@ -99,7 +99,7 @@ impl GroupState {
 
     pub(crate) fn set_mode(&mut self, mode: Mode) {
         if self.mode.is_some_and(Mode::is_ordered) && !mode.is_ordered() {
-            self.debts.iter_mut().for_each(|debt| debt.not_before_ms = 0);
+            self.debts.iter_mut().for_each(|debt| (debt.lease, debt.not_before_ms) = (None, 0));
         }
         self.release_queues();
         self.mode = Some(mode);

@@ -204,3 +204,14 @@ fn lag_counts_what_is_in_flight_and_not_what_has_expired() {
     h.model.expired(4, h.now_ms);
     assert_eq!(h.accepted_lags(), [2]);
 }
+
+#[test]
+fn a_retry_stays_owed_when_its_group_is_ordered_for_a_while_and_then_pulls() {
+    let mut h = History::after(Mode::Pop, Verdict::Fail);
+    for mode in [Mode::GrpcFifo, Mode::Pull] {
+        h.mode = mode;
+        h.model.update(GROUP, |account, _| account.set_mode(mode));
+    }
+    assert_eq!([h.missing(), h.later().receive(&[retry(0)])], [Some(NotDelivered), None]);
+    assert_eq!(h.receive(&[retry(0)]), Some(Repeated));
+}

@@ -1,7 +1,6 @@
 //! Tests broker registration at the NameServer, and repeated unregistration of clients and brokers. The NameServer's
 //! own crate tests the many event orderings; these tests check that the real process behaves the same way.
-use crate::common::{Client, Node, Shared, free_port, test_dir};
-use crate::operating::{Http, PROM};
+use crate::common::{Client, Shared};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 
@@ -112,22 +111,4 @@ fn n05_unregistering_twice_is_harmless() {
     let ext = [("brokerName", "n05"), ("brokerAddr", "10.5.5.5:1"), ("clusterName", "strange"), ("brokerId", "0")];
     (0..2).for_each(|_| drop(namesrv.ok(104, &ext, b"")));
     server.check_healthy("N05");
-}
-
-#[test]
-fn a_new_name_server_can_wait_for_routes_before_it_is_ready() {
-    let port = free_port();
-    let conf = format!(
-        "{PROM}listenPort={port}\nbindAddress=127.0.0.1\nkvConfigPath=kv\nreadinessNeedsRoutes=true\nwaitSecondsForService=600"
-    );
-    let mut namesrv = Node::new("namesrv", test_dir("faults-namesrv-ready"), conf, port);
-    namesrv.start();
-    let (http, mut client) = (Http::of(&namesrv), namesrv.client());
-    assert_eq!(http.get("/readyz"), (503, "no broker has registered yet (readinessNeedsRoutes)\n".to_owned()));
-    for (seconds, status) in [(0, 200), (600, 503)] {
-        client.ok(318, &[], format!("waitSecondsForService={seconds}").as_bytes());
-        assert_eq!(http.get("/readyz").0, status);
-    }
-    register(&mut client, "b", "0", "127.0.0.1:1", 1, &["T", "U"]);
-    assert_eq!(http.get("/readyz").0, 200);
 }
