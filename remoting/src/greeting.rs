@@ -13,6 +13,7 @@ pub async fn secure(session: &mut Session, stream: &mut Stream) -> io::Result<()
 
 /// As [`secure`], on one of glommio's sockets.
 #[doc(hidden)]
+#[deprecated(note = "use `secure`, with `Stream::from(socket)`")]
 pub async fn handshake(session: &mut Session, socket: &mut glommio::net::TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     complete(session, socket).await

@@ -17,6 +17,7 @@ pub mod stop;
 #[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
 pub mod task;
 #[doc(hidden)]
+#[deprecated(note = "use `uringmq_runtime::yield_to_io`")]
 pub mod turn;
 
 use connection::Conn;

@@ -242,6 +242,7 @@ impl Accepting {
 
     /// As [`Accepting::accept`], for a program that runs a glommio executor.
     #[doc(hidden)]
+    #[deprecated(note = "use `accept`")]
     pub async fn next(&mut self) -> Option<glommio::net::AcceptedTcpStream> {
         match self.accept().await? {
             Accepted::IoUring(stream) => Some(stream),

@@ -351,3 +351,13 @@ fn commit_log_directories_are_a_list_with_commas() {
         assert!(refused.contains(key) && refused.contains(why), "{text}: {refused}");
     }
 }
+
+#[test]
+fn the_replication_address_is_written_like_any_other() {
+    let addr = |ip: &str| {
+        let mut config = BrokerConfig::default();
+        (config.broker_ip2, config.ha_listen_port) = (ip.to_owned(), 10912);
+        config.ha_addr()
+    };
+    assert_eq!(["10.0.0.1", "::1", "[::1]"].map(addr), ["10.0.0.1:10912", "[::1]:10912", "[::1]:10912"]);
+}

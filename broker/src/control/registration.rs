@@ -567,16 +567,6 @@ mod tests {
     }
 
     #[test]
-    fn the_replication_address_is_written_like_any_other() {
-        let addr = |ip: &str| {
-            let mut config = BrokerConfig::default();
-            (config.broker_ip2, config.ha_listen_port) = (ip.to_owned(), 10912);
-            config.ha_addr()
-        };
-        assert_eq!(["10.0.0.1", "::1", "[::1]"].map(addr), ["10.0.0.1:10912", "[::1]:10912", "[::1]:10912"]);
-    }
-
-    #[test]
     fn refusals_keep_the_name_servers_words() {
         let refused =
             OwnedCommand { code: 1, remark: Some("register broker failed".into()), ..OwnedCommand::default() };

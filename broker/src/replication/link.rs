@@ -19,7 +19,7 @@ pub struct Link {
 }
 
 impl Link {
-    #[doc(hidden)]
+    /// Wraps a connected socket of glommio's.
     pub fn new(stream: glommio::net::TcpStream) -> io::Result<Self> {
         Link::over(stream.into())
     }

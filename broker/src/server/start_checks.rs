@@ -5,6 +5,7 @@
 mod released;
 
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use released::{check, check_store, io_uring, locked_memory};
 
 use std::ffi::CString;

@@ -102,7 +102,7 @@ async fn run(shard: Rc<Shard>) {
             match ReviveReader::start(&shard, key).await {
                 Ok(follower) => followers.push(follower),
                 Err(e) => {
-                    note_failure(&shard, &e.into());
+                    note_failure(&shard, Some(key.queue), &e.into());
                     unstarted.push(key);
                 }
             }
@@ -113,15 +113,16 @@ async fn run(shard: Rc<Shard>) {
                 shard.await_entries(seen, system_queue::IDLE_MAX).await;
             }
             Ok(()) => {}
-            Err(e) => note_failure(&shard, &e),
+            Err(e) => note_failure(&shard, None, &e),
         }
         shard.sleep(ROUND).await;
     }
 }
 
-fn note_failure(shard: &Shard, e: &BrokerError) {
+/// `queue` is the revive queue that failed, if the failure belongs to one.
+fn note_failure(shard: &Shard, queue: Option<u32>, e: &BrokerError) {
     if let Some(times) = shard.get::<Pop>().failures.note(shard.now_ms()) {
-        error!(error = %e, times, "failed to revive popped messages; retrying");
+        error!(error = %e, queue, times, "failed to revive popped messages; retrying");
     }
 }
 

@@ -1,4 +1,5 @@
 //! The checks of earlier releases, which demand io_uring and direct I/O. The broker itself follows `ioBackend`.
+#![allow(deprecated)]
 use super::{Checked, StartError, direct_io, lock_store, prepare_store};
 use std::io;
 use std::path::Path;
@@ -7,6 +8,7 @@ use uringmq_store::commit_log::dirs::LogDirs;
 
 /// Runs all startup checks, and raises resource limits where permitted. `executors` is the number that this process
 /// will run. `root` and `other_dirs` are the store's directories.
+#[deprecated(note = "use `IoBackend::select` and `buffered_writes`")]
 pub fn check(executors: usize, root: &Path, other_dirs: &[&Path]) -> Result<Checked, StartError> {
     io_uring()?;
     let advice = locked_memory(executors)?;
@@ -19,6 +21,7 @@ pub fn check(executors: usize, root: &Path, other_dirs: &[&Path]) -> Result<Chec
 }
 
 /// As [`check`], for a store with these commit log directories.
+#[deprecated(note = "use `IoBackend::select` and `buffered_writes`")]
 pub fn check_store(executors: usize, root: &Path, log_dirs: &LogDirs) -> Result<Checked, StartError> {
     io_uring()?;
     let advice = locked_memory(executors)?;
@@ -28,12 +31,14 @@ pub fn check_store(executors: usize, root: &Path, log_dirs: &LogDirs) -> Result<
 }
 
 /// Checks that io_uring is usable.
+#[deprecated(note = "use `uringmq_runtime::check_io_uring`")]
 pub fn io_uring() -> Result<(), StartError> {
     uringmq_runtime::check_io_uring().map_err(start_error)
 }
 
 /// Raises the locked-memory limit, and fails if the executors' rings do not fit. Returns a warning if their registered
 /// buffers do not fit.
+#[deprecated(note = "use `uringmq_runtime::locked_memory::check`")]
 pub fn locked_memory(executors: usize) -> Result<Option<String>, StartError> {
     uringmq_runtime::locked_memory::check(executors).map_err(start_error)
 }
@@ -47,5 +52,20 @@ fn start_error(why: Unavailable) -> StartError {
         Unavailable::LockedMemory { limit_bytes, need_bytes, executors } => {
             StartError::LockedMemory { limit_bytes, need_bytes, need_kib: need_bytes >> 10, executors }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_checks_pass_exactly_where_io_uring_can_be_demanded() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("commitlog");
+        let expected = IoBackend::IoUring.select(1).map(drop).map_err(|why| why.to_string());
+        assert_eq!(check(1, dir.path(), &[&log]).map(drop).map_err(|why| why.to_string()), expected);
+        let checked = check_store(1, dir.path(), &LogDirs::new([log], []));
+        assert_eq!(checked.map(drop).map_err(|why| why.to_string()), expected);
     }
 }

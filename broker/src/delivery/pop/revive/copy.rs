@@ -101,7 +101,7 @@ pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
         if let Some(due_ms) = delivered_to_ms.take()
             && let Err(e) = sweep(&owner, due_ms).await
         {
-            note_failure(&owner, &e);
+            note_failure(&owner, None, &e);
         }
         if !owner.get::<Pop>().leases.is_empty() {
             let asked = owner.run_on(0, |s| async move { timer::delivered_to(&s).await.ok().flatten() });

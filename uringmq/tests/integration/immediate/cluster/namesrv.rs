@@ -2,6 +2,7 @@
 use super::{goes_idle, stays};
 use crate::common::{Client, Node, eventually, free_port, test_dir};
 use crate::immediate::Key;
+use crate::operating::{Http, PROM};
 use crate::several::{brokers_of, name_server, route};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::stats::KvTable;
@@ -23,6 +24,7 @@ probes! { NAMESRV:
     topic_list => "enableTopicList",
     notify_min_broker_id => "notifyMinBrokerIdChanged",
     wait_for_service => "needWaitForService",
+    readiness_needs_routes => "readinessNeedsRoutes",
     wait_seconds => "waitSecondsForService",
     delete_topic_with_registration => "deleteTopicWithBrokerRegistration",
 }
@@ -142,6 +144,20 @@ fn routes_are_withheld(key: &Key, settings: &str, value: &str) {
 
 fn wait_for_service(key: &Key) {
     routes_are_withheld(key, "needWaitForService=false\nwaitSecondsForService=3600", "true");
+}
+
+fn readiness_needs_routes(key: &Key) {
+    let (names, mut client) = start(key, &format!("{PROM}waitSecondsForService=3600"));
+    let http = Http::of(&names);
+    assert_eq!(http.get("/readyz").0, 200);
+    key.set(&mut client, "true");
+    assert_eq!(http.get("/readyz"), (503, "no broker has registered yet (readinessNeedsRoutes)\n".to_owned()));
+    for (seconds, status) in [(0, 200), (3600, 503)] {
+        client.ok(318, &[], format!("waitSecondsForService={seconds}").as_bytes());
+        assert_eq!(http.get("/readyz").0, status);
+    }
+    register(&mut client, "0", &["T", "U"], &[]);
+    assert_eq!(http.get("/readyz").0, 200);
 }
 
 fn wait_seconds(key: &Key) {
