@@ -253,7 +253,8 @@ impl Accepting {
     /// Waits for the next connection, or returns `None` once the gate is closed. Pauses and retries while file
     /// descriptors or memory are exhausted.
     pub async fn accept(&mut self) -> Option<Accepted> {
-        loop {
+        // Connections that still wait at shutdown stay in the backlog, where a restarted broker finds them.
+        while !self.gate.is_closed() {
             let accepted = or(async { Some(self.listener.accept().await) }, async {
                 self.gate.closed().await;
                 None
@@ -278,6 +279,7 @@ impl Accepting {
                 }
             }
         }
+        None
     }
 }
 

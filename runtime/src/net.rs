@@ -1,11 +1,13 @@
 //! Stream sockets on the executor of this thread. Both back ends wait for readiness, and then make a non-blocking call.
 use crate::Backend;
 use futures_lite::{AsyncRead, AsyncWrite};
+use glommio::net::AcceptedTcpStream;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::socket::{MsgFlags, recv};
 use socket2::{SockRef, Socket};
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -145,15 +147,25 @@ impl Listener {
 
     pub async fn accept(&self) -> io::Result<Accepted> {
         Ok(match &self.0 {
-            ListenerKind::IoUring(listener) => Accepted::IoUring(listener.shared_accept().await?),
+            ListenerKind::IoUring(listener) => Accepted::IoUring(close_on_exec(listener.shared_accept().await?)),
             ListenerKind::Epoll(listener) => Accepted::Epoll(listener.accept().await?.0.into_std()?.into()),
         })
     }
 }
 
+/// glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts itself would keep such a socket
+/// open and never serve it, so its client would wait instead of reconnecting.
+fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
+    // SAFETY: in the pinned version of glommio, the type is `Copy` and its only field is the descriptor, which it offers
+    // no way to read. `transmute` checks that the sizes are equal.
+    let descriptor = unsafe { std::mem::transmute::<AcceptedTcpStream, RawFd>(accepted) };
+    fcntl(descriptor, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
+    accepted
+}
+
 /// An accepted socket that can still move to another thread. Bind it in every case: glommio's does not close on drop.
 pub enum Accepted {
-    IoUring(glommio::net::AcceptedTcpStream),
+    IoUring(AcceptedTcpStream),
     Epoll(OwnedFd),
 }
 

@@ -3,10 +3,12 @@ use crate::net::{Listener, Stream};
 use crate::*;
 use futures_lite::future::{pending, poll_once, zip};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::unistd::Pid;
 use std::cell::RefCell;
 use std::io::{ErrorKind, Write};
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
@@ -110,6 +112,16 @@ fn a_connection_carries_more_than_its_buffers_hold_and_then_the_end() {
         drop(listener);
         let refused = Stream::connect(address, LONG).await.err().expect("nothing listens");
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    });
+}
+
+#[test]
+fn a_connection_that_was_waiting_does_not_outlive_an_exec() {
+    on_both(|| async {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let stream = Listener::adopt(socket).unwrap().accept().await.unwrap().bind_to_executor().unwrap();
+        assert_eq!(fcntl(stream.as_fd().as_raw_fd(), FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
     });
 }
 
