@@ -4,8 +4,8 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_receipt;
 use crate::delivery::append;
-use crate::delivery::timer::Timers;
 use crate::delivery::timer::put::{self, Fate, Wish};
+use crate::delivery::timer::{Timers, recalls};
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
@@ -143,6 +143,12 @@ async fn store_deletion(
         properties: &text,
         wait_durable: true,
     };
-    check_receipt(shard, append::store(shard, deletion).await?)?;
+    if shard.run_on(0, move |zero| async move { recalls::begin(&zero, out_ms) }).await != Some(true) {
+        return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
+    }
+    let stored = append::store(shard, deletion).await;
+    let queue_offset = stored.as_ref().ok().map(|receipt| receipt.queue_offset.0);
+    shard.run_on(0, move |zero| async move { recalls::end(&zero, out_ms, queue_offset) }).await;
+    check_receipt(shard, stored?)?;
     Ok(())
 }

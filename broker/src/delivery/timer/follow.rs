@@ -81,7 +81,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
             }
         }
         batch.write().await?;
-        if timers.held_from().is_some() {
+        if timers.paused_from().is_some() {
             timers.due.set();
         }
         timers.queue_offset.set(timers.queue_offset.get() + entries.len() as u64);

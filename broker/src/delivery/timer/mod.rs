@@ -27,6 +27,7 @@ mod load;
 pub mod near;
 pub(crate) mod progress;
 pub mod put;
+pub(crate) mod recalls;
 mod recount;
 mod stops;
 
@@ -80,6 +81,7 @@ pub struct Timers {
     /// Whether the startup recount of pending timers has finished.
     recounted: Cell<bool>,
     carried: carried::Carried,
+    recalls: recalls::Recalls,
     stops: stops::Stops,
     sampler: progress::Sampler,
     /// The timer queue's end offset at startup; `None` once enqueuing has reached it. Nothing is delivered until then,
@@ -169,10 +171,15 @@ impl Timers {
         self.replay_to.get().map(|_| i64::MIN).or((self.queue_offset.get() < queue_end).then_some(from_ms))
     }
 
+    /// As [`Timers::held_from`], or the first slot that awaits a recall if that is earlier.
+    fn paused_from(&self) -> Option<i64> {
+        self.held_from().into_iter().chain(self.recalls.first_slot(self.queue_offset.get())).min()
+    }
+
     /// The time up to which messages can be delivered in order. Delivery waits for slots to finish loading, unless more
     /// than `NEAR_MAX` messages are already in memory.
     fn deliverable_to(&self, now_ms: i64) -> i64 {
-        let to_ms = self.held_from().map_or(now_ms, |from_ms| now_ms.min(from_ms.saturating_sub(1)));
+        let to_ms = self.paused_from().map_or(now_ms, |from_ms| now_ms.min(from_ms.saturating_sub(1)));
         if self.near.borrow().count() > NEAR_MAX { to_ms } else { self.loaded_to(to_ms) }
     }
 
@@ -477,7 +484,7 @@ fn sweep(shard: &Shard, more: bool) {
     let wheel = &timers.store().wheel;
     let now_ms = shard.now_ms();
     let passed = floor_ms(now_ms, wheel.precision_ms()) + if more { 0 } else { wheel.precision_ms() };
-    let held = timers.held_from().map(|from_ms| floor_ms(from_ms.max(timers.read_ms.get()), wheel.precision_ms()));
+    let held = timers.paused_from().map(|from_ms| floor_ms(from_ms.max(timers.read_ms.get()), wheel.precision_ms()));
     let limit = [timers.writing_from_ms.get(), held].into_iter().flatten().fold(passed, i64::min);
     for (slot_ms, done) in timers.near.borrow_mut().sweep(limit) {
         wheel.remove(slot_ms);

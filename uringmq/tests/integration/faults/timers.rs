@@ -265,6 +265,26 @@ fn a_recalled_message_does_not_come() {
     server.check_healthy("recalls");
 }
 
+/// `timerStopEnqueue` keeps the recall off the wheel, as a slow disk or a backlog of timers would.
+#[test]
+fn an_acknowledged_recall_holds_although_it_reaches_the_wheel_late() {
+    let server = Server::start("timers-late-recall", &format!("shards=2\n{RECALLS}"));
+    let mut client = server.client();
+    client.create_topic("recalled", 1);
+    let due_ms = now_ms() + 7000; // the recall must arrive before this
+    let deliver = due_ms.to_string();
+    let at = [("TIMER_DELIVER_MS", deliver.as_str())];
+    let handle = send(&mut client, "recalled", "goes", &at).expect("a handle");
+    send(&mut client, "recalled", "stays", &at);
+    await_pending_timers(&mut client, "recalled", 2);
+    client.ok(25, &[], b"timerStopEnqueue=true");
+    client.ok(370, &[("producerGroup", "p"), ("topic", "recalled"), ("recallHandle", &handle)], b"");
+    assert!(eventually(|| now_ms() > due_ms + 1000));
+    client.ok(25, &[], b"timerStopEnqueue=false");
+    send(&mut client, "recalled", "last", &[("TIMER_DELAY_MS", "1500")]);
+    assert_eq!(keys(&wait_for(&mut client, "recalled", 2)), ["stays", "last"]);
+}
+
 #[test]
 fn recalls_are_off_by_default() {
     let server = Server::start("timers-no-recall", "shards=1");
