@@ -35,7 +35,7 @@ class Skips(unittest.TestCase):
 
     def run_stage(self, script: str, stage: str, only: str = "") -> tuple[int, list[str]]:
         """The exit code, and the output from the list of skips on."""
-        env = {"PATH": f"{self.bin}:{os.environ['PATH']}", "HOME": self.bin, "ONLY": only}
+        env = {"URINGMQ_IO_BACKEND": "auto", "PATH": f"{self.bin}:{os.environ['PATH']}", "HOME": self.bin, "ONLY": only}
         done = subprocess.run([REPO / script, stage], env=env, capture_output=True, text=True, check=False)
         return done.returncode, done.stdout.rpartition("=== skipped")[2].splitlines()[1:]
 

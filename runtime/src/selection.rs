@@ -73,7 +73,7 @@ impl Selection {
     /// If `auto` fell back to epoll, a warning with the cause and the remedy.
     pub fn fallback_warning(&self) -> Option<String> {
         let why = self.fallback.as_ref()?;
-        Some(format!("using epoll, which is slower: {why}. Set ioBackend=epoll to accept this without a warning"))
+        Some(format!("using epoll instead of io_uring: {why}. Set ioBackend=epoll to accept this without a warning"))
     }
 
     /// If io_uring is used without registered buffers, how to get them. Only direct I/O gains from them.
@@ -99,7 +99,7 @@ pub(crate) fn tool_backend() -> io::Result<Backend> {
             None => environment::value("ioBackend").map_err(|error| error.to_string())?.unwrap_or_default(),
         };
         let selection = choice.select(1).map_err(|why| why.refusal())?;
-        selection.fallback.iter().for_each(|why| warn!("using epoll, which is slower: {why}"));
+        selection.fallback.iter().for_each(|why| warn!("using epoll instead of io_uring: {why}"));
         Ok(selection.backend)
     };
     SELECTED.get_or_init(select).clone().map_err(io::Error::other)

@@ -117,7 +117,7 @@ pub fn buffered_writes(choice: IoBackend, dir: &Path) -> Result<Option<String>, 
         Err(why @ StartError::NoDirectIo { .. }) if choice.allows_buffered_writes() => {
             let is_in_memory = MemoryFilesystem::of(dir).is_ok_and(|found| found.is_some());
             let loss = if is_in_memory { ". It is in memory, so the store is lost on reboot" } else { "" };
-            Ok(Some(format!("using buffered writes, which are slower: {why}{loss}")))
+            Ok(Some(format!("using buffered writes: {why}{loss}")))
         }
         checked => checked,
     }

@@ -95,7 +95,7 @@ fn too_little_locked_memory_causes_a_fallback() {
     server.start_stopped();
     server.check_healthy("a start without locked memory");
     assert!(
-        server.log().contains("using epoll, which is slower: the locked-memory limit is 65536"),
+        server.log().contains("using epoll instead of io_uring: the locked-memory limit is 65536"),
         "{}",
         server.log()
     );
