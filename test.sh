@@ -288,7 +288,7 @@ BACKEND_TESTS=(differential:: log_on_real_disk:: kill::async_flush kill::sync_fl
 
 run_stage() {
   case $1 in
-    epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: run_stage "${1#epoll:}" ;;
+    epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: TEST_SUBDIR=epoll run_stage "${1#epoll:}" ;;
     tools)
       stage tools tools
       choose_backend >"$LOGS/backend.log"

@@ -26,7 +26,9 @@ pub fn test_dir(name: &str) -> PathBuf {
     let me = std::thread::current().id();
     let owner = *OWNERS.lock().expect("nothing panics under this lock").entry(name.to_owned()).or_insert(me);
     assert_eq!(owner, me, "two tests use the directory {name}");
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    // `test.sh` sets this variable for a stage that may run the same test at the same time as another.
+    let run = std::env::var("TEST_SUBDIR").unwrap_or_default();
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(run).join(name);
     let _ = std::fs::remove_dir_all(&dir); // leftovers of an earlier run
     std::fs::create_dir_all(&dir).expect("a directory for the test");
     dir
