@@ -74,7 +74,8 @@ listed_config! {
     "notifyMinBrokerIdChanged" => notify_min_broker_id_changed: bool = false, AtOnce;
     /// Serves no routes for `waitSecondsForService` after the start.
     "needWaitForService" => wait_for_service: bool = false, AtOnce;
-    /// UringMQ only. `/readyz` fails until a broker has registered, for at most `waitSecondsForService` after the start.
+    /// UringMQ only. `/readyz` fails until a broker has registered, for at most `waitSecondsForService` after the
+    /// start.
     "readinessNeedsRoutes" => readiness_needs_routes: bool = false, AtOnce;
     /// See `needWaitForService`.
     "waitSecondsForService" => wait_seconds: u64 = 45, AtOnce;

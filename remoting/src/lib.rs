@@ -1,5 +1,5 @@
-//! Framed connections on either I/O back end, used by the broker, the NameServer and UringMQ's own clients. This crate handles
-//! sockets, frames and commands, but does not interpret the commands.
+//! Framed connections on either I/O back end, used by the broker, the NameServer and UringMQ's own clients. This crate
+//! handles sockets, frames and commands, but does not interpret the commands.
 //!
 //! A connection runs as two tasks on the shard that owns its socket. One reads and dispatches frames, and the other
 //! writes the buffered output. Queuing output is synchronous, so all responses produced in one event loop iteration go

@@ -40,8 +40,8 @@ pub async fn on_pool<R: Send + 'static>(priority: Priority, call: impl FnOnce() 
     }
 }
 
-/// Drops `value` on the pool of this thread's epoll executor, or here if there is none. Closing a deleted file frees its
-/// blocks, which can take long.
+/// Drops `value` on the pool of this thread's epoll executor, or here if there is none. Closing a deleted file frees
+/// its blocks, which can take long.
 pub fn drop_on_pool(value: impl Send + 'static) {
     if let Ok(executor) = tokio::runtime::Handle::try_current() {
         executor.spawn_blocking(move || drop(value));

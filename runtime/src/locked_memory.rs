@@ -1,6 +1,6 @@
-//! The locked memory that io_uring executors need. The kernel charges each executor's three rings, and its buffers once per ring
-//! they are registered with, against a limit shared by all of a user's processes. The rings are required. Buffer
-//! registration is optional: without it, an executor only does more work per write.
+//! The locked memory that io_uring executors need. The kernel charges each executor's three rings, and its buffers once
+//! per ring they are registered with, against a limit shared by all of a user's processes. The rings are required.
+//! Buffer registration is optional: without it, an executor only does more work per write.
 use crate::{Unavailable, limits};
 
 /// The buffer memory that each executor registers with io_uring; glommio's default is much larger. If the locked-memory

@@ -156,8 +156,8 @@ impl Listener {
 /// glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts itself would keep such a socket
 /// open and never serve it, so its client would wait instead of reconnecting.
 fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
-    // SAFETY: in the pinned version of glommio, the type is `Copy` and its only field is the descriptor, which it offers
-    // no way to read. `transmute` checks that the sizes are equal.
+    // SAFETY: in the pinned version of glommio, the type is `Copy` and its only field is the descriptor, which it
+    // offers no way to read. `transmute` checks that the sizes are equal.
     let descriptor = unsafe { std::mem::transmute::<AcceptedTcpStream, RawFd>(accepted) };
     fcntl(descriptor, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
     accepted

@@ -81,9 +81,9 @@ fn is_too_old(release: &str) -> bool {
     numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|version| version < KERNEL_MIN)
 }
 
-/// Determines why a call failed with `errno`. `disabled` is the sysctl `kernel.io_uring_disabled`, which exists on Linux
-/// 6.6 and newer if io_uring is built in. `filtered` means that this thread has a seccomp filter; some profiles return
-/// `ENOSYS`, like an old kernel.
+/// Determines why a call failed with `errno`. `disabled` is the sysctl `kernel.io_uring_disabled`, which exists on
+/// Linux 6.6 and newer if io_uring is built in. `filtered` means that this thread has a seccomp filter; some profiles
+/// return `ENOSYS`, like an old kernel.
 fn diagnose(errno: i32, disabled: Option<u8>, filtered: bool, release: &str) -> Unavailable {
     match (errno, disabled) {
         (libc::EPERM, Some(value)) if value > 0 => Unavailable::Disabled { value },

@@ -89,8 +89,8 @@ pub fn configure_tools(choice: IoBackend) {
     let _ = TOOL_CHOICE.set(choice); // A tool reads one configuration.
 }
 
-/// Returns the back end for a command-line tool or a test. Without a configuration, `URINGMQ_IO_BACKEND` chooses it. The
-/// first call logs a fallback.
+/// Returns the back end for a command-line tool or a test. Without a configuration, `URINGMQ_IO_BACKEND` chooses it.
+/// The first call logs a fallback.
 pub(crate) fn tool_backend() -> io::Result<Backend> {
     static SELECTED: OnceLock<Result<Backend, String>> = OnceLock::new();
     let select = || {

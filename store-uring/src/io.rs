@@ -35,8 +35,8 @@ pub enum Access {
     CreateNew,
 }
 
-/// Options for opening a file. `direct` selects `O_DIRECT` where the filesystem has it, and requires buffers and offsets
-/// aligned to [`ALIGN`]. Otherwise I/O goes through the page cache and needs no alignment.
+/// Options for opening a file. `direct` selects `O_DIRECT` where the filesystem has it, and requires buffers and
+/// offsets aligned to [`ALIGN`]. Otherwise I/O goes through the page cache and needs no alignment.
 #[derive(Clone, Copy, Debug)]
 pub struct Open {
     pub access: Access,

@@ -1,6 +1,6 @@
-//! Checks the host once, before any shard starts: the open-file limit, the store lock, and direct I/O. Each error is one
-//! sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs best
-//! on that core, because completions of direct writes run there.
+//! Checks the host once, before any shard starts: the open-file limit, the store lock, and direct I/O. Each error is
+//! one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
+//! best on that core, because completions of direct writes run there.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 mod released;
 

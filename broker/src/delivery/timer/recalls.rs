@@ -31,8 +31,8 @@ impl Recalls {
     }
 }
 
-/// Pauses deliveries from `slot_ms` on, before a recall is stored. Returns false if that slot may have begun to deliver.
-/// Runs on shard 0.
+/// Pauses deliveries from `slot_ms` on, before a recall is stored. Returns false if that slot may have begun to
+/// deliver. Runs on shard 0.
 pub(crate) fn begin(shard: &Shard, slot_ms: i64) -> bool {
     let is_in_time = shard.now_ms() <= slot_ms;
     if is_in_time {
