@@ -1,6 +1,5 @@
 //! The `uringmq` binary. It sets up flags, configuration, logging and signals for the other crates, and contains no
 //! protocol or store logic.
-mod allocator;
 mod cli;
 mod doctor;
 mod gateway;
@@ -18,6 +17,10 @@ use clap::Parser;
 use cli::{Cli, Command};
 use uringmq_broker::stop_signal::is_leftover;
 use uringmq_monitor::logs;
+use uringmq_store::io::blocks::WithBlocks;
+
+#[global_allocator]
+static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc);
 
 fn main() {
     servers::restore_process_name();
