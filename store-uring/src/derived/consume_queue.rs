@@ -27,6 +27,8 @@ use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// Maximum number of entries that a queue keeps in memory after a flush.
 const RECENT_MAX: usize = 1024;
+/// A buffer of entries that has grown beyond this capacity during a slow flush is shrunk afterwards.
+const SPARE_MAX: usize = 32 * 1024;
 /// Entries per file read (64 KiB), so that only one in a hundred sequential pulls of 32 needs a read.
 const CHUNK_ENTRIES: u64 = 3276;
 /// Number of cached read chunks, so that two consumer groups at distant offsets do not evict each other's chunk.
@@ -106,6 +108,9 @@ impl<F: File> State<F> {
         let droppable = (self.written.saturating_sub(self.recent_from())) as usize;
         let drop = self.recent.len().saturating_sub(keep).min(droppable);
         self.recent.drain(..drop);
+        if self.recent.capacity() > SPARE_MAX.max(4 * self.recent.len()) {
+            self.recent.shrink_to(SPARE_MAX / 2);
+        }
         self.trim_units();
     }
     /// Appends up to `count` cached entries, starting at slot `from`, to `out`. Returns false if that slot is not in

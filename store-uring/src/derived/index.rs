@@ -200,6 +200,11 @@ impl<I: Io> Index<I> {
     pub fn has_header(&self) -> bool {
         self.state.borrow().newest.as_ref().is_some_and(|table| table.synced.is_some())
     }
+    /// The memory of the items that are not written yet.
+    pub fn unwritten_bytes(&self) -> usize {
+        let s = self.state.borrow();
+        s.full.iter().chain(&s.newest).map(|t| (t.header.count - t.items_from()) as usize * ITEM_BYTES).sum()
+    }
     /// Writes the buffered items and drops them from memory. Does not guarantee durability.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let _turn = self.turn.take().await;

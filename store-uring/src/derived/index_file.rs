@@ -12,8 +12,8 @@ pub const ITEM_BYTES: usize = 20;
 /// Slots are tracked as dirty and written back in pages of this size, starting at slot 0.
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const PAGE_SLOTS: usize = PAGE_BYTES / SLOT_BYTES;
-/// An item buffer that grew beyond this capacity during a burst is shrunk afterwards.
-const SPARE_BYTES_MAX: usize = 4 << 20;
+/// Unwritten items are kept in chunks of this many. One growing buffer would need three times their memory to move.
+const CHUNK_ITEMS: usize = 2048;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
@@ -138,8 +138,11 @@ pub(crate) struct Table {
     pub slots: Vec<u32>,
     /// Bitmap of the slot pages that have changes not yet written to the file.
     dirty: Vec<u64>,
-    items: VecDeque<[u8; ITEM_BYTES]>,
-    /// The item number of the first element of `items`.
+    /// All chunks but the last are full.
+    chunks: VecDeque<Vec<[u8; ITEM_BYTES]>>,
+    /// The number of the first item in `chunks`.
+    chunks_from: u32,
+    /// The number of the oldest unwritten item.
     items_from: u32,
     /// `synced` is the last header made durable. `prepared` is a header that is not yet written, but whose items and
     /// slots are durable.
@@ -155,7 +158,8 @@ impl Table {
             header,
             slots: vec![0; layout.slots as usize],
             dirty: vec![0; layout.pages().div_ceil(64)],
-            items: VecDeque::new(),
+            chunks: VecDeque::new(),
+            chunks_from: header.count,
             items_from: header.count,
             synced,
             prepared: None,
@@ -177,7 +181,10 @@ impl Table {
         let slot = self.layout.slot_of(hash) as usize;
         let old = self.slots[slot];
         let previous = if old < number { old } else { 0 };
-        self.items.push_back(Item { hash, phy, after_s, previous }.encode());
+        if self.chunks.back().is_none_or(|chunk| chunk.len() == CHUNK_ITEMS) {
+            self.chunks.push_back(Vec::with_capacity(CHUNK_ITEMS));
+        }
+        self.chunks.back_mut().expect("added above").push(Item { hash, phy, after_s, previous }.encode());
         self.slots[slot] = number;
         h.slots_used += (old == 0) as u32;
         h.count += 1;
@@ -203,12 +210,13 @@ impl Table {
     }
     /// The item, if it is in memory.
     pub fn item(&self, number: u32) -> Option<Item> {
-        let index = number.checked_sub(self.items_from)?;
-        self.items.get(index as usize).map(Item::decode)
+        let index = number.checked_sub(self.chunks_from)? as usize;
+        self.chunks.get(index / CHUNK_ITEMS)?.get(index % CHUNK_ITEMS).map(Item::decode)
     }
     /// Fills `out` with the oldest unwritten items.
     pub fn copy_items(&self, out: &mut [u8]) {
-        for (place, item) in out.chunks_exact_mut(ITEM_BYTES).zip(&self.items) {
+        let unwritten = self.chunks.iter().flatten().skip((self.items_from - self.chunks_from) as usize);
+        for (place, item) in out.chunks_exact_mut(ITEM_BYTES).zip(unwritten) {
             place.copy_from_slice(item);
         }
     }
@@ -218,10 +226,10 @@ impl Table {
     }
     /// Frees the buffered items below `number`, which have been written to the file.
     pub fn drop_items(&mut self, number: u32) {
-        self.items.drain(..(number - self.items_from) as usize);
         self.items_from = number;
-        if self.items.capacity() * ITEM_BYTES > SPARE_BYTES_MAX && self.items.len() * 4 < self.items.capacity() {
-            self.items.shrink_to(SPARE_BYTES_MAX / ITEM_BYTES / 2);
+        while let Some(chunk) = self.chunks.front().filter(|chunk| self.chunks_from + chunk.len() as u32 <= number) {
+            self.chunks_from += chunk.len() as u32;
+            self.chunks.pop_front();
         }
     }
     /// Encodes a page of slots into `out` so that it references only items below `count`, which are durable. A slot
@@ -245,15 +253,14 @@ impl Table {
     /// Removes `item`, which must be the newest. `before` is the preceding item, if any.
     pub fn pop_item(&mut self, item: &Item, before: Option<&Item>) {
         let number = self.header.count - 1;
-        assert!(self.items.is_empty() && number > 0, "only what is in the file is taken out");
+        assert!(self.chunks.is_empty() && number > 0, "only what is in the file is taken out");
         let slot = self.layout.slot_of(item.hash) as usize;
         if self.slots[slot] == number {
             self.slots[slot] = if item.previous < number { item.previous } else { 0 };
             self.header.slots_used = self.header.slots_used.saturating_sub((self.slots[slot] == 0) as u32);
             self.mark_dirty(slot);
         }
-        self.header.count = number;
-        self.items_from = number;
+        (self.header.count, self.chunks_from, self.items_from) = (number, number, number);
         match before {
             Some(before) => {
                 self.header.end_phy = before.phy;
