@@ -184,6 +184,8 @@ pub mod request {
         PREPARE_HAND_OVER = 31004, // UringMQ only
         READ_COMMIT_LOG = 31005, // UringMQ only
         DRAIN_BROKER = 31006, // UringMQ only
+        GET_TIER_STATUS = 31007, // UringMQ only
+        MANAGE_TIER = 31008, // UringMQ only
         CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
         CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
         POP_MESSAGE = 200050,

@@ -128,7 +128,8 @@ enum SecretError {
 pub struct Secret(String);
 
 impl Secret {
-    pub(crate) fn expose(&self) -> &str {
+    /// The secret in clear text, for the one place that uses it.
+    pub fn expose(&self) -> &str {
         &self.0
     }
 

@@ -68,6 +68,16 @@ metrics! {
     LOGS_SET_ASIDE = Gauge "uringmq_replication_logs_set_aside" [] "Old commit logs of fresh starts that were still on disk at this start";
     DRAINING = Gauge "uringmq_draining" [] "1 while `admin drain` has stopped new sends";
     SLAVE_LAG = Gauge "uringmq_replication_lag_bytes" [] "On a master, what its slowest slave has not confirmed";
+    TIER_UP = Gauge "uringmq_tier_up" [] "1 unless the last attempt to upload, or to read the tier's manifest, failed";
+    TIER_LAG = Gauge "uringmq_tier_lag_bytes" [] "The part of the commit log that is not in the tier";
+    TIER_LAG_AGE = Gauge "uringmq_tier_lag_seconds" [] "Age of the oldest record that is not in the tier";
+    TIER_STORED = Gauge "uringmq_tier_stored_bytes" [] "Size of the objects that the tier's manifest names";
+    TIER_REQUESTS = Counter "uringmq_tier_requests_total" [operation] "Requests to the bucket: put, get, list, or delete (by objects)";
+    TIER_FAILURES = Counter "uringmq_tier_failed_requests_total" [] "Requests to the bucket that failed or timed out";
+    TIER_UPLOADED = Counter "uringmq_tier_uploaded_bytes_total" [] "Bytes written to the bucket";
+    TIER_FETCHED = Counter "uringmq_tier_fetched_bytes_total" [] "Bytes read from the bucket";
+    TIER_SKIPPED = Counter "uringmq_tier_skipped_records_total" [] "Records that were not uploaded because they are damaged or repeat a queue offset";
+    TIER_GAPS = Counter "uringmq_tier_gap_bytes_total" [] "Bytes of the commit log that were deleted before their upload";
     IO_BACKEND = Gauge "uringmq_io_backend" [io_backend] "1 for the back end that a broker or NameServer uses: io_uring or epoll";
     BUFFERED_WRITES = Gauge "uringmq_buffered_writes" [] "1 if a filesystem of the store has no direct I/O";
     CORE_CPU = Counter "uringmq_core_cpu_seconds_total" [core] "CPU time of each shard";

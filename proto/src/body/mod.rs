@@ -28,6 +28,7 @@ pub mod pop;
 pub mod register;
 pub mod route;
 pub mod stats;
+pub mod tier;
 pub mod timer;
 pub mod topic;
 mod version;

@@ -136,4 +136,8 @@ header! {
     pub struct DrainBroker {
         draining: Option<bool> = "draining",
     }
+    /// Header of `MANAGE_TIER`. The action is `verify` or `rewind`.
+    pub struct ManageTier<'a> {
+        action: &'a str = "action",
+    }
 }

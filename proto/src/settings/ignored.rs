@@ -16,7 +16,7 @@ const REASONS: &[(&[&str], &str)] = &[
     ),
     (&["cold"], "reads of cold data are not limited"),
     (&["compaction", "offsetmapsize"], "compaction topics are always compacted, when their segments are deleted"),
-    (&["plugin"], "store plug-ins, such as tiered storage, are not loaded"),
+    (&["plugin"], "store plug-ins are not loaded; for tiered storage, set tieredStoreUrl"),
     (&["path"], "the store has a fixed layout below its directory"),
     (&["propcrc"], "properties get no checksum"),
     (&["split", "singletopicregister"], "tables are registered and copied in parts of a fixed size"),

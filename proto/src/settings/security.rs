@@ -43,8 +43,15 @@ pub fn is_secret(key: &str) -> bool {
 
 /// Returns the value for display, masked if it is a secret.
 pub(super) fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    // The second test is for socksProxyConfig, whose JSON may hold a password.
-    if !value.is_empty() && (is_secret(key) || value.contains("\"password\"")) { HIDDEN } else { value }
+    // The first test is for socksProxyConfig, whose JSON may hold a password.
+    let is_in_value = value.contains("\"password\"") || is_url_with_secret(key, value);
+    if !value.is_empty() && (is_secret(key) || is_in_value) { HIDDEN } else { value }
+}
+
+/// Such a URL is refused, but the refusal must not print it.
+fn is_url_with_secret(key: &str, value: &str) -> bool {
+    let options = value.split_once('?').map_or("", |(_, options)| options).replace("credentials=instance", "");
+    (key.ends_with("Url") || key.ends_with("Endpoint")) && (value.contains('@') || is_secret(&options))
 }
 
 pub(super) fn hide(key: &str, value: &mut String) {

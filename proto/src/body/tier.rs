@@ -1,0 +1,63 @@
+//! The state of a broker's tiered storage, the body of the response to `GET_TIER_STATUS`.
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct TierStatus {
+    /// Where this broker group's objects are. Empty if the broker has no tier.
+    pub location: String,
+    /// Whether this broker holds the claim, and so uploads. Other replicas only read.
+    pub is_writer: bool,
+    /// Why the last attempt to upload, or to read the manifest, failed.
+    pub problem: Option<String>,
+    /// Whether that problem lasts until an operator acts.
+    pub needs_operator: bool,
+    /// The number of the manifest's last commit.
+    pub commit: u64,
+    /// The commit log offset up to which the tier has the log.
+    pub log_end: u64,
+    /// How much of this broker's log is not in the tier.
+    pub lag_bytes: u64,
+    /// The age of the oldest record that is not in the tier; 0 if there is none.
+    pub lag_ms: i64,
+    /// `tieredStoreGroupCommitTimeout`.
+    pub period_ms: u64,
+    /// When the snapshot that a restore would use was taken.
+    pub snapshot_ms: Option<i64>,
+    pub stored_bytes: u64,
+    pub topics: u64,
+    /// Records that were not uploaded since the start because they are damaged or repeat a queue offset.
+    pub skipped_records: u64,
+    /// Bytes of the log that were passed over since the start; see `tieredStoreAllowGaps`.
+    pub gap_bytes: u64,
+    pub traffic: TierTraffic,
+    /// The running or the last verification.
+    pub verification: Option<TierVerification>,
+}
+
+/// Requests to the bucket since the broker started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TierTraffic {
+    pub puts: u64,
+    pub gets: u64,
+    pub lists: u64,
+    /// Objects, not requests.
+    pub deletes: u64,
+    pub failures: u64,
+    pub uploaded_bytes: u64,
+    pub fetched_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TierVerification {
+    pub is_running: bool,
+    pub total_bytes: u64,
+    pub checked_bytes: u64,
+    pub checked_objects: u64,
+    pub bad_objects: u64,
+    /// What is wrong with the first bad objects.
+    pub problems: Vec<String>,
+}

@@ -1,0 +1,78 @@
+//! The ways in which the tier fails. No variant means that a message is gone: reads report that as `None`.
+use std::path::Path;
+use std::sync::Arc;
+
+pub type Result<T> = std::result::Result<T, TierError>;
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TierError {
+    /// A request failed or timed out, and may succeed later.
+    #[error("the tier is unavailable: {0}")]
+    Unavailable(Arc<str>),
+    /// A setting is wrong. The text names its key.
+    #[error("{0}")]
+    Misconfigured(Arc<str>),
+    #[error("the object {0} is missing from the tier")]
+    Missing(Arc<str>),
+    #[error("the object {name} of the tier is damaged: {what}")]
+    Damaged { name: Arc<str>, what: Malformed },
+    #[error("the tier has lost commit {0} of its manifest; restore the bucket, or set tieredStoreUrl to a new prefix")]
+    LostCommit(u64),
+    #[error("another writer has added a commit to the manifest")]
+    Conflict,
+    #[error("{0} has claimed the tier, so this broker no longer uploads")]
+    Fenced(Arc<str>),
+    #[error(
+        "the server ignores conditional writes (If-None-Match), so two masters could overwrite each other's commits"
+    )]
+    NoFencing,
+    #[error(
+        "the commit log differs from the tier, which ends at log offset {0}; `uringmq admin tier rewind` drops the \
+         rounds that this log lacks"
+    )]
+    Diverged(u64),
+    #[error(
+        "the commit log begins at offset {log_min}, after the tier's end at {tier_end}; set tieredStoreAllowGaps=true \
+         to continue without the messages in between"
+    )]
+    Gap { tier_end: u64, log_min: u64 },
+    #[error("cannot rewind: {0}")]
+    NoRewind(&'static str),
+    #[error("{0}")]
+    File(Arc<str>),
+    #[error("the broker is stopping")]
+    Stopping,
+}
+
+/// Why stored bytes cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Malformed(pub(crate) &'static str);
+
+impl TierError {
+    /// Whether the same request may succeed later without an operator's help.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, TierError::Unavailable(_) | TierError::Conflict | TierError::Stopping)
+    }
+
+    /// Whether an object is missing or damaged.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, TierError::Missing(_) | TierError::Damaged { .. })
+    }
+
+    pub(crate) fn file(op: &str, path: &Path, source: &std::io::Error) -> Self {
+        TierError::File(format!("{op} {}: {source}", path.display()).into())
+    }
+}
+
+impl Malformed {
+    pub(crate) fn of(self, name: &str) -> TierError {
+        TierError::Damaged { name: name.into(), what: self }
+    }
+}
+
+/// Runs blocking or long work off the threads that serve reads.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| TierError::Stopping)
+}

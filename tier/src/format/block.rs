@@ -1,0 +1,83 @@
+//! A block: whole records, back to back, as in the commit log.
+use super::row::QueueId;
+use super::section::Decode;
+use crate::error::Malformed;
+use std::ops::Range;
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::consume_queue::Entry;
+use uringmq_store::dispatch;
+
+pub(crate) struct Block {
+    bytes: Vec<u8>,
+    /// Each queue in the block, with the range of its records in `slots`.
+    queues: Vec<(QueueId, Range<usize>)>,
+    pub slots: Vec<Slot>,
+}
+
+/// The position and the queue entry of one record.
+#[derive(Clone, Copy)]
+pub(crate) struct Slot {
+    at: u32,
+    bytes: u32,
+    count: u16,
+    pub phy: u64,
+    pub offset: u64,
+    pub store_ms: i64,
+    tags_code: i64,
+}
+
+impl Slot {
+    pub fn end(&self) -> u64 {
+        self.offset.saturating_add(self.count.into())
+    }
+
+    pub fn entry(&self) -> Entry {
+        let entry = Entry::new(PhyOffset(self.phy), self.bytes, self.tags_code);
+        Entry { base: self.offset, count: self.count, stored_ms: self.store_ms, ..entry }
+    }
+}
+
+impl Block {
+    pub fn slots_of(&self, queue: &QueueId) -> Range<usize> {
+        self.queues.iter().find(|(id, _)| id == queue).map_or(0..0, |(_, slots)| slots.clone())
+    }
+
+    /// Every record, with its queue.
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = (&QueueId, &Slot)> {
+        self.queues.iter().flat_map(|(id, slots)| self.slots[slots.clone()].iter().map(move |slot| (id, slot)))
+    }
+
+    pub fn record(&self, slot: &Slot) -> &[u8] {
+        &self.bytes[slot.at as usize..][..slot.bytes as usize]
+    }
+}
+
+impl Decode for Block {
+    const MEMORY_PERCENT: usize = 125;
+
+    fn decode(bytes: Vec<u8>) -> Result<Self, Malformed> {
+        let (mut queues, mut slots, mut at) = (Vec::<(QueueId, Range<usize>)>::new(), Vec::new(), 0);
+        while at < bytes.len() {
+            let Ok(Found::Record(record)) = record::parse(&bytes[at..], false) else {
+                return Err(Malformed("a block holds something that is not a record"));
+            };
+            let d = dispatch::of_record(&record, PhyOffset(record.phy_offset as u64), &[]);
+            match queues.last_mut().filter(|(id, _)| id.queue == d.queue && &*id.topic == d.topic) {
+                Some((_, range)) => range.end += 1,
+                None => queues.push((QueueId { topic: d.topic.into(), queue: d.queue }, slots.len()..slots.len() + 1)),
+            }
+            slots.push(Slot {
+                at: at as u32,
+                bytes: d.bytes,
+                count: d.messages(),
+                phy: d.phy.0,
+                offset: d.queue_offset,
+                store_ms: d.store_timestamp_ms,
+                tags_code: d.tags_code,
+            });
+            at += record.bytes;
+        }
+        Ok(Block { bytes, queues, slots })
+    }
+}

@@ -1,0 +1,111 @@
+//! The names of the objects that the manifest refers to, and the assembly of an object from sections.
+use super::section::{self, Section};
+use bytes::Bytes;
+use object_store::PutPayload;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Pack,
+    Summary,
+    Keys,
+    Snapshot,
+    Compacted,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 5] = [Kind::Pack, Kind::Summary, Kind::Keys, Kind::Snapshot, Kind::Compacted];
+
+    pub fn folder(self) -> &'static str {
+        match self {
+            Kind::Pack => "pack",
+            Kind::Summary => "summary",
+            Kind::Keys => "keys",
+            Kind::Snapshot => "snapshot",
+            Kind::Compacted => "compacted",
+        }
+    }
+}
+
+/// Names an object. No two uploads share a claim and a serial number, so an object never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct ObjectId {
+    pub kind: Kind,
+    /// The commit log offset at which the object's round or span begins, or at which its snapshot was taken.
+    pub log_offset: u64,
+    /// The number of the commit with which the writer claimed the tier.
+    pub claim: u64,
+    pub serial: u64,
+}
+
+impl ObjectId {
+    pub fn name(&self) -> String {
+        format!("{}/{:020}-{}-{}", self.kind.folder(), self.log_offset, self.claim, self.serial)
+    }
+
+    /// Parses a name in the folder of `kind`.
+    pub fn parse(kind: Kind, name: &str) -> Option<Self> {
+        let numbers: Vec<u64> = name.split('-').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+        let [log_offset, claim, serial] = numbers.try_into().ok()?;
+        Some(ObjectId { kind, log_offset, claim, serial })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ObjectRef {
+    pub id: ObjectId,
+    pub root: Section,
+}
+
+impl ObjectRef {
+    pub fn bytes(&self) -> u64 {
+        self.root.range().end
+    }
+}
+
+/// Hands out the names of one claim.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Namer {
+    pub claim: u64,
+    pub serial: u64,
+}
+
+impl Namer {
+    pub fn next(&mut self, kind: Kind, log_offset: u64) -> ObjectId {
+        self.serial += 1;
+        ObjectId { kind, log_offset, claim: self.claim, serial: self.serial }
+    }
+
+    /// Whether `id` was handed out before this point, by this claim or an earlier one.
+    pub fn has_named(&self, id: &ObjectId) -> bool {
+        Namer { claim: id.claim, serial: id.serial } <= *self
+    }
+}
+
+/// An object that is ready for upload.
+pub(crate) struct Built {
+    pub object: ObjectRef,
+    pub payload: PutPayload,
+}
+
+#[derive(Default)]
+pub(crate) struct ObjectWriter {
+    sections: Vec<Bytes>,
+    bytes: u64,
+    scratch: Vec<u8>,
+}
+
+impl ObjectWriter {
+    pub fn push(&mut self, raw: &[u8]) -> Section {
+        let stored = section::seal(raw, &mut self.scratch);
+        let section = Section { at: self.bytes, bytes: stored.len() as u32, raw_bytes: raw.len() as u32 };
+        self.bytes += stored.len() as u64;
+        self.sections.push(stored.into());
+        section
+    }
+
+    pub fn finish(mut self, id: ObjectId, root: &[u8]) -> Built {
+        let root = self.push(root);
+        Built { object: ObjectRef { id, root }, payload: PutPayload::from_iter(self.sections) }
+    }
+}

@@ -1,0 +1,53 @@
+//! Entry points for the fuzz targets. A checksum would stop nearly all random input, so the decoders get it directly.
+use crate::format::block::Block;
+use crate::format::object::{Kind, ObjectId};
+use crate::format::pack::Directory;
+use crate::format::row::{QueueId, Target};
+use crate::format::section::{self, Decode};
+use crate::format::summary::{RowPage, Summary};
+use crate::format::table::{Page, Table};
+use crate::host::Snapshot;
+use crate::location::{Location, check_endpoint};
+use crate::manifest::change::Commit;
+use crate::manifest::state::State;
+use crate::replica::decode_saved;
+
+/// The raw payloads of the sections in `objects`, as seeds.
+pub fn payloads(mut objects: &[u8]) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| section::open(objects.split_off(..section::length(objects)?)?).ok()).collect()
+}
+
+/// Decodes `data` as each kind of section, and searches in the results.
+pub fn sections(data: &[u8]) {
+    let queue = QueueId { topic: "T".into(), queue: 1 };
+    let checked = [data, &crc32fast::hash(data).to_be_bytes()].concat();
+    let _ = (section::open(data), section::open(&checked), decode_saved(&checked), section::parse::<Snapshot>(data));
+    let _ = Block::decode(data.to_vec())
+        .map(|block| block.all().for_each(|(_, slot)| _ = (block.record(slot), slot.entry())));
+    let _ =
+        Directory::decode(data.to_vec()).map(|of| (of.blocks_from(&queue, Target::Offset(7)), of.keys.pages(&(7..=7))));
+    let _ = Table::decode(data.to_vec()).map(|table| (table.entries(), table.pages(&(7..=9))));
+    let _ = Page::decode(data.to_vec()).map(|page| page.within(&(7..=9)).count());
+    let _ = Summary::decode(data.to_vec()).map(|summary| summary.page_of(&queue));
+    let _ = RowPage::decode(data.to_vec()).map(|page| page.get(&queue));
+}
+
+/// Decodes `data` as a state or as commits, and applies their changes.
+pub fn manifest(data: &[u8]) {
+    let (mut state, mut rest) = (State::decode(data.to_vec()).unwrap_or_default(), data);
+    while let Ok((commit, later)) = postcard::take_from_bytes::<Commit>(rest)
+        && commit.changes.iter().try_for_each(|change| state.apply(change)).is_ok()
+    {
+        rest = later;
+    }
+    let _ = (state.needed_open(), state.spans_after(7).len(), state.bytes());
+}
+
+/// Parses `text` as each kind of name.
+pub fn names(text: &str) {
+    let _ = (
+        Location::parse(text).map(|location| location.to_string()),
+        check_endpoint(text),
+        ObjectId::parse(Kind::Pack, text),
+    );
+}

@@ -1,0 +1,93 @@
+//! What the tier needs from its broker.
+use crate::error::Result;
+use crate::location::{Access, Location};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The settings that hold for one run.
+#[derive(Clone)]
+pub struct Settings {
+    pub location: Location,
+    pub access: Access,
+    pub cluster: String,
+    pub broker: String,
+    pub store_root: PathBuf,
+    pub log_dirs: Vec<PathBuf>,
+    pub segment_bytes: u64,
+    /// Whether the log's file system supports direct I/O.
+    pub reads_direct: bool,
+    pub indexes_keys: bool,
+    /// The memory for uploads and the cache together.
+    pub memory_bytes: usize,
+    /// The deadline of a small request to the bucket.
+    pub request_timeout: Duration,
+}
+
+/// The broker's current state, and the settings that can change.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    pub now_ms: i64,
+    /// The part of the commit log that is in its files.
+    pub log_min: u64,
+    pub log_end: u64,
+    /// Records before this offset are synced, and every replica in sync has them.
+    pub safe_end: u64,
+    /// Changes with the topics, which calls for an early snapshot.
+    pub topics_version: i64,
+    /// The longest wait for a round.
+    pub period: Duration,
+    pub default_hours: u32,
+    pub allows_gaps: bool,
+}
+
+/// What the tier does with a topic's records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// Keeps them as history for this many hours. With 0, they are not uploaded.
+    Hours(u32),
+    /// The broker lacks the topic's configuration, so the last known retention applies.
+    Unknown,
+    /// Keeps them only for a restore, for as long as the commit log does.
+    ForRestore,
+}
+
+/// The broker's state apart from its messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Where the commit log began before the files were collected.
+    pub log_min: u64,
+    /// Where it ended afterwards. A restore uses the snapshot only if the tier has the log up to here, because the
+    /// snapshot would otherwise count lost deliveries as done.
+    pub log_end: u64,
+    /// Named contents, which mean nothing to the tier.
+    pub files: Vec<(String, Vec<u8>)>,
+    /// Deleted topics, each with the commit log offset of its deletion.
+    pub deletions: Vec<(Arc<str>, u64)>,
+}
+
+/// The broker's part in uploads. A method fails with `TierError::Stopping` once the broker stops.
+pub trait Host: Send + Sync + 'static {
+    fn progress(&self) -> BoxFuture<'_, Result<Progress>>;
+
+    /// The retention of each of `topics`.
+    fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>>>;
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot>>;
+
+    /// An intact copy of the damaged record at this commit log offset, if a replica has one.
+    fn repair(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>>>;
+}
+
+/// This broker's role in its group.
+#[derive(Clone, Debug)]
+pub enum Role {
+    /// `epoch` is 0 outside controller mode.
+    Master {
+        epoch: u32,
+        address: String,
+    },
+    Slave,
+}

@@ -1,0 +1,209 @@
+//! A commit, and how its changes alter the state.
+use super::state::{Claim, Fingerprint, SnapshotRef, Span, State, Topic};
+use crate::error::Malformed;
+use crate::format::pack::{Class, PackRef};
+use crate::format::row::{PackSet, Row, SPAN_PACKS_MAX};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Commit {
+    pub number: u64,
+    /// The CRC-32 of the commit before, so that a state never takes a commit of another history.
+    pub previous_crc: u32,
+    /// The newest commit after which the state is stored.
+    pub base: u64,
+    pub changes: Vec<Change>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Claimed(Claim),
+    Uploaded(Round),
+    /// The tier continues at this commit log offset, without the records in between.
+    Skipped(u64),
+    /// Replaces the snapshot.
+    Snapshot(Arc<SnapshotRef>),
+    /// Removes the queues of a topic that began before this commit log offset.
+    Deleted(Arc<str>, u64),
+    /// Closes the open span.
+    Summarized(Span),
+    Expired(Expiry),
+    /// Sets the live packs and the size of the span that ends at `log_end`.
+    Swept {
+        log_end: u64,
+        live: PackSet,
+        bytes: u64,
+    },
+    /// A store was restored, and its log begins at this offset.
+    Restored(u64),
+    /// Replaces the contents of the tier with an earlier version.
+    Rewound(Box<State>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub log_end: u64,
+    pub last_record: Option<Fingerprint>,
+    pub packs: Vec<(PackRef, Vec<TopicRuns>)>,
+}
+
+/// The records of one topic in one pack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TopicRuns {
+    pub topic: Arc<str>,
+    pub hours: u32,
+    pub runs: Vec<Run>,
+}
+
+/// The records of one queue in one pack.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Run {
+    pub queue: u32,
+    pub first_phy: u64,
+    pub first: u64,
+    pub end: u64,
+    pub last_ms: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Expiry {
+    pub topic: Arc<str>,
+    pub hours: u32,
+    /// The end of the newest span that has expired.
+    pub to: u64,
+    /// The new minimum offset of each queue that had messages up to there.
+    pub mins: Vec<(u32, u64)>,
+}
+
+impl State {
+    /// Applies the next commit, whose stored bytes have the checksum `crc`.
+    pub fn advance(&mut self, commit: &Commit, crc: u32) -> Result<(), Malformed> {
+        if self.number.checked_add(1) != Some(commit.number) || commit.previous_crc != self.crc {
+            return Err(Malformed("it does not follow the commit before it"));
+        }
+        (self.number, self.crc) = (commit.number, crc);
+        if commit.base != self.base {
+            self.older_base = std::mem::replace(&mut self.base, commit.base);
+        }
+        commit.changes.iter().try_for_each(|change| self.apply(change))
+    }
+
+    pub fn apply(&mut self, change: &Change) -> Result<(), Malformed> {
+        match change {
+            Change::Claimed(claim) => (self.claim_number, self.claim) = (self.number, claim.clone()),
+            Change::Uploaded(round) => self.add_round(round)?,
+            Change::Skipped(to) => (self.log_end, self.last_record) = (*to, None),
+            Change::Snapshot(snapshot) => {
+                if self.restore_packs.first().is_some_and(|pack| pack.log_end <= snapshot.log_min) {
+                    Arc::make_mut(&mut self.restore_packs).retain(|pack| pack.log_end > snapshot.log_min);
+                }
+                self.snapshot = Some(snapshot.clone());
+            }
+            Change::Deleted(topic, before) => self.delete(topic, *before),
+            Change::Summarized(span) => self.close_span(*span),
+            Change::Expired(expiry) => self.expire(expiry),
+            Change::Swept { log_end, live, bytes } => {
+                let spans = Arc::make_mut(&mut self.spans);
+                match spans.binary_search_by_key(log_end, |span| span.log_end) {
+                    Ok(index) if live.is_empty() => drop(spans.remove(index)),
+                    Ok(index) => spans[index] = Span { live: *live, bytes: *bytes, needs_sweep: false, ..spans[index] },
+                    Err(_) => {}
+                }
+            }
+            Change::Restored(log_start) => {
+                if let Some(snapshot) = self.snapshot.as_mut().map(Arc::make_mut) {
+                    snapshot.valid_to = snapshot.valid_to.min(self.log_end);
+                }
+                (self.log_end, self.last_record) = (*log_start, None);
+            }
+            Change::Rewound(earlier) => {
+                earlier.check()?;
+                let State { number, crc, base, older_base, .. } = *self;
+                *self = State { number, crc, base, older_base, ..State::clone(earlier) };
+            }
+        }
+        Ok(())
+    }
+
+    fn add_round(&mut self, round: &Round) -> Result<(), Malformed> {
+        for (pack, topics) in &round.packs {
+            if pack.class == Class::RESTORE {
+                Arc::make_mut(&mut self.restore_packs).push(*pack);
+                continue;
+            }
+            if self.open.len() == SPAN_PACKS_MAX {
+                return Err(Malformed("a span has too many packs"));
+            }
+            topics.iter().for_each(|runs| self.add_runs(runs, pack.log_range().start));
+            self.open.push(*pack);
+        }
+        (self.log_end, self.last_record) = (round.log_end, round.last_record.or(self.last_record));
+        Ok(())
+    }
+
+    /// Adds runs of the next open pack, whose round begins at the commit log offset `round_start`.
+    fn add_runs(&mut self, of: &TopicRuns, round_start: u64) {
+        let topic = Arc::make_mut(self.topics.entry(of.topic.clone()).or_default());
+        if !topic.has_history() {
+            topic.expired_to = round_start;
+        }
+        topic.hours = of.hours;
+        let mut has_restarted = false;
+        for run in &of.runs {
+            let fresh = Row { begins: run.first_phy, min: run.first, end: 0, last_ms: 0, packs: PackSet::default() };
+            let row = topic.rows.entry(run.queue).or_insert(fresh);
+            // Offsets restart at 0 when a topic is deleted and created again.
+            if run.first == 0 && row.end > 0 {
+                (*row, has_restarted) = (fresh, true);
+            }
+            if run.end > row.end {
+                row.min = if row.is_empty() { run.first.max(row.end) } else { row.min };
+                (row.end, row.last_ms) = (run.end, run.last_ms);
+                row.packs.insert(self.open.len());
+            }
+        }
+        if has_restarted {
+            let from = topic.expired_to;
+            self.sweep_later(from, u64::MAX);
+        }
+    }
+
+    fn delete(&mut self, name: &str, before: u64) {
+        let Some(topic) = self.topics.get_mut(name).map(Arc::make_mut) else { return };
+        topic.rows.retain(|_, row| row.begins >= before);
+        let from = topic.expired_to;
+        if topic.rows.is_empty() {
+            self.topics.remove(name);
+        }
+        self.sweep_later(from, u64::MAX);
+    }
+
+    fn close_span(&mut self, span: Span) {
+        let has_open_packs = |topic: &Topic| topic.rows.values().any(|row| !row.packs.is_empty());
+        for topic in self.topics.values_mut().filter(|topic| has_open_packs(topic)) {
+            Arc::make_mut(topic).rows.values_mut().for_each(|row| row.packs = PackSet::default());
+        }
+        self.open.clear();
+        Arc::make_mut(&mut self.spans).push(span);
+    }
+
+    fn expire(&mut self, expiry: &Expiry) {
+        let Some(topic) = self.topics.get_mut(&expiry.topic).map(Arc::make_mut) else { return };
+        for (queue, min) in &expiry.mins {
+            let Some(row) = topic.rows.get_mut(queue) else { continue };
+            row.min = row.min.max(*min).min(row.end);
+            row.packs = if row.is_empty() { PackSet::default() } else { row.packs };
+        }
+        let from = topic.expired_to;
+        (topic.hours, topic.expired_to) = (expiry.hours, from.max(expiry.to.min(self.log_end)));
+        self.sweep_later(from, expiry.to);
+    }
+
+    /// Marks the spans that end after the commit log offset `from`, up to `to`.
+    fn sweep_later(&mut self, from: u64, to: u64) {
+        let spans = Arc::make_mut(&mut self.spans);
+        let first = spans.partition_point(|span| span.log_end <= from);
+        spans[first..].iter_mut().take_while(|span| span.log_end <= to).for_each(|span| span.needs_sweep = true);
+    }
+}

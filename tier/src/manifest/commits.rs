@@ -1,0 +1,134 @@
+//! Reads and appends the commits in the bucket. `commit/NUMBER` is one commit, and `state/NUMBER` the state after it.
+//! The state is stored now and then, so that a reader needs only the commits since.
+use super::change::{Change, Commit};
+use super::state::State;
+use crate::bucket::Bucket;
+use crate::error::{Result, TierError, blocking};
+use crate::format::section::{self, Decode};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+const COMMITS: &str = "commit";
+const STATES: &str = "state";
+const PROBE: &str = "probe";
+const GETS_AT_ONCE: usize = 8;
+
+fn name(folder: &str, number: u64) -> String {
+    format!("{folder}/{number:020}")
+}
+
+/// The numbers in `folder` from `first` on, in ascending order.
+async fn numbers(bucket: &Bucket, folder: &str, first: u64) -> Result<Vec<u64>> {
+    let after = first.checked_sub(1).map(|number| format!("{number:020}"));
+    let names: Vec<String> = bucket.list(folder, after.as_deref()).try_collect().await?;
+    let mut numbers = Vec::from_iter(names.iter().filter_map(|name| name.parse::<u64>().ok()));
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The checksum that a stored section ends with.
+fn crc_of(stored: &[u8]) -> u32 {
+    stored.last_chunk().copied().map_or(0, u32::from_be_bytes)
+}
+
+async fn read(bucket: &Bucket, number: u64) -> Result<(Commit, u32)> {
+    let name = name(COMMITS, number);
+    let stored = bucket.get(&name).await?;
+    let commit = section::open(&stored).and_then(|raw| section::parse(&raw)).map_err(|what| what.of(&name))?;
+    Ok((commit, crc_of(&stored)))
+}
+
+/// Streams commits in order, each with its checksum.
+pub(crate) fn read_all(bucket: &Bucket, numbers: RangeInclusive<u64>) -> BoxStream<'_, Result<(Commit, u32)>> {
+    stream::iter(numbers).map(|number| read(bucket, number)).buffered(GETS_AT_ONCE).boxed()
+}
+
+pub(crate) fn advance(state: &mut State, commit: &Commit, crc: u32) -> Result<()> {
+    state.advance(commit, crc).map_err(|what| what.of(&name(COMMITS, commit.number)))
+}
+
+/// Reads the state that was stored after the commit `number`.
+pub(crate) async fn stored_state(bucket: &Bucket, number: u64) -> Result<State> {
+    if number == 0 {
+        return Ok(State::default());
+    }
+    let name = name(STATES, number);
+    section::open(&bucket.get(&name).await?).and_then(State::decode).map_err(|what| what.of(&name))
+}
+
+/// Returns the state after the last commit, or `None` if that is `known`.
+pub(crate) async fn newer_state(bucket: &Bucket, known: &State) -> Result<Option<State>> {
+    let last = numbers(bucket, COMMITS, known.number).await?.last().copied().unwrap_or(0);
+    match last.cmp(&known.number) {
+        std::cmp::Ordering::Less => return Err(TierError::LostCommit(known.number)),
+        std::cmp::Ordering::Equal => return Ok(None),
+        std::cmp::Ordering::Greater => {}
+    }
+    // Commits before the stored state may be deleted, or created again by a writer that was paused.
+    let (newest, crc) = read(bucket, last).await?;
+    let mut state = if newest.base > known.number { stored_state(bucket, newest.base).await? } else { known.clone() };
+    let mut commits = read_all(bucket, state.number + 1..=last - 1);
+    while let Some((commit, crc)) = commits.try_next().await? {
+        advance(&mut state, &commit, crc)?;
+    }
+    advance(&mut state, &newest, crc)?;
+    Ok(Some(state))
+}
+
+/// Appends a commit to `state`, and returns the new state.
+///
+/// # Errors
+/// [`TierError::Conflict`] if the manifest has moved on. After any error the commit may exist all the same.
+pub(crate) async fn append(bucket: &Bucket, state: Arc<State>, base: u64, changes: Vec<Change>) -> Result<State> {
+    let number = state.number + 1;
+    let prepare = move || {
+        let commit = Commit { number, previous_crc: state.crc, base: base.max(state.base), changes };
+        let (stored, mut next) = (Bytes::from(section::seal_value(&commit)), State::clone(&state));
+        advance(&mut next, &commit, crc_of(&stored)).map(|()| (stored, next))
+    };
+    let ((stored, next), name) = (blocking(prepare).await??, name(COMMITS, number));
+    match bucket.create(&name, stored.clone()).await {
+        // The response to an earlier attempt was lost.
+        Err(TierError::Conflict) if bucket.get(&name).await? == stored => {}
+        outcome => outcome?,
+    }
+    // Old commits are deleted, so a writer that was paused for long can create a number again.
+    let around = numbers(bucket, COMMITS, number - 1).await?;
+    if around.last() > Some(&number) {
+        return Err(TierError::Conflict);
+    }
+    if number > 1 && !around.contains(&(number - 1)) {
+        // Alone, this commit would hide the loss from the next reader.
+        bucket.delete(&[name]).await?;
+        return Err(TierError::LostCommit(number - 1));
+    }
+    Ok(next)
+}
+
+pub(crate) async fn store_state(bucket: &Bucket, state: Arc<State>) -> Result<()> {
+    let name = name(STATES, state.number);
+    bucket.put(&name, blocking(move || section::seal_value(&*state)).await?.into()).await
+}
+
+/// Deletes the commits and states before the older of the two stored states. A rewind needs those since.
+pub(crate) async fn delete_old(bucket: &Bucket, state: &State) -> Result<()> {
+    for folder in [COMMITS, STATES] {
+        let old = numbers(bucket, folder, 0).await?.into_iter().filter(|number| *number < state.older_base);
+        bucket.delete(&Vec::from_iter(old.map(|number| name(folder, number)))).await?;
+    }
+    Ok(())
+}
+
+/// Checks that the server refuses to create an object twice.
+pub(crate) async fn probe_fencing(bucket: &Bucket) -> Result<()> {
+    for _ in 0..2 {
+        match bucket.create(PROBE, Bytes::from_static(b"conditional writes\n")).await {
+            Err(TierError::Conflict) => return Ok(()),
+            outcome => outcome?,
+        }
+    }
+    Err(TierError::NoFencing)
+}

@@ -1,0 +1,162 @@
+//! The state of the manifest after a commit. It has a row for each queue and a reference for each span, so its size
+//! does not depend on the product of queues and objects.
+use crate::error::Malformed;
+use crate::format::object::ObjectRef;
+use crate::format::pack::PackRef;
+use crate::format::row::{PackSet, QueueId, Row, SPAN_PACKS_MAX};
+use crate::format::section::{self, Decode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    /// The number and the CRC-32 of the last commit. Numbers begin at 1.
+    pub number: u64,
+    pub crc: u32,
+    /// The commits after which the state was stored last, and before that. 0 stands for the empty state.
+    pub base: u64,
+    pub older_base: u64,
+    pub claim_number: u64,
+    pub claim: Claim,
+    /// The committed end: the commit log offset up to which all rounds are in the tier.
+    pub log_end: u64,
+    pub last_record: Option<Fingerprint>,
+    pub topics: BTreeMap<Arc<str>, Arc<Topic>>,
+    /// The packs since the last summary.
+    pub open: Vec<PackRef>,
+    /// The spans that still have packs, oldest first.
+    pub spans: Arc<Vec<Span>>,
+    /// The packs that only a restore reads, oldest first.
+    pub restore_packs: Arc<Vec<PackRef>>,
+    pub snapshot: Option<Arc<SnapshotRef>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// A random number that identifies one run of a master.
+    pub writer: u64,
+    /// The master's epoch in controller mode, and otherwise 0.
+    pub epoch: u32,
+    /// Where the master takes requests; empty for a restore.
+    pub address: Arc<str>,
+}
+
+/// Identifies a record, so that a log can be compared with the tier without a download.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fingerprint {
+    pub phy: u64,
+    pub bytes: u32,
+    pub crc: u32,
+    pub store_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Topic {
+    /// The last known retention, which applies if a master lacks the topic's configuration.
+    pub hours: u32,
+    /// The spans that end at or before this commit log offset hold no history of the topic any more.
+    pub expired_to: u64,
+    pub rows: BTreeMap<u32, Row>,
+}
+
+impl Topic {
+    pub fn has_history(&self) -> bool {
+        self.rows.values().any(|row| !row.is_empty())
+    }
+}
+
+/// The rounds that one summary describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub summary: ObjectRef,
+    pub log_end: u64,
+    pub first_ms: i64,
+    pub last_ms: i64,
+    /// The packs that are not deleted.
+    pub live: PackSet,
+    /// The size of those packs, their key tables and the summary.
+    pub bytes: u64,
+    /// Whether an expiry or a deletion may have made some of the live packs unnecessary.
+    pub needs_sweep: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotRef {
+    pub object: ObjectRef,
+    pub taken_ms: i64,
+    /// Where the commit log began. Every message that waited for delivery is at or after this offset.
+    pub log_min: u64,
+    /// Records from this offset on belong to a store that was restored from this snapshot.
+    pub valid_to: u64,
+    pub compacted: Vec<CompactedFile>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CompactedFile {
+    pub identity: FileIdentity,
+    pub object: ObjectRef,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct FileIdentity {
+    /// The path below the store's root.
+    pub path: String,
+    pub bytes: u64,
+    pub modified_ns: i128,
+}
+
+impl SnapshotRef {
+    pub fn objects(&self) -> impl Iterator<Item = ObjectRef> {
+        self.compacted.iter().map(|file| file.object).chain([self.object])
+    }
+}
+
+impl State {
+    pub fn row(&self, topic: &str, queue: u32) -> Option<Row> {
+        self.topics.get(topic)?.rows.get(&queue).copied()
+    }
+
+    /// All rows, sorted by queue.
+    pub fn rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            topic.rows.iter().map(|(queue, row)| (QueueId { topic: name.clone(), queue: *queue }, *row))
+        })
+    }
+
+    /// The open packs that some queue needs.
+    pub fn needed_open(&self) -> PackSet {
+        self.topics
+            .values()
+            .flat_map(|topic| topic.rows.values())
+            .fold(PackSet::default(), |all, row| all.union(row.packs))
+    }
+
+    /// The spans that end after the commit log offset `phy`.
+    pub fn spans_after(&self, phy: u64) -> &[Span] {
+        &self.spans[self.spans.partition_point(|span| span.log_end <= phy)..]
+    }
+
+    /// The objects that are not listed in a summary, and are none themselves.
+    pub fn loose_objects(&self) -> impl Iterator<Item = ObjectRef> {
+        let packs = self.open.iter().chain(self.restore_packs.iter()).map(|pack| pack.object);
+        packs.chain(self.snapshot.iter().flat_map(|snapshot| snapshot.objects()))
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.loose_objects()
+            .map(|object| object.bytes())
+            .chain(self.spans.iter().map(|span| span.bytes))
+            .fold(0, u64::saturating_add)
+    }
+
+    pub fn check(&self) -> Result<(), Malformed> {
+        (self.open.len() <= SPAN_PACKS_MAX).then_some(()).ok_or(Malformed("a span has too many packs"))
+    }
+}
+
+impl Decode for State {
+    fn decode(raw: Vec<u8>) -> Result<Self, Malformed> {
+        section::parse::<State>(&raw).and_then(|state| state.check().map(|()| state))
+    }
+}

@@ -1,0 +1,142 @@
+//! Finds a record of a queue: first its span, then its pack, then its block.
+use crate::cache::Cache;
+use crate::error::Result;
+use crate::format::block::Block;
+use crate::format::pack::{Directory, PackRef};
+use crate::format::row::{QueueId, Row, Target};
+use crate::format::summary::{RowPage, Summary};
+use crate::manifest::state::{Span, State};
+use std::sync::Arc;
+
+/// A queue's history as of one state of the manifest.
+#[derive(Clone)]
+pub(crate) struct History {
+    pub cache: Arc<Cache>,
+    pub state: Arc<State>,
+    pub queue: QueueId,
+    pub row: Row,
+}
+
+/// The packs of one span that have records of the queue.
+pub(crate) struct Packs {
+    pub packs: Vec<PackRef>,
+    /// The queue offset after the last of those records.
+    pub end: u64,
+}
+
+pub(crate) struct Position {
+    /// The record's pack, and the queue's later packs in that span.
+    pub rest: Packs,
+    pub directory: Arc<Directory>,
+    pub block_index: usize,
+    pub block: Arc<Block>,
+    pub slot: usize,
+}
+
+/// A binary search for the first index that satisfies a condition. It tries the first two indexes before it bisects,
+/// because a reader that continues wants one of them.
+struct Bisection {
+    low: usize,
+    high: usize,
+}
+
+impl Bisection {
+    fn next(&self) -> Option<usize> {
+        (self.low < self.high).then(|| if self.low < 2 { self.low } else { self.low.midpoint(self.high) })
+    }
+
+    fn narrow(&mut self, tried: usize, holds: bool) {
+        if holds { self.high = tried } else { self.low = tried + 1 }
+    }
+}
+
+/// The row that `queue` had at the end of `span`, unless it was an earlier queue of that name.
+pub(crate) async fn row_in(cache: &Arc<Cache>, span: &Span, queue: &QueueId, begins: u64) -> Result<Option<Row>> {
+    let Some(page) = cache.root::<Summary>(span.summary).await?.page_of(queue) else { return Ok(None) };
+    Ok(cache.load::<RowPage>(span.summary.id, page).await?.get(queue).filter(|row| row.begins == begins))
+}
+
+impl History {
+    pub fn of(cache: Arc<Cache>, state: Arc<State>, queue: QueueId) -> Option<Self> {
+        let row = state.row(&queue.topic, queue.queue).filter(|row| !row.is_empty())?;
+        Some(History { cache, state, queue, row })
+    }
+
+    /// Finds the span in which the queue reaches `target`. No record before the commit log offset `from` does.
+    pub async fn packs(&self, target: Target, from: u64) -> Result<Option<Packs>> {
+        if !target.is_reached(self.row.end, self.row.last_ms) {
+            return Ok(None);
+        }
+        let expired_to = self.state.topics.get(&self.queue.topic).map_or(0, |topic| topic.expired_to);
+        let mut spans = self.state.spans_after(from.max(self.row.begins).max(expired_to));
+        if let Target::StoreMs(ms) = target {
+            spans = &spans[spans.partition_point(|span| span.last_ms < ms)..];
+        }
+        let (mut search, mut found) = (Bisection { low: 0, high: spans.len() }, None);
+        while let Some(index) = search.next() {
+            let row = row_in(&self.cache, &spans[index], &self.queue, self.row.begins).await?;
+            let row = row.filter(|row| row.end > self.row.min && target.is_reached(row.end, row.last_ms));
+            search.narrow(index, row.is_some());
+            found = row.map(|row| (&spans[index], row)).or(found);
+        }
+        let own = |row: Row, all: &[PackRef]| Packs {
+            packs: row.packs.select(all).filter(|pack| pack.log_end > from).copied().collect(),
+            end: row.end,
+        };
+        Ok(Some(match found {
+            Some((span, row)) => own(row, &self.cache.root::<Summary>(span.summary).await?.packs),
+            None => own(self.row, &self.state.open),
+        }))
+    }
+
+    /// Finds the first record that reaches `target`. None before the commit log offset `from` does.
+    pub async fn seek(&self, target: Target, from: u64) -> Result<Option<Position>> {
+        let Some(mut rest) = self.packs(target, from).await? else { return Ok(None) };
+        let (mut search, mut loss) = (Bisection { low: 0, high: rest.packs.len() }, None);
+        while let Some(index) = search.next() {
+            match self.reaches(&rest.packs[index], target).await {
+                // A lost pack must not hide its neighbours, so search without it.
+                Err(error) if error.is_loss() => {
+                    rest.packs.remove(index);
+                    search.high -= 1;
+                    loss = Some(error);
+                }
+                reaches => search.narrow(index, reaches?),
+            }
+        }
+        rest.packs.drain(..search.low);
+        let found = self.seek_in_first(rest, target).await?;
+        let is_exact =
+            |at: &Position| matches!(target, Target::Offset(offset) if at.block.slots[at.slot].offset <= offset);
+        match loss {
+            Some(error) if !found.as_ref().is_some_and(is_exact) => Err(error),
+            _ => Ok(found),
+        }
+    }
+
+    async fn seek_in_first(&self, rest: Packs, target: Target) -> Result<Option<Position>> {
+        let Some(pack) = rest.packs.first() else { return Ok(None) };
+        let directory = self.cache.root::<Directory>(pack.object).await?;
+        let Some(block_index) = directory.blocks_from(&self.queue, target).next() else { return Ok(None) };
+        let block = self.cache.load::<Block>(pack.object.id, directory.blocks[block_index].section).await?;
+        Ok(self.slot_in(&block, target).map(|slot| Position { rest, directory, block_index, block, slot }))
+    }
+
+    async fn reaches(&self, pack: &PackRef, target: Target) -> Result<bool> {
+        if matches!(target, Target::StoreMs(ms) if pack.last_ms < ms) {
+            return Ok(false);
+        }
+        let directory = self.cache.root::<Directory>(pack.object).await?;
+        let Some(block) = directory.blocks[directory.blocks_from(&self.queue, target)].first() else {
+            return Ok(false);
+        };
+        Ok(directory.ends_with(block, &self.queue)
+            || self.slot_in(&*self.cache.load::<Block>(pack.object.id, block.section).await?, target).is_some())
+    }
+
+    fn slot_in(&self, block: &Block, target: Target) -> Option<usize> {
+        block
+            .slots_of(&self.queue)
+            .find(|slot| target.is_reached(block.slots[*slot].end(), block.slots[*slot].store_ms))
+    }
+}

@@ -1,0 +1,211 @@
+//! This broker's view of the tier: its copy of the manifest's state, and what it may delete locally.
+use crate::bucket::Bucket;
+use crate::cache::Cache;
+use crate::error::{Malformed, Result, TierError, blocking};
+use crate::format::section;
+use crate::host::{Progress, Settings};
+use crate::location::Client;
+use crate::log_files::{Agreement, LogBuffer, LogFiles};
+use crate::manifest::commits;
+use crate::manifest::state::State;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use tokio::sync::Mutex;
+use tracing::{error, info, warn};
+use uringmq_base::atomic_file::AtomicFile;
+use uringmq_proto::body::tier::{TierStatus, TierVerification};
+use uringmq_proto::record;
+
+/// The saved state, below the store's root. With it, a restart does not need the bucket.
+const SAVED: &str = "config/tierState";
+const ROUND_BYTES_MAX: usize = 64 << 20;
+/// Enough of a record to hold its store time.
+const RECORD_HEAD_BYTES: u64 = 84;
+
+pub(crate) struct Replica {
+    pub cache: Arc<Cache>,
+    pub log: LogFiles,
+    pub store_root: PathBuf,
+    pub indexes_keys: bool,
+    pub round_bytes: usize,
+    /// The location with the cluster and the broker name. A saved state counts only for the same one.
+    place: String,
+    state: ArcSwap<State>,
+    /// Held while the state is replaced. It keeps the previous state, so that a shard is rarely the one to free it.
+    installing: Mutex<Arc<State>>,
+    pub has_manifest: AtomicBool,
+    /// Retention may delete the commit log before this offset.
+    pub deletable_to: AtomicU64,
+    /// Set when retention waits for an upload.
+    pub is_hurried: AtomicBool,
+    pub is_writer: AtomicBool,
+    pub skipped_records: AtomicU64,
+    pub gap_bytes: AtomicU64,
+    pub verification: ArcSwapOption<TierVerification>,
+    stored_bytes: AtomicU64,
+    /// A committed end, and the store time of the record that begins there.
+    waiting_at: AtomicU64,
+    waiting_ms: AtomicI64,
+    problem: ArcSwapOption<TierError>,
+}
+
+impl Replica {
+    /// Loads the saved state, if there is one. Blocks.
+    pub fn open(settings: &Settings, client: Client) -> Self {
+        let bucket = Bucket::new(client, [&settings.cluster, &settings.broker], settings.request_timeout);
+        let place =
+            format!("{}/{}/{}", settings.location.to_string().trim_end_matches('/'), settings.cluster, settings.broker);
+        let saved = load(&settings.store_root.join(SAVED), &place);
+        let (has_manifest, state) = (saved.is_some().into(), Arc::new(saved.unwrap_or_default()));
+        // A round takes up to 3.5 times its size: the records, their list, the pack being built and those on their way.
+        let round_bytes = ROUND_BYTES_MAX.min(settings.memory_bytes / 6);
+        Replica {
+            cache: Cache::new(bucket, settings.memory_bytes - round_bytes * 7 / 2),
+            log: LogFiles::of(settings),
+            store_root: settings.store_root.clone(),
+            indexes_keys: settings.indexes_keys,
+            round_bytes,
+            place,
+            stored_bytes: state.bytes().into(),
+            installing: Mutex::new(state.clone()),
+            state: ArcSwap::new(state),
+            has_manifest,
+            deletable_to: AtomicU64::new(0),
+            is_hurried: false.into(),
+            is_writer: false.into(),
+            skipped_records: AtomicU64::new(0),
+            gap_bytes: AtomicU64::new(0),
+            verification: ArcSwapOption::empty(),
+            waiting_at: u64::MAX.into(),
+            waiting_ms: AtomicI64::new(0),
+            problem: ArcSwapOption::empty(),
+        }
+    }
+
+    pub fn bucket(&self) -> &Bucket {
+        &self.cache.bucket
+    }
+
+    pub fn state(&self) -> Arc<State> {
+        self.state.load_full()
+    }
+
+    pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.state.load())
+    }
+
+    pub fn save(&self, state: &State) -> Result<()> {
+        let path = self.store_root.join(SAVED);
+        let file = AtomicFile::new(&path, path.with_extension("tmp")).create_dir();
+        let saved = file.and_then(|file| Ok(file.write(&section::seal_value(&(&self.place, state)))?));
+        saved.map(drop).map_err(|error| TierError::file("write", &path, &error))
+    }
+
+    /// Saves and publishes `state`, unless a newer one is known.
+    pub async fn install(self: &Arc<Self>, state: State) -> Result<()> {
+        let (mut previous, replica) = (self.installing.lock().await, self.clone());
+        if state.number <= self.state().number && self.has_manifest.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let (saved, state) = blocking(move || (replica.save(&state), state)).await?;
+        // Go on without the file: on a full disk, only a newer state lets retention free any space.
+        if let Err(error) = saved {
+            warn!(%error, "failed to save the state of the tier; the next start will read it from the bucket");
+        }
+        self.stored_bytes.store(state.bytes(), Ordering::Relaxed);
+        *previous = self.state.swap(Arc::new(state));
+        self.has_manifest.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Reads the commits that this broker lacks.
+    pub async fn refresh(self: &Arc<Self>) -> Result<()> {
+        let known = self.state();
+        match commits::newer_state(self.bucket(), &known).await? {
+            Some(state) => self.install(state).await,
+            None if self.has_manifest.load(Ordering::Acquire) => Ok(()),
+            None => self.install(State::clone(&known)).await,
+        }
+    }
+
+    /// Compares the commit log with the tier, and lets retention delete what both have.
+    pub async fn compare_log(self: &Arc<Self>, progress: Progress, is_master: bool) -> Result<Agreement> {
+        let (replica, state) = (self.clone(), self.state());
+        let (tier_end, last) = (state.log_end, state.last_record);
+        let agreement = blocking(move || replica.log.compare(&progress, tier_end, last)).await??;
+        // A slave's log is short while it catches up.
+        let is_other_log = agreement == Agreement::Differs || (agreement == Agreement::EndsEarlier && is_master);
+        self.deletable_to.store(if is_other_log { 0 } else { tier_end }, Ordering::Release);
+        Ok(agreement)
+    }
+
+    /// Reads the store time of the oldest record that is not in the tier, once for each committed end.
+    pub async fn measure_lag(self: &Arc<Self>, progress: &Progress) -> Result<()> {
+        let (tier_end, replica) = (self.state().log_end, self.clone());
+        let at = tier_end.max(progress.log_min);
+        if at >= progress.log_end || self.waiting_at.load(Ordering::Acquire) == tier_end {
+            return Ok(());
+        }
+        let read = move || {
+            let mut head = LogBuffer::default();
+            replica.log.read(at..at + RECORD_HEAD_BYTES, &mut head).ok()?;
+            record::stated_bytes(head.bytes()).and(record::store_timestamp_ms(head.bytes()))
+        };
+        self.waiting_ms.store(blocking(read).await?.unwrap_or(progress.now_ms), Ordering::Relaxed);
+        self.waiting_at.store(tier_end, Ordering::Release);
+        Ok(())
+    }
+
+    /// Records the outcome of the background work, and logs a change.
+    pub fn set_problem(&self, problem: Option<TierError>) {
+        let kind = |problem: &TierError| std::mem::discriminant(problem);
+        let before = self.problem.swap(problem.clone().map(Arc::new));
+        match problem {
+            Some(now) if before.as_deref().map(kind) == Some(kind(&now)) => {}
+            Some(now) if now.is_transient() => {
+                warn!(tier = self.place, error = %now, "tiered storage failed; retrying")
+            }
+            Some(now) => error!(tier = self.place, error = %now, "tiered storage has stopped"),
+            None if before.is_some() => info!(tier = self.place, "tiered storage works again"),
+            None => {}
+        }
+    }
+
+    /// Takes no lock, so a shard may call it.
+    pub fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
+        let (state, problem, mut status) = (self.state.load(), self.problem.load(), TierStatus::default());
+        status.location.clone_from(&self.place);
+        status.is_writer = self.is_writer.load(Ordering::Relaxed);
+        status.problem = problem.as_ref().map(ToString::to_string);
+        status.needs_operator = problem.as_ref().is_some_and(|problem| !problem.is_transient());
+        (status.commit, status.log_end, status.topics) = (state.number, state.log_end, state.topics.len() as u64);
+        status.lag_bytes = log_end.saturating_sub(state.log_end.max(log_min));
+        if status.lag_bytes > 0 && self.waiting_at.load(Ordering::Acquire) == state.log_end {
+            status.lag_ms = now_ms.saturating_sub(self.waiting_ms.load(Ordering::Relaxed)).max(0);
+        }
+        status.snapshot_ms = state.snapshot.as_ref().map(|snapshot| snapshot.taken_ms);
+        status.stored_bytes = self.stored_bytes.load(Ordering::Relaxed);
+        status.skipped_records = self.skipped_records.load(Ordering::Relaxed);
+        status.gap_bytes = self.gap_bytes.load(Ordering::Relaxed);
+        status.traffic = self.bucket().traffic();
+        status.verification = self.verification.load().as_deref().cloned();
+        status
+    }
+}
+
+pub(crate) fn decode_saved(stored: &[u8]) -> std::result::Result<(String, State), Malformed> {
+    let (place, state): (String, State) = section::parse(&section::open(stored)?)?;
+    state.check().map(|()| (place, state))
+}
+
+fn load(path: &std::path::Path, place: &str) -> Option<State> {
+    match decode_saved(&std::fs::read(path).ok()?) {
+        Ok((saved_place, state)) => (saved_place == place).then_some(state),
+        Err(error) => {
+            warn!(path = %path.display(), %error, "ignoring the saved state of the tier");
+            None
+        }
+    }
+}

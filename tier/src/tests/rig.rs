@@ -1,0 +1,252 @@
+//! A commit log that a test appends to, and the tier of a broker with that log.
+use super::unreliable::Unreliable;
+use crate::error::Result;
+use crate::location::Client;
+use crate::*;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryStreamExt};
+use object_store::memory::InMemory;
+use object_store::{ObjectMeta, ObjectStore};
+use std::collections::HashMap;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+use uringmq_proto::body::tier::TierStatus;
+use uringmq_proto::record::{self, Found, NewRecord};
+
+pub const HOUR_MS: i64 = 3_600_000;
+pub const START_MS: i64 = 1_800_000_000_000;
+const SEGMENT_BYTES: u64 = 4 << 20;
+
+#[derive(Clone, Default)]
+pub struct Log {
+    pub now_ms: i64,
+    pub min: u64,
+    pub end: u64,
+    /// Records after this offset are not replicated yet.
+    pub safe_end: Option<u64>,
+    pub allows_gaps: bool,
+    pub is_paused: bool,
+    pub next: HashMap<(String, u32), u64>,
+    pub retentions: HashMap<String, Retention>,
+    pub deletions: Vec<(Arc<str>, u64)>,
+    pub copies: HashMap<u64, Vec<u8>>,
+}
+
+pub struct Broker {
+    dir: TempDir,
+    log: Mutex<Log>,
+}
+
+impl Host for Broker {
+    fn progress(&self) -> BoxFuture<'_, Result<Progress>> {
+        async {
+            while self.log().is_paused {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            let Log { now_ms, min, end, safe_end, allows_gaps, .. } = *self.log();
+            let (period, safe_end) = (Duration::from_millis(100), safe_end.unwrap_or(end));
+            Ok(Progress {
+                now_ms,
+                log_min: min,
+                log_end: end,
+                safe_end,
+                topics_version: 0,
+                period,
+                default_hours: 72,
+                allows_gaps,
+            })
+        }
+        .boxed()
+    }
+
+    fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>>> {
+        let of = |topic: &Arc<str>| self.log().retentions.get(&**topic).copied().unwrap_or(Retention::Hours(72));
+        std::future::ready(Ok(topics.iter().map(of).collect())).boxed()
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot>> {
+        let log = self.log();
+        let files = vec![("end".to_owned(), format!("{} {}", log.end, log.deletions.len()).into_bytes())];
+        std::future::ready(Ok(Snapshot { log_min: log.min, log_end: log.end, files, deletions: log.deletions.clone() }))
+            .boxed()
+    }
+
+    fn repair(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>>> {
+        std::future::ready(Ok(self.log().copies.get(&phy).cloned())).boxed()
+    }
+}
+
+impl Broker {
+    pub fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap()
+    }
+
+    pub fn write(&self, at: u64, bytes: &[u8]) {
+        let path = self.dir.path().join(format!("{:020}", at - at % SEGMENT_BYTES));
+        let file = std::fs::File::options().write(true).create(true).truncate(false).open(path).unwrap();
+        file.write_all_at(bytes, at % SEGMENT_BYTES).unwrap();
+    }
+}
+
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < Duration::from_secs(120), "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+pub struct Rig {
+    pub broker: Arc<Broker>,
+    pub store: Arc<Unreliable>,
+    pub tier: Tier,
+    memory_bytes: usize,
+}
+
+fn open(broker: &Broker, store: Arc<Unreliable>, memory_bytes: usize) -> Tier {
+    let settings = Settings {
+        location: Location::parse("s3://bucket").unwrap(),
+        access: Access::default(),
+        cluster: "c".into(),
+        broker: "b".into(),
+        store_root: broker.dir.path().into(),
+        log_dirs: vec![broker.dir.path().into()],
+        segment_bytes: SEGMENT_BYTES,
+        reads_direct: false,
+        indexes_keys: true,
+        memory_bytes,
+        request_timeout: Duration::from_secs(3),
+    };
+    let client = Client { store, prefix: String::new(), forbids_overwrites: false, directory: None };
+    Tier::with_client(&settings, client, || ()).unwrap()
+}
+
+impl Rig {
+    /// A broker whose tier is open, but not started. Rounds have a sixth of `memory_bytes`.
+    pub fn stopped(memory_bytes: usize) -> Self {
+        Rig::of(tempfile::tempdir().unwrap(), Log { now_ms: START_MS, ..Log::default() }, Arc::default(), memory_bytes)
+    }
+
+    fn of(dir: TempDir, log: Log, objects: Arc<InMemory>, memory_bytes: usize) -> Self {
+        let (broker, store) = (Arc::new(Broker { dir, log: Mutex::new(log) }), Unreliable::new(objects));
+        Rig { tier: open(&broker, store.clone(), memory_bytes), broker, store, memory_bytes }
+    }
+
+    pub fn master() -> Self {
+        let rig = Rig::stopped(6 << 20);
+        rig.lead(1);
+        rig
+    }
+
+    pub fn lead(&self, epoch: u32) {
+        self.tier.start(Role::Master { epoch, address: format!("master-{epoch}") }, self.broker.clone());
+    }
+
+    /// Another broker on the same bucket, with a copy of the log and no saved state.
+    pub fn replica(&self) -> Rig {
+        let dir = tempfile::tempdir().unwrap();
+        for file in std::fs::read_dir(self.broker.dir.path()).unwrap().flatten().filter(|file| file.path().is_file()) {
+            std::fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
+        }
+        let log = Log { is_paused: false, ..self.broker.log().clone() };
+        Rig::of(dir, log, self.store.objects.clone(), self.memory_bytes)
+    }
+
+    /// Ends the tier's work abruptly, and opens it again on the same store.
+    pub fn kill(&mut self) {
+        self.tier = open(&self.broker, self.store.clone(), self.memory_bytes);
+    }
+
+    /// Appends a message, and returns its record.
+    pub fn send_with(&self, topic: &str, queue: u32, properties: &str, body: &[u8]) -> Vec<u8> {
+        let (mut log, mut bytes, host) = (self.broker.log(), Vec::new(), "127.0.0.1:1".parse().unwrap());
+        let new = NewRecord {
+            topic,
+            queue_id: queue,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp_ms: 0,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties,
+            more_properties: "",
+        };
+        let (size, room) = (record::encode(&mut bytes, &new).unwrap() as u64, SEGMENT_BYTES - log.end % SEGMENT_BYTES);
+        if size + 8 > room {
+            self.broker.write(log.end, &[(room as u32).to_be_bytes(), record::MAGIC_BLANK.to_be_bytes()].concat());
+            log.end += room;
+        }
+        let next = log.next.entry((topic.to_owned(), queue)).or_default();
+        let offset = std::mem::replace(next, *next + 1);
+        record::patch(&mut bytes, offset, log.end, log.now_ms);
+        self.broker.write(log.end, &bytes);
+        log.end += size;
+        bytes
+    }
+
+    pub fn send(&self, topic: &str, count: usize) -> Vec<Vec<u8>> {
+        (0..count).map(|_| self.send_with(topic, 0, "", &fastrand::u128(..).to_be_bytes())).collect()
+    }
+
+    pub fn pass_hours(&self, hours: i64) {
+        self.broker.log().now_ms += hours * HOUR_MS;
+    }
+
+    pub fn status(&self) -> TierStatus {
+        let Log { min, end, now_ms, .. } = *self.broker.log();
+        self.tier.status(min, end, now_ms)
+    }
+
+    pub fn await_upload(&self) {
+        until("the log is uploaded", || {
+            self.tier.committed_end() == self.broker.log().end && self.status().problem.is_none()
+        });
+    }
+
+    /// Uploads the log, and lets enough time pass to close the span.
+    pub fn close_span(&self) {
+        self.await_upload();
+        self.pass_hours(4);
+        until("the span is closed", || self.tier.replica.state().open.is_empty());
+    }
+
+    pub fn await_problem(&self, text: &str) {
+        until(text, || self.status().problem.is_some_and(|problem| problem.contains(text)));
+    }
+
+    pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        self.tier.threads.block_on(work)
+    }
+
+    /// Reads a queue from `offset` to its end, as a consumer does.
+    pub fn try_replay(&self, topic: &str, queue: u32, mut offset: u64) -> Result<Vec<Vec<u8>>> {
+        let (mut records, mut last) = (Vec::new(), None);
+        while let Some(batch) = self.run(self.tier.read(QueueId { topic: topic.into(), queue }, offset, 32, last))? {
+            for entry in &batch.entries {
+                records.push(Vec::new());
+                assert!(batch.cursor.copy_record(entry.base, records.last_mut().unwrap()));
+                offset = entry.end();
+            }
+            last = Some(batch.cursor);
+        }
+        Ok(records)
+    }
+
+    pub fn replay(&self, topic: &str) -> Vec<Vec<u8>> {
+        self.try_replay(topic, 0, 0).unwrap()
+    }
+
+    pub fn objects(&self, folder: &str) -> Vec<ObjectMeta> {
+        self.run(self.store.objects.list(Some(&format!("c/b/{folder}").into())).try_collect()).unwrap()
+    }
+}
+
+pub fn parsed(bytes: &[u8]) -> record::Record<'_> {
+    let Ok(Found::Record(record)) = record::parse(bytes, true) else { panic!("no record") };
+    record
+}

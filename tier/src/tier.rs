@@ -1,0 +1,240 @@
+//! The broker's handle on the tier. All work runs on the tier's own threads, so a shard may call the methods that are not
+//! marked as blocking.
+use crate::error::{Result, TierError};
+use crate::format::row::{QueueId, Row, Target};
+use crate::host::{Host, Role, Settings};
+use crate::inventory;
+use crate::location::Client;
+use crate::log_files::Agreement;
+use crate::read::lookup::{KeyMatches, KeyQuery, Lookup};
+use crate::read::replay::{Batch, Cursor};
+use crate::read::seek::History;
+use crate::replica::Replica;
+use crate::write::writer::{Rewind, Writer};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::{Semaphore, oneshot};
+use uringmq_proto::body::tier::{TierStatus, TierVerification};
+
+/// A read fails after this long, which is within the 3 s that most requests of a client allow.
+const READ_TIME: Duration = Duration::from_millis(1800);
+const READS_MAX: usize = 4096;
+/// A slave reads the manifest twice in a period, within these bounds.
+const POLL_MIN: Duration = Duration::from_millis(200);
+const POLL_MAX: Duration = Duration::from_secs(5);
+
+pub struct Tier {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) threads: Handle,
+    runtime: Option<Runtime>,
+    reads: Arc<Semaphore>,
+    /// Set on a master.
+    rewinds: OnceLock<flume::Sender<Rewind>>,
+}
+
+impl Drop for Tier {
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Tier {
+    /// Starts the tier's threads, each of which first calls `on_thread_start`, and loads the saved state. Blocks, but
+    /// sends no request.
+    ///
+    /// # Errors
+    /// Fails if the settings are incomplete.
+    pub fn open(settings: &Settings, on_thread_start: impl Fn() + Send + Sync + 'static) -> Result<Self> {
+        Self::with_client(settings, settings.location.connect(&settings.access)?, on_thread_start)
+    }
+
+    pub(crate) fn with_client(
+        settings: &Settings,
+        client: Client,
+        on_thread_start: impl Fn() + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime =
+            builder.worker_threads(2).max_blocking_threads(16).thread_name("tier").on_thread_start(on_thread_start);
+        let runtime = runtime
+            .enable_all()
+            .build()
+            .map_err(|e| TierError::File(format!("start the tier's threads: {e}").into()))?;
+        Ok(Tier {
+            replica: Arc::new(Replica::open(settings, client)),
+            threads: runtime.handle().clone(),
+            runtime: Some(runtime),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            rewinds: OnceLock::new(),
+        })
+    }
+
+    /// Whether this store has ever read the manifest. Until then it cannot tell where its queues continue.
+    pub fn has_manifest(&self) -> bool {
+        self.replica.has_manifest.load(Ordering::Acquire)
+    }
+
+    /// Reads the manifest. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the bucket cannot be read.
+    pub fn read_manifest(&self) -> Result<()> {
+        self.threads.block_on(self.replica.refresh())
+    }
+
+    /// Starts to upload on a master, and to follow the manifest on a slave.
+    pub fn start(&self, role: Role, host: Arc<dyn Host>) {
+        let replica = self.replica.clone();
+        match role {
+            Role::Master { epoch, address } => {
+                let (sender, rewinds) = flume::bounded(1);
+                if self.rewinds.set(sender).is_ok() {
+                    self.threads.spawn(Writer::new(replica, host, epoch, &address).run(rewinds));
+                }
+            }
+            Role::Slave => drop(self.threads.spawn(follow(replica, host))),
+        }
+    }
+
+    /// The commit log offset up to which the tier has the log, as far as this broker knows.
+    pub fn committed_end(&self) -> u64 {
+        self.replica.with_state(|state| state.log_end)
+    }
+
+    /// Whether retention may delete the commit log before `end`. If not, the next round starts without delay.
+    pub fn releases(&self, end: u64) -> bool {
+        let is_uploaded = end <= self.replica.deletable_to.load(Ordering::Acquire);
+        self.replica.is_hurried.store(!is_uploaded, Ordering::Relaxed);
+        is_uploaded
+    }
+
+    pub fn row(&self, topic: &str, queue: u32) -> Option<Row> {
+        self.replica.with_state(|state| state.row(topic, queue))
+    }
+
+    /// The topic's last known retention in hours, if the tier has had records of it.
+    pub fn hours(&self, topic: &str) -> Option<u32> {
+        self.replica.with_state(|state| Some(state.topics.get(topic)?.hours))
+    }
+
+    /// Every queue that the tier has had records of.
+    pub fn rows(&self) -> Vec<(QueueId, Row)> {
+        self.replica.state().rows().collect()
+    }
+
+    /// The status of a broker whose commit log is `log_min..log_end`.
+    pub fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
+        self.replica.status(log_min, log_end, now_ms)
+    }
+
+    /// Runs `read` with a deadline. If an object is missing, it may have expired, so `read` runs once more with the
+    /// newest manifest.
+    async fn call<T: Send + 'static>(
+        &self,
+        read: impl Fn(Lookup) -> BoxFuture<'static, Result<T>> + Send + Sync + 'static,
+    ) -> Result<T> {
+        let busy = |_| TierError::Unavailable(format!("{READS_MAX} reads are waiting for it").into());
+        let (permit, replica) = (self.reads.clone().try_acquire_owned().map_err(busy)?, self.replica.clone());
+        let attempts = async move {
+            let (_permit, view) = (permit, || Lookup { cache: replica.cache.clone(), state: replica.state() });
+            match read(view()).await {
+                Err(TierError::Missing(_)) => replica.refresh().await?,
+                outcome => return outcome,
+            }
+            read(view()).await
+        };
+        let late = |_| Err(TierError::Unavailable(format!("no response within {READ_TIME:?}").into()));
+        let task =
+            self.threads.spawn(async move { tokio::time::timeout(READ_TIME, attempts).await.unwrap_or_else(late) });
+        task.await.map_err(|_| TierError::Stopping)?
+    }
+
+    /// Reads up to `count` records of a queue, beginning with the first that ends after `offset`. `last` is the reader's
+    /// previous result. Returns `None` if the tier has no such record.
+    ///
+    /// # Errors
+    /// Fails within 2 s if the bucket cannot be read, as do the other reads.
+    pub async fn read(&self, queue: QueueId, offset: u64, count: usize, last: Option<Cursor>) -> Result<Option<Batch>> {
+        self.call(move |Lookup { cache, state }| {
+            let (history, last) = (History::of(cache, state, queue.clone()), last.clone());
+            async move {
+                let Some(history) = history else { return Ok(None) };
+                history.read(offset, count, last).await
+            }
+            .boxed()
+        })
+        .await
+    }
+
+    /// The offset of the queue's first message in the tier that was stored at or after `store_ms`.
+    ///
+    /// # Errors
+    /// As for [`Tier::read`].
+    pub async fn offset_at(&self, queue: QueueId, store_ms: i64) -> Result<Option<u64>> {
+        self.call(move |Lookup { cache, state }| {
+            let history = History::of(cache, state, queue.clone());
+            async move {
+                let Some(history) = history else { return Ok(None) };
+                let found = history.seek(Target::StoreMs(store_ms), 0).await?;
+                Ok(found.map(|found| found.block.slots[found.slot].offset.max(history.row.min)))
+            }
+            .boxed()
+        })
+        .await
+    }
+
+    /// The message whose record began at the commit log offset `phy`.
+    ///
+    /// # Errors
+    /// As for [`Tier::read`].
+    pub async fn record_at(&self, phy: u64) -> Result<Option<Vec<u8>>> {
+        self.call(move |lookup| async move { lookup.record_at(phy).await }.boxed()).await
+    }
+
+    /// Searches for a key for at most 2 s.
+    pub async fn find_key(&self, query: KeyQuery) -> KeyMatches {
+        let (end_ms, query) = (*query.store_ms.end(), Arc::new(query));
+        let found = self.call(move |lookup| {
+            let query = query.clone();
+            async move { Ok(lookup.find_key(&query, READ_TIME * 9 / 10).await) }.boxed()
+        });
+        found.await.unwrap_or_else(|error| KeyMatches { records: Vec::new(), unfinished: Some((end_ms, error)) })
+    }
+
+    /// Starts a verification, unless one is running. [`Tier::status`] shows its progress.
+    pub fn verify(&self) {
+        let verification = &self.replica.verification;
+        if !verification.load().as_ref().is_some_and(|last| last.is_running) {
+            verification.store(Some(Arc::new(TierVerification { is_running: true, ..TierVerification::default() })));
+            self.threads.spawn(inventory::verify(self.replica.clone()));
+        }
+    }
+
+    /// Drops the rounds that this master's log lacks, and claims the tier. Returns how much log the tier has dropped.
+    ///
+    /// # Errors
+    /// Fails on a slave, or if the logs differ too far back.
+    pub async fn rewind(&self) -> Result<u64> {
+        let (answer, answered) = oneshot::channel();
+        let rewinds = self.rewinds.get().ok_or(TierError::NoRewind("this broker is not the master"))?;
+        rewinds.try_send(answer).map_err(|_| TierError::NoRewind("another rewind is waiting"))?;
+        answered.await.map_err(|_| TierError::Stopping)?
+    }
+}
+
+/// A slave's task: reads new commits, and lets retention follow them.
+async fn follow(replica: Arc<Replica>, host: Arc<dyn Host>) {
+    while let Ok(progress) = host.progress().await {
+        let (refreshed, agreement) = (replica.refresh().await, replica.compare_log(progress, false).await);
+        let outcome = match refreshed.and(replica.measure_lag(&progress).await).and(agreement) {
+            Ok(Agreement::Differs) => Err(TierError::Diverged(replica.state().log_end)),
+            other => other,
+        };
+        replica.set_problem(outcome.err());
+        tokio::time::sleep((progress.period / 2).clamp(POLL_MIN, POLL_MAX)).await;
+    }
+}

@@ -1,0 +1,8 @@
+//! The master's side of the tier. One task uploads, commits and deletes, so commits never race within a broker.
+pub(crate) mod expiry;
+pub(crate) mod packing;
+pub(crate) mod rewind;
+pub(crate) mod scan;
+pub(crate) mod snapshots;
+pub(crate) mod summarize;
+pub(crate) mod writer;

@@ -1,0 +1,47 @@
+//! Works out the state of the tier without the rounds that the commit log lacks, as after an unclean election.
+use crate::error::{Result, TierError, blocking};
+use crate::host::Progress;
+use crate::log_files::Agreement;
+use crate::manifest::change::Change;
+use crate::manifest::commits;
+use crate::manifest::state::{Fingerprint, State};
+use crate::replica::Replica;
+use futures_util::TryStreamExt;
+
+async fn agrees(replica: &Replica, progress: Progress, log_end: u64, last: Option<Fingerprint>) -> Result<bool> {
+    let log = replica.log.clone();
+    let agreement = blocking(move || log.compare(&progress, log_end, last)).await??;
+    Ok(matches!(agreement, Agreement::Continues | Agreement::BeginsLater))
+}
+
+/// Replays the commits that the bucket still has. From the first round that the log lacks, it applies only the changes
+/// whose objects may be deleted already.
+pub(crate) async fn earlier_state(replica: &Replica, current: &State, progress: Progress) -> Result<State> {
+    let mut state = commits::stored_state(replica.bucket(), current.older_base).await?;
+    let mut is_shared = agrees(replica, progress, state.log_end, state.last_record).await?;
+    let mut has_shared_part = is_shared;
+    let mut commits = commits::read_all(replica.bucket(), current.older_base + 1..=current.number);
+    while let Some((commit, _)) = commits.try_next().await? {
+        for change in &commit.changes {
+            is_shared = match change {
+                Change::Uploaded(round) if is_shared => {
+                    agrees(replica, progress, round.log_end, round.last_record).await?
+                }
+                Change::Skipped(to) | Change::Restored(to) if is_shared => agrees(replica, progress, *to, None).await?,
+                Change::Rewound(earlier) => agrees(replica, progress, earlier.log_end, earlier.last_record).await?,
+                _ => is_shared,
+            };
+            has_shared_part |= is_shared;
+            let deletes =
+                matches!(change, Change::Snapshot(_) | Change::Deleted(..) | Change::Expired(_) | Change::Swept { .. });
+            if is_shared || deletes {
+                state.apply(change).map_err(|what| what.of("that holds the manifest"))?;
+            }
+            if !is_shared && matches!(change, Change::Snapshot(_)) {
+                state.snapshot = None;
+            }
+        }
+    }
+    let why = "the log differs further back than the manifest remembers; set tieredStoreUrl to a new prefix";
+    if has_shared_part { Ok(state) } else { Err(TierError::NoRewind(why)) }
+}

@@ -1,0 +1,206 @@
+//! Lists the records of one round by queue.
+use crate::error::{Result, blocking};
+use crate::format::row::QueueId;
+use crate::format::table;
+use crate::host::Host;
+use crate::log_files::{LogBuffer, LogFiles};
+use crate::manifest::state::Fingerprint;
+use hashbrown::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use tracing::error;
+use uringmq_proto::record::{self, Found, Record, RecordError};
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::dispatch;
+
+/// A record of the round.
+#[derive(Clone, Copy)]
+pub(crate) struct Item {
+    /// Its commit log offset, less that of the round.
+    pub at: u32,
+    pub bytes: u32,
+    pub offset: u64,
+    pub store_ms: i64,
+    /// Its keys begin at this index of [`Scan::keys`].
+    pub keys_at: u32,
+    pub key_count: u16,
+    pub count: u16,
+}
+
+impl Item {
+    pub fn end(&self) -> u64 {
+        self.offset + u64::from(self.count)
+    }
+}
+
+pub(crate) struct Scan {
+    pub buffer: LogBuffer,
+    /// The range of the log that is scanned.
+    pub log: Range<u64>,
+    /// Each queue's records, in ascending order of offset.
+    pub queues: Vec<(QueueId, Vec<Item>)>,
+    pub keys: Vec<u32>,
+    /// Records that are damaged or repeat a queue offset.
+    pub skipped: u64,
+    indexes: HashMap<Arc<str>, HashMap<u32, usize>>,
+    last: Option<Item>,
+    indexes_keys: bool,
+    segment_bytes: u64,
+    /// No record reaches beyond this offset.
+    limit: u64,
+}
+
+enum Stop {
+    /// The buffer holds no further record. The next one has this size.
+    Exhausted(usize),
+    /// The next record is damaged. Its size is known if only its body is.
+    Damaged(Option<usize>),
+}
+
+/// Scans about `bytes` of `range`, and at least one record. `range` must end at the end of a record.
+pub(crate) async fn scan(
+    (log, host): (&LogFiles, &dyn Host),
+    range: Range<u64>,
+    mut bytes: usize,
+    indexes_keys: bool,
+    buffer: LogBuffer,
+) -> Result<Scan> {
+    let mut scan = Scan {
+        buffer,
+        log: range.start..range.start,
+        queues: Vec::new(),
+        keys: Vec::new(),
+        skipped: 0,
+        indexes: HashMap::new(),
+        last: None,
+        indexes_keys,
+        segment_bytes: log.segment_bytes,
+        limit: range.end,
+    };
+    loop {
+        let (log, wanted) = (log.clone(), range.start..range.end.min(range.start + bytes as u64));
+        scan = blocking(move || log.read(wanted, &mut scan.buffer).map(|()| scan)).await??;
+        loop {
+            let stop;
+            (stop, scan) = blocking(move || (scan.advance(), scan)).await?;
+            match stop {
+                Stop::Exhausted(_) if !scan.log.is_empty() => return Ok(scan),
+                Stop::Exhausted(next_bytes) => break bytes = next_bytes.max(bytes * 2),
+                Stop::Damaged(size) => {
+                    let copy = host.repair(scan.log.end).await?;
+                    scan = blocking(move || scan.mend(size, copy)).await?;
+                }
+            }
+        }
+    }
+}
+
+impl Scan {
+    fn done(&self) -> usize {
+        (self.log.end - self.log.start) as usize
+    }
+
+    /// How far the next record can reach.
+    fn room(&self) -> usize {
+        (self.segment_bytes - self.log.end % self.segment_bytes).min(self.limit.saturating_sub(self.log.end)) as usize
+    }
+
+    fn advance(&mut self) -> Stop {
+        let buffer = std::mem::take(&mut self.buffer);
+        let stop = loop {
+            let rest = buffer.bytes().get(self.done()..).unwrap_or_default();
+            let is_in_place = |record: &Record<'_>| record.phy_offset as u64 == self.log.end;
+            let bytes = match record::parse(rest, true) {
+                _ if rest.is_empty() => break Stop::Exhausted(0),
+                Ok(Found::Record(record)) if is_in_place(&record) => self.add(&record),
+                Ok(Found::Blank { bytes }) if (self.log.end + bytes as u64).is_multiple_of(self.segment_bytes) => bytes,
+                Err(RecordError::Short { wants, .. }) if wants <= self.room() => break Stop::Exhausted(wants),
+                Err(RecordError::Crc { .. }) => break Stop::Damaged(record::stated_bytes(rest)),
+                _ => break Stop::Damaged(None),
+            };
+            self.log.end += bytes as u64;
+        };
+        self.buffer = buffer;
+        stop
+    }
+
+    /// Lists the next record, and returns its size.
+    fn add(&mut self, record: &Record<'_>) -> usize {
+        let (d, keys_at) = (dispatch::of_record(record, PhyOffset(self.log.end), &[]), self.keys.len());
+        if self.indexes_keys {
+            record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| self.keys.push(table::spread(hash)));
+        }
+        let item = Item {
+            at: self.done() as u32,
+            bytes: d.bytes,
+            offset: d.queue_offset,
+            store_ms: d.store_timestamp_ms,
+            keys_at: keys_at as u32,
+            key_count: (self.keys.len() - keys_at) as u16,
+            count: d.messages(),
+        };
+        self.last = Some(item);
+        if d.queued {
+            let index = self.index_of(d.topic, d.queue);
+            let items = &mut self.queues[index].1;
+            if item.offset == 0 {
+                items.clear(); // the topic was deleted and created again
+            }
+            match items.last().is_some_and(|last| item.offset < last.end()) {
+                true => self.skipped += 1,
+                false => items.push(item),
+            }
+        }
+        record.bytes
+    }
+
+    fn index_of(&mut self, topic: &str, queue: u32) -> usize {
+        if let Some(index) = self.indexes.get(topic).and_then(|queues| queues.get(&queue)) {
+            return *index;
+        }
+        let topic = self.indexes.get_key_value(topic).map_or_else(|| Arc::from(topic), |(name, _)| name.clone());
+        self.indexes.entry(topic.clone()).or_default().insert(queue, self.queues.len());
+        self.queues.push((QueueId { topic, queue }, Vec::new()));
+        self.queues.len() - 1
+    }
+
+    /// Replaces the damaged record with `copy`, or else moves on to the next record.
+    fn mend(mut self, size: Option<usize>, copy: Option<Vec<u8>>) -> Self {
+        let (at, phy, room) = (self.done(), self.log.end, self.room());
+        let is_record = |bytes: &[u8], phy: u64, checks_body| matches!(record::parse(bytes, checks_body), Ok(Found::Record(record)) if record.phy_offset as u64 == phy);
+        let rest = &mut self.buffer.bytes_mut()[at..];
+        if let Some(copy) = copy.filter(|copy| copy.len() <= room && is_record(copy, phy, true)) {
+            let bytes = copy.len().min(rest.len());
+            rest[..bytes].copy_from_slice(&copy[..bytes]);
+            return self;
+        }
+        // Also stop at a record that the buffer cuts off. The next round checks it.
+        let begins_record = |next: &usize| match record::parse(&rest[*next..], false) {
+            Err(RecordError::Short { wants, .. }) => wants <= room - next,
+            _ => is_record(&rest[*next..], phy + *next as u64, false),
+        };
+        let end = rest.len().min(room);
+        let bytes = size.unwrap_or_else(|| (1..end).find(begins_record).unwrap_or(end));
+        error!(at = phy, bytes, "a damaged part of the commit log is not uploaded to the tier");
+        self.log.end += bytes as u64;
+        self.skipped += 1;
+        self
+    }
+
+    pub fn topics(&self) -> Vec<Arc<str>> {
+        self.indexes.keys().cloned().collect()
+    }
+
+    pub fn record(&self, item: &Item) -> &[u8] {
+        &self.buffer.bytes()[item.at as usize..][..item.bytes as usize]
+    }
+
+    pub fn last_record(&self) -> Option<Fingerprint> {
+        self.last.map(|item| Fingerprint {
+            phy: self.log.start + u64::from(item.at),
+            bytes: item.bytes,
+            crc: crc32fast::hash(self.record(&item)),
+            store_ms: item.store_ms,
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! Uploads a snapshot, and beside it the files of compaction topics that the previous one lacks.
+use crate::bucket::Bucket;
+use crate::error::{Result, TierError, blocking};
+use crate::format::object::{Built, Kind, Namer, ObjectId, ObjectWriter};
+use crate::format::section;
+use crate::host::Snapshot;
+use crate::manifest::change::Change;
+use crate::manifest::state::{CompactedFile, FileIdentity, SnapshotRef, State};
+use hashbrown::{HashMap, HashSet};
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use uringmq_store::derived::compaction;
+
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// A snapshot that is in the bucket, and waits until the tier has the log up to `log_end`.
+pub(crate) struct Uploaded {
+    pub log_end: u64,
+    /// It uses only names after this one, apart from those in the manifest.
+    pub named_from: Namer,
+    snapshot: Arc<SnapshotRef>,
+    deletions: Vec<(Arc<str>, u64)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    pub pending: Option<Uploaded>,
+    /// The checksum of the last uploaded contents, so that an idle broker uploads nothing.
+    last_crc: Option<u32>,
+    /// The compacted files of an attempt that did not finish, and the name before them.
+    unfinished: HashMap<FileIdentity, CompactedFile>,
+    unfinished_from: Option<Namer>,
+}
+
+impl Snapshots {
+    /// The last name before those that may still be committed.
+    pub fn named_from(&self) -> Option<Namer> {
+        self.pending.as_ref().map(|pending| pending.named_from).or(self.unfinished_from)
+    }
+
+    /// Makes `snapshot` the pending one, unless nothing has changed or compaction has replaced a file meanwhile.
+    pub async fn upload(
+        &mut self,
+        (bucket, root): (&Bucket, &Path),
+        state: &State,
+        (snapshot, taken_ms): (Snapshot, i64),
+        namer: &mut Namer,
+    ) -> Result<()> {
+        let files = list(root).await?;
+        let crc = crc32fast::hash(&section::encode(&(snapshot.log_min, &snapshot.files, &files)));
+        if self.last_crc == Some(crc) {
+            return Ok(());
+        }
+        let named_from = *self.unfinished_from.get_or_insert(*namer);
+        let known: HashMap<_, _> =
+            state.snapshot.iter().flat_map(|of| &of.compacted).map(|of| (&of.identity, of)).collect();
+        self.unfinished.retain(|identity, _| files.binary_search(identity).is_ok());
+        let mut compacted = Vec::with_capacity(files.len());
+        for identity in &files {
+            if let Some(file) = known.get(identity).copied().or_else(|| self.unfinished.get(identity)) {
+                compacted.push(file.clone());
+                continue;
+            }
+            let (path, id) = (root.join(&identity.path), namer.next(Kind::Compacted, snapshot.log_end));
+            let Some(built) = blocking(move || encode_file(&path, id)).await?? else { return Ok(()) };
+            bucket.put(&id.name(), built.payload).await?;
+            compacted.push(CompactedFile { identity: identity.clone(), object: built.object });
+            self.unfinished.insert(identity.clone(), compacted[compacted.len() - 1].clone());
+        }
+        if list(root).await? != files {
+            return Ok(());
+        }
+        let id = namer.next(Kind::Snapshot, snapshot.log_end);
+        let (built, snapshot) =
+            blocking(move || (ObjectWriter::default().finish(id, &section::encode(&snapshot)), snapshot)).await?;
+        bucket.put(&id.name(), built.payload).await?;
+        let Snapshot { log_min, log_end, deletions, .. } = snapshot;
+        let snapshot = Arc::new(SnapshotRef { object: built.object, taken_ms, log_min, valid_to: u64::MAX, compacted });
+        let pending = Some(Uploaded { log_end, named_from, snapshot, deletions });
+        *self = Snapshots { pending, last_crc: Some(crc), ..Snapshots::default() };
+        Ok(())
+    }
+}
+
+impl Uploaded {
+    /// The changes that adopt the snapshot. Deletions take effect with it, so a restore finds both or neither.
+    pub fn changes(&self, state: &State, next_packs: &[Change]) -> Vec<Change> {
+        let is_uploaded = |name: &Arc<str>| {
+            let in_round = |change: &Change| match change {
+                Change::Uploaded(round) => {
+                    round.packs.iter().flat_map(|(_, topics)| topics).any(|of| of.topic == *name)
+                }
+                _ => false,
+            };
+            next_packs.iter().any(in_round)
+        };
+        let has_older_rows = |(name, phy): &&(Arc<str>, u64)| {
+            state.topics.get(name).is_some_and(|topic| topic.rows.values().any(|row| row.begins < *phy))
+                || (*phy > state.log_end && is_uploaded(name))
+        };
+        let deleted =
+            self.deletions.iter().filter(has_older_rows).map(|(name, phy)| Change::Deleted(name.clone(), *phy));
+        deleted.chain([Change::Snapshot(self.snapshot.clone())]).collect()
+    }
+
+    /// The objects of the snapshot in `state` that this one does not share.
+    pub fn replaces(&self, state: &State) -> Vec<String> {
+        let kept: HashSet<ObjectId> = self.snapshot.objects().map(|object| object.id).collect();
+        let replaced = state.snapshot.iter().flat_map(|snapshot| snapshot.objects());
+        let expired = state.restore_packs.iter().take_while(|pack| pack.log_end <= self.snapshot.log_min);
+        let objects = replaced.chain(expired.map(|pack| pack.object));
+        objects.filter(|object| !kept.contains(&object.id)).map(|object| object.id.name()).collect()
+    }
+}
+
+/// The finished files of all compaction topics, sorted.
+async fn list(root: &Path) -> Result<Vec<FileIdentity>> {
+    let root = root.to_owned();
+    let list = move || {
+        let mut paths = vec![PathBuf::from(compaction::DIR)];
+        // The directories of topics, then those of queues, then the files.
+        for _ in 0..3 {
+            paths = paths.iter().map(|dir| entries_of(&root, dir)).collect::<Result<Vec<_>>>()?.concat();
+        }
+        let identify = |path: PathBuf| {
+            let is_run = compaction::is_run(path.file_name()?.to_str()?);
+            let metadata = std::fs::metadata(root.join(&path)).ok().filter(|_| is_run)?;
+            let modified_ns = i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec());
+            Some(FileIdentity { path: path.to_str()?.to_owned(), bytes: metadata.len(), modified_ns })
+        };
+        let mut files = Vec::from_iter(paths.into_iter().filter_map(identify));
+        files.sort_unstable();
+        Ok(files)
+    };
+    blocking(list).await?
+}
+
+fn entries_of(root: &Path, dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries =
+        std::fs::read_dir(root.join(dir)).and_then(|all| all.map(|entry| Ok(dir.join(entry?.file_name()))).collect());
+    match entries {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Vec::new()),
+        entries => entries.map_err(|error| TierError::file("list", &root.join(dir), &error)),
+    }
+}
+
+/// Returns `None` if the file is gone. The object is the file in pieces, with an empty root.
+fn encode_file(path: &Path, id: ObjectId) -> Result<Option<Built>> {
+    let encode = || {
+        let (mut file, mut out, mut piece) = (std::fs::File::open(path)?, ObjectWriter::default(), Vec::new());
+        while file.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
+            out.push(&piece);
+            piece.clear();
+        }
+        std::io::Result::Ok(out.finish(id, &[]))
+    };
+    match encode() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        built => built.map(Some).map_err(|error| TierError::file("read", path, &error)),
+    }
+}

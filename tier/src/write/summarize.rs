@@ -1,0 +1,131 @@
+//! Closes the open span with a summary. Also merges the key tables of its packs, so that a search by key needs a few
+//! requests for a span instead of two for each pack.
+use super::packing::ROUND_PACKS_MAX;
+use crate::bucket::Bucket;
+use crate::cache::{fetch, fetch_root};
+use crate::error::{Result, blocking};
+use crate::format::object::{Built, Kind, Namer, ObjectId, ObjectWriter};
+use crate::format::pack::{Class, Directory, PackRef};
+use crate::format::row::{PackSet, SPAN_PACKS_MAX};
+use crate::format::section;
+use crate::format::summary::{KeyPart, PAGE_ROWS, RowPage, Summary};
+use crate::format::table::{Page, Pair, Table};
+use crate::manifest::state::{Span, State};
+use crate::replica::Replica;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+const HOUR_MS: i64 = 3_600_000;
+/// History expires by spans. So a span lasts at most this long, or half of its shortest retention.
+const SPAN_MS_MAX: i64 = 4 * HOUR_MS;
+const GETS_AT_ONCE: usize = 16;
+/// The memory that one key takes while a part is built.
+const KEY_BYTES: usize = 16;
+
+/// `now_ms` is `None` while older records wait for their upload. Their store times then measure the span.
+pub(crate) fn is_due(state: &State, now_ms: Option<i64>) -> bool {
+    let Some(shortest) = state.open.iter().map(|pack| pack.class).min() else { return false };
+    let (first_ms, last_ms) = times_of(&state.open);
+    let longest_ms = SPAN_MS_MAX.min(i64::from(shortest.hours()) * HOUR_MS / 2);
+    state.open.len() + ROUND_PACKS_MAX > SPAN_PACKS_MAX
+        || now_ms.unwrap_or(last_ms).saturating_sub(first_ms) >= longest_ms
+}
+
+/// Whether a deletion has left an open pack that no queue needs. Only a pack with a summary can be deleted.
+pub(crate) fn has_unneeded_pack(state: &State) -> bool {
+    state.needed_open() != PackSet::first(state.open.len())
+}
+
+fn times_of(packs: &[PackRef]) -> (i64, i64) {
+    packs.iter().fold((i64::MAX, i64::MIN), |(first, last), pack| (first.min(pack.first_ms), last.max(pack.last_ms)))
+}
+
+/// Uploads the summary of the open packs, of which there must be some.
+pub(crate) async fn summarize(replica: &Replica, state: Arc<State>, namer: &mut Namer) -> Result<Span> {
+    let (log_start, needed) = (state.open[0].log_range().start, state.needed_open());
+    let mut keys = Vec::new();
+    for class in BTreeSet::from_iter(needed.select(&state.open).map(|pack| pack.class)) {
+        let packs =
+            state.open.iter().enumerate().filter(|(index, pack)| pack.class == class && needed.contains(*index));
+        let packs = packs.map(|(index, pack)| (index as u16, *pack)).collect();
+        keys.extend(merge_keys(replica, class, packs, || namer.next(Kind::Keys, log_start)).await?);
+    }
+    let (id, of) = (namer.next(Kind::Summary, log_start), state.clone());
+    let (built, summary) = blocking(move || encode(&of, id, keys)).await?;
+    replica.bucket().put(&id.name(), built.payload).await?;
+    let ((first_ms, last_ms), live) = (times_of(&state.open), PackSet::first(state.open.len()));
+    Ok(Span {
+        summary: built.object,
+        log_end: state.open[state.open.len() - 1].log_end,
+        first_ms,
+        // Searches by time need this to ascend, even if a clock was set back.
+        last_ms: state.spans.last().map_or(last_ms, |span| span.last_ms.max(last_ms)),
+        live,
+        bytes: built.object.bytes() + summary.objects(live).map(|object| object.bytes()).sum::<u64>(),
+        needs_sweep: needed != live,
+    })
+}
+
+fn encode(state: &State, id: ObjectId, keys: Vec<KeyPart>) -> (Built, Summary) {
+    let (mut out, mut summary) =
+        (ObjectWriter::default(), Summary { packs: state.open.clone(), pages: Vec::new(), keys });
+    let mut rows = state.rows().filter(|(_, row)| !row.is_empty()).peekable();
+    while let Some((first, _)) = rows.peek().cloned() {
+        let page = RowPage(rows.by_ref().take(PAGE_ROWS).collect());
+        summary.pages.push((first, out.push(&section::encode(&page))));
+    }
+    (out.finish(id, &section::encode(&summary)), summary)
+}
+
+/// Writes one table for each range of keys, with as many ranges as the memory of a round requires.
+async fn merge_keys(
+    replica: &Replica,
+    class: Class,
+    packs: Vec<(u16, PackRef)>,
+    mut next_name: impl FnMut() -> ObjectId,
+) -> Result<Vec<KeyPart>> {
+    let bucket = replica.bucket();
+    let tables = stream::iter(packs).map(|(index, pack)| key_table(bucket, index, pack).boxed()).buffered(GETS_AT_ONCE);
+    let tables: Vec<(u16, ObjectId, Table)> = tables.boxed().try_collect().await?;
+    let entries: usize = tables.iter().map(|(.., table)| table.entries()).sum();
+    let (count, mut parts) = ((entries * KEY_BYTES).div_ceil(replica.round_bytes) as u64, Vec::new());
+    for part in 0..count {
+        let keys = ((part << 32) / count) as u32..=(((part + 1) << 32) / count - 1) as u32;
+        let reads = Vec::from_iter(tables.iter().map(|table| pairs_within(bucket, table, &keys).boxed()));
+        let pairs: Vec<Pair> = stream::iter(reads).buffer_unordered(GETS_AT_ONCE).boxed().try_concat().await?;
+        let id = next_name();
+        let build = move || {
+            let mut out = ObjectWriter::default();
+            let table = Table::write(&mut out, pairs);
+            out.finish(id, &section::encode(&table))
+        };
+        let built = blocking(build).await?;
+        bucket.put(&id.name(), built.payload).await?;
+        parts.push(KeyPart { class, first_key: *keys.start(), last_key: *keys.end(), object: built.object });
+    }
+    Ok(parts)
+}
+
+/// A pack that is lost must not stop all later uploads, so it counts as having no keys.
+fn unless_lost<T: Default>(read: Result<T>) -> Result<T> {
+    read.or_else(|error| if error.is_loss() { Ok(T::default()) } else { Err(error) })
+}
+
+async fn key_table(bucket: &Bucket, index: u16, pack: PackRef) -> Result<(u16, ObjectId, Table)> {
+    Ok((index, pack.object.id, unless_lost(fetch_root::<Directory>(bucket, pack.object).await)?.keys))
+}
+
+async fn pairs_within(
+    bucket: &Bucket,
+    (index, id, table): &(u16, ObjectId, Table),
+    keys: &RangeInclusive<u32>,
+) -> Result<Vec<Pair>> {
+    let mut pairs = Vec::new();
+    for page in unless_lost(fetch::<Page>(bucket, *id, &table.pages(keys)).await)?.into_iter().flatten() {
+        pairs.extend(page.within(keys).map(|(key, _)| (key, *index)));
+    }
+    pairs.dedup();
+    Ok(pairs)
+}
