@@ -16,6 +16,7 @@ mod output;
 mod render;
 mod streams;
 mod targets;
+mod tier;
 mod top;
 mod topics;
 mod users;
@@ -47,6 +48,8 @@ enum Family {
     Messages(messages::Command),
     #[command(flatten)]
     Brokers(brokers::Command),
+    #[command(flatten)]
+    Tier(tier::Command),
     #[command(flatten)]
     Controllers(controllers::Command),
     #[command(flatten)]
@@ -120,6 +123,7 @@ fn run(family: &Family, options: &CommonOptions, check_file: CheckFile) -> Resul
         Family::Offsets(command) => command.run(cluster, out),
         Family::Messages(command) => command.run(cluster, out),
         Family::Brokers(command) => command.run(cluster, out),
+        Family::Tier(command) => command.run(cluster, out),
         Family::Controllers(command) => command.run(cluster, out),
         Family::Users(command) => command.run(cluster, out),
     };

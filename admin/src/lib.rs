@@ -5,3 +5,5 @@ pub mod cluster;
 pub mod secure;
 pub mod store;
 mod time;
+
+pub use time::show as local_time;

@@ -2,7 +2,7 @@
 //! keys. All values are read at startup, validated together and passed down by value. A run-time update is applied to a
 //! copy, completely or not at all.
 //!
-//! - `keys.rs` lists the supported keys, and `grpc.rs` those of the gateway.
+//! - `keys.rs` lists the supported keys, `grpc.rs` those of the gateway, and `tier.rs` the tier's location.
 //! - `accepted.rs` lists the ignored keys and the rejected values.
 //! - `values.rs` parses and formats values.
 //! - `machine.rs` provides the machine information that defaults depend on.
@@ -18,6 +18,7 @@ mod machine;
 pub(crate) mod memory;
 mod rates;
 mod rules;
+mod tier;
 
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub const QUEUES_MAX: i64 = 65_536;
@@ -31,6 +32,7 @@ pub(crate) use io_mode::IoMode;
 pub use keys::BrokerConfig;
 pub use machine::{Address, Machine};
 pub use rates::Rates;
+pub use tier::TierConfig;
 pub use uringmq_proto::settings::key::Effect;
 pub use uringmq_proto::settings::listed::UpdateError;
 pub use uringmq_proto::settings::{ConfigError, ConfigValue, Place};
@@ -89,6 +91,7 @@ impl Settings for BrokerConfig {
 
     fn check(&self) -> Result<(), Fault> {
         self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())?;
+        self.tier.check()?;
         self.acl.check(&self.security)
     }
 

@@ -21,6 +21,8 @@ pub mod delivery;
 
 pub mod replication;
 
+mod tiering;
+
 pub mod handlers;
 
 pub mod server;
@@ -30,6 +32,7 @@ mod compat;
 #[doc(hidden)]
 pub use compat::*;
 pub use server::startup::{BrokerRun, Ended, run, run_with};
+pub use tiering::restore::{RestoreError, Restored, restore};
 
 /// The store's I/O back end. The store is generic over it, but the broker uses only this type.
 pub type Io = uringmq_store::io::glommio::GlommioIo;

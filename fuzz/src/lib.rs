@@ -6,3 +6,4 @@ pub mod files;
 pub mod frames;
 pub mod messages;
 pub mod seeds;
+pub mod tier;

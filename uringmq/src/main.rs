@@ -1,5 +1,6 @@
 //! The `uringmq` binary. It sets up flags, configuration, logging and signals for the other crates, and contains no
 //! protocol or store logic.
+mod allocator;
 mod cli;
 mod doctor;
 mod gateway;
@@ -8,6 +9,7 @@ mod key_tables;
 mod reference;
 #[cfg(test)]
 mod released_interface;
+mod restore;
 mod servers;
 #[cfg(target_arch = "x86_64")]
 mod system_calls;
@@ -17,10 +19,6 @@ use clap::Parser;
 use cli::{Cli, Command};
 use uringmq_broker::stop_signal::is_leftover;
 use uringmq_monitor::logs;
-use uringmq_store::io::blocks::WithBlocks;
-
-#[global_allocator]
-static ALLOCATOR: WithBlocks<mimalloc::MiMalloc> = WithBlocks(mimalloc::MiMalloc);
 
 fn main() {
     servers::restore_process_name();
@@ -41,7 +39,7 @@ fn main() {
         Command::Controller(args) => servers::controller(args),
         Command::Broker(args) => servers::broker(args),
         Command::Bench(args) => uringmq_bench::main(*args),
-        Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config),
+        Command::Store(args) => uringmq_admin::store::main_with(*args, servers::store_config, restore::run),
         Command::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
         Command::Completions { shell } => reference::completions(shell),
         Command::Man { dir } => reference::man(dir.as_deref()),

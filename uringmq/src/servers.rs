@@ -2,7 +2,7 @@
 //! output, and serves until it receives a signal.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
 use crate::gateway::Gateway;
-use crate::watching;
+use crate::{allocator, watching};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
@@ -45,7 +45,7 @@ fn announce(text: &str) {
     watching::notify_ready();
 }
 
-fn warn_of(warnings: &[String]) {
+pub fn warn_of(warnings: &[String]) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
@@ -61,6 +61,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
+    allocator::fit_to(&config);
     if config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
@@ -243,6 +244,7 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
+    allocator::fit_to(&config);
     let (namesrv, gateway) = (beside(&config), Gateway::of(&config, false));
     let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
     let (stop, console) = match watching::start(watching::http_of_broker(&config, inside)) {

@@ -10,12 +10,14 @@ use std::path::Path;
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::body::stats::KvTable;
+use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::{request, response};
 
 const OPEN_FILES_MIN: u64 = 16_384;
 /// The defaults of `diskMaxUsedSpaceRatio` and `diskSpaceWarningLevelRatio`.
 const DISK_RATIOS: (f64, f64) = (0.75, 0.9);
 const CLOCK_MS_MAX: i64 = 1000;
+const TIER_LAG_MS_MAX: i64 = 120_000;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -141,6 +143,8 @@ fn of_cluster(cluster: &Cluster) -> Vec<Check> {
             Ok(report) => {
                 checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms())));
                 checks.extend(of_runtime_info(cluster, broker, &subject));
+                // Apache's broker and earlier releases do not know the request.
+                checks.extend(cluster.tier_status(&broker.address).ok().and_then(|status| of_tier(&subject, status)));
             }
             Err(failure) if failure.code == Some(response::NO_PERMISSION) => {
                 checks.push(Check::fail(&subject, failure.text, "Use a user with Get on the cluster."))
@@ -171,6 +175,26 @@ fn of_runtime_info(cluster: &Cluster, broker: &Broker, subject: &str) -> Vec<Che
         _ => None,
     };
     table.into_iter().flatten().filter_map(check).collect()
+}
+
+fn of_tier(subject: &str, status: TierStatus) -> Option<Check> {
+    let lag = format!("{} lacks the last {} s ({} bytes)", status.location, status.lag_ms / 1000, status.lag_bytes);
+    Some(match status.problem {
+        problem if status.location.is_empty() => {
+            Check::warn(subject, problem?, "Set tieredStoreUrl, or remove the attribute.")
+        }
+        Some(problem) => {
+            let remedy = "Until this is solved, no later segment is deleted, and a full disk refuses sends.";
+            Check::fail(subject, format!("{problem}; {lag}"), remedy)
+        }
+        None if status.lag_ms > TIER_LAG_MS_MAX.max(2 * status.period_ms as i64) => {
+            Check::warn(subject, lag, "Check the network to the bucket, and whether a replica in sync is behind.")
+        }
+        None => Check::ok(
+            subject,
+            format!("{} has {} bytes; it is {} s behind", status.location, status.stored_bytes, status.lag_ms / 1000),
+        ),
+    })
 }
 
 /// Runs the checks on one broker's report. `asked` holds the local times in ms just before the request and just after

@@ -106,6 +106,10 @@ pub(super) enum Error {
          -l removes it anyway"
     )]
     LastReplicaInSync(String),
+    #[error("no broker has tiered storage; set tieredStoreUrl")]
+    NoTier,
+    #[error("the tier has objects that are missing or damaged, or could not be checked")]
+    TierDamaged,
     #[error("{failed} of {total} checks failed")]
     ChecksFailed { failed: usize, total: usize },
 }

@@ -1,6 +1,7 @@
 //! Fetches reports from brokers. An unreachable broker causes a warning, and the other reports are still returned.
 use super::{Broker, Cluster, Outcome, apache, unless};
 use uringmq_monitor::report::{Report, Scope};
+use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::GetBrokerReport;
 
@@ -20,6 +21,12 @@ impl Cluster {
                 .map_err(|error| format!("the report of {} cannot be read: {error}", broker.address).into()),
             None => apache::report(self, broker, scope),
         }
+    }
+
+    pub(crate) fn tier_status(&self, address: &str) -> Outcome<TierStatus> {
+        let answer = self.ok(address, request::GET_TIER_STATUS, &[], b"")?;
+        serde_json::from_slice(&answer.body)
+            .map_err(|error| format!("the tier status of {address} cannot be read: {error}").into())
     }
 
     /// Fetches the reports for one topic, or for all topics if `topic` is `None`. Fails if the topic does not exist.

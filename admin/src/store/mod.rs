@@ -1,9 +1,9 @@
-//! `uringmq store check|dump|stat|rebuild|replay|export PATH`: inspects the store of a stopped UringMQ or Apache
-//! broker, or rebuilds its derived files.
+//! `uringmq store check|dump|stat|rebuild|replay|export|restore PATH`: inspects the store of a stopped UringMQ or Apache
+//! broker, rebuilds its derived files, or restores it from tiered storage.
 //!
 //! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only
 //! commands take a shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
-mod bar;
+pub(crate) mod bar;
 mod check;
 mod compacted;
 mod dledger;
@@ -14,7 +14,10 @@ mod log;
 mod rebuild;
 mod replay;
 mod report;
+mod restore;
 mod stat;
+
+pub use restore::{Restore, RestoreJob};
 
 use clap::{Args, Subcommand};
 use files::SegmentFiles;
@@ -42,6 +45,7 @@ Examples:
   uringmq store export /data/store --topic T --output t.jsonl
   uringmq store rebuild /data/store -c broker.conf           rebuild consume queues and key index from the log
   uringmq store replay /data/store                           complete the log before the Apache broker takes it over
+  uringmq store restore /data/store -c broker.conf           get a lost broker back from its tieredStoreUrl
 PATH is the broker's storePathRootDir. The broker must be stopped. Apache RocketMQ stores are also supported.";
 
 #[derive(Subcommand, Debug)]
@@ -62,6 +66,8 @@ enum StoreCommand {
     /// Export all messages of one topic to a file as JSON lines; also supports stores in DLedger mode
     /// (enableDLegerCommitLog)
     Export(dump::ExportArgs),
+    /// Build a new store from tiered storage, after all replicas of a broker group are lost
+    Restore(restore::RestoreArgs),
 }
 
 /// Where the store is.
@@ -109,8 +115,13 @@ const SOUND: i32 = 0;
 const DAMAGED: i32 = 1;
 const FAILED: i32 = 2;
 
-/// Runs the subcommand and returns the exit status.
+/// As [`main_with`], for a program without a broker, which cannot restore.
 pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
+    main_with(args, read_config, |_| Err("this program cannot restore a store".to_owned()))
+}
+
+/// Runs the subcommand and returns the exit status.
+pub fn main_with(args: StoreArgs, read_config: ReadConfig, restore: Restore) -> i32 {
     let outcome = match args.what {
         StoreCommand::Check(args) => check::main(args, read_config),
         StoreCommand::Dump(args) => dump::main(args, read_config),
@@ -118,6 +129,7 @@ pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
         StoreCommand::Rebuild(args) => rebuild::main(args, read_config),
         StoreCommand::Replay(args) => replay::main(args, read_config),
         StoreCommand::Export(args) => dump::export(args, read_config),
+        StoreCommand::Restore(args) => restore::main(&args, restore),
     };
     match outcome {
         Ok(status) => status,
@@ -158,11 +170,7 @@ impl StoreLocation {
     fn config(&self, read_config: ReadConfig) -> Result<Option<StoreConfig>, ToolError> {
         let Some(file) = &self.config_file else { return Ok(None) };
         let mut config = read_config(Some(file)).map_err(ToolError::Unusable)?;
-        // The store may have been moved, so rebase the default log directory onto the path from the command line.
-        let (dirs, inside) = (config.log_dirs(), config.root.join("commitlog"));
-        let moved = |dir: &PathBuf| if *dir == inside { self.root.join("commitlog") } else { dir.clone() };
-        config.commit_log_dir =
-            LogDirs::new(dirs.writable().iter().map(moved), dirs.read_only().iter().map(moved)).pack();
+        config.commit_log_dir = config.log_dirs().moved(&config.root, &self.root).pack();
         config.root = self.root.clone();
         Ok(Some(config))
     }

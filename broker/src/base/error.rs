@@ -5,6 +5,7 @@ use thiserror::Error;
 use uringmq_proto::command::FAQ;
 use uringmq_proto::headers::HeaderError;
 use uringmq_store::StoreError;
+use uringmq_tier::TierError;
 
 #[derive(Debug, Error)]
 pub enum BrokerError {
@@ -38,4 +39,17 @@ impl BrokerError {
 /// The error for a job that another shard did not run because the broker is shutting down.
 pub fn stopping() -> StoreError {
     StoreError::File { op: "work while stopping", path: PathBuf::new(), source: std::io::ErrorKind::Interrupted.into() }
+}
+
+/// Wraps an error of the tier. It never becomes `OutOfRange` or `Corrupt`, which tell a reader to skip a message.
+pub(crate) fn tier_failed(error: TierError) -> StoreError {
+    StoreError::File { op: "tiered storage", path: PathBuf::new(), source: std::io::Error::other(error) }
+}
+
+/// The error that [`tier_failed`] has wrapped, if any.
+pub(crate) fn tier_cause(error: &BrokerError) -> Option<&TierError> {
+    match error {
+        BrokerError::Store(StoreError::File { source, .. }) => source.get_ref()?.downcast_ref(),
+        _ => None,
+    }
 }

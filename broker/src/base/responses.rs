@@ -1,9 +1,10 @@
 //! Maps errors to response codes; no other module does. The match has no `_` arm, so a new error variant does not
 //! compile until it is handled here.
-use crate::base::error::BrokerError;
+use crate::base::error::{BrokerError, tier_cause};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_store::StoreError;
+use uringmq_tier::TierError;
 
 pub fn code_of(e: &BrokerError) -> i32 {
     match e {
@@ -13,6 +14,7 @@ pub fn code_of(e: &BrokerError) -> i32 {
         BrokerError::NoGroup(_) => code::SUBSCRIPTION_GROUP_NOT_EXIST,
         BrokerError::Busy(_) => code::SYSTEM_BUSY,
         BrokerError::Refused { code, .. } => *code,
+        BrokerError::Store(_) if tier_cause(e).is_some_and(TierError::is_transient) => code::SYSTEM_BUSY,
         BrokerError::Store(e) => match e {
             StoreError::TooLarge { .. } => code::MESSAGE_ILLEGAL,
             StoreError::NoSpace(_) | StoreError::DiskFull | StoreError::Slave | StoreError::Poisoned { .. } => {
@@ -36,7 +38,7 @@ pub fn of_error(e: &BrokerError) -> Response {
         ) => {
             format!("service not available now. {s}")
         }
-        other => other.to_string(),
+        other => tier_cause(other).map_or_else(|| other.to_string(), |cause| format!("[TIER]{cause}")),
     };
     Response::err(code_of(e), remark)
 }

@@ -37,7 +37,7 @@ listed_config! {
         pub(crate) io: Arc<IoMode> = Arc::default();
     }
     shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }
-    guarded { console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }
+    guarded { tier: super::TierConfig; console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }
 
     ["Identity and addresses"]
     /// The name shared by a master and its slaves. Empty: the host name.
@@ -367,6 +367,15 @@ listed_config! {
     "diskFullWarningHours" => disk_warning_hours: u32 = 24, AtOnce;
     /// UringMQ only. Warns when messages that a group has not consumed expire in fewer hours. 0: never.
     "unconsumedExpiryWarningHours" => expiry_warning_hours: u32 = 12, AtOnce;
+
+    ["Tiered storage"]
+    /// The hours for which the [tier](tiering.md) keeps a topic without the attribute `reserve.time`. 0: such topics are
+    /// not uploaded, and their history expires.
+    "tieredStoreFileReservedTime" => tier_hours: u32 = 72, AtOnce;
+    /// The longest wait for an upload, in ms, and so about what a restore loses.
+    "tieredStoreGroupCommitTimeout" => tier_period_ms: u64 = 30_000, AtOnce, Limit::Clamped(100, 3_600_000);
+    /// UringMQ only. Lets a full disk delete messages that are not uploaded, and lets uploads continue after such a gap.
+    "tieredStoreAllowGaps" => tier_allows_gaps: bool = false, AtOnce;
 
     ["Reading"]
     /// The maximum number of bytes of recent messages in a pull response; used up to 15 MiB. One message is always

@@ -25,6 +25,8 @@ pub(crate) struct MemoryPlan {
     pub(crate) work: usize,
     /// The budget for long-polling pulls and pops.
     pub(crate) held: usize,
+    /// The budget for the uploads and the cache of tiered storage.
+    pub(crate) tier: usize,
 }
 
 impl BrokerConfig {
@@ -36,13 +38,14 @@ impl BrokerConfig {
             given => given,
         };
         let shared = limit - self.extra_reserve_bytes(limit);
+        let tier = if self.tier.is_on() { shared.saturating_sub(self.large_cache_bytes()) / 4 } else { 0 };
         let cut = |asked: usize| if asked > CACHE_BYTES_DEFAULT { asked } else { asked.min(shared / 8) };
         let (tail_cache, read_cache) = (cut(self.tail_cache_bytes), cut(self.read_cache_bytes));
         let least = READ_SHARE_BYTES_MIN.min(read_cache).min(shared / 4 / shards);
         let read_cache_a_shard = (read_cache / shards).max(least);
         // Divide the memory left after the caches into twelfths. The budgets below take nine; three remain for the
         // program, the metadata tables and connection state.
-        let twelfth = shared.saturating_sub(tail_cache).saturating_sub(read_cache_a_shard * shards) / 12;
+        let twelfth = shared.saturating_sub(tail_cache + tier).saturating_sub(read_cache_a_shard * shards) / 12;
         MemoryPlan {
             limit,
             tail_cache,
@@ -52,6 +55,7 @@ impl BrokerConfig {
             sends: 2 * twelfth,
             work: twelfth,
             held: twelfth,
+            tier,
         }
     }
 

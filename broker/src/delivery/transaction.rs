@@ -223,8 +223,14 @@ fn parse_op_body(body: &[u8]) -> Vec<u64> {
     text.split(',').filter_map(|number| number.trim().parse().ok()).collect()
 }
 
-fn op_body(offsets: &[u64]) -> String {
+pub(crate) fn op_body(offsets: &[u64]) -> String {
     offsets.iter().fold(String::new(), |text, offset| text + &offset.to_string() + ",")
+}
+
+pub(crate) fn op_properties() -> String {
+    let mut properties = String::new();
+    message::push_property(&mut properties, prop::TAGS, OP_TAG);
+    properties
 }
 
 fn number_of(record: &Record<'_>, name: &str) -> Option<u64> {
@@ -274,8 +280,7 @@ pub(crate) fn set_lists_from(shard: &Shard, offset: u64) {
 
 async fn store_op(shard: &Rc<Shard>, body: &str) -> Result<u64, StoreError> {
     let (topic, ..) = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
-    let mut properties = String::new();
-    message::push_property(&mut properties, prop::TAGS, OP_TAG);
+    let properties = op_properties();
     let op = NewMessage {
         topic: &topic,
         queue: 0,

@@ -28,6 +28,7 @@ mod send_common;
 mod send_rate;
 pub mod static_topic;
 pub mod stats;
+pub(crate) mod tier;
 mod time_search;
 pub mod timer;
 pub mod topic;

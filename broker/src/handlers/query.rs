@@ -3,6 +3,7 @@
 use crate::access::Sender;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement;
+use crate::delivery::pop::source;
 use crate::handlers::request::Request;
 use crate::handlers::stats::subscription_data;
 use crate::metadata::snapshot::Subscription;
@@ -26,6 +27,7 @@ use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
+use uringmq_tier::{KeyQuery, Tier};
 
 /// The maximum total size of the messages in one response, well below the frame limit. One message is returned whatever
 /// its size.
@@ -60,22 +62,23 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     }
 }
 
-/// As [`read_for`], but returns `None` for a message that has expired or whose topic was deleted.
+/// As [`read_for`], but also looks in the tier, and returns `None` for a message that has expired or whose topic was
+/// deleted.
 pub(super) async fn look_up(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
-    let exists = |bytes: &[u8]| matches!(record::parse(bytes, false), Ok(Found::Record(r)) if !is_gone(shard, &r));
-    Ok(read_for(shard, sender, offset).await?.filter(|bytes| exists(bytes)))
+    let is_expired = || (0..shard.marks.min().0 as i64).contains(&offset);
+    let mut found = if is_expired() { None } else { read_for(shard, sender, offset).await? };
+    // A cache may still hold an expired record. The tier needs no check for forgery, because it knows where records begin.
+    if is_expired() {
+        found = shard.tiered_at(PhyOffset(offset as u64)).await?;
+    }
+    let exists = |bytes: &[u8]| matches!(record::parse(bytes, false), Ok(Found::Record(r)) if !is_deleted(shard, &r));
+    Ok(found.filter(|bytes| exists(bytes)))
 }
 
-/// Returns the commit log offset below which a topic's records are expired or deleted. A cache or the log may still
-/// hold them.
-fn first_valid(shard: &Shard, topic: &str) -> PhyOffset {
-    shard.marks.min().max(PhyOffset(shard.generations.borrow().topic(topic).phy))
-}
-
-fn is_gone(shard: &Shard, record: &Record<'_>) -> bool {
+fn is_deleted(shard: &Shard, record: &Record<'_>) -> bool {
     // Timer, delayed and half messages are stored in a system topic, so check whether their real topic was deleted.
     let real = message::property(record.properties, prop::REAL_TOPIC).filter(|_| names::is_system_topic(record.topic));
-    PhyOffset(record.phy_offset as u64) < first_valid(shard, real.unwrap_or(record.topic))
+    (record.phy_offset as u64) < shard.generations.borrow().topic(real.unwrap_or(record.topic)).phy
 }
 
 /// As [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged.
@@ -152,15 +155,18 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     let config = shard.config();
     let most = wanted(h.max_num, kind, config.query_count_max, config.query_count_default);
     let _reserved = shard.reserve_response(req.origin, ANSWER_BYTES_MAX / 2).await?;
-    let (topic, key, first) = (h.topic.to_owned(), h.key.to_owned(), first_valid(shard, h.topic));
+    // A cache or the log may still hold records that have expired or were deleted.
+    let begins = shard.generations.borrow().topic(h.topic).phy;
+    let (topic, key, first) = (h.topic.to_owned(), h.key.to_owned(), shard.marks.min().max(PhyOffset(begins)));
     let range = (h.begin_timestamp_ms, h.end_timestamp_ms);
     let search = move |indexer: Rc<Shard>| async move {
         indexer.caught_up().await;
         let found = find(&indexer, kind, &topic, &key, most, first, range).await;
         found.map(|found| (found, indexer.index.as_ref().map(|index| index.last()).unwrap_or_default()))
     };
-    let (found, (last_ms, last_phy)) =
+    let (mut found, (last_ms, last_phy)) =
         shard.run_on(placement::indexer(shard.shards), search).await.ok_or_else(stopping)??;
+    add_tiered(shard, &h, kind, (begins, most), &mut found).await?;
     let body = found.concat();
     // As in the Apache broker, an empty result reports 0 for the index's last update.
     let (answer, last_ms, last_phy) = match body.is_empty() {
@@ -171,6 +177,36 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
         false => (Response::ok().body(body), last_ms, last_phy),
     };
     Ok(answer.with("indexLastUpdateTimestamp", last_ms).with("indexLastUpdatePhyoffset", last_phy.0))
+}
+
+/// Completes the local matches `found` with older ones from the tier, up to `most` in all. The topic's records begin at
+/// the log offset `begins`. Fails only if the search was cut short and there is no match at all.
+async fn add_tiered(
+    shard: &Shard,
+    h: &QueryMessage<'_>,
+    kind: KeyKind,
+    (begins, most): (u64, usize),
+    found: &mut Vec<Vec<u8>>,
+) -> Result<(), BrokerError> {
+    let offset_of = |bytes: &Vec<u8>| source::log_offset(bytes).unwrap_or(0);
+    let log = begins..found.first().map_or(u64::MAX, offset_of).min(shard.marks.min().0);
+    // A unique key names one message, so the first match ends a search that could cover a year.
+    let count_max = if kind == KeyKind::Unique { most.min(1) } else { most }.saturating_sub(found.len());
+    let bytes_max = (ANSWER_BYTES_MAX / 2).saturating_sub(found.iter().map(Vec::len).sum());
+    let is_wanted = |tier: &&Tier| count_max > 0 && bytes_max > 0 && !log.is_empty() && tier.hours(h.topic).is_some();
+    let Some(tier) = shard.tier().filter(is_wanted) else { return Ok(()) };
+    let (topic, key, store_ms) = (h.topic.to_owned(), h.key.to_owned(), h.begin_timestamp_ms..=h.end_timestamp_ms);
+    let (hash, matches) =
+        (kind.hash(&topic, &key), Box::new(move |record: &Record<'_>| kind.matches(record, &topic, &key)));
+    let tiered = tier.find_key(KeyQuery { hash, store_ms, log, count_max, bytes_max, matches }).await;
+    found.splice(0..0, tiered.records.into_iter().rev());
+    while found.len() > 1 && found.iter().map(Vec::len).sum::<usize>() > ANSWER_BYTES_MAX {
+        found.remove(0);
+    }
+    let Some((reached_ms, cause)) = tiered.unfinished.filter(|_| found.is_empty()) else { return Ok(()) };
+    let remark =
+        format!("[TIER]no match back to the store time {reached_ms}; ask again with that as the end time ({cause})");
+    Err(BrokerError::refused(if cause.is_transient() { code::SYSTEM_BUSY } else { code::SYSTEM_ERROR }, remark))
 }
 
 /// The newest `most` records with this key, from the log offset `first` on, whose store time is in the range. Returns
@@ -235,7 +271,7 @@ async fn read_match(
     }
     match record::parse(&bytes, false) {
         Ok(Found::Record(r)) if (begin_ms..=end_ms).contains(&r.store_timestamp_ms) && kind.matches(&r, topic, key) => {
-            Ok((!is_gone(shard, &r)).then_some(bytes))
+            Ok((!is_deleted(shard, &r)).then_some(bytes))
         }
         _ => Ok(None),
     }

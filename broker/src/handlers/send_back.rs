@@ -21,6 +21,7 @@ use uringmq_proto::headers::send::ConsumerSendMsgBack;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::spawn_local;
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
@@ -147,6 +148,9 @@ impl SendBack {
         let is_expired = bytes.is_none() && (0..shard.marks.min().0 as i64).contains(&self.phy);
         if is_expired {
             bytes = source::find_expired(shard, self.topic.as_deref(), self.phy as u64).await?;
+        }
+        if is_expired && bytes.is_none() {
+            bytes = shard.tiered_at(PhyOffset(self.phy as u64)).await?;
         }
         let record = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
             Some(Ok(Found::Record(record))) => record,

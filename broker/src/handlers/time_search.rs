@@ -1,5 +1,5 @@
 //! Finds the offset in a queue that corresponds to a store time.
-use crate::base::error::BrokerError;
+use crate::base::error::{BrokerError, tier_failed};
 use crate::shard::Shard;
 use crate::shard::queue_info::{entry_from, store_time_at};
 use crate::shard::queues::Queue;
@@ -38,15 +38,36 @@ pub async fn offset_by_time(
     timestamp_ms: i64,
     boundary: Boundary,
 ) -> Result<u64, StoreError> {
-    let (min, max) = (queue.min(), queue.cq.max().0);
-    let found =
-        search(min, max, timestamp_ms, boundary, async |offset| store_time_at(shard, queue, offset).await).await?;
-    if queue.cq.form() == Form::Plain || min == max {
+    let (local_min, max) = (queue.local_min(), queue.cq.max().0);
+    let time_at = async |offset| store_time_at(shard, queue, offset).await;
+    let mut found = search(local_min, max, timestamp_ms, boundary, time_at).await?;
+    if found == local_min {
+        found = tiered_offset(shard, queue, local_min, timestamp_ms, boundary).await?.unwrap_or(found);
+    }
+    if queue.cq.form() == Form::Plain || queue.min() == max {
         return Ok(found);
     }
     // In a batch queue, return the first offset of the matching batch, or of the last batch if all are older, as the
     // Apache broker does.
     Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
+}
+
+/// Continues a search that has ended at `local_min`, the first local offset. Returns `None` if that is the answer.
+async fn tiered_offset(
+    shard: &Shard,
+    queue: &Queue,
+    local_min: u64,
+    timestamp_ms: i64,
+    boundary: Boundary,
+) -> Result<Option<u64>, StoreError> {
+    let Some((tier, min)) = shard.tier().zip(queue.tier_min()) else { return Ok(None) };
+    let from_ms = if boundary == Boundary::Lower { timestamp_ms } else { timestamp_ms.saturating_add(1) };
+    if store_time_at(shard, queue, local_min).await?.is_some_and(|first_ms| first_ms < from_ms) {
+        return Ok(None);
+    }
+    let first =
+        Box::pin(tier.offset_at(queue.id(), from_ms)).await.map_err(tier_failed)?.unwrap_or(local_min).min(local_min);
+    Ok(Some(if boundary == Boundary::Lower { first } else { first.saturating_sub(1).max(min) }))
 }
 
 /// The offset in `min..=max` that `boundary` asks for. `time_at` gives the store time of an offset, or `None` if the

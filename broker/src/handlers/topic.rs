@@ -7,9 +7,10 @@ use crate::handlers::{lifecycle, resize};
 use crate::metadata::ranges;
 use crate::metadata::topics::{TopicError, config_of_header, queues_of};
 use crate::shard::Shard;
+use crate::tiering::retention;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::info;
+use tracing::{info, warn};
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig, TopicConfigAndMapping};
 use uringmq_proto::command::Response;
@@ -80,7 +81,8 @@ pub(super) async fn create_all(
         }
         shard.taken_by_all().await;
     }
-    Ok(Response::ok())
+    let warning = changed.iter().find_map(|name| retention::warning(shard, &control.topics.borrow().get(name)?.config));
+    Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })
 }
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no

@@ -60,6 +60,7 @@ pub const MIXED: &str = "MIXED";
 
 pub const PRIORITY: &str = "PRIORITY";
 const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(crate) const RESERVE_TIME: &str = "reserve.time";
 const COMPACTION: &str = "COMPACTION";
 /// The percentage of a group's pops that read a priority topic's queues in priority order.
 const PRIORITY_FACTOR: &str = "priority.factor";
@@ -81,7 +82,7 @@ const TOPIC_RULES: &[Rule] = &[
         changeable: true,
         kind: Kind::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, LITE, MIXED]),
     },
-    Rule { key: "reserve.time", changeable: true, kind: Kind::Long(-1, i64::MAX) },
+    Rule { key: RESERVE_TIME, changeable: true, kind: Kind::Long(-1, i64::MAX) },
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
 ];
 
@@ -106,6 +107,11 @@ pub fn is_priority(topic: &TopicConfig) -> bool {
 /// Whether the topic is compacted, keeping only the newest message per key. Its messages must have a key.
 pub fn is_compaction(topic: &TopicConfig) -> bool {
     topic.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
+}
+
+/// The hours for which tiered storage keeps the topic, unless it has the broker's default.
+pub(crate) fn reserve_hours(topic: &TopicConfig) -> Option<u32> {
+    topic.attributes.get(RESERVE_TIME)?.parse::<u64>().ok().map(|hours| u32::try_from(hours).unwrap_or(u32::MAX))
 }
 
 /// The percentage of the group's pops that read queues in priority order.

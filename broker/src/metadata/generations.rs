@@ -79,6 +79,11 @@ impl Generations {
         self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent)).phy
     }
 
+    /// Each deleted topic, with the commit log offset of its last deletion.
+    pub fn deleted_topics(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        self.topics.iter().map(|(name, generation)| (name.clone(), generation.phy))
+    }
+
     pub fn group(&self, name: &str) -> Generation {
         self.groups.get(name).copied().unwrap_or_default()
     }

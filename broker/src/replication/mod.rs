@@ -121,6 +121,17 @@ impl Replication {
         }
     }
 
+    /// On a master: the offset up to which every replica in sync has the log, so that no election can take it back.
+    pub(crate) fn copied_by_all(&self, shard: &Shard) -> u64 {
+        let slaves = self.slaves.borrow();
+        if let Some(switch) = &self.switch {
+            return switch.mark(shard, &slaves, 0, 0);
+        }
+        let least = shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.config.borrow().ha_gap_bytes_max);
+        let in_step = slaves.iter().filter(|slave| slave.next.get().is_some()).map(|slave| slave.confirmed(shard));
+        in_step.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
+    }
+
     fn come(&self, shard: &Shard, slave: Rc<Slave>) {
         self.slaves.borrow_mut().push(slave);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);

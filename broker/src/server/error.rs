@@ -3,6 +3,7 @@ use crate::base::placement::ShardId;
 use crate::replication::controller::AgentError;
 use crate::replication::epoch_file::EpochFileError;
 use crate::server::start_checks::StartError;
+use crate::tiering::start::TierStartError;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,6 +34,8 @@ pub(super) enum RunError {
     OpenStore { root: PathBuf, source: Box<OpenError> },
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Tier(#[from] TierStartError),
     #[error(transparent)]
     Role(#[from] RoleError),
     #[error("failed to start the executor of shard {id}: {source}")]

@@ -142,6 +142,8 @@ requests! {
     PREPARE_HAND_OVER        => Control, Light, task, NODE, succession::prepare;
     READ_COMMIT_LOG          => Control, Light, task, NODE, h::replicas::read_commit_log;
     DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;
+    GET_TIER_STATUS          => Control, Light, task, INSPECT, h::tier::tier_status;
+    MANAGE_TIER              => Control, Light, task, OPERATE, h::tier::manage_tier;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, INSPECT, h::cold::thresholds;

@@ -20,6 +20,7 @@ use crate::shard::Marks;
 use crate::shard::memory::Pools;
 use crate::shard::mesh::Wires;
 use crate::shard::records::OnDisk;
+use crate::tiering::start as tiering;
 use arc_swap::ArcSwap;
 use recovery::open_store;
 use role::take_role;
@@ -42,6 +43,7 @@ use uringmq_security::acl::Keeper;
 use uringmq_store::io::blocks;
 use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
+use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 512;
 const OWN_PORT_PATIENCE: Duration = Duration::from_secs(5);
@@ -78,6 +80,7 @@ struct ShardContext {
     replicas: Option<(Replicas, Epochs)>,
     memory_bytes: u64,
     pools: Pools,
+    tier: Option<Arc<Tier>>,
     stop: StopHandle,
     outcome: flume::Sender<Result<(), RunError>>,
 }
@@ -134,6 +137,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     let is_pinned = quota == cpus.len() || !config.cpu_set.0.is_empty() || config.writer_cpu >= 0;
     machine::COOPERATIVE_RINGS.store(shards == 1 && config.spin_before_park_us == 0, Ordering::Relaxed);
     let log_dirs = config.log_dirs();
+    tiering::check_not_restoring(&config)?;
     let (checked, buffered) = start_checks::prepare_store(config.io_backend, &config.store_root, &log_dirs)?;
     config.io = Arc::new(IoMode { selection, buffered });
     config.io.fallbacks().chain(checked.warnings).for_each(|text| warn!("{text}"));
@@ -170,6 +174,13 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     let reserve = Reserve::for_rings(shards + 1);
     let (opened, timers) = open_store(&config, &store, cpus[0]).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
+    let cores = Cores::place(&config, &cpus, shards);
+    let spare_cpus = guest::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);
+    let tier_cpus = if cpus.len() > WRITER_SERVES_MAX_SHARDS { &spare_cpus } else { &cpus };
+    let tier = tiering::open(&config, (pools.plan.tier, tier_cpus), opened.min.0..opened.end.0, &stop)?;
+    if tier.as_ref().is_some_and(|tier| !tier.has_manifest()) {
+        return Ok(Kept::default());
+    }
     let replicas = match config.controller_mode {
         false => None,
         true => match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop)? {
@@ -178,13 +189,15 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
         },
     };
     drop(reserve);
+    if let Some(tier) = tier.as_ref().filter(|_| config.role != BrokerRole::Slave) {
+        tiering::check_master(tier, &config, opened.end.0)?;
+    }
     let ha = match config.role {
         BrokerRole::Slave => None,
         _ => Some(bind_ha(&mut config)?),
     };
     store.topic_forms.clear(); // needed only for recovery
     store.read_cache_bytes = pools.plan.read_cache_a_shard;
-    let cores = Cores::place(&config, &cpus, shards);
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
     let parts = ShardContext {
@@ -202,7 +215,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
             written: AtomicU64::new(opened.end.0),
             durable: AtomicU64::new(opened.end.0),
             readable: AtomicU64::new(opened.end.0),
-            checkpointed: AtomicU64::new(opened.covered.0),
+            // A restored log has no checkpoint and begins far from 0, which must not count as a lagging checkpoint.
+            checkpointed: AtomicU64::new(opened.covered.max(opened.min).0),
             // The slaves may not have the whole log yet. Starting `replicated` at the log's end is still safe, because
             // it is used only to acknowledge records written after startup.
             replicated: AtomicU64::new(if replicas.is_some() { opened.end.0 } else { 0 }),
@@ -218,6 +232,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
         opened: Arc::new(opened),
         wires: Wires::new(shards as u16).within(pools.work.clone()),
         pools,
+        tier,
         spread: spread(),
         fast_spread: spread(),
         shards: shards as u16,
@@ -238,7 +253,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
             config: Arc::new(ArcSwap::new(parts.config.clone())),
             transport: parts.config.transport.clone(),
             users: parts.users.clone(),
-            cpus: guest::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus),
+            cpus: spare_cpus,
             pools: [&parts.pools.requests, &parts.pools.responses, &parts.pools.held].map(Arc::clone),
         };
         (guest, host)

@@ -1,34 +1,21 @@
-//! Virtual addresses for the messages of compaction topics. Compaction moves these messages, so reads identify them by
-//! queue and queue offset, packed into the field that normally holds a commit log offset.
-use crate::Io;
-use crate::shard::Shard;
+//! Virtual addresses for messages that have no fixed place in the commit log: those of compaction topics, and those in
+//! the tier. Reads identify them by queue and queue offset, packed into the field that normally holds a log offset.
+use crate::base::placement::ShardId;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::derived::compaction::Kept;
 
-/// Set in a `PhyOffset` that is not a commit log offset but the virtual address of a compaction topic's message. The
-/// other bits hold a number that identifies the queue, and the queue offset.
+/// Set in a `PhyOffset` that is not a commit log offset but a virtual address. The other bits hold a number that
+/// identifies the queue, and the queue offset.
 const ADDRESS: u64 = 1 << 63;
 const OFFSET_BITS: u32 = 43;
 const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
 
-/// The extra state of a compaction topic's queue: its compacted files, and the number that identifies it in virtual
-/// message addresses.
-pub(crate) struct Compacted {
-    pub kept: Kept<Io>,
-    /// Identifies the queue in the virtual addresses that stand in for its messages' log offsets. Assigned on the first
-    /// read, such that the number modulo the shard count is the owner shard.
-    number: Cell<Option<u32>>,
-}
+/// Identifies a queue in virtual addresses. Assigned on the first read, such that the number modulo the shard count is
+/// the owner shard.
+pub(super) type Number = Cell<Option<u32>>;
 
-impl Compacted {
-    pub(super) fn new(kept: Kept<Io>) -> Box<Self> {
-        Box::new(Compacted { kept, number: Cell::new(None) })
-    }
-}
-
-/// Maps the queue numbers in virtual message addresses to this shard's compaction queues. Numbers are assigned
+/// Maps the queue numbers in virtual message addresses to this shard's queues. Numbers are assigned
 /// cyclically, so an address is long out of use before its number is reused.
 #[derive(Default)]
 pub(super) struct Numbers {
@@ -41,20 +28,20 @@ impl Numbers {
         self.keys.borrow().get(&number).copied()
     }
 
-    pub(super) fn of(&self, shard: &Shard, key: QueueKey, compacted: &Compacted) -> u32 {
+    pub(super) fn of(&self, (owner, shards): (ShardId, u16), key: QueueKey, given: &Number) -> u32 {
         let mut keys = self.keys.borrow_mut();
-        if let Some(number) = compacted.number.get().filter(|number| keys.get(number) == Some(&key)) {
+        if let Some(number) = given.get().filter(|number| keys.get(number) == Some(&key)) {
             return number;
         }
-        let shards = u32::from(shard.shards);
-        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(shard.id);
+        let shards = u32::from(shards);
+        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(owner);
         keys.insert(number, key);
-        compacted.number.set(Some(number));
+        given.set(Some(number));
         number
     }
 
-    pub(super) fn forget(&self, compacted: &Compacted) {
-        compacted.number.take().map(|number| self.keys.borrow_mut().remove(&number));
+    pub(super) fn forget(&self, given: &Number) {
+        given.take().map(|number| self.keys.borrow_mut().remove(&number));
     }
 }
 
@@ -62,7 +49,7 @@ pub(super) fn address(number: u32, offset: u64) -> PhyOffset {
     PhyOffset(ADDRESS | (u64::from(number) << OFFSET_BITS) | (offset % (1 << OFFSET_BITS)))
 }
 
-pub(super) fn is_address(phy: PhyOffset) -> bool {
+pub(crate) fn is_address(phy: PhyOffset) -> bool {
     phy.0 & ADDRESS != 0
 }
 

@@ -234,6 +234,7 @@ impl Shard {
             }
         }
         c.entries_of(self.id, self.shards).iter().for_each(|e| self.dispatch_one(e, None, woken));
+        self.charge_unflushed();
         cursor.advance(c.to.0);
         cursor.indexed.set(cursor.indexed.get().max(c.to.0));
         if let Some(e) = c.entries.last() {
@@ -290,6 +291,7 @@ impl Shard {
         match appended {
             Appended::Done => {
                 queue.touch(woken);
+                self.memory.unflushed.add_entry();
                 self.dispatch.got_entries.set(true);
                 if self.dispatch.watched.get() == Some(e.key) {
                     self.dispatch.watched_grew.set(true);
@@ -405,6 +407,7 @@ impl Shard {
                 }
                 last = (e.phy, e.store_timestamp_ms);
             });
+            self.charge_unflushed();
             self.wake_held(woken);
             self.report_watched();
             match walked {

@@ -5,6 +5,7 @@ use crate::config::memory::MemoryPlan;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::mesh::Msg;
+use crate::shard::unflushed::Unflushed;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,6 +51,7 @@ pub(crate) struct Memory {
     pub(crate) work: Account,
     pub(crate) held: Account,
     held_by: RefCell<HashMap<ConnId, usize>>,
+    pub(super) unflushed: Unflushed,
     /// Limits concurrent disk reads for consumers. Each read has a buffer that the block cache does not count yet.
     pub(super) cold_reads: Semaphore,
 }
@@ -67,6 +69,7 @@ impl Memory {
             work: Account::new(pools.work.clone()),
             held: Account::new(pools.held.clone()),
             held_by: RefCell::default(),
+            unflushed: Unflushed::new(pools.sends.clone()),
             cold_reads: Semaphore::new(COLD_READS_MAX as u64),
         }
     }

@@ -1,16 +1,16 @@
 //! The data path of one core: appends, dispatch, queues, offsets and pulls. State is held in cells, which are never
 //! borrowed across an await.
-mod addresses;
+pub(crate) mod addresses;
 mod append_messages;
 pub mod appends;
 pub mod clients;
 mod cold_pace;
 pub mod committed;
-pub(crate) mod compacted;
 pub mod components;
 pub mod dispatch;
 pub mod events;
 mod held;
+mod history;
 pub(crate) mod memory;
 pub mod mesh;
 pub mod offsets;
@@ -27,7 +27,9 @@ pub(crate) mod sparse_reads;
 pub mod stages;
 pub(crate) mod tables;
 pub mod tail_cache;
+mod tiered;
 pub(crate) mod traffic;
+mod unflushed;
 pub mod upkeep;
 mod visibility;
 
@@ -135,7 +137,7 @@ pub struct Shard {
     /// The queue mappings of static topics.
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
-    pub(crate) generations: RefCell<Arc<Generations>>,
+    pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
     pub marks: Arc<Marks>,
     /// The lease that a master in controller mode needs to acknowledge writes. `None` on other brokers.
     pub(crate) lease: Option<Arc<MasterLease>>,

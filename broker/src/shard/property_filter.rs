@@ -111,7 +111,7 @@ impl Shard {
         if entry.tags().is_some_and(|tags_code| !ask.filter.matches(tags_code)) {
             return Some(false);
         }
-        if ask.by_properties.is_none() || entry.phy < self.marks.min() || entry.is_hole() {
+        if ask.by_properties.is_none() || entry.phy < self.readable_from() || entry.is_hole() {
             return Some(true);
         }
         self.tail.borrow().get(entry.phy, entry.bytes).map(|stored| ask.by_properties.matches(stored))
@@ -140,7 +140,7 @@ impl Shard {
                     read += entry.bytes as usize;
                 }
                 verdicts.push(hot == Some(true));
-                matched += u32::from(hot == Some(true) && !entry.is_hole() && entry.phy >= self.marks.min());
+                matched += u32::from(hot == Some(true) && !entry.is_hole() && entry.phy >= self.readable_from());
             }
             let records =
                 self.stored_records(unread.iter().map(|index| (entries[*index].phy, entries[*index].bytes))).await;

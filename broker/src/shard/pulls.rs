@@ -176,7 +176,7 @@ impl Shard {
         if let Some(look) = self.outside(ask.offset, min, max) {
             return Some(look);
         }
-        let queue = queue.filter(|queue| queue.compacted().is_none())?;
+        let queue = queue.filter(|queue| queue.compacted().is_none() && from as u64 >= queue.cq.min().0)?;
         let mut entries = Vec::new();
         if !queue.cq.read_hot(QueueOffset(from as u64), Self::wanted(ask, from, max), &mut entries) {
             return None;
@@ -191,12 +191,14 @@ impl Shard {
         Some(look)
     }
 
-    /// Scans the queue, reading from disk as needed. Covers at most `span` offsets of a compaction topic, whose entries
-    /// may be far apart.
+    /// Scans the queue, reading from disk as needed. Covers at most `span` offsets, because the entries of a
+    /// compaction topic, or on both sides of a gap in the tier, may be far apart.
     async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<Look, StoreError> {
         thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_READS_MAX as u64)));
         let looks = LOOKS.with(Rc::clone);
-        let _permit = looks.acquire_permit(1).await; // cannot fail: the semaphore is never closed
+        // A read from the tier opens no file, and must not keep local readers waiting while the bucket is down.
+        let is_local = self.queues.get(ask.key).is_none_or(|queue| ask.offset as u64 >= queue.local_min());
+        let _permit = if is_local { looks.acquire_permit(1).await.ok() } else { None };
         let (queue, min, max) = self.bounds(ask.key);
         if let Some(look) = self.outside(ask.offset, min, max) {
             return Ok(look);
@@ -204,7 +206,7 @@ impl Shard {
         let Some(queue) = queue else { return Ok(Look::nothing(PullStatus::NoMessageInQueue, 0)) };
         let mut entries = Vec::new();
         self.entries(&queue, ask.offset as u64, Self::wanted(ask, ask.offset, max), &mut entries).await?;
-        if queue.compacted().is_some() {
+        if queue.compacted().is_some() || (self.tier().is_some() && !entries.is_empty()) {
             let next = entries.first().map_or(max, |first| first.base as i64);
             entries.retain(|entry| entry.base < ask.offset as u64 + span);
             if entries.is_empty() {
@@ -240,7 +242,7 @@ impl Shard {
         matches: impl Fn(usize, &Entry) -> Option<bool>,
     ) -> Option<Look> {
         let config = self.config.borrow();
-        let (log_min, hot_from) = (self.marks.min(), self.hot_from(&config));
+        let (log_min, hot_from) = (self.readable_from(), self.hot_from(&config));
         let mut positions = Positions::new();
         let (mut bytes, mut messages) = (0usize, 0usize);
         let mut next = from;

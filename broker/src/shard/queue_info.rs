@@ -4,13 +4,17 @@ use crate::shard::Shard;
 use crate::shard::queues::Queue;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
 use uringmq_proto::record;
 use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
-use uringmq_runtime::yield_if_needed;
+use uringmq_runtime::{timeout, yield_if_needed};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
+
+/// Statistics wait this long in total for store times from the tier, and then leave them out.
+const TIER_TIME: Duration = Duration::from_secs(1);
 
 /// The key of the queue that a request names, or `None` for an unknown topic or a negative id.
 pub fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
@@ -73,11 +77,11 @@ pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Res
 /// when it has expired, or is damaged.
 pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
     let Some(entry) = entry_from(shard, queue, offset).await? else { return Ok(None) };
-    if entry.phy < shard.marks.min() {
+    if entry.phy < shard.readable_from() || entry.is_hole() {
         return Ok(None);
     }
     let mut bytes = Vec::new();
-    match shard.read_record(entry.phy, entry.bytes, &mut bytes).await {
+    match shard.read_message(entry.phy, entry.bytes, &mut bytes).await {
         Ok(()) => Ok(record::store_timestamp_ms(&bytes)),
         Err(StoreError::OutOfRange(_)) => Ok(None),
         Err(StoreError::Corrupt { at, what }) => {
@@ -133,13 +137,14 @@ pub async fn facts_of(
     wanted: Wanted,
 ) -> Result<Vec<(QueueKey, Facts)>, StoreError> {
     let group: Option<Arc<str>> = group.map(Into::into);
+    let until = Instant::now() + TIER_TIME;
     let answers = shard.run_on_all(move |owner| {
         let (keys, group) = (keys.clone(), group.clone());
         async move {
             owner.caught_up().await;
             let mut mine = Vec::new();
             for key in keys.iter().filter(|key| owner.owner(**key) == owner.id) {
-                mine.push((*key, facts(&owner, *key, group.as_deref(), wanted).await?));
+                mine.push((*key, facts_until(&owner, *key, group.as_deref(), wanted, until).await?));
                 yield_if_needed().await;
             }
             Ok::<_, StoreError>(mine)
@@ -164,6 +169,24 @@ pub(crate) async fn facts(
     group: Option<&str>,
     wanted: Wanted,
 ) -> Result<Facts, StoreError> {
+    facts_until(owner, key, group, wanted, Instant::now() + TIER_TIME).await
+}
+
+/// The store time of a message in the tier, or `None` if it cannot be read before `until`.
+async fn tiered_time(owner: &Shard, queue: &Queue, offset: u64, until: Instant) -> Option<i64> {
+    if let Some(row) = queue.tier_row().filter(|row| !row.is_empty() && row.end == offset + 1) {
+        return Some(row.last_ms);
+    }
+    timeout(until.checked_duration_since(Instant::now())?, Box::pin(store_time_at(owner, queue, offset))).await?.ok()?
+}
+
+async fn facts_until(
+    owner: &Shard,
+    key: QueueKey,
+    group: Option<&str>,
+    wanted: Wanted,
+    until: Instant,
+) -> Result<Facts, StoreError> {
     let (min, max) = bounds(owner, key);
     let mut facts = Facts { queue: key.queue, min, max, ..Facts::default() };
     if let Some(group) = group {
@@ -172,6 +195,7 @@ pub(crate) async fn facts(
     }
     let Some(queue) = owner.queues.get(key) else { return Ok(facts) };
     let time = async |wanted: bool, offset: Option<u64>| match offset {
+        Some(offset) if wanted && offset < queue.local_min() => Ok(tiered_time(owner, &queue, offset, until).await),
         Some(offset) if wanted => store_time_at(owner, &queue, offset).await,
         _ => Ok(None),
     };

@@ -1,8 +1,9 @@
 //! The queues that this shard owns: consume-queue tails and held pulls.
 use crate::base::placement;
 use crate::metadata::attributes;
+use crate::metadata::generations::Generations;
 use crate::metadata::snapshot::{Topic, TopicTable};
-use crate::shard::addresses::{Compacted, Numbers};
+use crate::shard::addresses::{Number, Numbers};
 use crate::shard::pull_messages::Held;
 use crate::{ConsumeQueue, Io, Kept};
 use futures_lite::future;
@@ -22,9 +23,16 @@ use uringmq_runtime::spawn_local;
 use uringmq_store::consume_queue::{Bounds, Entry, Form};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
+use uringmq_tier::{Cursor, QueueId, Row, Tier};
 
 /// Roughly how many actively written queues fit in a core's CPU cache.
 const CACHED_QUEUES_MAX: usize = 256;
+
+/// What a shard's queues need to find their history in the tier.
+pub(crate) struct Tiering {
+    pub tier: Arc<Tier>,
+    pub generations: Rc<RefCell<Arc<Generations>>>,
+}
 
 pub struct Queue {
     pub key: QueueKey,
@@ -38,7 +46,11 @@ pub struct Queue {
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// The compacted messages. Set only for a compaction topic.
-    compacted: OnceCell<Box<Compacted>>,
+    compacted: OnceCell<Box<Kept>>,
+    pub(super) number: Number,
+    tiering: Option<Rc<Tiering>>,
+    /// The latest reads from the tier, oldest first.
+    pub(super) cursors: RefCell<Vec<Cursor>>,
     /// Whether the queue is already in the list of queues to wake.
     touched: Cell<bool>,
     /// When this queue's held pulls are checked next.
@@ -46,25 +58,48 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn compacted(&self) -> Option<&Compacted> {
+    pub(crate) fn compacted(&self) -> Option<&Kept> {
         self.compacted.get().map(|compacted| &**compacted)
     }
 
-    /// Returns the first readable offset. Compacted messages can put it below the consume queue's minimum.
+    pub(crate) fn id(&self) -> QueueId {
+        QueueId { topic: self.topic.name.clone(), queue: self.key.queue }
+    }
+
+    /// What the tier knows of this queue. A row of a deleted topic is hidden at once, although the tier drops it later.
+    pub(crate) fn tier_row(&self) -> Option<Row> {
+        let tiering = self.tiering.as_ref().filter(|_| self.compacted().is_none())?;
+        let row = tiering.tier.row(&self.topic.name, self.key.queue)?;
+        (row.begins >= tiering.generations.borrow().topic(&self.topic.name).phy).then_some(row)
+    }
+
+    /// The first offset in the tier, if the tier has messages that the commit log has lost.
+    pub(crate) fn tier_min(&self) -> Option<u64> {
+        let local_min = Some(self.cq.min().0).filter(|min| *min > 0)?;
+        self.tier_row().filter(|row| !row.is_empty() && row.min < local_min).map(|row| row.min)
+    }
+
+    /// Returns the first readable offset.
     pub(crate) fn min(&self) -> u64 {
+        self.tier_min().unwrap_or_else(|| self.local_min())
+    }
+
+    /// Returns the first offset on this broker's disks. Compacted messages can put it below the consume queue's minimum.
+    pub(crate) fn local_min(&self) -> u64 {
         let min = self.cq.min().0;
-        self.compacted().and_then(|of| of.kept.start()).map_or(min, |start| start.min(min))
+        self.compacted().and_then(Kept::start).map_or(min, |start| start.min(min))
     }
 
     /// Releases the file descriptors and memory that were not used recently.
     pub(super) fn rest(&self) {
         self.cq.rest();
-        self.compacted().inspect(|of| of.kept.rest());
+        self.compacted().inspect(|kept| kept.rest());
+        self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 
     async fn destroy_kept(&self) -> Result<(), StoreError> {
         match self.compacted() {
-            Some(of) => of.kept.destroy().await,
+            Some(kept) => kept.destroy().await,
             None => Ok(()),
         }
     }
@@ -98,6 +133,7 @@ pub struct Queues {
     dropped: Cell<u64>,
     removed: Rc<Progress>,
     pub(super) numbers: Numbers,
+    pub(super) tiering: Option<Rc<Tiering>>,
     /// Wakes this shard's compaction task, for example after messages were added to a queue's compacted files.
     pub(crate) compaction_due: Event,
 }
@@ -115,8 +151,13 @@ impl Queues {
             dropped: Cell::new(0),
             removed: Rc::default(),
             numbers: Numbers::default(),
+            tiering: None,
             compaction_due: Event::default(),
         }
+    }
+
+    pub(crate) fn with_tiering(self, tiering: Option<Tiering>) -> Self {
+        Queues { tiering: tiering.map(Rc::new), ..self }
     }
 
     /// Installs the recovered queues that this shard owns. `end` is the end offset of the recovered log.
@@ -158,6 +199,9 @@ impl Queues {
             held: RefCell::default(),
             pollers: RefCell::default(),
             compacted: OnceCell::new(),
+            number: Number::default(),
+            tiering: self.tiering.clone(),
+            cursors: RefCell::default(),
             touched: Cell::new(false),
             due_ms: Cell::new(i64::MAX),
         };
@@ -177,7 +221,7 @@ impl Queues {
     /// then on.
     pub(crate) fn kept_of<'q>(&self, queue: &'q Queue) -> &'q Kept {
         let kept = || Kept::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
-        &queue.compacted.get_or_init(|| Compacted::new(kept())).kept
+        queue.compacted.get_or_init(|| Box::new(kept()))
     }
 
     /// Returns an existing queue. Reads must never create one, or a query could bring a deleted topic back.
@@ -220,7 +264,7 @@ impl Queues {
         queue.held.swap(&former.held);
         queue.due_ms.swap(&former.due_ms);
         queue.pollers.swap(&former.pollers);
-        former.compacted().inspect(|of| self.numbers.forget(of));
+        self.numbers.forget(&former.number);
         let next = queue.clone();
         // A spawned task runs at once, up to its first wait. So `succeed` blocks the new queue's flushes before
         // any can start, until the old files in the same directory are deleted.
@@ -309,7 +353,7 @@ impl Queues {
         for queue in gone.iter().cloned() {
             let removed = self.removed.clone();
             self.widths.borrow_mut().remove(&queue.key.topic);
-            queue.compacted().inspect(|of| self.numbers.forget(of));
+            self.numbers.forget(&queue.number);
             spawn_local(async move {
                 if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
                     warn!(

@@ -90,6 +90,11 @@ impl Shard {
         self.marks.readable().min(PhyOffset(self.on_disk.to.load(Ordering::Acquire)))
     }
 
+    /// Returns the offset up to which the log is written to its files.
+    pub(crate) fn files_end(&self) -> PhyOffset {
+        PhyOffset(self.marks.written.load(Ordering::Acquire).min(self.on_disk.to.load(Ordering::Acquire)))
+    }
+
     /// Finds where log offset `at` can be read: in the tail cache, through `from_tail`, or on disk. If `at` is below
     /// `limit` but in neither place yet, waits. The tail cache is checked again during the wait, because the writer's
     /// batch can reach this shard long before it reaches the disk.
@@ -126,7 +131,7 @@ impl Shard {
         if record.is_empty() { Err(StoreError::OutOfRange(phy)) } else { Ok(()) }
     }
 
-    /// Like `read_record`, but `phy` must be a commit log offset, not the address of a compacted message.
+    /// Like `read_record`, but `phy` must be a commit log offset, not a virtual address.
     pub(super) async fn read_logged(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let copy = |tail: &TailCache| tail.get(phy, bytes).map(|stored| out.extend_from_slice(stored));
         let Located::OnDisk(limit) = self.locate(phy, self.marks.readable(), copy).await? else { return Ok(()) };
@@ -250,7 +255,10 @@ impl Shard {
             self.read_ahead_if_dense(phy);
             match records.wait_for(self.stored_copy(phy, bytes)).await {
                 Ok(copy) => records.0.push(copy),
-                Err(StoreError::OutOfRange(_)) => {}
+                Err(StoreError::OutOfRange(_)) => {
+                    let tiered = records.wait_for(self.tiered_at(phy)).await?;
+                    records.0.extend(tiered.map(Stored::Copied));
+                }
                 Err(e @ StoreError::Corrupt { .. }) => error!(error = %e, "skipped a damaged record"),
                 Err(e) => return Err(e),
             }

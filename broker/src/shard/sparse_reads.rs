@@ -53,7 +53,7 @@ impl Shard {
         copied + Box::pin(self.reader.read_paged(&records[copied..], out)).await
     }
 
-    /// As [`Shard::stored_record`] for each of `records`, which may be in any order.
+    /// As [`Shard::stored_message`] for each of `records`, which may be in any order.
     pub(crate) async fn stored_records(
         &self,
         records: impl Iterator<Item = Extent>,
@@ -70,7 +70,7 @@ impl Shard {
         for &index in sparse {
             all[index] = Ok(rest.split_off(..records[index].1 as usize).map(<[u8]>::to_vec));
         }
-        let reads = others.iter().map(|index| self.stored_record(records[*index].0, records[*index].1));
+        let reads = others.iter().map(|index| self.stored_message(records[*index].0, records[*index].1));
         others.iter().zip(join_all(reads).await).for_each(|(index, read)| all[*index] = read);
         all
     }

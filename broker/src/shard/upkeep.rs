@@ -42,7 +42,7 @@ pub async fn tick(shard: Rc<Shard>) {
         if behind.0 < behind.1 && seen.replace(behind).0 == behind.0 {
             shard.start_catch_up();
         }
-        if now - flushed_ms >= FLUSH_MS {
+        if now - flushed_ms >= FLUSH_MS || shard.queues_need_flush() {
             flushed_ms = now;
             let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
             if std::mem::replace(&mut checkpointed, covered) != covered {
@@ -52,7 +52,7 @@ pub async fn tick(shard: Rc<Shard>) {
             if all {
                 flushed_all_ms = now;
             }
-            flush(&shard, if all { 1 } else { FLUSH_ENTRIES }).await;
+            shard.release_after(flush(&shard, if all { 1 } else { FLUSH_ENTRIES })).await;
         }
         if now - rested_ms >= REST_MS {
             rested_ms = now;

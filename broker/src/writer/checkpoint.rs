@@ -53,8 +53,8 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
             trim(&shard, min).await;
         }
         let grown = at.0.saturating_sub(done.0.0);
-        if at == done.0 || (now - done.1 < CHECKPOINT_MS && !checkpoint_pays(&shard, grown).await) {
-            shard.run_on(placement::indexer(shard.shards), flush_index).await;
+        let is_urgent = shard.run_on(placement::indexer(shard.shards), flush_index).await == Some(true);
+        if at == done.0 || !(is_urgent || now - done.1 >= CHECKPOINT_MS || checkpoint_pays(&shard, grown).await) {
             continue;
         }
         done = (at, now);
@@ -65,11 +65,14 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Writes new index entries early, so that the checkpoint does not have to write all of them at once.
-async fn flush_index(shard: Rc<Shard>) {
+/// Writes new index entries early, so that the checkpoint does not have to write all of them at once. Returns
+/// whether the entries need a checkpoint now.
+async fn flush_index(shard: Rc<Shard>) -> bool {
     if let Some(index) = shard.index.as_ref().filter(|index| index.has_header()) {
         let _ = index.flush().await; // the checkpoint tries again, and logs a failure
     }
+    shard.charge_unflushed();
+    shard.index_needs_checkpoint()
 }
 
 /// Whether a checkpoint is due for a log that has grown by `grown` bytes since the last one.

@@ -143,7 +143,7 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
     loop {
         shard.queues.compaction_due.wait().await;
         for queue in shard.queues.all() {
-            while let Some(kept) = queue.compacted().map(|of| &of.kept).filter(|kept| kept.wants_pass())
+            while let Some(kept) = queue.compacted().filter(|kept| kept.wants_pass())
                 && !shard.doors.is_closed()
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);

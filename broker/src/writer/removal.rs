@@ -74,6 +74,10 @@ pub(crate) async fn allow(shard: &Rc<Shard>, vacate: Vacate) {
 async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool) -> Option<Report> {
     let removal = &shard.get::<Writer>().removal;
     let vacate = removal.vacate.get()?;
+    if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
+        debug!(%end, "the oldest segment is kept until the tier has it");
+        return None;
+    }
     if let Err(e) = compaction::keep_below(shard, end).await {
         if !shard.doors.is_closed() {
             error!(error = %e, "failed to keep the messages of compaction topics; the oldest segment is not deleted");

@@ -21,3 +21,4 @@ mod security;
 mod several;
 mod sleeping_shards;
 mod store_tools;
+mod tiering;

@@ -80,3 +80,8 @@ fn messages() {
 fn files() {
     holds(fuzz::files::seeds(), fuzz::files::check);
 }
+
+#[test]
+fn tier() {
+    holds(fuzz::tier::seeds(), fuzz::tier::check);
+}

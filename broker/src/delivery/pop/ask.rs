@@ -318,7 +318,7 @@ pub(crate) async fn read_part(
 
 /// Appends a record to `out`. Returns false if the record has expired or is corrupt.
 pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<bool, StoreError> {
-    match shard.read_record(phy, bytes, out).await {
+    match shard.read_message(phy, bytes, out).await {
         Ok(()) => Ok(true),
         Err(StoreError::OutOfRange(_)) => Ok(false),
         Err(e @ StoreError::Corrupt { .. }) => {

@@ -125,6 +125,9 @@ async fn is_stored_before(owner: &Shard, key: QueueKey, lease: &Lease, end: PhyO
     if lease.carried.is_some_and(|carried| expires(PhyOffset(carried.to))) {
         return Ok(true);
     }
+    if source::is_tiered(owner, key, lease.offset) {
+        return Ok(false);
+    }
     // Even if the lease names a copy of the message, check that the copy is readable: a power failure may have lost it,
     // and the original must then be copied again.
     let original = source::entry(owner, key, lease.offset).await?;

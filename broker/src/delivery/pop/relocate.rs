@@ -6,6 +6,7 @@ use crate::delivery::carry::Tally;
 use crate::delivery::pop::{Busy, Pop, retry};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
+use crate::shard::addresses::is_address;
 use crate::shard::appends::NewMessage;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(super) async fn step(
     let Some(_busy) = Busy::take(owner, key, group) else { return Ok(false) };
     let mut entries = Vec::new();
     owner.entries(&queue, from, count, &mut entries).await?;
-    entries.retain(|entry| !matches!(how, Move::Forward(end) if entry.phy >= end));
+    entries.retain(|entry| !matches!(how, Move::Forward(end) if entry.phy >= end && !is_address(entry.phy)));
     let acked = owner.get::<Pop>().orders.acked_ahead(key, group);
     // The group's offset can be reset, or the queue deleted, during any await. The move must then stop.
     let is_undisturbed = || owner.queues.get(key).is_some() && owner.offsets.get(key, group) == committed;
@@ -60,7 +61,7 @@ pub(super) async fn step(
         if entry.is_hole() || acked.contains(&(entry.base as i64)) {
             continue;
         }
-        let Some(bytes) = owner.stored_record(entry.phy, entry.bytes).await? else { continue };
+        let Some(bytes) = owner.stored_message(entry.phy, entry.bytes).await? else { continue };
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
         read += bytes.len();
         if let Some((topic, properties)) = destination(owner, &record, group, how).await? {

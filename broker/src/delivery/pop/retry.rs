@@ -68,6 +68,7 @@ fn was_group(shard: &Shard, name: &str) -> bool {
 /// limited number, starting at `from`. Call on the queue's owner.
 pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, from: u64) -> Result<u64, StoreError> {
     let Some(queue) = owner.queues.get(key) else { return Ok(0) };
+    let from = from.max(queue.local_min()); // a scrape never reads the tier
     let (topic, count) = (&*queue.topic.name, queue.cq.max().0.saturating_sub(from).min(SORTED_MESSAGES_MAX));
     let is_pulled = names::is_retry_topic_of(group, topic);
     let is_own = is_pulled || names::retried_topic(group, topic).is_some();

@@ -13,7 +13,7 @@ mod table;
 
 pub use table::Open;
 
-use crate::base::error::{BrokerError, stopping};
+use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::carry::wait_until;
 use crate::delivery::pop::log::{self, Entry, Key, Route};
 use crate::delivery::pop::{Pop, progress};
@@ -46,6 +46,8 @@ const ROUND: Duration = Duration::from_millis(100);
 /// redeliver them after a crash, and they must not be revived again.
 const LOOK_BACK_MS: i64 = 30_000;
 const LOOK_BACK_ENTRIES: u64 = 256;
+/// How long a checkpoint steps aside when the tier has not delivered its messages.
+const TIER_RETRY_MS: i64 = 1000;
 
 /// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
 pub async fn start(shard: &Rc<Shard>) {
@@ -298,14 +300,20 @@ impl ReviveReader {
             let (shard, mut revivals, mut outcome) = (&self.shard, Vec::new(), Ok(()));
             for at in due {
                 match Revival::prepare(shard, self.table.open[&at].clone(), self.queue).await {
-                    Ok(Some(revival)) => revivals.push(async move { revival.run(shard).await.map(|()| at) }),
+                    Ok(Some(revival)) => revivals.push(async move { (at, revival.run(shard).await) }),
                     Ok(None) => self.table.close(at),
                     Err(e) => outcome = Err(e),
                 }
             }
-            for revived in join_all(revivals).await {
+            for (at, revived) in join_all(revivals).await {
                 match revived {
-                    Ok(at) => self.table.close(at),
+                    Ok(()) => self.table.close(at),
+                    Err(e) if tier_cause(&e).is_some() => {
+                        tier_cause(&e)
+                            .filter(|cause| !cause.is_transient())
+                            .inspect(|_| note_failure(shard, Some(self.key.queue), &e));
+                        self.table.postpone(at, shard.now_ms().max(now_ms) + TIER_RETRY_MS);
+                    }
                     Err(e) => outcome = Err(e),
                 }
             }

@@ -19,6 +19,11 @@ pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<O
     Ok(entry_from(owner, &queue, offset).await?.filter(|entry| entry.base <= offset && !entry.is_hole()))
 }
 
+/// Whether only the tier can have the message. Call on the queue's owner.
+pub(super) fn is_tiered(owner: &Shard, key: QueueKey, offset: i64) -> bool {
+    owner.queues.get(key).is_some_and(|queue| (queue.min()..queue.local_min()).contains(&(offset as u64)))
+}
+
 /// Reads the original record of a popped message. If the message was copied out of an expiring segment, `carried`
 /// locates the copy to read. Call on the queue's owner.
 pub(super) async fn read(
@@ -44,7 +49,7 @@ pub(super) async fn read_carried(shard: &Shard, carried: Option<Carried>) -> Res
 }
 
 /// Returns the commit log offset field of an encoded record.
-pub(super) fn log_offset(bytes: &[u8]) -> Option<u64> {
+pub(crate) fn log_offset(bytes: &[u8]) -> Option<u64> {
     let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
     Some(record.phy_offset as u64)
 }

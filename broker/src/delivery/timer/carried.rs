@@ -70,7 +70,8 @@ pub(super) fn encode_source(source: PhyOffset) -> i64 {
     !(source.0 as i64)
 }
 
-pub(super) fn source_of(record: &Record<'_>) -> Option<PhyOffset> {
+/// The commit log offset of the timer that retention has replaced with `record`, if any.
+pub(crate) fn source_of(record: &Record<'_>) -> Option<PhyOffset> {
     let source = !record.prepared_transaction_offset;
     (0..record.phy_offset).contains(&source).then_some(PhyOffset(source as u64))
 }

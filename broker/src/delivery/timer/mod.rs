@@ -43,6 +43,7 @@ use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
 use crate::shard::queue_info::bounds;
+pub(crate) use carried::source_of as carried_from;
 use counts::Counts;
 use futures_lite::future;
 use near::{NEAR_MAX, Near};

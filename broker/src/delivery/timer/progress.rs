@@ -1,7 +1,7 @@
 //! The timer delivery progress that a master replicates through the state log, so that a new master repeats no
 //! delivery. A timer is "finished" once it is delivered, rolled, recalled or skipped. Brokers may put the same timer in
 //! different wheel slots, so the progress refers to a slot computed from the record alone (`own_slot`).
-use super::follow::{LATE_MS, Times, own_slot};
+use super::follow::{LATE_MS, Times, own_slot, times_of};
 use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
 use crate::delivery::delivered::Delivered;
 use crate::shard::Shard;
@@ -46,6 +46,12 @@ impl TimerProgress {
         let (queue_offset, master_queue_offset) = (self.first_waiting as i64, self.enqueued as i64);
         TimerCheck { read_ms: self.done_ms, queue_offset, master_queue_offset, ..TimerCheck::default() }
     }
+}
+
+/// Whether `progress` shows that the timer needs no delivery.
+pub(crate) fn is_finished(progress: &TimerProgress, record: &Record<'_>) -> bool {
+    (record.queue_offset as u64) < progress.first_waiting
+        || times_of(record, progress.precision_ms.max(1)).is_ok_and(|times| progress.covers(record, &times))
 }
 
 /// A snapshot of how far the timer queue has been put on the wheel. It becomes part of the replicated progress once all

@@ -60,6 +60,10 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         let Some(topic) = topic_at_stake(&owner, row.key, &row.group) else { continue };
         // Skip queue entries that point into segments deleted earlier, so that their loss is not counted twice.
         let first = first_from(&queue, committed.max(queue.cq.min().0), log.start).await?;
+        let first = queue
+            .tier_row()
+            .filter(|row| row.min <= first)
+            .map_or(first, |row| row.end.clamp(first, queue.cq.max().0.max(first)));
         let messages = first_from(&queue, first, log.end).await? - first;
         if messages > 0 {
             found.add((counted_as(topic), counted_as(row.group)), messages);

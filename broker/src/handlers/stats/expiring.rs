@@ -186,6 +186,7 @@ async fn risks_on(owner: Rc<Shard>, doomed: Arc<ExpiringSegments>) -> Result<Ris
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let first = committed.max(queue.cq.min().0);
         let is_safe = first >= first_safe.get(&row.key).copied().unwrap_or(queue.cq.max().0);
+        let is_safe = is_safe || queue.tier_row().is_some_and(|row| !row.is_empty() && row.min <= first);
         let is_watched = |topic: &Arc<str>| !is_safe && !names::is_light_queue(topic);
         let Some(topic) = topic_at_stake(&owner, row.key, &row.group).filter(is_watched) else { continue };
         let Some(entry) = entry_at(&queue, first).await? else { continue };

@@ -57,6 +57,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         shard.get::<Figures>().expired.borrow().add_metrics(&mut seen.metrics);
         Healing::of(&shard).add_metrics(&mut seen.metrics);
         carry::add_metrics(&shard, &mut seen.metrics);
+        crate::tiering::status::add_metrics(&shard, &mut seen.metrics);
         add_spreads(&shard, &mut seen.metrics).await;
         add_producers(&shard, &mut seen.metrics).await;
     }

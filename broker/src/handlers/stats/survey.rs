@@ -185,10 +185,10 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
 
 /// Returns the store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
 /// that was cached for the same offset (`dated`). Otherwise reads the message, unless the read time `spent` has reached
-/// `LAG_AGE_BUDGET`.
+/// `LAG_AGE_BUDGET`. A scrape never reads the tier, so for older messages this gives the time of the oldest local one.
 async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, dated: u64, spent: &mut Duration) -> Option<i64> {
     let queue = owner.queues.get(row.key)?;
-    let first = Some(oldest.max(queue.min())).filter(|first| *first < queue.cq.max().0)?;
+    let first = Some(oldest.max(queue.local_min())).filter(|first| *first < queue.cq.max().0)?;
     if first == dated {
         return row.oldest_ms;
     }

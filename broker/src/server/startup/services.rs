@@ -16,6 +16,7 @@ use crate::server::inherited::{Kind, Socket};
 use crate::server::succession;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
+use crate::tiering::start as tiering;
 use crate::writer::checkpoint::checkpoint_periodically;
 use crate::writer::{Writer, compaction};
 use std::net::SocketAddr;
@@ -53,6 +54,7 @@ pub(super) async fn start_services(
     control::load_offsets(shard).await?;
     pop::load_orders(shard).await?;
     let logged_ms = state_log::recover(shard, &parts.opened).await?;
+    tiering::continue_queues(shard).await;
     set_next_offsets(shard).await;
     pop::lease_file::load(shard).await?;
     if let Some(cut) = &parts.opened.report.ordered_cut {
@@ -95,6 +97,7 @@ pub(super) async fn start_services(
     state_log::start(shard);
     crate::delivery::lite::expiry::start(shard);
     crate::server::expiry::start(shard).await;
+    tiering::start(shard, parts.wires.sender(0));
     spawn_local(pop::save_orders_periodically(shard.clone())).detach();
     spawn_local(pop::lease_file::save_periodically(shard.clone())).detach();
     spawn_local(pop::handover::run(shard.clone())).detach();

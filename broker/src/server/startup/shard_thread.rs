@@ -17,6 +17,7 @@ use crate::server::state::{self, Roles};
 use crate::shard::appends::Appends;
 use crate::shard::memory::Memory;
 use crate::shard::mesh::Mesh;
+use crate::shard::queues::Tiering;
 use crate::shard::stages::Stages;
 use crate::shard::{self, Shard};
 use crate::writer::copy::Copier;
@@ -107,6 +108,8 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
     let mode = if config.role == BrokerRole::Slave { Mode::Forward } else { Mode::Hold };
     let forwarding = Forwarding::new(mode, parts.pools.conns(), intake::take_held);
     let components = state::components(roles, Access::new(parts.users.clone()), forwarding);
+    let generations = Rc::<RefCell<_>>::default();
+    let tiering = parts.tier.clone().map(|tier| Tiering { tier, generations: generations.clone() });
     let shard = Rc::new(Shard {
         id,
         shards: parts.shards,
@@ -124,7 +127,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         topics: RefCell::default(),
         mappings: RefCell::default(),
         groups: RefCell::default(),
-        generations: RefCell::default(),
+        generations,
         marks: parts.marks.clone(),
         lease: parts.replicas.as_ref().filter(|_| config.role != BrokerRole::Slave).map(|(of, _)| of.lease.clone()),
         has_state_log: false.into(),
@@ -137,7 +140,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
         appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone())
             .within(parts.pools.sends.clone()),
-        queues: shard::queues::Queues::new(io.clone(), parts.store.clone()),
+        queues: shard::queues::Queues::new(io.clone(), parts.store.clone()).with_tiering(tiering),
         offsets: shard::offsets::Offsets::default(),
         dispatch,
         group_filters: RefCell::default(),

@@ -402,6 +402,8 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     head(31006, &[may("draining", Bool, "false")]),
+    head(31007, &[]),
+    head(31008, &[must("action", Text, "verify")]),
     head(907, &[]),
     head(908, &[must("masterFlushOffset", Long, "0")]),
     head(45, &[]),

@@ -198,9 +198,12 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
         server.check_healthy("a start");
         server.kill();
         server.through.clone_from(&through);
+        let tier = server.dir.join("tier");
+        server.settings += &format!("\ntieredStoreUrl=file://{}\ntieredStoreGroupCommitTimeout=100", tier.display());
         server.start_stopped();
         let mut client = server.client();
         (0..15).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
+        crate::tiering::await_upload(&mut client);
         client.ok(25, &[], b"brokerIP2=localhost");
         client.delete_topic("T");
         server.namesrv_client().ok(100, &[("namespace", "n"), ("key", "k"), ("value", "v")], b"");

@@ -277,3 +277,18 @@ fn namespaces_share_messages_and_the_log_says_so_once() {
     grpc.receive_all(&ask("g", "t"), 2);
     assert!(eventually(|| warnings() == 1), "{}", server.log());
 }
+
+#[test]
+fn a_consumer_that_is_behind_the_log_receives_from_the_tier() {
+    let (server, _) = crate::tiering::start("grpc", ON);
+    let (mut client, grpc) = (server.client(), Grpc::connect(&server));
+    client.create_topic("t", 1);
+    grpc.await_route("t", 1);
+    assert!(grpc.receive(&ask("g", "t")).is_empty());
+    ["one", "two"].into_iter().for_each(|text| drop(grpc.send(&message("t", text, |_| {}))));
+    crate::tiering::expire_log(&server);
+    let received = grpc.receive_all(&ask("g", "t"), 2);
+    assert_eq!(Vec::from_iter(received.iter().map(body)), ["one", "two"]);
+    assert_eq!((grpc.ack("g", &received[0]), grpc.forward("g", &received[1])), (Code::Ok, Status::ok()));
+    assert_eq!(client.pull_all("%DLQ%g", 0, 0, 1)[0].body, b"two");
+}

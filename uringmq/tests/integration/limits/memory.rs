@@ -171,6 +171,18 @@ fn sends_beyond_the_memory_are_refused_while_other_requests_pass() {
 }
 
 #[test]
+fn unwritten_index_items_count_as_sends_until_they_are_written() {
+    let server = Server::start("limits-unwritten", SMALLEST);
+    let (mut client, mut most) = (server.client(), 0);
+    let keys = crate::common::props(&[("KEYS", &Vec::from_iter((0..2000).map(|key| format!("k{key}"))).join(" "))]);
+    for _ in 0..100 {
+        assert!(eventually(|| client.send("T", 0, &keys, b"x").code == 0));
+        most = most.max(memory(&mut client, "sendBytes"));
+    }
+    assert!(most > 192 << 10 && is_freed(&mut client, "sendBytes"), "{most}");
+}
+
+#[test]
 fn a_connection_with_too_many_sends_still_gets_its_other_requests_through() {
     flood("limits-congested", "memoryLimitBytes=1073741824", 140, "too many messages of this connection");
 }

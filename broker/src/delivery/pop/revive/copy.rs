@@ -1,7 +1,7 @@
 //! Stores the unacknowledged messages of a checkpoint in the retry topic, and ends their leases. Runs on the owner of
 //! their queue.
 use super::{Open, note_failure, retried_text, retried_times};
-use crate::base::error::{BrokerError, stopping};
+use crate::base::error::{BrokerError, stopping, tier_failed};
 use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
 use crate::delivery::{append, escape, timer};
@@ -14,9 +14,18 @@ use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
+use uringmq_tier::TierError;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(20);
+/// Other checkpoints wait while one is revived, so it waits only this long for the tier. The fetch goes on, and the next
+/// attempt finds the message in the cache.
+const TIER_WAIT: Duration = Duration::from_millis(50);
+
+fn still_fetching() -> StoreError {
+    tier_failed(TierError::Unavailable("a popped message has not been fetched yet".into()))
+}
 
 pub(super) struct Revival {
     open: Open,
@@ -50,8 +59,12 @@ impl Revival {
         let lease = |offset| pop.leases.of_check_point(*key, &group, offset, c.pop_ms);
         let mut messages = Vec::with_capacity(open.left.len());
         for offset in open.left.iter().copied() {
-            let carried = lease(offset).and_then(|lease| lease.carried);
-            messages.extend(source::read(&owner, *key, offset, carried).await?.map(|bytes| (offset, bytes)));
+            let read = source::read(&owner, *key, offset, lease(offset).and_then(|lease| lease.carried));
+            let bytes = match source::is_tiered(&owner, *key, offset) {
+                true => timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??,
+                false => read.await?,
+            };
+            messages.extend(bytes.map(|bytes| (offset, bytes)));
         }
         if open.queue(&owner) != Some(*key) {
             return Ok(());

@@ -65,6 +65,8 @@ pub(super) struct Table {
     by_key: HashMap<Key, Position>,
     /// `(due time in ms, revive queue offset)` of each open checkpoint.
     by_time: BTreeSet<(i64, u64)>,
+    /// The due times that are later than the end of the invisible time, by revive queue offset.
+    postponed: HashMap<u64, i64>,
     /// The revive queue offsets of checkpoints copied out of an expiring segment. They entered the table when they were
     /// stored, so the reader skips them when it gets there.
     relocated: HashSet<u64>,
@@ -106,7 +108,7 @@ impl Table {
 
     fn remove(&mut self, at: u64) -> Option<(Position, Open)> {
         let open = self.open.remove(&at)?;
-        self.by_time.remove(&(open.visible_ms(), at));
+        self.by_time.remove(&(self.postponed.remove(&at).unwrap_or(open.visible_ms()), at));
         Some((self.by_key.remove(&open.key)?, open))
     }
 
@@ -126,6 +128,14 @@ impl Table {
         self.relocated.insert(to.queue_offset);
         if let Some((_, open)) = self.remove(from) {
             self.insert(to, open);
+        }
+    }
+
+    /// Makes a checkpoint due again at `due_ms`, so that it does not hold up the ones behind it.
+    pub(super) fn postpone(&mut self, at: u64, due_ms: i64) {
+        if let Some(open) = self.open.get(&at) {
+            self.by_time.remove(&(self.postponed.insert(at, due_ms).unwrap_or(open.visible_ms()), at));
+            self.by_time.insert((due_ms, at));
         }
     }
 

@@ -1,5 +1,6 @@
-//! Probes of the keys for retention, light queues and lite topics.
+//! Probes of the keys for retention, tiered storage, light queues and lite topics.
 mod lite;
 mod retention;
+mod tier;
 
-pub const KEYS: &[&[&str]] = &[lite::KEYS, retention::KEYS];
+pub const KEYS: &[&[&str]] = &[lite::KEYS, retention::KEYS, tier::KEYS];

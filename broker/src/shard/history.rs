@@ -1,10 +1,12 @@
-//! Reads the queues of compaction topics. At any time, compaction can move a message from the commit log to a compacted
-//! file, or between such files. So the entries returned here hold a virtual address, made of the queue and the queue
-//! offset, instead of a log offset. The queue's owner shard resolves the address when the record is read.
+//! Reads a queue's entries wherever its messages are: in the commit log, in compacted files or in the tier. Compaction
+//! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual address,
+//! made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the address when the
+//! record is read.
+use crate::Kept;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
-use crate::shard::addresses::{Compacted, address, parts};
+use crate::shard::addresses::{address, parts};
 use crate::shard::queues::Queue;
 use tracing::error;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
@@ -12,8 +14,8 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 impl Shard {
-    /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If compaction
-    /// has removed that message, starts at the next remaining message.
+    /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If that message
+    /// is gone but earlier ones are not, starts at the next remaining message.
     pub(crate) async fn entries(
         &self,
         queue: &Queue,
@@ -21,8 +23,53 @@ impl Shard {
         count: usize,
         out: &mut Vec<Entry>,
     ) -> Result<(), StoreError> {
-        let Some(compacted) = queue.compacted() else { return queue.cq.read(QueueOffset(from), count, out).await };
-        let (kept, first) = (&compacted.kept, out.len());
+        let first = out.len();
+        let has_addresses = match queue.compacted() {
+            Some(kept) => self.compacted_entries(queue, kept, from, count, out).await.map(|()| true)?,
+            None => self.logged_or_tiered_entries(queue, from, count, out).await?,
+        };
+        if has_addresses {
+            let number = self.queues.numbers.of((self.id, self.shards), queue.key, &queue.number);
+            out[first..].iter_mut().for_each(|entry| entry.phy = address(number, entry.base));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the entries are the tier's.
+    async fn logged_or_tiered_entries(
+        &self,
+        queue: &Queue,
+        mut from: u64,
+        count: usize,
+        out: &mut Vec<Entry>,
+    ) -> Result<bool, StoreError> {
+        let (first, is_tiered) = (out.len(), |from| from < queue.cq.min().0 && queue.tier_min().is_some());
+        loop {
+            if is_tiered(from) {
+                let local_min = queue.cq.min().0;
+                Box::pin(self.tiered_entries(queue, from, count, out)).await?;
+                if out.len() > first {
+                    return Ok(true);
+                }
+                from = local_min;
+            }
+            queue.cq.read(QueueOffset(from), count, out).await?;
+            // Retention may have trimmed the queue during either read.
+            if out.len() > first || !is_tiered(from) {
+                return Ok(false);
+            }
+        }
+    }
+
+    async fn compacted_entries(
+        &self,
+        queue: &Queue,
+        kept: &Kept,
+        from: u64,
+        count: usize,
+        out: &mut Vec<Entry>,
+    ) -> Result<(), StoreError> {
+        let first = out.len();
         loop {
             let end = kept.end();
             Box::pin(kept.entries(from, count, out)).await?;
@@ -38,15 +85,11 @@ impl Shard {
             // queue.
             out.truncate(first);
         }
-        let number = self.queues.numbers.of(self, queue.key, compacted);
-        for entry in &mut out[first..] {
-            entry.phy = address(number, entry.base);
-        }
         Ok(())
     }
 
-    /// Reads records of one compaction queue by their virtual addresses (queue number and queue offset). Skips damaged
-    /// records and those removed by compaction. Can be called on any shard.
+    /// Reads records of one queue by their virtual addresses (queue number and queue offset). Skips records that are
+    /// damaged, expired or removed by compaction. Can be called on any shard.
     pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>) -> Result<Vec<u8>, StoreError> {
         let Some(first) = addresses.first() else { return Ok(Vec::new()) };
         let owner = (parts(*first).0 % u32::from(self.shards)) as ShardId;
@@ -63,10 +106,13 @@ impl Shard {
 
     async fn read_own(&self, addresses: &[PhyOffset]) -> Result<Vec<u8>, StoreError> {
         let mut records = Vec::new();
-        for (number, offset) in addresses.iter().copied().map(parts) {
+        for (done, (number, offset)) in addresses.iter().copied().map(parts).enumerate() {
             let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };
-            let Some(Compacted { kept, .. }) = queue.compacted() else { break };
+            let Some(kept) = queue.compacted() else {
+                Box::pin(self.tiered_record(&queue, offset, addresses.len() - done, &mut records)).await?;
+                continue;
+            };
             if offset >= kept.end() {
                 match self.read_queued(&queue, offset, &mut records).await {
                     Ok(true) => continue,

@@ -1,0 +1,175 @@
+//! `tier`: the status of tiered storage, its verification, and a rewind.
+use super::error::{Error, Result};
+use super::output::Output;
+use crate::cluster::{Broker, Cluster, number};
+use crate::store::bar::Bar;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use std::time::Duration;
+use uringmq_proto::body::tier::{TierStatus, TierVerification};
+use uringmq_proto::codes::request;
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::headers::admin::ManageTier;
+
+const POLL: Duration = Duration::from_millis(200);
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Show, verify or rewind tiered storage
+    #[command(subcommand)]
+    Tier(Action),
+}
+
+#[derive(Subcommand)]
+pub(super) enum Action {
+    /// Show each broker's tier: its size, how far uploads are behind, and any problem
+    Status(Selection),
+    /// Have the masters download every object and check it; the status is 1 if one is missing or damaged
+    Verify(Selection),
+    /// Drop the uploads that a master's log lacks, as after an unclean election, so that it can upload again
+    Rewind(RewindArgs),
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Selection {
+    /// Only this broker group
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: Option<String>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct RewindArgs {
+    /// The broker group's name
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Of<T> {
+    broker_name: String,
+    address: String,
+    #[serde(flatten)]
+    result: T,
+}
+
+/// The part of a status that fits into a table.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Brief {
+    location: String,
+    uploads: bool,
+    stored_bytes: u64,
+    lag_bytes: u64,
+    lag_seconds: i64,
+    snapshot_time: Option<i64>,
+    problem: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Rewound {
+    dropped_bytes: i64,
+}
+
+fn of<T>(broker: &Broker, result: T) -> Of<T> {
+    Of { broker_name: broker.name.clone(), address: broker.address.clone(), result }
+}
+
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        let Self::Tier(action) = self;
+        match action {
+            Action::Status(selection) => {
+                let all = tiered(cluster, selection.broker_name.as_deref())?.into_iter();
+                match out.is_json {
+                    true => out.finish(Vec::from_iter(all.map(|(broker, status)| of(&broker, status)))),
+                    false => out.finish(Vec::from_iter(all.map(|(broker, status)| of(&broker, brief(status))))),
+                }
+            }
+            Action::Verify(selection) => {
+                let masters = masters(cluster, selection.broker_name.as_deref())?;
+                let reports = masters
+                    .iter()
+                    .map(|master| Ok(of(master, verify(cluster, master)?)))
+                    .collect::<Result<Vec<_>>>()?;
+                out.finish(&reports)?;
+                if reports.iter().all(|report| report.result.problems.is_empty()) {
+                    Ok(())
+                } else {
+                    Err(Error::TierDamaged)
+                }
+            }
+            Action::Rewind(args) => {
+                let master = &masters(cluster, Some(&args.broker_name))?[0];
+                out.finish(of(
+                    master,
+                    Rewound { dropped_bytes: number(&manage(cluster, master, "rewind")?, "droppedBytes")? },
+                ))
+            }
+        }
+    }
+}
+
+fn brief(status: TierStatus) -> Brief {
+    let TierStatus { location, stored_bytes, lag_bytes, problem, .. } = status;
+    let (uploads, lag_seconds, snapshot_time) = (status.is_writer, status.lag_ms / 1000, status.snapshot_ms);
+    Brief { location, uploads, stored_bytes, lag_bytes, lag_seconds, snapshot_time, problem }
+}
+
+/// The brokers that have a tier, with its status. One that does not respond is noted as a warning.
+fn tiered(cluster: &Cluster, name: Option<&str>) -> Result<Vec<(Broker, TierStatus)>> {
+    let mut brokers = cluster.brokers()?;
+    brokers.retain(|broker| name.is_none_or(|name| broker.name == name));
+    if let Some(name) = name.filter(|_| brokers.is_empty()) {
+        return Err(Error::UnknownBroker(name.to_owned()));
+    }
+    let (mut all, mut failure) = (Vec::new(), None);
+    for broker in brokers {
+        match cluster.tier_status(&broker.address) {
+            Ok(status) if status.location.is_empty() => {}
+            Ok(status) => all.push((broker, status)),
+            Err(error) => failure.replace(error).into_iter().for_each(|earlier| cluster.note(earlier.text)),
+        }
+    }
+    if all.is_empty() {
+        return Err(failure.map_or(Error::NoTier, Error::Request));
+    }
+    failure.into_iter().for_each(|failure| cluster.note(failure.text));
+    Ok(all)
+}
+
+/// The masters of the groups that have a tier. Fails unless each group has one.
+fn masters(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
+    let (masters, slaves): (Vec<_>, Vec<_>) =
+        tiered(cluster, name)?.into_iter().map(|(broker, _)| broker).partition(|broker| broker.id == 0);
+    match slaves.into_iter().find(|slave| masters.iter().all(|master| master.name != slave.name)) {
+        Some(slave) => Err(Error::GroupWithoutMaster(slave.name)),
+        None => Ok(masters),
+    }
+}
+
+fn manage(cluster: &Cluster, master: &Broker, action: &str) -> Result<OwnedCommand> {
+    Ok(cluster.ok(&master.address, request::MANAGE_TIER, &ManageTier { action }.ext(), b"")?)
+}
+
+fn verify(cluster: &Cluster, master: &Broker) -> Result<TierVerification> {
+    manage(cluster, master, "verify")?;
+    let mut bar = None;
+    loop {
+        let restarted = || TierVerification {
+            problems: vec!["not finished: the broker has restarted".into()],
+            ..Default::default()
+        };
+        let report = cluster.tier_status(&master.address)?.verification.unwrap_or_else(restarted);
+        if !report.is_running {
+            return Ok(report);
+        }
+        if report.total_bytes > 0 {
+            bar.get_or_insert_with(|| Bar::new("verifying", 0, report.total_bytes)).at(report.checked_bytes);
+        }
+        std::thread::sleep(POLL);
+    }
+}

@@ -1,0 +1,61 @@
+//! The keys that say where the tier is. Only the file can set them, because they decide where messages are sent.
+use super::BrokerConfig;
+use std::time::Duration;
+use uringmq_proto::listed_config;
+use uringmq_proto::settings::listed::Fault;
+use uringmq_security::config::Secret;
+use uringmq_tier::{Access, Location, Settings, check_endpoint};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+listed_config! {
+    /// The location of tiered storage.
+    TierConfig own {}
+
+    ["The tier's location"]
+    /// UringMQ only. Turns on [tiered storage](tiering.md): `s3://BUCKET/PREFIX?region=REGION` or `file:///DIRECTORY`.
+    "tieredStoreUrl" => url: String = String::new();
+    /// The S3 server, as `https://HOST:PORT`. Empty: `AWS_ENDPOINT_URL`, or else Amazon's.
+    "objectStoreEndpoint" => endpoint: String = String::new();
+    /// Empty: `AWS_ACCESS_KEY_ID`.
+    "objectStoreAccessKey" => access_key: String = String::new();
+    /// Empty: `AWS_SECRET_ACCESS_KEY`.
+    "objectStoreSecretKey" => secret_key: Secret = Secret::default();
+}
+
+impl TierConfig {
+    pub(crate) fn is_on(&self) -> bool {
+        !self.url.is_empty()
+    }
+
+    /// Without a URL the other keys are not checked, because they may be meant for a plug-in of Apache's broker.
+    pub(super) fn check(&self) -> Result<(), Fault> {
+        if self.is_on() {
+            Location::parse(&self.url).map_err(|why| ("tieredStoreUrl", why))?;
+            if !self.endpoint.is_empty() {
+                check_endpoint(&self.endpoint).map_err(|why| ("objectStoreEndpoint", why.to_owned()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl BrokerConfig {
+    /// Returns `None` if tiered storage is off.
+    pub(crate) fn tier_settings(&self, memory_bytes: usize) -> Option<Settings> {
+        let TierConfig { url, endpoint, access_key, secret_key, .. } = self.tier.clone();
+        Some(Settings {
+            location: Location::parse(&url).ok()?,
+            access: Access { endpoint, access_key, secret_key: secret_key.expose().to_owned() },
+            cluster: self.cluster_name.clone(),
+            broker: self.broker_name.clone(),
+            store_root: self.store_root.clone(),
+            log_dirs: self.log_dirs().all().to_vec(),
+            segment_bytes: self.segment_bytes,
+            reads_direct: self.io.buffered.is_empty(),
+            indexes_keys: self.index_enabled,
+            memory_bytes,
+            request_timeout: REQUEST_TIMEOUT,
+        })
+    }
+}

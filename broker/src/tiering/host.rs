@@ -1,0 +1,86 @@
+//! Answers the tier's questions. They come from its threads, and each runs as a task on shard 0.
+use super::{retention, snapshot};
+use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::control::Control;
+use crate::replication::Replication;
+use crate::shard::Shard;
+use crate::shard::mesh::Msg;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use uringmq_proto::types::PhyOffset;
+use uringmq_tier::{Host, Progress, Retention, Snapshot, TierError};
+
+pub(super) struct ShardZero(pub flume::Sender<Msg>);
+
+impl ShardZero {
+    async fn run<T: Send + 'static, Fut: Future<Output = T> + 'static>(
+        &self,
+        job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
+    ) -> Result<T, TierError> {
+        let (answer, answered) = flume::bounded(1);
+        let task = Msg::task(move |shard| async move {
+            if !shard.doors.is_closed() {
+                let _ = answer.send(job(shard).await); // fails only if the tier has stopped
+            }
+        });
+        self.0.send_async(task).await.map_err(|_| TierError::Stopping)?;
+        answered.recv_async().await.map_err(|_| TierError::Stopping)
+    }
+}
+
+fn failed(what: &str, error: impl std::fmt::Display) -> TierError {
+    TierError::File(format!("{what}: {error}").into())
+}
+
+async fn progress(shard: Rc<Shard>) -> Progress {
+    let copied = shard.run_on(shard.ha_shard, |there| async move { there.get::<Replication>().copied_by_all(&there) });
+    let (copied, config) = (copied.await.unwrap_or(0), shard.config());
+    let topics_version = shard.get::<Control>().topics.borrow().version().counter;
+    Progress {
+        now_ms: shard.now_ms(),
+        log_min: shard.marks.min().0,
+        log_end: shard.files_end().0,
+        safe_end: copied.min(shard.marks.durable().0).min(shard.settled_end().0),
+        topics_version: topics_version.wrapping_add(shard.generations.borrow().version()),
+        period: Duration::from_millis(config.tier_period_ms),
+        default_hours: config.tier_hours,
+        allows_gaps: config.tier_allows_gaps,
+    }
+}
+
+async fn retentions(shard: Rc<Shard>, topics: Vec<Arc<str>>) -> Vec<Retention> {
+    let mut all = Vec::with_capacity(topics.len());
+    for (index, topic) in topics.iter().enumerate() {
+        pace(index, STATISTICS_ROWS).await;
+        all.push(retention::of(&shard, topic));
+    }
+    all
+}
+
+impl Host for ShardZero {
+    fn progress(&self) -> BoxFuture<'_, Result<Progress, TierError>> {
+        self.run(progress).boxed()
+    }
+
+    fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>, TierError>> {
+        self.run(move |shard| retentions(shard, topics)).boxed()
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot, TierError>> {
+        async {
+            let begun = self.run(snapshot::begin).await?.map_err(|error| failed("save the tables", error))?;
+            let tables = snapshot::read_tables(&begun).map_err(|error| failed("read the tables", error))?;
+            let ended = self.run(snapshot::end).await?.ok_or(TierError::Stopping)?;
+            Ok(snapshot::assemble(begun, tables, ended))
+        }
+        .boxed()
+    }
+
+    fn repair(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>, TierError>> {
+        let read = self.run(move |shard| async move { shard.stored_record(PhyOffset(phy), 0).await });
+        read.map(|read| read?.map_err(|error| failed("repair a record", error))).boxed()
+    }
+}

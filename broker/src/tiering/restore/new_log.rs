@@ -1,0 +1,69 @@
+//! Writes the commit log of a restored store. The broker's recovery builds the queues and the index from it.
+use super::{RestoreError, at};
+use hashbrown::HashSet;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::{self, NewRecord, Record};
+
+pub(super) struct NewLog {
+    dir: PathBuf,
+    segment_bytes: u64,
+    end: u64,
+    file: BufWriter<File>,
+    /// The queues that have a record, by topic and id.
+    queues: HashSet<(String, u32)>,
+}
+
+fn create_segment(dir: &Path, start: u64, bytes: u64) -> Result<BufWriter<File>, RestoreError> {
+    let path = dir.join(format!("{start:020}"));
+    File::create(&path).and_then(|file| file.set_len(bytes).map(|()| BufWriter::new(file))).map_err(at(&path))
+}
+
+impl NewLog {
+    pub fn create(dir: &Path, segment_bytes: u64, start: u64) -> Result<Self, RestoreError> {
+        let file = create_segment(dir, start, segment_bytes)?;
+        Ok(NewLog { dir: dir.to_owned(), segment_bytes, end: start, file, queues: HashSet::new() })
+    }
+
+    /// Appends a copy of `of`, with its queue offset and store time.
+    pub fn append(&mut self, of: &Record<'_>) -> Result<(), RestoreError> {
+        let copy = NewRecord {
+            topic: of.topic,
+            queue_id: of.queue_id as u32,
+            flag: of.flag,
+            sys_flag: of.sys_flag,
+            born_timestamp_ms: of.born_timestamp_ms,
+            born_host: of.born_host,
+            store_host: of.store_host,
+            reconsume_times: of.reconsume_times,
+            // The field names offsets of the old log, and the checksum in the property covers the old offset.
+            prepared_transaction_offset: 0,
+            properties: &message::without(of.properties, &[prop::CRC32]),
+            body: of.body,
+            more_properties: "",
+        };
+        let mut bytes = Vec::with_capacity(of.bytes);
+        let fits = |size: &usize| (size + record::BLANK_BYTES_MIN) as u64 <= self.segment_bytes;
+        let size = record::encode(&mut bytes, &copy).ok().filter(fits).ok_or(RestoreError::TooLarge(of.bytes))?;
+        let room = self.segment_bytes - self.end % self.segment_bytes;
+        if (size + record::BLANK_BYTES_MIN) as u64 > room {
+            let blank = [(room as u32).to_be_bytes(), record::MAGIC_BLANK.to_be_bytes()].concat();
+            self.file.write_all(&blank).and_then(|()| self.file.flush()).map_err(at(&self.dir))?;
+            self.end += room;
+            self.file = create_segment(&self.dir, self.end, self.segment_bytes)?;
+        }
+        record::patch(&mut bytes, of.queue_offset as u64, self.end, of.store_timestamp_ms);
+        self.file.write_all(&bytes).map_err(at(&self.dir))?;
+        self.end += size as u64;
+        self.queues.insert((of.topic.to_owned(), copy.queue_id));
+        Ok(())
+    }
+
+    /// Returns the queues that have a record.
+    pub fn finish(mut self) -> Result<HashSet<(String, u32)>, RestoreError> {
+        self.file.flush().map_err(at(&self.dir))?;
+        Ok(self.queues)
+    }
+}

@@ -1,0 +1,130 @@
+//! The tables of a restored store: the snapshot's, completed with what the tier got after it.
+use super::{RestoreError, at};
+use crate::control::{generations, persist};
+use crate::metadata::attributes::RESERVE_TIME;
+use crate::metadata::generations::Generations;
+use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, TABLES};
+use hashbrown::HashSet;
+use std::collections::BTreeMap;
+use std::path::Path;
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::offset::ConsumerOffsetTable;
+use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
+use uringmq_proto::{body, fastjson, names};
+use uringmq_store::journal::{self, Journaled};
+use uringmq_tier::{Snapshot, Tier};
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+pub(super) struct Tables {
+    /// The files that are restored as they are.
+    files: Files,
+    log_end: u64,
+    topics: TopicConfigSerializeWrapper,
+    groups: SubscriptionGroupWrapper,
+    /// The offset files that the snapshot has, the one in use last.
+    offsets: Vec<(&'static str, ConsumerOffsetTable)>,
+    pub positions: Positions,
+    pub generations: Generations,
+}
+
+fn parse<T, E: ToString>(
+    files: &Files,
+    name: &str,
+    parse: impl Fn(&[u8]) -> Result<T, E>,
+) -> Result<Option<T>, RestoreError> {
+    let invalid = |why: E| RestoreError::InvalidTable { name: name.to_owned(), why: why.to_string() };
+    files.get(name).map(|text| parse(text).map_err(invalid)).transpose()
+}
+
+fn take_journaled<T: Journaled>(files: &mut Files) -> Result<T, RestoreError> {
+    let (mut table, name) =
+        (parse(files, T::FILE, body::parse::<T>)?.unwrap_or_default(), format!("{}.journal", T::FILE));
+    if let Some(text) = files.remove(&name) {
+        journal::apply(&text, &mut table).map_err(|why| RestoreError::InvalidTable { name, why })?;
+    }
+    Ok(table)
+}
+
+impl Tables {
+    pub fn of(snapshot: Snapshot) -> Result<Self, RestoreError> {
+        let mut files = Files::from_iter(snapshot.files);
+        let mut offsets = Vec::new();
+        for name in OFFSETS {
+            offsets.extend(parse(&files, name, body::parse::<ConsumerOffsetTable>)?.map(|table| (name, table)));
+        }
+        offsets.sort_by_key(|(_, table)| table.data_version.timestamp);
+        Ok(Tables {
+            log_end: snapshot.log_end,
+            topics: take_journaled(&mut files)?,
+            groups: take_journaled(&mut files)?,
+            offsets,
+            positions: parse(&files, POSITIONS, |text| serde_json::from_slice(text))?.unwrap_or_default(),
+            generations: parse(&files, GENERATIONS, generations::parse)?.unwrap_or_default(),
+            files,
+        })
+    }
+
+    pub fn offset(&self, topic: &str, queue: i32, group: &str) -> Option<u64> {
+        let queues = self.offsets.last()?.1.offset_table.get(&format!("{topic}@{group}"))?;
+        u64::try_from(*queues.get(&queue)?).ok()
+    }
+
+    /// Makes every queue continue after its last message in the tier, or in the new log if it is in `logged`. Returns
+    /// the number of messages in the tier.
+    pub fn continue_after(&mut self, tier: &Tier, logged: &HashSet<(String, u32)>, default_hours: u32) -> u64 {
+        let (ends, mut messages, mut restarted) = (&mut self.positions.ends, 0, HashSet::new());
+        // Timers and delayed messages are numbered from 0 again, and the state log starts anew.
+        ends.retain(|topic, _| {
+            ![names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::STATE_LOG_TOPIC].contains(&&**topic)
+        });
+        for (id, row) in tier.rows() {
+            messages += row.end.saturating_sub(row.min);
+            let end = ends.entry(id.topic.clone()).or_default().entry(id.queue).or_default();
+            // The topic was deleted and created again after the snapshot.
+            if row.begins >= self.log_end && row.min < *end {
+                restarted.insert((id.topic.to_string(), id.queue as i32));
+                *end = 0;
+            }
+            *end = row.end.max(*end);
+            let topic = self.topics.topic_config_table.entry(id.topic.to_string()).or_insert_with(|| {
+                let (mut topic, hours) = (TopicConfig::new(&*id.topic, 1), tier.hours(&id.topic));
+                topic.attributes.extend(
+                    hours.filter(|hours| *hours != default_hours).map(|hours| (RESERVE_TIME.into(), hours.to_string())),
+                );
+                topic
+            });
+            if row.begins >= self.log_end {
+                topic.read_queue_nums = topic.read_queue_nums.max(id.queue as i32 + 1);
+                topic.write_queue_nums = topic.write_queue_nums.max(id.queue as i32 + 1);
+            }
+        }
+        logged.iter().for_each(|(topic, queue)| _ = ends.get_mut(topic.as_str()).map(|ends| ends.remove(queue)));
+        for (name, queues) in self.offsets.iter_mut().flat_map(|(_, table)| &mut table.offset_table) {
+            let topic = names::split_topic_group(name).map_or("", |(topic, _)| topic).to_owned();
+            queues
+                .iter_mut()
+                .filter(|(queue, _)| restarted.contains(&(topic.clone(), **queue)))
+                .for_each(|(_, offset)| *offset = 0);
+        }
+        messages
+    }
+
+    /// Writes `config/`, and returns the numbers of topics and groups.
+    pub fn write(mut self, root: &Path) -> Result<(usize, usize), RestoreError> {
+        // Names come from the bucket, so only known ones become paths.
+        self.files.retain(|name, _| TABLES.contains(&name.as_str()));
+        self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
+        self.files.insert(TopicConfigSerializeWrapper::FILE.into(), fastjson::to_vec_pretty(&self.topics));
+        self.files.insert(SubscriptionGroupWrapper::FILE.into(), fastjson::to_vec_pretty(&self.groups));
+        self.files
+            .insert("keptQueueEnds.json".into(), serde_json::to_vec(&self.positions.ends).expect("numbers and texts"));
+        for (name, text) in &self.files {
+            let path = persist::path(root, name);
+            std::fs::create_dir_all(root.join("config"))
+                .and_then(|()| std::fs::write(&path, text))
+                .map_err(at(&path))?;
+        }
+        Ok((self.topics.topic_config_table.len(), self.groups.subscription_group_table.len()))
+    }
+}

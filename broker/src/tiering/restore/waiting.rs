@@ -1,0 +1,130 @@
+//! Chooses the records for the new log: those that a delivery service had not finished at the time of the snapshot, and
+//! those of compaction topics.
+//!
+//! Half messages, their op messages and POP records refer to each other by queue offset, so they keep theirs. Timers and
+//! delayed messages are numbered from 0, because finished ones lie between them.
+use super::new_log::NewLog;
+use super::tables::Tables;
+use super::{RestoreError, at};
+use crate::delivery::timer::progress as timers;
+use crate::delivery::{pop, timer, transaction};
+use hashbrown::HashMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::PhyOffset;
+
+pub(super) struct Waiting<'t> {
+    tables: &'t Tables,
+    /// The candidates wait in a file, because only the last record shows which timers retention has replaced.
+    spool: BufWriter<File>,
+    path: PathBuf,
+    /// Timers before this commit log offset have a copy, or were finished.
+    replaced_to: u64,
+}
+
+fn parse(bytes: &[u8]) -> Option<Record<'_>> {
+    if let Ok(Found::Record(record)) = record::parse(bytes, false) { Some(record) } else { None }
+}
+
+impl<'t> Waiting<'t> {
+    pub fn new(tables: &'t Tables, spool: &Path) -> Result<Self, RestoreError> {
+        let file = File::options().read(true).write(true).truncate(true).open(spool).map_err(at(spool))?;
+        Ok(Waiting { tables, spool: BufWriter::new(file), path: spool.to_owned(), replaced_to: 0 })
+    }
+
+    /// Takes the next record of the old log.
+    pub fn offer(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let Some(record) = parse(bytes) else { return Ok(()) };
+        if record.topic == names::WHEEL_TIMER_TOPIC {
+            self.replaced_to = self.replaced_to.max(timer::carried_from(&record).map_or(0, |source| source.0 + 1));
+        }
+        if self.is_finished(&record) { Ok(()) } else { self.spool.write_all(bytes).map_err(at(&self.path)) }
+    }
+
+    fn is_finished(&self, record: &Record<'_>) -> bool {
+        let (positions, offset) = (&self.tables.positions, record.queue_offset as u64);
+        let is_passed_by =
+            |group| self.tables.offset(record.topic, record.queue_id, group).is_some_and(|next| offset < next);
+        match record.topic {
+            names::WHEEL_TIMER_TOPIC => positions.timers.is_some_and(|progress| timers::is_finished(&progress, record)),
+            names::SCHEDULE_TOPIC => {
+                positions.delays.iter().any(|(level, next)| *level as i32 == record.queue_id + 1 && offset < *next)
+            }
+            names::TRANS_HALF_TOPIC | names::TRANS_OP_HALF_TOPIC => is_passed_by(names::TRANS_CONSUMER),
+            topic => topic.starts_with(names::REVIVE_LOG_PREFIX) && is_passed_by(pop::REVIVE_GROUP),
+        }
+    }
+
+    /// Whether the record's topic or group was deleted. In the new log its offset would no longer show that.
+    fn is_orphan(&self, record: &Record<'_>) -> bool {
+        let topic =
+            message::property(record.properties, prop::REAL_TOPIC).filter(|_| names::is_system_topic(record.topic));
+        self.tables.generations.is_orphan(
+            topic.unwrap_or(record.topic),
+            record.properties,
+            PhyOffset(record.phy_offset as u64),
+        )
+    }
+
+    /// Returns the numbers of timers and delayed messages.
+    pub fn copy_to(mut self, log: &mut NewLog) -> Result<(u64, u64), RestoreError> {
+        let spool =
+            self.spool.flush().and_then(|()| self.spool.rewind()).and_then(|()| self.spool.get_ref().try_clone());
+        let (mut spool, mut bytes) = (BufReader::new(spool.map_err(at(&self.path))?), Vec::new());
+        let (mut timers, mut delayed, mut orphaned_halves) = (0, HashMap::<i32, u64>::new(), Vec::new());
+        let op_ends = self.tables.positions.ends.get(names::TRANS_OP_HALF_TOPIC);
+        let (mut op_end, mut last) = (op_ends.and_then(|ends| ends.get(&0)).map_or(0, |end| *end as i64), Vec::new());
+        while read_record(&mut spool, &mut bytes).map_err(at(&self.path))? {
+            let Some(record) = parse(&bytes) else { continue };
+            let numbered =
+                |next: &mut u64| Record { queue_offset: std::mem::replace(next, *next + 1) as i64, ..record };
+            match (record.topic, self.is_orphan(&record)) {
+                (names::TRANS_HALF_TOPIC, is_orphan) => {
+                    orphaned_halves.extend(is_orphan.then(|| transaction::first_offset(&record)));
+                    log.append(&record)?;
+                }
+                (_, true) => continue,
+                (names::WHEEL_TIMER_TOPIC, _) if (record.phy_offset as u64) < self.replaced_to => continue,
+                (names::WHEEL_TIMER_TOPIC, _) => log.append(&numbered(&mut timers))?,
+                (names::SCHEDULE_TOPIC, _) => log.append(&numbered(delayed.entry(record.queue_id).or_default()))?,
+                (topic, _) => {
+                    op_end =
+                        if topic == names::TRANS_OP_HALF_TOPIC { op_end.max(record.queue_offset + 1) } else { op_end };
+                    log.append(&record)?;
+                }
+            }
+            std::mem::swap(&mut last, &mut bytes);
+        }
+        if let Some(last) = parse(&last) {
+            end_halves(log, &orphaned_halves, op_end, &last)?;
+        }
+        Ok((timers, delayed.values().sum()))
+    }
+}
+
+/// Reads the next record into `bytes`. Returns false at the end.
+fn read_record(spool: &mut impl BufRead, bytes: &mut Vec<u8>) -> std::io::Result<bool> {
+    if spool.fill_buf()?.is_empty() {
+        return Ok(false);
+    }
+    let mut size = [0; 4];
+    spool.read_exact(&mut size)?;
+    bytes.clear();
+    bytes.extend(size);
+    spool.take(u64::from(u32::from_be_bytes(size)) - 4).read_to_end(bytes).map(|_| true)
+}
+
+/// Appends op messages that end these half messages. They take their hosts and times from `last`.
+fn end_halves(log: &mut NewLog, halves: &[u64], op_end: i64, last: &Record<'_>) -> Result<(), RestoreError> {
+    const OFFSETS_AN_OP: usize = 128;
+    for (queue_offset, halves) in (op_end..).zip(halves.chunks(OFFSETS_AN_OP)) {
+        let (body, properties) = (transaction::op_body(halves), transaction::op_properties());
+        let (topic, body, properties) = (names::TRANS_OP_HALF_TOPIC, body.as_bytes(), properties.as_str());
+        log.append(&Record { topic, queue_id: 0, queue_offset, flag: 0, sys_flag: 0, body, properties, ..*last })?;
+    }
+    Ok(())
+}

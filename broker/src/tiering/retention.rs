@@ -1,0 +1,47 @@
+//! Decides what the tier keeps of a topic.
+use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::metadata::attributes;
+use crate::shard::Shard;
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::names;
+use uringmq_proto::types::TopicId;
+use uringmq_tier::Retention;
+
+/// Whether the topic holds messages that wait for a delivery service.
+pub(super) fn is_waiting_topic(name: &str) -> bool {
+    [names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::TRANS_HALF_TOPIC, names::TRANS_OP_HALF_TOPIC]
+        .contains(&name)
+        || name.starts_with(names::REVIVE_LOG_PREFIX)
+}
+
+pub(super) fn of(shard: &Shard, name: &str) -> Retention {
+    match shard.topics.borrow().get(name) {
+        _ if name == names::STATE_LOG_TOPIC => Retention::Hours(0),
+        _ if is_waiting_topic(name) => Retention::ForRestore,
+        // A replay would bring back what compaction has removed.
+        Some(topic) if attributes::is_compaction(&topic.config) => Retention::ForRestore,
+        Some(topic) => {
+            Retention::Hours(attributes::reserve_hours(&topic.config).unwrap_or(shard.config.borrow().tier_hours))
+        }
+        None => Retention::Unknown,
+    }
+}
+
+/// A warning if the topic asks for a retention that this broker cannot give it.
+pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
+    attributes::reserve_hours(topic).filter(|hours| *hours > 0 && shard.tier().is_none())?;
+    Some(format!("reserve.time of topic {} has no effect, because tieredStoreUrl is not set", topic.topic_name))
+}
+
+/// The [`warning`] for the first topic that has one.
+pub(super) async fn first_warning(shard: &Shard) -> Option<String> {
+    let ids = if shard.tier().is_some() { 0 } else { shard.topics.borrow().by_id.len() };
+    for id in 0..ids {
+        pace(id, STATISTICS_ROWS).await;
+        let found = shard.topics.borrow().by_id(TopicId(id as u32)).and_then(|topic| warning(shard, &topic.config));
+        if found.is_some() {
+            return found;
+        }
+    }
+    None
+}

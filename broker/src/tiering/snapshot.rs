@@ -1,0 +1,116 @@
+//! Collects what a restore needs besides the messages. The order matters: first the start of the log, then the progress
+//! and the tables, then the ends of the queues and of the log. So all that still waits by this progress lies within that
+//! part of the log, and no consumer offset is beyond its queue's end.
+//!
+//! Users are left out, because their passwords are stored in clear text.
+use crate::base::error::BrokerError;
+use crate::control::{Control, persist};
+use crate::delivery::delay::Delay;
+use crate::delivery::pop;
+use crate::delivery::timer::progress::{self as timers, TimerProgress};
+use crate::metadata::generations::Generations;
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use uringmq_tier::Snapshot;
+
+pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset.json"];
+pub(super) const GENERATIONS: &str = "generations.json";
+/// The files of `config/` that a snapshot has. A journal comes before its table: if the journal is folded into the table
+/// between the two reads, the table has all of it.
+pub(super) const TABLES: [&str; 12] = [
+    "topics.json.journal",
+    "topics.json",
+    "subscriptionGroup.json.journal",
+    "subscriptionGroup.json",
+    OFFSETS[0],
+    OFFSETS[1],
+    "pendingResets.json",
+    "consumerOrderInfo.json",
+    "messageRequestMode.json",
+    "topicQueueMapping.json",
+    "consumerFilter.json",
+    GENERATIONS,
+];
+/// The name of [`Positions`] among the snapshot's files.
+pub(super) const POSITIONS: &str = "positions";
+
+/// Each queue's next offset, by topic and queue id.
+pub(super) type Ends = BTreeMap<Arc<str>, BTreeMap<u32, u64>>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Positions {
+    pub ends: Ends,
+    pub timers: Option<TimerProgress>,
+    /// The next offset of each delay level.
+    pub delays: Vec<(u32, u64)>,
+}
+
+pub(super) struct Begun {
+    root: PathBuf,
+    log_min: u64,
+    positions: Positions,
+    generations: Arc<Generations>,
+}
+
+pub(super) struct Ended {
+    ends: Vec<Vec<(Arc<str>, u32, u64)>>,
+    log_end: u64,
+}
+
+/// Notes the progress and saves the tables. Runs on shard 0.
+pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
+    let (log_min, control) = (shard.marks.min().0, shard.get::<Control>());
+    let positions =
+        Positions { timers: timers::current(&shard), delays: shard.get::<Delay>().progress(), ends: Ends::new() };
+    // The tier cannot undo a deletion. Its record must be in the log, so that the snapshot waits for its replication.
+    control.deletions.over().await;
+    let generations = shard.generations.borrow().clone();
+    control.tables_saved().await?;
+    persist::save_offsets(&shard).await?;
+    pop::save_orders(&shard).await?;
+    Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations })
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the tier")]
+pub(super) fn read_tables(begun: &Begun) -> io::Result<Vec<(String, Vec<u8>)>> {
+    let mut tables = Vec::new();
+    for name in TABLES {
+        // A save renames the old file to its backup before the new one takes its place.
+        for path in [name.to_owned(), format!("{name}.bak")] {
+            match std::fs::read(persist::path(&begun.root, &path)) {
+                Ok(text) => tables.push((name.to_owned(), text)),
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                Err(error) => return Err(io::Error::new(error.kind(), format!("{path}: {error}"))),
+            }
+            break;
+        }
+    }
+    Ok(tables)
+}
+
+/// Returns `None` if a shard has stopped.
+pub(super) async fn end(shard: Rc<Shard>) -> Option<Ended> {
+    let ends_on = |owner: Rc<Shard>| async move {
+        let used = owner.queues.all().into_iter().filter(|queue| queue.cq.max().0 > 0);
+        used.map(|queue| (queue.topic.name.clone(), queue.key.queue, queue.cq.max().0)).collect()
+    };
+    let ends = shard.run_on_all(ends_on).await;
+    (ends.len() == usize::from(shard.shards))
+        .then(|| Ended { ends, log_end: shard.marks.written.load(Ordering::Acquire) })
+}
+
+pub(super) fn assemble(begun: Begun, mut files: Vec<(String, Vec<u8>)>, ended: Ended) -> Snapshot {
+    let Begun { log_min, mut positions, generations, .. } = begun;
+    for (topic, queue, end) in ended.ends.into_iter().flatten() {
+        positions.ends.entry(topic).or_default().insert(queue, end);
+    }
+    files.push((POSITIONS.to_owned(), serde_json::to_vec(&positions).expect("numbers and texts")));
+    Snapshot { log_min, log_end: ended.log_end, files, deletions: generations.deleted_topics().collect() }
+}

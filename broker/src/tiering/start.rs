@@ -1,0 +1,118 @@
+//! The tier's steps in a broker's start.
+use super::host::ShardZero;
+use super::{restore, retention};
+use crate::base::stop_signal::StopHandle;
+use crate::config::BrokerConfig;
+use crate::replication::controller::Replicas;
+use crate::shard::Shard;
+use crate::shard::mesh::Msg;
+use nix::sched::{CpuSet, sched_setaffinity};
+use nix::unistd::Pid;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_runtime::spawn_local;
+use uringmq_tier::{Role, Tier, TierError};
+
+const RETRY: Duration = Duration::from_secs(1);
+const WARN_EVERY: u32 = 30;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TierStartError {
+    #[error("tiered storage: {0}")]
+    Tier(#[from] TierError),
+    #[error(
+        "this master's store is empty, but the tier has messages of this broker name; to get them back, empty {0} and \
+         run `uringmq store restore -c FILE {0}`, or else set tieredStoreUrl to a new prefix"
+    )]
+    EmptyMaster(PathBuf),
+    #[error("store {0}: `uringmq store restore` has not finished; run it again")]
+    UnfinishedRestore(PathBuf),
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
+pub(crate) fn check_not_restoring(config: &BrokerConfig) -> Result<(), TierStartError> {
+    let root = &config.store_root;
+    if root.join(restore::MARKER).exists() { Err(TierStartError::UnfinishedRestore(root.clone())) } else { Ok(()) }
+}
+
+/// Opens the tier, if there is one, for a store with the commit log `log`. Its threads use the cores `cpus`.
+///
+/// A store that has never read the manifest cannot tell where its queues continue, so this waits until it has, or until
+/// `stop` is requested.
+#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
+pub(crate) fn open(
+    config: &BrokerConfig,
+    (memory_bytes, cpus): (usize, &[usize]),
+    log: Range<u64>,
+    stop: &StopHandle,
+) -> Result<Option<Arc<Tier>>, TierStartError> {
+    let Some(settings) = config.tier_settings(memory_bytes) else { return Ok(None) };
+    let mut cores = CpuSet::new();
+    // A core that does not exist is left out, and a thread that cannot be confined runs anywhere.
+    cpus.iter().for_each(|cpu| _ = cores.set(*cpu));
+    let tier = Tier::open(&settings, move || _ = sched_setaffinity(Pid::from_raw(0), &cores))?;
+    if tier.has_manifest() && tier.committed_end() < log.start {
+        // The saved state may lack queues whose first messages this log has lost. The tier's task reports a failure.
+        let _ = tier.read_manifest();
+    }
+    for attempt in (0..).take_while(|_| !tier.has_manifest() && !stop.requested()) {
+        match tier.read_manifest() {
+            Ok(()) => break,
+            Err(error) if !error.is_transient() => return Err(error.into()),
+            Err(error) if attempt % WARN_EVERY == 0 => {
+                warn!(tier = %settings.location, %error, "this store has never read the tier's manifest, and starts once it has");
+            }
+            Err(_) => {}
+        }
+        std::thread::sleep(RETRY);
+    }
+    Ok(Some(Arc::new(tier)))
+}
+
+/// An empty master would number its messages from 0 again, and hide the history.
+pub(crate) fn check_master(tier: &Tier, config: &BrokerConfig, log_end: u64) -> Result<(), TierStartError> {
+    match log_end == 0 && tier.committed_end() > 0 {
+        true => Err(TierStartError::EmptyMaster(config.store_root.clone())),
+        false => Ok(()),
+    }
+}
+
+/// On a master, makes each queue without local records continue at its end in the tier. Call before the writer gets
+/// the queues' next offsets.
+pub(crate) async fn continue_queues(shard: &Rc<Shard>) {
+    let Some(tier) = shard.tier().filter(|_| !shard.follows()) else { return };
+    let key_of = |topic: &str, queue| Some(QueueKey { topic: shard.topics.borrow().stored(topic)?.id, queue });
+    let keys: Arc<[QueueKey]> = tier.rows().iter().filter_map(|(id, _)| key_of(&id.topic, id.queue)).collect();
+    let continue_own = move |owner: Rc<Shard>| {
+        for key in keys.iter().filter(|key| owner.owner(**key) == owner.id) {
+            if let Some(queue) = owner.queues.get_or_make(*key, &owner.topics.borrow())
+                && let Some(row) = queue.tier_row()
+            {
+                queue.cq.begin_at(QueueOffset(row.end));
+            }
+        }
+        async {}
+    };
+    shard.run_on_all(continue_own).await;
+}
+
+/// Starts the uploads on a master, and follows them on a slave. Call on shard 0 once the delivery services run.
+pub(crate) fn start(shard: &Rc<Shard>, shard_zero: flume::Sender<Msg>) {
+    let Some(tier) = shard.tier() else {
+        let shard = shard.clone();
+        return drop(
+            spawn_local(async move { retention::first_warning(&shard).await.inspect(|text| warn!("{text}")) }).detach(),
+        );
+    };
+    let epoch = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.first.epoch.max(0) as u32);
+    let address = shard.config().broker_addr(shard.store_host.port());
+    tier.start(
+        if shard.follows() { Role::Slave } else { Role::Master { epoch, address } },
+        Arc::new(ShardZero(shard_zero)),
+    );
+}

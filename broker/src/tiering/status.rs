@@ -1,0 +1,43 @@
+//! The tier's status, for operators and as metrics.
+use super::retention;
+use crate::shard::Shard;
+use std::sync::atomic::Ordering;
+use uringmq_monitor::metrics::{Metrics, names as m};
+use uringmq_proto::body::tier::TierStatus;
+
+fn of_tier(shard: &Shard) -> Option<TierStatus> {
+    let mut status =
+        shard.tier()?.status(shard.marks.min().0, shard.marks.written.load(Ordering::Acquire), shard.now_ms());
+    status.period_ms = shard.config.borrow().tier_period_ms;
+    Some(status)
+}
+
+/// Without a tier, the location is empty, and the only possible problem is a topic that asks for one.
+pub(crate) async fn status(shard: &Shard) -> TierStatus {
+    let mut status = of_tier(shard).unwrap_or_default();
+    status.problem = status.problem.or(retention::first_warning(shard).await);
+    status
+}
+
+pub(crate) fn add_metrics(shard: &Shard, out: &mut Metrics) {
+    let Some(status) = of_tier(shard) else { return };
+    let traffic = status.traffic;
+    for (metric, value) in [
+        (m::TIER_UP, status.problem.is_none().into()),
+        (m::TIER_LAG, status.lag_bytes),
+        (m::TIER_STORED, status.stored_bytes),
+        (m::TIER_FAILURES, traffic.failures),
+        (m::TIER_UPLOADED, traffic.uploaded_bytes),
+        (m::TIER_FETCHED, traffic.fetched_bytes),
+        (m::TIER_SKIPPED, status.skipped_records),
+        (m::TIER_GAPS, status.gap_bytes),
+    ] {
+        out.set(metric, value as f64);
+    }
+    out.set(m::TIER_LAG_AGE, status.lag_ms as f64 / 1000.0);
+    for (kind, count) in
+        [("put", traffic.puts), ("get", traffic.gets), ("list", traffic.lists), ("delete", traffic.deletes)]
+    {
+        out.add(m::TIER_REQUESTS, &[kind], count as f64);
+    }
+}

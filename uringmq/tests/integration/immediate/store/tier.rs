@@ -1,0 +1,59 @@
+//! Probes of the keys for tiered storage.
+use crate::common::{eventually, stays};
+use crate::immediate::Key;
+use crate::tiering::{
+    SEGMENT_BYTES, assert_replays, await_upload, expire_log, fill, log_range, send, start, start_with_clock, status,
+};
+
+probes! { BROKER:
+    reserved_time => "tieredStoreFileReservedTime",
+    period => "tieredStoreGroupCommitTimeout",
+    gaps => "tieredStoreAllowGaps",
+}
+
+fn reserved_time(key: &Key) {
+    let (server, clock, mut client) = start_with_clock(&key.dir(), "");
+    let sent = send(&mut client, "T", 0..5);
+    expire_log(&server);
+    clock.set(10 * 3600).unwrap();
+    assert!(stays(|| client.bounds("T", 0).0 == 0));
+    assert_replays(&mut client, &sent);
+    key.set(&mut client, "9");
+    assert!(eventually(|| client.bounds("T", 0) == (5, 5)));
+}
+
+fn period(key: &Key) {
+    let (_server, mut client) = start(&key.dir(), "tieredStoreGroupCommitTimeout=3600000");
+    assert!(eventually(|| !status(&mut client)["snapshotMs"].is_null()));
+    send(&mut client, "T", 0..5);
+    assert!(stays(|| status(&mut client)["logEnd"] == 0));
+    key.set(&mut client, "100");
+    await_upload(&mut client);
+}
+
+/// A full disk refuses sends rather than delete what is not uploaded, until gaps are allowed.
+fn gaps(key: &Key) {
+    let Some(disk) = key.disk() else { return };
+    let (server, mut client) = start(
+        &key.dir(),
+        &format!("storePathRootDir={}\ncleanFileForciblyEnable=true", disk.0.join("store").display()),
+    );
+    client.create_topic_with("Filler", "1", "+reserve.time=0");
+    let early = send(&mut client, "T", 0..5);
+    fill(&mut client, SEGMENT_BYTES);
+    await_upload(&mut client);
+    // With a file in place of the directory, every request fails.
+    let (tier, aside) = (server.dir.join("tier"), server.dir.join("aside"));
+    std::fs::rename(&tier, &aside).and_then(|()| std::fs::write(&tier, "")).unwrap();
+    let lost = send(&mut client, "T", 5..10);
+    let refusal = (0..1000).map(|_| client.send("Filler", 0, "", &[7; 100_000])).find(|sent| sent.code != 0).unwrap();
+    assert!(refusal.code == 14 && stays(|| log_range(&mut client).start <= lost[0].phy_offset as u64), "{refusal:?}");
+    key.set(&mut client, "true");
+    assert!(eventually(|| client.send("Filler", 0, "", &[7; 100_000]).code == 0
+        && log_range(&mut client).start > lost[4].phy_offset as u64));
+    std::fs::remove_file(&tier).and_then(|()| std::fs::rename(&aside, &tier)).unwrap();
+    assert!(eventually(|| status(&mut client)["gapBytes"].as_u64() > Some(0)));
+    let late = send(&mut client, "T", 10..15);
+    let replayed = client.pull_all("T", 0, 0, 10);
+    assert_eq!(crate::tiering::identities(&replayed), crate::tiering::identities(&[early, late].concat()));
+}

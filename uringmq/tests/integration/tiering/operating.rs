@@ -1,0 +1,65 @@
+//! Settings, `admin tier`, `doctor` and metrics.
+use super::*;
+use crate::common::eventually;
+use crate::operating::Http;
+
+#[test]
+fn status_verification_doctor_and_metrics_show_a_sound_tier() {
+    let (server, mut client) = start("status", "");
+    send(&mut client, "T", 0..100);
+    await_snapshot(&mut client);
+    assert!(eventually(|| admin(&server, "tier status").0));
+    assert!(admin(&server, "tier status").1.contains("tier/DefaultCluster/broker-a"));
+    let report: Value = serde_json::from_str(&admin(&server, "tier verify --json").1).unwrap();
+    let files = ["pack", "snapshot"].iter().flat_map(|folder| objects(&server, folder)).count();
+    assert_eq!((&report[0]["checkedObjects"], &report[0]["badObjects"]), (&files.into(), &0.into()));
+    assert!(
+        admin(&server, "doctor")
+            .1
+            .lines()
+            .any(|line| line.starts_with("ok") && line.contains("tier/DefaultCluster/broker-a"))
+    );
+    let metric = |name| Http::of(&server).metric(name, &[]);
+    assert_eq!([metric("uringmq_tier_up"), metric("uringmq_tier_lag_bytes")], [Some(1.0), Some(0.0)]);
+    assert_eq!(metric("uringmq_tier_stored_bytes"), report[0]["totalBytes"].as_f64());
+}
+
+#[test]
+fn reserve_time_without_a_tier_warns() {
+    let mut server = Server::start("tiering-off", "");
+    let line = format!("updateTopic -b {} -t T -a +reserve.time=24", server.broker);
+    assert!(admin(&server, &line).1.contains("tieredStoreUrl is not set"));
+    server.kill();
+    server.start_stopped();
+    assert!(eventually(|| server.log().matches("reserve.time of topic T has no effect").count() == 2));
+    assert!(eventually(|| admin(&server, "doctor")
+        .1
+        .lines()
+        .any(|line| line.starts_with("warn") && line.contains("reserve.time"))));
+    assert!(admin(&server, "tier status").1.contains("no broker has tiered storage"));
+}
+
+#[test]
+fn a_wrong_location_is_named_without_its_secret() {
+    let mut server = stopped("wrong", "");
+    let settings = server.settings.clone();
+    for (lines, named) in [
+        ("tieredStoreUrl=/mnt/tier", "must be s3://BUCKET/PREFIX"),
+        ("tieredStoreUrl=s3://id:hunter2@bucket/x", "must not hold credentials"),
+        ("tieredStoreUrl=s3://bucket/x?secretKey=hunter2", "takes only the options"),
+        (
+            "tieredStoreUrl=s3://bucket\nobjectStoreEndpoint=127.0.0.1:1\nobjectStoreSecretKey=hunter2",
+            "objectStoreEndpoint",
+        ),
+        ("tieredStoreUrl=file:///proc/tier", "cannot create the directory"),
+    ] {
+        server.settings = format!("{settings}\n{lines}");
+        let refusal = server.refusal();
+        assert!(refusal.contains(named) && !refusal.contains("hunter2"), "{refusal}");
+    }
+    server.settings = format!("{settings}\nobjectStoreSecretKey=hunter2");
+    server.start_stopped();
+    let mut client = server.client();
+    assert!(!String::from_utf8_lossy(&client.ok(26, &[], b"").body).contains("hunter2"));
+    assert_eq!(client.call(25, &[], b"tieredStoreUrl=file:///elsewhere").code, 16);
+}

@@ -1,0 +1,74 @@
+//! A master and its slave share one tier.
+use super::*;
+use crate::common::{Node, Pair, eventually, stays};
+
+fn pair(name: &str) -> Pair {
+    let mut pair =
+        Pair::new(&format!("tiering-{name}"), &format!("{SETTINGS}metricsPromExporterPort=0\ngrpcPort=-1\nTIER"), "");
+    let url = format!("tieredStoreUrl=file://{}", pair.master.dir.with_file_name("tier").display());
+    [&mut pair.master, &mut pair.slave].into_iter().for_each(|node| node.set("TIER", &url));
+    pair
+}
+
+fn promote(slave: &mut Node) -> Client {
+    slave.kill();
+    slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER");
+    slave.start();
+    slave.client()
+}
+
+#[test]
+fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
+    let mut pair = pair("new-slave");
+    pair.master.start();
+    let mut master = pair.master.client();
+    let mut sent = send(&mut master, "Idle", 0..50);
+    expire_log_of(&mut master, &mut pair.master.client());
+    pair.slave.start();
+    let mut slave = pair.slave.client();
+    assert!(eventually(
+        || slave.bounds("Idle", 0) == (0, 50) && log_range(&mut slave).end == log_range(&mut master).end
+    ));
+    assert_replays(&mut slave, &sent);
+    await_upload(&mut master);
+    assert_eq!((&status(&mut slave)["traffic"]["puts"], &status(&mut slave)["isWriter"]), (&0.into(), &false.into()));
+    pair.master.kill();
+    // Without its files, only the tier tells where the queue ends.
+    pair.slave.kill();
+    let _ = std::fs::remove_dir_all(pair.slave.store().join("consumequeue/Idle")); // it may have none yet
+    let mut promoted = promote(&mut pair.slave);
+    sent.extend(send(&mut promoted, "Idle", 50..60));
+    assert_eq!(sent[50].queue_offset, 50);
+    expire_log_of(&mut promoted, &mut pair.slave.client());
+    assert_replays(&mut promoted, &sent);
+}
+
+#[test]
+fn uploads_wait_for_a_slave_in_sync_and_a_rewind_follows_an_unclean_promotion() {
+    let mut pair = pair("unclean");
+    pair.master.start();
+    pair.slave.start();
+    let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
+    let mut sent = send(&mut master, "T", 0..10);
+    assert!(eventually(|| slave.bounds("T", 0).1 == 10));
+    await_upload(&mut master);
+    pair.slave.signal("STOP");
+    let lost = send(&mut master, "T", 100..120);
+    assert!(stays(|| status(&mut master)["logEnd"].as_i64().unwrap() <= lost[0].phy_offset));
+    pair.slave.kill();
+    await_upload(&mut master);
+    pair.master.kill();
+    let mut promoted = promote(&mut pair.slave);
+    sent.extend(send(&mut promoted, "T", 10..15));
+    assert!(eventually(|| status(&mut promoted)["problem"].as_str().is_some_and(|text| text.contains("tier rewind"))));
+    assert_replays(&mut promoted, &sent);
+    let rewind = || {
+        uringmq()
+            .args(["admin", "tier", "rewind", "-b", "broker-a", "-n", &pair.namesrv.addr.to_string()])
+            .output()
+            .unwrap()
+    };
+    assert!(eventually(|| rewind().status.success()), "{:?}", rewind());
+    expire_log_of(&mut promoted, &mut pair.slave.client());
+    assert_replays(&mut promoted, &sent);
+}

@@ -1,0 +1,202 @@
+//! Consumers and queries find messages that only the tier has.
+use super::*;
+use crate::common::{Pop, Pull, eventually, stays};
+use crate::faults::retry::send_back;
+use crate::operating::Http;
+
+fn numbers(messages: &[Message]) -> Vec<i64> {
+    messages.iter().map(|message| String::from_utf8_lossy(&message.body).parse().unwrap()).collect()
+}
+
+#[test]
+fn pulls_replay_the_history_into_the_local_log_also_after_a_kill() {
+    let (mut server, mut client) = start("pulls", "");
+    let mut sent = send(&mut client, "T", 0..300);
+    expire_log(&server);
+    sent.extend(send(&mut client, "T", 300..320));
+    for _ in 0..2 {
+        assert_eq!(client.bounds("T", 0), (0, 320));
+        assert_replays(&mut client, &sent);
+        assert_replays(&mut client, &sent[299..]);
+        // A group without an offset starts as if there were no history.
+        assert!(eventually(|| client.committed("new", "T", 0).is_none()));
+        server.kill();
+        server.start_stopped();
+        client = server.client();
+    }
+    assert_eq!(numbers(&client.pull(&Pull { count: 3, ..Pull::at("T", 0, 10).of("odd") }).messages), [11, 13, 15]);
+    assert_eq!(numbers(&client.pull(&Pull::at("T", 0, 0).sql("n > 40 AND n < 43")).messages), [41, 42]);
+}
+
+#[test]
+fn a_consumer_misses_and_repeats_nothing_while_retention_overtakes_it() {
+    let (server, mut client) = start("overtaken", "commitLogBytesMax=2097152");
+    client.create_topic("T", 1);
+    let mut producer = server.client();
+    let sending = std::thread::spawn(move || {
+        (0..3000).for_each(|number| drop(producer.sent("T", 0, "", format!("{number:<8000}").as_bytes())));
+    });
+    let mut next = 0;
+    while next < 3000 {
+        // Stay near the start of the local log, where messages are being deleted.
+        let (pulled, log) = (client.pull(&Pull { count: 5, ..Pull::at("T", 0, next) }), log_range(&mut client));
+        assert_eq!((pulled.code, pulled.min), (0, 0), "{}", pulled.remark);
+        if pulled.messages[0].phy_offset as u64 > log.start + SEGMENT_BYTES && !sending.is_finished() {
+            continue;
+        }
+        for message in pulled.messages {
+            assert_eq!(String::from_utf8_lossy(&message.body).trim(), next.to_string());
+            next += 1;
+        }
+    }
+    sending.join().unwrap();
+    assert!(eventually(|| log_range(&mut client).start > 0));
+}
+
+#[test]
+fn a_tiered_message_is_sent_back_retried_and_dead_lettered() {
+    let (server, mut client) = start("send-back", "");
+    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    let sent = send(&mut client, "T", 0..3);
+    expire_log(&server);
+    send_back(&mut client, &sent[1], "g", "1", "16");
+    send_back(&mut client, &sent[2], "g", "-1", "16");
+    assert_eq!(
+        [numbers(&client.pull_all("%RETRY%g", 0, 0, 1)), numbers(&client.pull_all("%DLQ%g", 0, 0, 1))],
+        [[1], [2]]
+    );
+    expire_log(&server);
+    assert_eq!(numbers(&client.pull_all("%DLQ%g", 0, 0, 1)), [2]);
+}
+
+#[test]
+fn pops_read_the_history_and_retry_what_is_not_acknowledged() {
+    let (server, mut client) = start("pops", "");
+    send(&mut client, "T", 0..100);
+    expire_log(&server);
+    let pop = Pop { invisible_ms: 5000, ..Pop::of("T", "g") };
+    let mut popped = client.pop_all(&pop, 100);
+    assert_eq!(Vec::from_iter(popped.iter().map(|one| one.offset)), Vec::from_iter(0..100));
+    popped.remove(7);
+    client.batch_ack("g", &popped);
+    let again = client.pop_all(&pop, 1).remove(0);
+    assert_eq!((again.body().as_str(), again.message.reconsume_times), ("7", 1));
+}
+
+#[test]
+fn queries_by_time_key_and_id_reach_into_the_tier() {
+    let (server, clock, mut client) = start_with_clock("queries", "");
+    let mut sent = Vec::new();
+    for part in 0..4 {
+        clock.set(part * 5 * 3600).unwrap();
+        sent.extend(send(&mut client, "T", part * 20..part * 20 + 20));
+        if part < 3 {
+            expire_log(&server);
+        }
+    }
+    for ms in [0, 19, 20, 45, 59, 60, 79]
+        .into_iter()
+        .flat_map(|index| [-1, 0, 1].map(|off| sent[index].store_timestamp_ms + off))
+    {
+        let count = |holds: &dyn Fn(i64) -> bool| sent.iter().filter(|m| holds(m.store_timestamp_ms)).count() as i64;
+        assert_eq!(client.search("T", 0, ms, "LOWER"), count(&|stored| stored < ms), "{ms}");
+        assert_eq!(client.search("T", 0, ms, "UPPER"), (count(&|stored| stored <= ms) - 1).max(0), "{ms}");
+    }
+    let earliest = client.ok(32, &[("topic", "T"), ("queueId", "0")], b"");
+    assert_eq!(earliest.get("timestamp"), Some(&*sent[0].store_timestamp_ms.to_string()));
+    assert_eq!(numbers(&client.query("T", "k3", &[]).1), [3, 13, 23, 33, 43, 53, 63, 73]);
+    assert_eq!(numbers(&client.query("T", "k3", &[("maxNum", "3")]).1), [53, 63, 73]);
+    assert_eq!(
+        numbers(&client.query("T", "k3", &[("endTimestamp", &sent[19].store_timestamp_ms.to_string())]).1),
+        [3, 13]
+    );
+    assert_eq!(numbers(&client.query("T", "id25", &[("_UNIQUE_KEY_QUERY", "true")]).1), [25]);
+    assert_eq!(client.query("T", "nothing", &[]).0, 22);
+    let mut view = |phy: i64| client.call(33, &[("topic", "T"), ("offset", &phy.to_string())], b"");
+    assert_eq!(identities(&Message::all(&view(sent[5].phy_offset).body)), identities(&sent[5..6]));
+    assert_eq!(view(sent[5].phy_offset + 1).code, 1);
+}
+
+#[test]
+fn a_batch_queue_is_replayed_from_within_a_batch() {
+    let (server, mut client) = start("batches", "");
+    client.create_batch_topic("B", "1");
+    (0..4).for_each(|batch| _ = client.send_inner_batch("B", 0, &format!("key{batch}"), 5));
+    let local = client.pull(&Pull::at("B", 0, 7)).messages;
+    expire_log(&server);
+    let replayed = client.pull(&Pull::at("B", 0, 7));
+    assert_eq!((identities(&replayed.messages), replayed.next, replayed.min), (identities(&local), 20, 0));
+}
+
+#[test]
+fn topics_expire_separately_and_the_bucket_shrinks() {
+    let (server, clock, mut client) = start_with_clock("expiry", "");
+    [("Day", 24), ("Year", 8760), ("Local", 0), ("Filler", 0)].into_iter().for_each(|(topic, hours)| {
+        client.create_topic_with(topic, "1", &format!("+reserve.time={hours}"));
+    });
+    let (day, year, _) =
+        (send(&mut client, "Day", 0..2000), send(&mut client, "Year", 0..10), send(&mut client, "Local", 0..10));
+    expire_log(&server);
+    assert!(eventually(|| client.bounds("Local", 0) == (10, 10)));
+    assert_replays(&mut client, &day);
+    let bytes =
+        || objects(&server, "pack").iter().filter_map(|pack| pack.metadata().ok()).map(|of| of.len()).sum::<u64>();
+    let before = bytes();
+    clock.set(25 * 3600).unwrap();
+    assert!(eventually(|| client.bounds("Day", 0) == (2000, 2000) && bytes() < before / 10), "{} of {before}", bytes());
+    let moved = client.pull(&Pull::at("Day", 0, 0));
+    assert_eq!((moved.code, moved.next), (21, 2000));
+    assert_replays(&mut client, &year);
+    assert_eq!(client.sent("Day", 0, "", b"next").queue_offset, 2000);
+}
+
+#[test]
+fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
+    let (server, mut client) = start("deletion", "");
+    client.create_topic_with("Filler", "1", "+reserve.time=0");
+    let old = send(&mut client, "T", 0..50);
+    expire_log(&server);
+    client.delete_topic("T");
+    client.create_topic("T", 1);
+    assert_eq!((client.bounds("T", 0), client.query("T", "k1", &[]).0), ((0, 0), 22));
+    assert_eq!(client.call(33, &[("topic", "T"), ("offset", &old[0].phy_offset.to_string())], b"").code, 1);
+    assert!(eventually(|| objects(&server, "pack").is_empty()), "{:?}", objects(&server, "pack"));
+    let new = send(&mut client, "T", 100..110);
+    expire_log(&server);
+    assert_replays(&mut client, &new);
+    assert_eq!(client.bounds("T", 0), (0, 10));
+}
+
+#[test]
+fn messages_that_the_tier_has_do_not_count_as_lost_and_a_scrape_does_not_read_them() {
+    let (server, mut client) = start("lag", "");
+    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    send(&mut client, "T", 0..50);
+    client.commit("g", "T", 0, 10);
+    expire_log(&server);
+    let (http, gets) = (Http::of(&server), status(&mut client)["traffic"]["gets"].clone());
+    assert!(eventually(|| http.metric("rocketmq_consumer_lag_messages", &[("topic", "T")]) == Some(40.0)));
+    assert!(stays(|| status(&mut client)["traffic"]["gets"] == gets));
+    assert!(!server.log().contains("unconsumed"), "{}", server.log());
+}
+
+#[test]
+fn a_missing_pack_is_named_and_moves_no_offset() {
+    let (mut server, mut client) = start("missing", "");
+    client.create_topic_with("Filler", "1", "+reserve.time=0");
+    send(&mut client, "T", 0..1);
+    await_upload(&mut client);
+    let (pack, later) = (objects(&server, "pack").remove(0), send(&mut client, "T", 1..5));
+    expire_log(&server);
+    server.kill();
+    std::fs::remove_file(&pack).unwrap();
+    server.start_stopped();
+    let (mut client, name) = (server.client(), pack.file_name().unwrap().to_str().unwrap());
+    let (pulled, popped) =
+        (client.call(11, &pull_header("T"), b""), client.pop(&Pop { queue: 0, ..Pop::of("T", "g") }));
+    assert!(pulled.code == 1 && pulled.remark.as_ref().unwrap().contains(name), "{:?}", pulled.remark);
+    assert!(popped.remark.contains(name) && client.stored_offset("g", "T", 0) == Some(0), "{popped:?}");
+    assert_replays(&mut client, &later);
+    let (is_sound, report) = admin(&server, "tier verify");
+    assert!(!is_sound && report.contains(name), "{report}");
+}

@@ -1,0 +1,209 @@
+//! `uringmq store restore` brings a broker back after its store is lost.
+use super::*;
+use crate::common::halves::{COMMIT, end, join, next_check, send_half};
+use crate::common::state::bodies;
+use crate::common::{Pop, eventually, now_ms, send_ext, stays};
+
+fn send_timer(client: &mut Client, topic: &str, key: &str, due_ms: i64) -> String {
+    let text = props(&[("UNIQ_KEY", key), ("TIMER_DELIVER_MS", &due_ms.to_string())]);
+    client.ok(310, &send_ext(topic, "0", &text, "0"), key.as_bytes()).get("recallHandle").unwrap().to_owned()
+}
+
+#[test]
+fn messages_topics_groups_and_offsets_come_back_twice() {
+    let (mut server, mut client) = start("restore", "");
+    client.create_topic_with("T", "3", "+reserve.time=8760");
+    client.create_topic_with("Local", "1", "+reserve.time=0");
+    client.ok(200, &[], br#"{"groupName":"g","retryMaxTimes":3}"#);
+    let mut sent = send(&mut client, "T", 0..100);
+    expire_log(&server);
+    send(&mut client, "Local", 0..5);
+    for round in 1..=2 {
+        sent.extend(send(&mut client, "T", round * 100..round * 100 + 100));
+        client.commit("g", "T", 0, round * 40);
+        await_snapshot(&mut client);
+        assert!(lose_and_restore(&mut server).contains("messages: "));
+        client = server.client();
+        assert_replays(&mut client, &sent);
+        assert_eq!((client.stored_offset("g", "T", 0), client.bounds("Local", 0)), (Some(round * 40), (5, 5)));
+        let config =
+            |client: &mut Client, code, ext| String::from_utf8(client.ok(code, &[ext], b"").body.to_vec()).unwrap();
+        assert!(config(&mut client, 351, ("topic", "T")).contains(r#""reserve.time":"8760""#));
+        assert!(config(&mut client, 352, ("group", "g")).contains(r#""retryMaxTimes":3"#));
+        assert!(log_range(&mut client).start >= (round as u64) << 40);
+        assert_eq!(client.query("T", "id7", &[]).1.len(), 1);
+    }
+    assert!(server.stop().success());
+    assert!(
+        uringmq()
+            .args(["store", "check", "-c"])
+            .arg(server.conf_path())
+            .arg(server.store())
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+#[test]
+fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
+    let (mut server, clock, mut client) =
+        start_with_clock("restore-waiting", "transactionTimeOut=1800000\ntransactionCheckInterval=100");
+    ["T", "Gone", "Done"].into_iter().for_each(|topic| client.create_topic(topic, 1));
+    let due_ms = now_ms() + 3_600_000;
+    send_timer(&mut client, "T", "carried", due_ms);
+    expire_log(&server);
+    send_timer(&mut client, "T", "timer", due_ms + 1);
+    let recalled = send_timer(&mut client, "T", "recalled", due_ms + 2);
+    client.ok(370, &[("producerGroup", "p"), ("topic", "T"), ("recallHandle", &recalled)], b"");
+    client.sent("T", 0, &props(&[("DELAY", "2")]), b"delayed");
+    send_half(&mut client, "T", 0, "p", "open", &[]);
+    // The topic of these is deleted and created again.
+    send_timer(&mut client, "Gone", "orphan", due_ms);
+    client.sent("Gone", 0, &props(&[("DELAY", "2")]), b"orphan");
+    send_half(&mut client, "Gone", 0, "p", "orphan", &[]);
+    client.delete_topic("Gone");
+    client.create_topic("Gone", 1);
+    let committed = send_half(&mut client, "Done", 0, "p", "committed", &[]);
+    end(&mut client, "p", &committed, COMMIT);
+    send_timer(&mut client, "Done", "early", now_ms() + 100);
+    client.sent("Done", 0, &props(&[("DELAY", "1")]), b"soon");
+    client.pull_all("Done", 0, 0, 3);
+    // The progress of timers and the op messages follow within seconds.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    until("a snapshot has that progress", || {
+        await_snapshot(&mut client);
+        let copy = server.dir.join("copy");
+        let _ = std::fs::remove_dir_all(&copy); // from the last attempt
+        assert!(
+            std::process::Command::new("cp").arg("-r").args([server.dir.join("tier"), copy.clone()]).status().is_ok()
+        );
+        let trial = uringmq()
+            .args(["store", "restore", "--force", "-c"])
+            .arg(server.conf_path())
+            .arg(copy.join("store"))
+            .env("URINGMQ_TIERED_STORE_URL", format!("file://{}", copy.display()))
+            .output()
+            .unwrap();
+        String::from_utf8_lossy(&trial.stdout).contains("4 timers, 1 delayed").then_some(())
+    });
+    lose_and_restore(&mut server);
+    let (mut client, mut producer) = (server.client(), server.client());
+    join(&mut producer, "p");
+    clock.set(3700).unwrap();
+    let (half, message) = next_check(&mut producer);
+    assert_eq!(message.prop("REAL_TOPIC"), Some("T"));
+    end(&mut producer, "p", &half, COMMIT);
+    client.pull_all("T", 0, 0, 4);
+    assert!(stays(|| [("T", 4), ("Gone", 0), ("Done", 3)]
+        .iter()
+        .all(|(topic, count)| client.bounds(topic, 0).1 == *count)));
+    let mut delivered = bodies(&mut client, "T");
+    delivered.sort();
+    assert_eq!(delivered, ["carried", "delayed", "open", "timer"]);
+}
+
+#[test]
+fn popped_messages_that_were_not_acknowledged_return() {
+    let (mut server, clock, mut client) = start_with_clock("restore-pops", "");
+    send(&mut client, "T", 0..6);
+    // The checkpoint of the first pop is in the revive topic, and that of the second is a timer.
+    for invisible_ms in [100_000, 1_000_000] {
+        let popped = client.pop_all(&Pop { count: 3, invisible_ms, ..Pop::of("T", "g") }, 3);
+        popped[1..].iter().for_each(|one| client.acked("g", one));
+    }
+    await_snapshot(&mut client);
+    lose_and_restore(&mut server);
+    clock.set(1100).unwrap();
+    let mut client = server.client();
+    let mut again = Vec::new();
+    until("both return", || {
+        again.extend(client.pop(&Pop::of("T", "g")).messages.iter().map(|one| one.body()));
+        (again.len() >= 2).then_some(())
+    });
+    again.sort();
+    assert_eq!(again, ["0", "3"]);
+    assert!(stays(|| client.pop(&Pop::of("T", "g")).messages.is_empty()));
+}
+
+#[test]
+fn a_compaction_topic_comes_back_compacted() {
+    let (mut server, mut client) = start("restore-compacted", "");
+    client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
+    send(&mut client, "C", 0..30);
+    expire_log(&server);
+    assert!(eventually(|| client.pull(&crate::common::Pull::at("C", 0, 0)).messages.len() == 10));
+    send(&mut client, "C", 30..32);
+    await_snapshot(&mut client);
+    lose_and_restore(&mut server);
+    let mut client = server.client();
+    let offsets = Vec::from_iter(client.pull_all("C", 0, 0, 12).iter().map(|message| message.queue_offset));
+    assert_eq!((offsets, send(&mut client, "C", 32..33)[0].queue_offset), (Vec::from_iter(20..32), 32));
+}
+
+#[test]
+fn a_restore_refuses_what_would_do_harm_and_an_empty_master_names_it() {
+    let (mut server, mut client) = start("restore-refusals", "");
+    let sent = send(&mut client, "T", 0..5);
+    await_snapshot(&mut client);
+    let refusal = |server: &Server, store: &Path| {
+        let output = uringmq().args(["store", "restore", "-c"]).arg(server.conf_path()).arg(store).output().unwrap();
+        assert_eq!(output.status.code(), Some(2));
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(refusal(&server, &server.store()).contains("is not empty"));
+    assert!(refusal(&server, &server.dir.join("other")).contains("--force"));
+    server.kill();
+    std::fs::remove_dir_all(server.store()).unwrap();
+    assert!(server.refusal().contains("uringmq store restore"));
+    // An interrupted restore leaves this marker.
+    std::fs::write(server.store().join("restoring"), "").unwrap();
+    assert!(server.refusal().contains("has not finished"));
+    std::fs::remove_dir_all(server.store()).unwrap();
+    let (snapshot, aside) = (objects(&server, "snapshot").remove(0), server.dir.join("aside"));
+    std::fs::rename(&snapshot, &aside).unwrap();
+    assert!(refusal(&server, &server.store()).contains("is missing"));
+    std::fs::rename(&aside, &snapshot).unwrap();
+    assert!(try_restore(&server, &[]).status.success());
+    server.start_stopped();
+    assert_replays(&mut server.client(), &sent);
+}
+
+/// `TIER_FIXTURE_OUTPUT` names a file that gets what this build writes.
+#[test]
+fn tier_format_1_is_restored_and_read() {
+    const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tier-format-1.tar.gz");
+    let tar = |dir: &Path, words: &[&str]| {
+        assert!(std::process::Command::new("tar").current_dir(dir).args(words).status().unwrap().success())
+    };
+    if let Ok(output) = std::env::var("TIER_FIXTURE_OUTPUT") {
+        let (server, clock, mut client) = start_with_clock("fixture-writer", "tieredStoreGroupCommitTimeout=1000");
+        client.create_topic_with("T", "1", "+reserve.time=4000000");
+        client.create_topic_with("Filler", "1", "+reserve.time=0");
+        client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
+        let _ = (send(&mut client, "T", 0..30), send(&mut client, "C", 0..10));
+        expire_log(&server);
+        clock.set(5 * 3600).unwrap();
+        assert!(eventually(|| !objects(&server, "summary").is_empty()));
+        send(&mut client, "T", 30..40);
+        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.commit("g", "T", 0, 12);
+        client.sent("Later", 0, &props(&[("DELAY", "2")]), b"delayed");
+        await_snapshot(&mut client);
+        tar(&server.dir, &["--owner=0", "--group=0", "-czf", &output, "tier"]);
+    }
+    let (mut server, clock, _) = start_with_clock("fixture", "");
+    server.kill();
+    std::fs::remove_dir_all(server.dir.join("tier")).unwrap();
+    tar(&server.dir, &["-xzf", FIXTURE]);
+    clock.set(7 * 3600).unwrap();
+    lose_and_restore(&mut server);
+    let mut client = server.client();
+    let replayed = client.pull_all("T", 0, 0, 40);
+    assert!(replayed.iter().enumerate().all(|(number, message)| message.body == number.to_string().as_bytes()));
+    assert_eq!((client.query("T", "k1", &[]).1.len(), client.stored_offset("g", "T", 0)), (4, Some(12)));
+    assert_eq!(
+        (client.pull_all("C", 0, 0, 10).len(), &*client.pull_all("Later", 0, 0, 1)[0].body),
+        (10, &b"delayed"[..])
+    );
+}

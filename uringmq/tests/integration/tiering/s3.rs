@@ -1,0 +1,145 @@
+//! The tier on a real MinIO. `./test.sh s3` runs these tests in a network namespace that has only loopback, so that no
+//! request can reach another host.
+use super::*;
+use crate::common::{Pop, Running, eventually, free_port, stays};
+use crate::operating::Http;
+use nix::sys::signal::Signal;
+use std::process::Command;
+
+const SECRET: &str = "testsecret";
+
+struct Minio {
+    process: Running,
+    port: u16,
+}
+
+impl Minio {
+    /// Starts a server with the bucket `history`.
+    fn start(dir: &Path) -> Self {
+        let devices = std::fs::read_to_string("/proc/self/net/dev").unwrap();
+        let names = devices.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));
+        let is_up = |name: &&str| {
+            !Command::new("ip").args(["link", "show", "up", "dev", name]).output().unwrap().stdout.is_empty()
+        };
+        assert_eq!(Vec::from_iter(names.filter(is_up)), ["lo"], "run this test with ./test.sh s3");
+        std::fs::create_dir_all(dir.join("minio/history")).unwrap();
+        let (port, mut command) = (free_port(), Command::new(std::env::var("MINIO").unwrap()));
+        command.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}"), "--certs-dir"]);
+        command
+            .args([dir.join("certs"), dir.join("minio")])
+            .envs([("MINIO_ROOT_USER", "test"), ("MINIO_ROOT_PASSWORD", SECRET)]);
+        command.envs(["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"].map(|name| (name, "off")));
+        Minio { process: Running::spawn(&mut command, &dir.join("minio.log")), port }
+    }
+
+    fn settings(&self) -> String {
+        format!(
+            "tieredStoreUrl=s3://history/mq?region=us-east-1\nobjectStoreEndpoint=http://127.0.0.1:{}\n\
+             objectStoreAccessKey=test\nobjectStoreSecretKey={SECRET}\n",
+            self.port
+        )
+    }
+}
+
+fn stopped_on_s3(name: &str) -> (Server, Minio) {
+    let mut server = stopped(name, "");
+    let minio = Minio::start(&server.dir);
+    server.settings += &minio.settings();
+    (server, minio)
+}
+
+#[test]
+#[ignore = "needs MinIO and a network namespace"]
+fn history_is_replayed_verified_and_restored() {
+    let (mut server, _minio) = stopped_on_s3("s3-restore");
+    server.start_stopped();
+    let sent = send(&mut server.client(), "T", 0..500);
+    expire_log(&server);
+    assert_replays(&mut server.client(), &sent);
+    await_snapshot(&mut server.client());
+    assert!(admin(&server, "tier verify").0);
+    lose_and_restore(&mut server);
+    assert_replays(&mut server.client(), &sent);
+    assert!(!server.log().contains(SECRET));
+}
+
+#[test]
+#[ignore = "needs MinIO and a network namespace"]
+fn a_wrong_bucket_or_credential_is_named() {
+    let (mut server, _minio) = stopped_on_s3("s3-wrong");
+    let settings = server.settings.clone();
+    server.through = ["env", "-u", "AWS_ACCESS_KEY_ID", "-u", "AWS_SECRET_ACCESS_KEY"].map(str::to_owned).into();
+    for (line, named) in [
+        ("tieredStoreUrl=s3://other/mq", "the bucket of tieredStoreUrl does not exist"),
+        ("objectStoreAccessKey=nobody", "does not know objectStoreAccessKey"),
+        ("objectStoreSecretKey=hunter2hunter2", "objectStoreSecretKey does not belong"),
+        ("objectStoreAccessKey=\nobjectStoreSecretKey=", "credentials=instance"),
+    ] {
+        server.settings = format!("{settings}{line}");
+        let refusal = server.refusal();
+        assert!(refusal.contains(named) && !refusal.contains("hunter2") && !refusal.contains(SECRET), "{refusal}");
+    }
+}
+
+#[test]
+#[ignore = "needs MinIO and a network namespace"]
+fn a_store_that_has_never_read_the_manifest_waits_for_the_bucket() {
+    let (mut server, minio) = stopped_on_s3("s3-first");
+    minio.process.signal(Signal::SIGSTOP);
+    let log = server.dir.join("log");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let text = || std::fs::read_to_string(&log).unwrap_or_default();
+            let has_waited = eventually(|| text().contains("has never read the tier's manifest"));
+            let has_served = text().contains("accepting requests");
+            minio.process.signal(Signal::SIGCONT);
+            assert!(has_waited && !has_served, "{}", text());
+        });
+        server.start_stopped();
+    });
+    server.check_healthy("the wait");
+}
+
+#[test]
+#[ignore = "needs MinIO and a network namespace"]
+fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
+    let (mut server, minio) = stopped_on_s3("s3-outage");
+    server.start_stopped();
+    let mut client = server.client();
+    let mut sent = send(&mut client, "T", 0..50);
+    expire_log(&server);
+    client.pop_all(&Pop { count: 1, queue: 0, invisible_ms: 5000, ..Pop::of("T", "slow") }, 1);
+    minio.process.signal(Signal::SIGSTOP);
+    server.kill();
+    server.start_stopped();
+    let (mut client, mut searcher) = (server.client(), server.client());
+    let log = log_range(&mut client);
+    client.ok(25, &[], b"commitLogBytesMax=2097152");
+    sent.extend(send(&mut client, "T", 50..60));
+    // More searches and pulls than there are permits for local reads wait, while sends and local pulls go on.
+    let search = [("topic", "T"), ("queueId", "0"), ("timestamp", "1")];
+    let waiting = Vec::from_iter(
+        (0..100).flat_map(|_| [searcher.ask(29, 0, &search, b""), searcher.ask(11, 0, &pull_header("T"), b"")]),
+    );
+    fill(&mut client, 4 * SEGMENT_BYTES);
+    assert_replays(&mut client, &sent[50..]);
+    (0..waiting.len()).for_each(|_| assert_eq!(searcher.receive().unwrap().code, 2));
+    assert_eq!(
+        (client.pop(&Pop { queue: 0, ..Pop::of("T", "g") }).code, client.stored_offset("g", "T", 0)),
+        (2, Some(0))
+    );
+    let (code, _) = client.query("T", "id3", &[]);
+    assert_eq!((code, client.query("T", "k3", &[]).1.len(), client.bounds("T", 0)), (2, 1, (0, 60)));
+    // The checkpoint of the group `slow` is due first, and waits for the bucket.
+    send(&mut client, "Local", 0..1);
+    let local = Pop { invisible_ms: 5000, ..Pop::of("Local", "g") };
+    (0..2).for_each(|_| drop(client.pop_all(&local, 1)));
+    assert!(stays(|| log_range(&mut client).start <= log.end));
+    assert!(eventually(|| Http::of(&server).metric("uringmq_tier_up", &[]) == Some(0.0)));
+    let (is_well, report) = admin(&server, "doctor");
+    assert!(!is_well && report.contains("the tier is unavailable"), "{report}");
+    minio.process.signal(Signal::SIGCONT);
+    assert!(eventually(|| log_range(&mut client).start > log.end && client.call(11, &pull_header("T"), b"").code == 0));
+    assert_replays(&mut client, &sent);
+    assert_eq!(client.pull_all("%RETRY%slow_T", 0, 0, 1)[0].body, b"0");
+}
