@@ -133,9 +133,9 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/eslint-9.39.1
   [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
-  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability} bench-harness/interop/{grpc,availability}/*.sh deploy/build-deb deploy/debian/* \
-    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python} scripts \
-    && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts \
+  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability,tiering} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
+    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python,tiering} scripts \
+    && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/tiering \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
     && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
 }
@@ -349,6 +349,8 @@ run_stage() {
     cluster-100) stage cluster-100 cluster_100 ;;
     cluster-upgrade) stage cluster-upgrade cluster_upgrade 42f71ec ;;
     availability) stage availability bench-harness/interop/run-availability ;;
+    s3) stage s3 bench-harness/interop/run-tiering requests ;;
+    tiering) stage tiering bench-harness/interop/run-tiering faults ;;
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
@@ -356,7 +358,7 @@ run_stage() {
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability tiering differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -366,10 +368,10 @@ run_stage() {
 # One by one: the compiler takes every core, and the Java example has the default of 3 s for its first send.
 FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 # Each list has its longest stages first.
-QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short campaign-short)
+QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short s3 campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger chaos kill kill-sync)
+FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger s3 chaos kill kill-sync)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
@@ -394,6 +396,7 @@ case ${1:-} in
     run_stage differential
     # Alone: the clients keep their timeouts of 3 s.
     run_stage availability
+    run_stage tiering
     ;;
   *)
     choose_backend >"$LOGS/backend.log"

@@ -22,6 +22,8 @@ needs_of() {
     deb) echo root ip dpkg-shlibdeps lintian systemd-analyze /usr/bin/python3 ;;
     readme*) echo "$clients ip namespaces" ;;
     availability) echo "$clients ip mkfs.ext4" ;;
+    s3) echo python3 ip namespaces minio ;;
+    tiering) echo "$clients ip namespaces minio" ;;
     install) echo "$clients git" ;;
     interop | interop-short | interop-3 | security*) echo "$clients go" ;;
     grpc | grpc-apache) echo "$clients npm" ;;
@@ -74,6 +76,8 @@ has() {
     chromium) command -v "${CHROMIUM:-chromium}" ;;
     # run-operations unpacks it from Debian's package into its cache.
     promtool) command -v promtool || [ -x "$CACHE/promtool" ] || apt-cache show prometheus ;;
+    # run-tiering installs it from conda-forge into its cache.
+    minio) [ -x "${MINIO:-$CACHE/minio/bin/minio}" ] || command -v micromamba || command -v mamba || command -v conda ;;
     *) command -v "$1" ;;
   esac >/dev/null 2>&1 </dev/null
 }
@@ -90,6 +94,7 @@ can_run() {
       venv) need="Python's venv" ;;
       rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;
       jdk) need='JDK 17' ;;
+      minio) need='micromamba, mamba or conda to install MinIO, or its path in MINIO' ;;
     esac
     missing+=${missing:+, }$need
   done

@@ -3,6 +3,7 @@
 //!
 //! Everything runs on one executor. Responses are handled as they are read. In a closed loop, the responses from one
 //! socket read are replaced with new requests in one write, before the next connection's requests are built.
+mod bodies;
 pub(crate) mod e2e;
 #[cfg(test)]
 pub(crate) mod fake;
@@ -61,6 +62,8 @@ pub(crate) struct Plan {
     pub(crate) kind: Kind,
     pub(crate) queues: u32,
     pub(crate) size: usize,
+    /// Whether bodies are JSON text with random values, instead of one repeated byte.
+    pub(crate) has_json_bodies: bool,
     /// Messages in a request.
     pub(crate) batch: u32,
     pub(crate) pace: Pace,
@@ -93,6 +96,7 @@ struct MessageBuffers {
     keys: UniqKeys,
     properties: String,
     body: Vec<u8>,
+    json: Option<bodies::JsonBodies>,
     batch: Vec<u8>,
     /// A request counter, hashed to pick a random topic.
     turn: u64,
@@ -105,6 +109,7 @@ impl Load {
             keys: UniqKeys::new(IpAddr::V4(Ipv4Addr::LOCALHOST), std::process::id(), maker),
             properties: String::new(),
             body: vec![b'x'; plan.size],
+            json: plan.has_json_bodies.then(|| bodies::JsonBodies::new(plan.size)),
             batch: Vec::new(),
             turn: u64::from(maker),
         };
@@ -359,6 +364,9 @@ impl Lane {
         making.batch.clear();
         let now_ms = crate::support::peer::now_ms();
         for _ in 0..load.plan.batch {
+            if let Some(json) = &mut making.json {
+                json.fill(&mut making.body);
+            }
             making.properties.clear();
             let key = making.keys.next(now_ms);
             for (name, value) in [(prop::UNIQ_KEY, &key[..]), (prop::WAIT, "true"), (prop::TAGS, "TagA")] {

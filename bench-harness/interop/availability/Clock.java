@@ -7,7 +7,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.TimeoutException;
 
 /** Monotonic time in seconds, and bounded waits. */
-final class Clock {
+public final class Clock {
     private static final int READY_SECONDS = Integer.parseInt(System.getenv().getOrDefault("READY_SECONDS", "180"));
     private static final long ORIGIN_NANOS = System.nanoTime();
     private static final Instant ORIGIN = Instant.now();
@@ -26,17 +26,17 @@ final class Clock {
     private Clock() {
     }
 
-    static double now() {
+    public static double now() {
         return (System.nanoTime() - ORIGIN_NANOS) / 1e9;
     }
 
     /** Prints a line with the time of day in UTC, for comparison with the servers' logs. */
-    static void log(double time, String text) {
+    public static void log(double time, String text) {
         System.out.println("      " + FORMAT.format(ORIGIN.plusNanos((long) (time * 1e9))) + " " + text);
     }
 
     /** Polls the condition. An exception counts as false; an {@link AssertionError} ends the wait. */
-    static void await(String what, int seconds, Callable<Boolean> condition) throws InterruptedException, TimeoutException {
+    public static void await(String what, int seconds, Callable<Boolean> condition) throws InterruptedException, TimeoutException {
         String reason = "";
         for (double deadline = now() + seconds; now() < deadline; Thread.sleep(50)) {
             try {
@@ -51,7 +51,7 @@ final class Clock {
         throw new TimeoutException("not within " + seconds + " s: " + what + reason);
     }
 
-    static void await(String what, Callable<Boolean> condition) throws InterruptedException, TimeoutException {
+    public static void await(String what, Callable<Boolean> condition) throws InterruptedException, TimeoutException {
         await(what, READY_SECONDS, condition);
     }
 

@@ -9,21 +9,21 @@ import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfi
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /** The replicas of one broker name, and the admin requests for them. */
-record Group(String name, List<Server> brokers, String controller, DefaultMQAdminExt admin) {
-    static final int QUEUES = 4;
+public record Group(String name, List<Server> brokers, String controller, DefaultMQAdminExt admin) {
+    public static final int QUEUES = 4;
 
-    Server master() throws Exception {
+    public Server master() throws Exception {
         String address = replicas().getMasterAddress();
         return brokers.stream().filter(broker -> broker.address().equals(address)).findFirst().orElseThrow();
     }
 
     /** Starts with the broker after the master, so that repeated elections of the first slave visit every broker. */
-    List<Server> slaves() throws Exception {
+    public List<Server> slaves() throws Exception {
         int master = brokers.indexOf(master());
         return List.of(brokers.get((master + 1) % brokers.size()), brokers.get((master + 2) % brokers.size()));
     }
 
-    void awaitHealthy() throws Exception {
+    public void awaitHealthy() throws Exception {
         Clock.await(name + " has a full SyncStateSet of ready brokers", () -> {
             boolean ready = true;
             for (Server broker : brokers) {
@@ -38,7 +38,7 @@ record Group(String name, List<Server> brokers, String controller, DefaultMQAdmi
         return replicas().getInSyncReplicas().stream().filter(ReplicaIdentity::getAlive).count();
     }
 
-    void elect(Server broker) throws Exception {
+    public void elect(Server broker) throws Exception {
         long id = replicas().getInSyncReplicas().stream().filter(replica -> replica.getBrokerAddress().equals(broker.address()))
             .findFirst().orElseThrow().getBrokerId();
         try {

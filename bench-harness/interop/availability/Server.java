@@ -13,7 +13,7 @@ import java.util.Properties;
 import java.util.regex.Pattern;
 
 /** A server process, run from a directory that servers.sh wrote. */
-final class Server {
+public final class Server {
     private static final Pattern STARTED = Pattern.compile("uringmq ready|boot success|startup successfully");
 
     private final Path dir;
@@ -22,12 +22,12 @@ final class Server {
     private Path log;
     private int starts;
 
-    Server(Path dir) throws IOException {
+    public Server(Path dir) throws IOException {
         this.dir = dir;
         conf.load(new StringReader(Files.readString(dir.resolve("conf"))));
     }
 
-    String address() {
+    public String address() {
         return "127.0.0.1:" + port();
     }
 
@@ -35,7 +35,7 @@ final class Server {
         return Integer.parseInt(conf.getProperty("listenPort"));
     }
 
-    Path store() {
+    public Path store() {
         return dir.resolve("store");
     }
 
@@ -52,13 +52,13 @@ final class Server {
         return "127.0.0.1:" + conf.getProperty("grpcPort");
     }
 
-    Server start() throws IOException {
+    public Server start() throws IOException {
         log = dir.resolve("start-" + ++starts + ".log");
         process = new ProcessBuilder(Files.readAllLines(dir.resolve("command"))).redirectErrorStream(true).redirectOutput(log.toFile()).start();
         return this;
     }
 
-    void awaitReady() throws Exception {
+    public void awaitReady() throws Exception {
         Clock.await(this + " is ready", this::ready);
     }
 
@@ -82,14 +82,20 @@ final class Server {
         }
     }
 
-    void signal(String name) throws Exception {
+    public void signal(String name) throws Exception {
         if (!process.isAlive() || new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid()).start().waitFor() != 0) {
             throw new AssertionError(this + " exited before SIG" + name);
         }
     }
 
-    void awaitExit() throws Exception {
+    public void awaitExit() throws Exception {
         Clock.await(this + " exits", () -> !process.isAlive());
+    }
+
+    /** The most memory that the process has held since it last executed its program. */
+    public long peakKib() throws IOException {
+        return Files.readAllLines(Path.of("/proc/" + process.pid() + "/status")).stream().filter(line -> line.startsWith("VmHWM"))
+            .mapToLong(line -> Long.parseLong(line.replaceAll("\\D", ""))).sum();
     }
 
     private String output() throws IOException {

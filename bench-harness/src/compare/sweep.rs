@@ -161,6 +161,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
         batch: 1,
         pace,
         stamp: None,
+        has_json_bodies: false,
         warmup: Duration::from_secs_f64(args.warmup),
         measured: Duration::from_secs_f64(args.secs),
         count: None,

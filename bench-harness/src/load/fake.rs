@@ -230,6 +230,7 @@ fn plan(pace: Pace, batch: u32) -> Plan {
         batch,
         pace,
         stamp: None,
+        has_json_bodies: false,
         warmup: Duration::from_millis(50),
         measured: Duration::from_secs(1),
         count: None,

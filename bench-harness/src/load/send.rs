@@ -26,6 +26,9 @@ pub(crate) struct SendArgs {
     /// After each round, print the broker's latency per stage in microseconds (UringMQ only)
     #[arg(long)]
     stages: bool,
+    /// Send JSON text with random values, which compresses like an application's, instead of one repeated byte
+    #[arg(long)]
+    json_bodies: bool,
 }
 
 /// What is sent, and how fast.
@@ -95,6 +98,7 @@ impl Shape {
             kind: Kind::Plain,
             queues: target.queues,
             size: self.size as usize,
+            has_json_bodies: false,
             batch: self.batch,
             pace: self.rate.map_or(Pace::Closed(self.inflight), Pace::Open),
             stamp: None,
@@ -119,7 +123,8 @@ async fn run(args: SendArgs) -> Result<(), BenchError> {
     let _idle = idle::open(broker, args.idle as usize)?;
     let timed = args.shape.plan(&args.target, &args.timing);
     let warmup = if args.count.is_some() { Duration::ZERO } else { timed.warmup };
-    let plan = Plan { topics, kind: args.kind.kind(), warmup, count: args.count, ..timed };
+    let plan =
+        Plan { topics, kind: args.kind.kind(), warmup, count: args.count, has_json_bodies: args.json_bodies, ..timed };
     let mut report = Report::new("send", args.timing.json, args.timing.hlog.as_deref())?;
     for _ in 0..args.timing.rounds {
         if args.stages {

@@ -1,0 +1,34 @@
+//! Message bodies that compress like an application's, for loads that measure compression.
+use std::fmt::Write;
+
+/// Far more than a compressor looks back, so no body repeats within its reach.
+const TEXT_BYTES: usize = 8 << 20;
+
+/// Hands out consecutive pieces of a text of JSON objects with random values.
+pub(super) struct JsonBodies {
+    text: String,
+    at: usize,
+}
+
+impl JsonBodies {
+    pub(super) fn new(body_bytes: usize) -> Self {
+        const STATES: [&str; 4] = ["created", "paid", "shipped", "cancelled"];
+        let (mut random, mut text) = (fastrand::Rng::with_seed(1), String::new());
+        while text.len() < TEXT_BYTES + body_bytes {
+            let (order, user, state) = (random.u64(..), random.u32(..1_000_000), STATES[random.usize(..STATES.len())]);
+            let (sku, count, cents, ms) =
+                (random.u32(..50_000), random.u8(1..10), random.u32(..100_000), random.u32(..));
+            write!(
+                text,
+                r#"{{"orderId":"{order:016x}","userId":{user},"state":"{state}","currency":"EUR","items":[{{"sku":"SKU-{sku}","count":{count},"priceCents":{cents}}}],"createdAt":179{ms:010}}}"#
+            )
+            .expect("a string takes any text");
+        }
+        JsonBodies { text, at: 0 }
+    }
+
+    pub(super) fn fill(&mut self, body: &mut [u8]) {
+        body.copy_from_slice(&self.text.as_bytes()[self.at..][..body.len()]);
+        self.at = (self.at + body.len()) % TEXT_BYTES;
+    }
+}
