@@ -8,6 +8,8 @@ ARG URINGMQ_COMMIT
 RUN cargo build --profile dist --locked -p uringmq
 
 FROM debian:bookworm-slim
+# For tiered storage over HTTPS.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 RUN groupadd --system --gid 10911 uringmq \
     && useradd --system --uid 10911 --gid uringmq --no-create-home --home-dir /var/lib/uringmq uringmq \
     && install -d -o uringmq -g uringmq /var/lib/uringmq

@@ -75,6 +75,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A slave of {{ $labels.node_id }} is over 256 MiB behind."
+      - alert: UringMQTierDown
+        expr: uringmq_tier_up == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its tier, so its disk fills up; run uringmq admin tier status."
+      - alert: UringMQTierBehind
+        expr: uringmq_tier_lag_seconds > 600 and on (instance) uringmq_replication_master == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The uploads of {{ $labels.node_id }} are over ten minutes behind."
       - alert: UringMQTimersLate
         expr: rocketmq_timer_dequeue_latency > 60 and on (instance) uringmq_replication_master == 1 and on (instance) rocketmq_timing_messages > 0
         for: 5m
