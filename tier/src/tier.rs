@@ -1,5 +1,5 @@
-//! The broker's handle on the tier. All work runs on the tier's own threads, so a shard may call the methods that are not
-//! marked as blocking.
+//! The broker's handle on the tier. All work runs on the tier's own threads, so a shard may call the methods that are
+//! not marked as blocking.
 use crate::error::{Result, TierError};
 use crate::format::row::{QueueId, Row, Target};
 use crate::host::{Host, Role, Settings};
@@ -153,8 +153,8 @@ impl Tier {
         task.await.map_err(|_| TierError::Stopping)?
     }
 
-    /// Reads up to `count` records of a queue, beginning with the first that ends after `offset`. `last` is the reader's
-    /// previous result. Returns `None` if the tier has no such record.
+    /// Reads up to `count` records of a queue, beginning with the first that ends after `offset`. `last` is the
+    /// reader's previous result. Returns `None` if the tier has no such record.
     ///
     /// # Errors
     /// Fails within 2 s if the bucket cannot be read, as do the other reads.

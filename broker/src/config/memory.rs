@@ -60,8 +60,8 @@ impl BrokerConfig {
     }
 
     /// Returns how much of a ceiling below the default is set aside before it is divided. Under load, the program, the
-    /// key index, write buffers and the allocator's free pages take about 125 MiB whatever the ceiling is, which is more
-    /// than three twelfths of a small one. The smallest ceilings have nothing to spare.
+    /// key index, write buffers and the allocator's free pages take about 125 MiB whatever the ceiling is, which is
+    /// more than three twelfths of a small one. The smallest ceilings have nothing to spare.
     fn extra_reserve_bytes(&self, limit: usize) -> usize {
         let spare = limit.saturating_sub(self.large_cache_bytes()).saturating_sub(2 * LIMIT_BYTES_MIN);
         (LIMIT_BYTES_DEFAULT.saturating_sub(limit) / 8).min(spare / 2)

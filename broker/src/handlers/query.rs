@@ -67,7 +67,8 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
 pub(super) async fn look_up(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let is_expired = || (0..shard.marks.min().0 as i64).contains(&offset);
     let mut found = if is_expired() { None } else { read_for(shard, sender, offset).await? };
-    // A cache may still hold an expired record. The tier needs no check for forgery, because it knows where records begin.
+    // A cache may still hold an expired record. The tier needs no check for forgery, because it knows where records
+    // begin.
     if is_expired() {
         found = shard.tiered_at(PhyOffset(offset as u64)).await?;
     }

@@ -1,7 +1,7 @@
 //! Reads a queue's entries wherever its messages are: in the commit log, in compacted files or in the tier. Compaction
-//! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual address,
-//! made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the address when the
-//! record is read.
+//! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual
+//! address, made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the
+//! address when the record is read.
 use crate::Kept;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
@@ -14,8 +14,8 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 impl Shard {
-    /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If that message
-    /// is gone but earlier ones are not, starts at the next remaining message.
+    /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If that
+    /// message is gone but earlier ones are not, starts at the next remaining message.
     pub(crate) async fn entries(
         &self,
         queue: &Queue,

@@ -84,7 +84,8 @@ impl Queue {
         self.tier_min().unwrap_or_else(|| self.local_min())
     }
 
-    /// Returns the first offset on this broker's disks. Compacted messages can put it below the consume queue's minimum.
+    /// Returns the first offset on this broker's disks. Compacted messages can put it below the consume queue's
+    /// minimum.
     pub(crate) fn local_min(&self) -> u64 {
         let min = self.cq.min().0;
         self.compacted().and_then(Kept::start).map_or(min, |start| start.min(min))

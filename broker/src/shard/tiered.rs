@@ -36,8 +36,8 @@ impl Shard {
         Ok(batch)
     }
 
-    /// Appends up to `count` entries that only the tier has, starting at the queue offset `from` or at the next message.
-    /// Appends none if the tier has nothing between there and the local queue.
+    /// Appends up to `count` entries that only the tier has, starting at the queue offset `from` or at the next
+    /// message. Appends none if the tier has nothing between there and the local queue.
     pub(super) async fn tiered_entries(
         &self,
         queue: &Queue,

@@ -1,6 +1,6 @@
 //! `uringmq store restore`: builds a store from the tier. It gets the tables, the compacted files, and a new commit log
-//! with the messages that were still waiting. All other messages stay in the tier, and are read from there. The result is
-//! an ordinary store, so no delivery service needs the tier.
+//! with the messages that were still waiting. All other messages stay in the tier, and are read from there. The result
+//! is an ordinary store, so no delivery service needs the tier.
 #![expect(clippy::disallowed_methods, reason = "runs in the offline tool, not on a shard")]
 mod new_log;
 mod tables;
@@ -75,8 +75,8 @@ pub struct Restored {
     pub log_start: u64,
 }
 
-/// Restores the broker of `config` into the empty directory `root`. Calls `progress` with the bytes downloaded and their
-/// total. Blocks.
+/// Restores the broker of `config` into the empty directory `root`. Calls `progress` with the bytes downloaded and
+/// their total. Blocks.
 ///
 /// # Errors
 /// Fails without a change if `root` is in use or, unless `is_forced`, if the last master seems to run. After any other

@@ -1,6 +1,6 @@
 //! Collects what a restore needs besides the messages. The order matters: first the start of the log, then the progress
-//! and the tables, then the ends of the queues and of the log. So all that still waits by this progress lies within that
-//! part of the log, and no consumer offset is beyond its queue's end.
+//! and the tables, then the ends of the queues and of the log. So all that still waits by this progress lies within
+//! that part of the log, and no consumer offset is beyond its queue's end.
 //!
 //! Users are left out, because their passwords are stored in clear text.
 use crate::base::error::BrokerError;
@@ -21,8 +21,8 @@ use uringmq_tier::Snapshot;
 
 pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset.json"];
 pub(super) const GENERATIONS: &str = "generations.json";
-/// The files of `config/` that a snapshot has. A journal comes before its table: if the journal is folded into the table
-/// between the two reads, the table has all of it.
+/// The files of `config/` that a snapshot has. A journal comes before its table: if the journal is folded into the
+/// table between the two reads, the table has all of it.
 pub(super) const TABLES: [&str; 12] = [
     "topics.json.journal",
     "topics.json",

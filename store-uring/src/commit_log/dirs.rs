@@ -54,7 +54,8 @@ impl LogDirs {
         LogDirs::new(split(writable, SEPARATOR), split(read_only, SEPARATOR))
     }
 
-    /// The directories after the store has moved from the root `from` to `to`. Only the default directory moves with it.
+    /// The directories after the store has moved from the root `from` to `to`. Only the default directory moves with
+    /// it.
     pub fn moved(&self, from: &Path, to: &Path) -> LogDirs {
         let moved = |dir: &PathBuf| if *dir == from.join("commitlog") { to.join("commitlog") } else { dir.clone() };
         LogDirs::new(self.writable().iter().map(moved), self.read_only().iter().map(moved))

@@ -50,7 +50,8 @@ impl Decode for Vec<u8> {
     }
 }
 
-/// Frames `raw` as a section. The payload stays raw unless compression saves a tenth. `scratch` is reused between calls.
+/// Frames `raw` as a section. The payload stays raw unless compression saves a tenth. `scratch` is reused between
+/// calls.
 pub(crate) fn seal(raw: &[u8], scratch: &mut Vec<u8>) -> Vec<u8> {
     scratch.resize(scratch.len().max(lz4_flex::block::get_maximum_output_size(raw.len())), 0);
     let (codec, payload) = match lz4_flex::block::compress_into(raw, scratch) {

@@ -301,8 +301,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Commits the oldest round once it is uploaded, and the pending snapshot once the tier has its log. Returns whether
-    /// there was either.
+    /// Commits the oldest round once it is uploaded, and the pending snapshot once the tier has its log. Returns
+    /// whether there was either.
     async fn commit_next(&mut self) -> Result<bool> {
         let (state, mut changes, mut garbage) = (self.state(), Vec::new(), Vec::new());
         let mut log_end = state.log_end;

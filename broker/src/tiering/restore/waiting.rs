@@ -1,8 +1,8 @@
 //! Chooses the records for the new log: those that a delivery service had not finished at the time of the snapshot, and
 //! those of compaction topics.
 //!
-//! Half messages, their op messages and POP records refer to each other by queue offset, so they keep theirs. Timers and
-//! delayed messages are numbered from 0, because finished ones lie between them.
+//! Half messages, their op messages and POP records refer to each other by queue offset, so they keep theirs. Timers
+//! and delayed messages are numbered from 0, because finished ones lie between them.
 use super::new_log::NewLog;
 use super::tables::Tables;
 use super::{RestoreError, at};
