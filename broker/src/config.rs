@@ -229,6 +229,16 @@ impl BrokerConfig {
         all.into_iter().collect()
     }
 
+    /// The number of replicas, the master included, that these settings call for.
+    pub(crate) fn wanted_replicas(&self) -> usize {
+        let for_acknowledgements = match self.role {
+            _ if self.controller_mode => self.min_in_sync_replicas,
+            BrokerRole::SyncMaster => self.in_sync_replicas.max(2),
+            _ => 1,
+        };
+        self.total_replicas.max(for_acknowledgements as usize)
+    }
+
     /// Returns the value that `effective` lists for `key`.
     pub fn get(&self, key: &str, cpus: usize) -> Option<String> {
         self.effective(cpus).into_iter().find(|row| row.0 == key).map(|row| row.1)

@@ -186,6 +186,16 @@ pub fn member_group(server: &Namesrv, header: GetBrokerMemberGroup<'_>, _: &Ask<
     json(&BrokerMemberGroupBody { broker_member_group: group })
 }
 
+pub(crate) fn missing_brokers(server: &Namesrv, header: GetMissingBrokers<'_>, _: &Ask<'_>) -> Handled {
+    json(&server.table.borrow().missing_brokers(header.topic))
+}
+
+pub(crate) fn forget_missing_brokers(server: &Namesrv, header: BrokerNameOnly<'_>, ask: &Ask<'_>) -> Handled {
+    let count = server.table.borrow_mut().forget_missing(header.broker_name);
+    info!(broker = header.broker_name, count, by = %ask.conn.peer(), "missing brokers forgotten");
+    now(Response::ok().with("count", count as u64))
+}
+
 pub fn wipe_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Ask<'_>) -> Handled {
     let count = server.table.borrow_mut().wipe_write_perm(header.broker_name);
     info!(broker = header.broker_name, topics = count, "write permission wiped");

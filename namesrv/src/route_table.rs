@@ -9,6 +9,7 @@
 //! - An unregistration is ignored if a newer registration has replaced its connection or its broker id.
 //! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed.
 mod lookup;
+mod missing;
 #[cfg(test)]
 mod tests;
 
@@ -126,6 +127,7 @@ pub struct RouteTable {
     /// The topics received so far of a multi-part registration, by broker name. Used only with
     /// `deleteTopicWithBrokerRegistration`.
     gathered: HashMap<String, BTreeSet<String>>,
+    missing: missing::Missing,
 }
 
 impl RouteTable {
@@ -204,9 +206,18 @@ impl RouteTable {
         broker.enable_acting_master = ask.acting_master.unwrap_or(false);
         broker.zone_name = ask.zone.map(str::to_owned);
         let min_before = broker.broker_addrs.keys().next().copied().unwrap_or(0);
+        let is_new_address = broker.broker_addrs.values().all(|addr| addr != ask.addr);
         // After a change between master and slave, remove the address from the broker's previous id.
         broker.broker_addrs.retain(|id, addr| *id == ask.id || addr != ask.addr);
         let replaced = broker.broker_addrs.insert(ask.id, ask.addr.to_owned());
+        match &replaced {
+            _ if is_new_address => {
+                self.missing.returned(&BrokerKey::new(ask.cluster, ask.addr), ask.name, replaced.is_none())
+            }
+            // A promoted slave has displaced its master, which is missing until it registers as a slave.
+            Some(old) if old != ask.addr => self.missing.add(&BrokerKey::new(ask.cluster, old), ask.name, ask.id),
+            _ => {}
+        }
         let min_now = broker.broker_addrs.keys().next().copied();
         GroupStatus {
             first: !known || replaced.is_none(),
@@ -312,6 +323,7 @@ impl RouteTable {
     /// Removes the brokers whose heartbeat has timed out. Returns their connections, which the caller must close, and
     /// the notifications to send.
     pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
+        self.missing.tidy();
         let late = |live: &BrokerLiveInfo| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
         (conns, self.remove_all(late))
@@ -336,6 +348,7 @@ impl RouteTable {
         let min_before = broker.broker_addrs.keys().next().copied();
         let held = broker.broker_addrs.iter().find(|(_, addr)| **addr == key.addr).map(|(id, _)| *id);
         broker.broker_addrs.retain(|_, addr| *addr != key.addr);
+        held.into_iter().for_each(|id| self.missing.add(key, name, id));
         if broker.broker_addrs.is_empty() {
             self.forget(name);
             return None;
@@ -362,10 +375,12 @@ impl RouteTable {
             names.remove(name);
             !names.is_empty()
         });
-        self.topics.retain(|_, brokers| {
-            brokers.remove(name);
+        let mut had = BTreeSet::new();
+        self.topics.retain(|topic, brokers| {
+            had.extend(brokers.remove(name).map(|_| topic.clone()));
             !brokers.is_empty()
         });
+        self.missing.add_topics(name, had);
         let topics = &self.topics;
         self.mappings.retain(|topic, _| topics.contains_key(topic));
     }
@@ -431,6 +446,7 @@ impl RouteTable {
 
     /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
+        self.missing.delete_topic(topic);
         let Some(cluster) = cluster else {
             self.topics.remove(topic);
             self.mappings.remove(topic);

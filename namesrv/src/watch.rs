@@ -22,6 +22,9 @@ fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
     let mut metrics = Metrics::of_node("", "namesrv", &addr.to_string());
     let (brokers, topics) = server.table.borrow().sizes();
     metrics.set(m::NAMESRV_BROKERS, brokers as f64);
+    for broker in server.table.borrow().missing_brokers(None) {
+        metrics.add(m::NAMESRV_MISSING, &[&broker.name, &broker.address], 1.0);
+    }
     metrics.set(m::NAMESRV_TOPICS, topics as f64);
     metrics.set(m::NAMESRV_CONNECTIONS, server.conns.count() as f64);
     metrics.set(m::NAMESRV_REQUESTS, server.requests.get() as f64);

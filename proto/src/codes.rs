@@ -188,6 +188,14 @@ pub mod request {
         MANAGE_TIER = 31008, // UringMQ only
         CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
         CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
+        GET_MISSING_BROKERS = 31020, // UringMQ only
+        FORGET_MISSING_BROKERS = 31021, // UringMQ only
+        GET_WAITING_MESSAGES = 31022, // UringMQ only
+        GET_GROUP_POSITION = 31023, // UringMQ only
+        GET_REDRIVEN = 31024, // UringMQ only
+        MARK_REDRIVEN = 31025, // UringMQ only
+        GET_TRAFFIC_HISTORY = 31026, // UringMQ only
+        ACT_FOR_ADDRESS = 31027, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

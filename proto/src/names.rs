@@ -33,6 +33,8 @@ pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 pub const STATE_LOG_TOPIC: &str = "rmq_sys_STATE_LOG";
 /// UringMQ only. While this topic exists and is not writable, the broker takes no new sends.
 pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
+/// UringMQ only. Records which dead letters were sent again.
+pub const REDRIVEN_TOPIC: &str = "rmq_sys_REDRIVEN";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
@@ -69,6 +71,7 @@ pub const SYSTEM_TOPICS: &[&str] = &[
 
 const SEND_FORBIDDEN: &[&str] = &[
     STATE_LOG_TOPIC,
+    REDRIVEN_TOPIC,
     SCHEDULE_TOPIC,
     TRANS_HALF_TOPIC,
     TRANS_OP_HALF_TOPIC,

@@ -1,6 +1,7 @@
 //! Authentication and authorization of requests. The users and the policy evaluator are in `uringmq-security`. This
 //! layer maps each request to the resources that it accesses, and closes the connections of a user who has lost a
 //! right.
+mod audit;
 pub mod judge;
 mod queued;
 pub mod rules;
@@ -193,6 +194,9 @@ fn admit_checked(
         Judge::run(shard, caller, peer, |judge| (rule.check)(judge, cmd))?;
     } else if rule.concerns_users && !caller.is_super() {
         return Err(access.refusal("Only a super user can manage users and policies.".to_owned()));
+    }
+    if rule.is_change {
+        audit::log_change(cmd, peer);
     }
     if rule.is_lasting {
         access.note_lasting(conn.id(), caller);

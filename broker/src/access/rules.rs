@@ -25,15 +25,21 @@ pub struct Rule {
     pub(super) is_lasting: bool,
     /// Whether the request manages users or policies. Such a request needs a super user when policies are not enforced.
     pub(super) concerns_users: bool,
+    /// Whether the request is an administrator's change, which is logged with its user.
+    pub(super) is_change: bool,
 }
 
 const fn rule(needs: &'static str, check: fn(&Judge<'_>, &Command<'_>) -> Verdict) -> Rule {
-    Rule { needs, check, is_lasting: false, concerns_users: false }
+    Rule { needs, check, is_lasting: false, concerns_users: false, is_change: false }
 }
 
 impl Rule {
     const fn lasting(self) -> Self {
         Rule { is_lasting: true, ..self }
+    }
+
+    const fn change(self) -> Self {
+        Rule { is_change: true, ..self }
     }
 
     const fn of_users(self) -> Self {
@@ -86,7 +92,8 @@ pub const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB)
 pub const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
 pub const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
     j.topic(optional(cmd, "topic").unwrap_or(uringmq_proto::names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
-});
+})
+.change();
 
 // Rules for consumers' requests.
 pub const RECEIVE: Rule = rule("Sub on group and topic", consume).lasting();
@@ -147,11 +154,12 @@ pub const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
 // Rules for topic administration.
 pub const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
 pub const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
-pub const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE));
+pub const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE)).change();
 pub const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
     body::<CreateTopicList>(cmd)?.topic_config_list.iter().try_for_each(|topic| j.topic(&topic.topic_name, A::CREATE))
-});
-pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE));
+})
+.change();
+pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE)).change();
 
 // Rules for consumer group administration.
 pub const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
@@ -166,29 +174,38 @@ pub const GET_PROGRESS: Rule = rule("Get on the group and each topic that is nam
     topics.try_for_each(|topic| j.both(group, topic, A::GET))
 });
 pub const COMPARE: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "compareGroup", A::GET));
-pub const UPDATE_GROUP: Rule = rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE));
-pub const UPDATE_BOTH: Rule = rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE));
+pub const UPDATE_GROUP: Rule = rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE)).change();
+pub const UPDATE_BOTH: Rule = rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE)).change();
 pub const SET_MODE: Rule = rule("Update on group and topic", |j, cmd| {
     let mode: SetMessageRequestMode = body(cmd)?;
     j.both(&mode.consumer_group, &mode.topic, A::UPDATE)
-});
+})
+.change();
 pub const CLONE: Rule =
     rule("Get on the source group; Update on the other, and on the topic if one is named", |j, cmd| {
         j.group(field(cmd, "srcGroup")?, A::GET | A::UPDATE)?;
         j.group(field(cmd, "destGroup")?, A::UPDATE)?;
         optional(cmd, "topic").map_or(Ok(()), |topic| j.topic(topic, A::UPDATE))
-    });
+    })
+    .change();
 pub const CREATE_GROUP: Rule =
-    rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE));
+    rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE))
+        .change();
 pub const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
     let groups = body::<SubscriptionGroupList>(cmd)?.group_config_list;
     groups.iter().try_for_each(|group| j.group(&group.group_name, A::CREATE))
-});
-pub const DELETE_GROUP: Rule = rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE));
+})
+.change();
+pub const DELETE_GROUP: Rule =
+    rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE)).change();
+pub(crate) const GET_REDRIVEN: Rule =
+    rule("Sub or Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB | A::GET));
+pub(crate) const MARK_REDRIVEN: Rule =
+    rule("Sub on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB)).change();
 
 // Rules for broker and cluster administration.
 pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
-pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
+pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE)).change();
 /// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay
 /// them.
 pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
@@ -196,8 +213,10 @@ pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change 
     let pairs = uringmq_proto::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();
     let is_address = |key: &str| key.ends_with("Addr") || key.ends_with("Address") || key.starts_with("brokerIP");
     if pairs.iter().any(|pair| is_address(&pair.key)) { j.super_user() } else { Ok(()) }
-});
+})
+.change();
 pub const NODE: Rule = rule("A super user", |j, _| j.super_user());
 pub const READ_USERS: Rule = INSPECT.of_users();
 pub const CHANGE_USERS: Rule = OPERATE.of_users();
 pub const SUPER: Rule = NODE.of_users();
+pub(crate) const CHANGE_ACCOUNTS: Rule = SUPER.change();

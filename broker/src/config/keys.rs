@@ -168,7 +168,8 @@ listed_config! {
     "timerCongestNumEachSlot" => timer_congest_each_slot: i64 = 2_147_483_647, AtOnce;
     /// How often the progress of timers is saved.
     "timerFlushIntervalMs" => timer_flush_ms: u64 = 1_000, AtOnce, 1..;
-    /// Pauses adding stored timer messages to the wheel.
+    /// Pauses adding stored timer messages to the wheel. A recall then also pauses the deliveries from its message's
+    /// time on.
     "timerStopEnqueue" => timer_stop_enqueue: bool = false, AtOnce;
     /// Pauses the delivery of timer messages.
     "timerStopDequeue" => timer_stop_dequeue: bool = false, AtOnce;
@@ -230,8 +231,8 @@ listed_config! {
     ["Transactions"]
     /// The age of a half message at which it is first checked, in ms.
     "transactionTimeOut" => transaction_timeout_ms: u64 = 6_000, AtOnce;
-    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. A check counts even if no producer
-    /// is connected.
+    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. Waiting for a producer uses no
+    /// checks.
     "transactionCheckMax" => transaction_checks_max: u32 = 15, AtOnce;
     /// The time between checks, in ms.
     "transactionCheckInterval" => transaction_check_ms: u64 = 30_000, AtOnce, 1..;
@@ -369,12 +370,13 @@ listed_config! {
     "unconsumedExpiryWarningHours" => expiry_warning_hours: u32 = 12, AtOnce;
 
     ["Tiered storage"]
-    /// The hours for which the [tier](tiering.md) keeps a topic without the attribute `reserve.time`. 0: such topics are
-    /// not uploaded, and their history expires.
+    /// The hours for which the [tier](tiering.md) keeps a topic without the attribute `reserve.time`. 0: such topics
+    /// are not uploaded, and their history expires.
     "tieredStoreFileReservedTime" => tier_hours: u32 = 72, AtOnce;
     /// The longest wait for an upload, in ms, and so about what a restore loses.
     "tieredStoreGroupCommitTimeout" => tier_period_ms: u64 = 30_000, AtOnce, Limit::Clamped(100, 3_600_000);
-    /// UringMQ only. Lets a full disk delete messages that are not uploaded, and lets uploads continue after such a gap.
+    /// UringMQ only. Lets a full disk delete messages that are not uploaded, and lets uploads continue after such a
+    /// gap.
     "tieredStoreAllowGaps" => tier_allows_gaps: bool = false, AtOnce;
 
     ["Reading"]
@@ -484,8 +486,8 @@ listed_config! {
     "haMaxTimeSlaveNotCatchup" => ha_not_caught_up_ms: u64 = 15_000, AtOnce;
     /// This broker copies the log and never joins the SyncStateSet.
     "asyncLearner" => learner: bool = false, Restart;
-    /// An empty slave starts at the master's last segment instead of its first. It joins the SyncStateSet when the
-    /// master's older segments have expired.
+    /// In controller mode, an empty slave starts at the master's last segment instead of its first. It joins the
+    /// SyncStateSet when the master's older segments have expired.
     "syncFromLastFile" => sync_from_last_file: bool = false, Restart;
 
     ["Limits (UringMQ only)"]

@@ -116,7 +116,11 @@ impl Delay {
         !self.levels.borrow().is_empty()
     }
 
-    fn offset(&self, level: usize) -> u64 {
+    pub(crate) fn level_count(&self) -> u32 {
+        self.levels.borrow().len() as u32
+    }
+
+    pub(crate) fn offset(&self, level: usize) -> u64 {
         self.levels.borrow()[level - 1].offset
     }
 

@@ -518,6 +518,21 @@ pub async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreErr
     store_half(shard, half, &with_checks(half.properties, 0)).await.map(drop)
 }
 
+/// The half queue offset before which no transaction is open.
+pub(crate) fn first_unchecked(shard: &Shard) -> u64 {
+    shard.get::<HalfMessages>().halves.borrow().next()
+}
+
+/// Whether the half message at this queue offset is the newest copy of a transaction that has not ended.
+pub(crate) fn is_open(shard: &Shard, offset: u64) -> bool {
+    offset >= first_unchecked(shard) && shard.get::<HalfMessages>().halves.borrow().state(offset) != State::Settled
+}
+
+/// The number of half messages discarded since startup.
+pub(crate) fn discarded(shard: &Shard) -> u64 {
+    shard.get::<HalfMessages>().discarded.get()
+}
+
 /// Logs the totals of checks and discards. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let service = shard.get::<HalfMessages>();

@@ -248,6 +248,7 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "bootTimestamp", started_ms);
     put(table, "runtime", up_time((now_ms - started_ms).max(0) as u64 / 1000));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
+    put(table, "wantedReplicas", config.wanted_replicas());
     put(table, "ioBackend", config.io.selection.backend.name());
     for (index, warning) in config.io.fallbacks().enumerate() {
         put(table, &format!("ioFallback.{index}"), warning);
@@ -354,6 +355,7 @@ async fn add_disk(table: &mut Table, shard: &Shard) {
     put(table, "consumeQueueDiskRatio", ratio(shard.io.space(&config.store_root).await.ok()));
     let hours = shard.marks.disk_hours_left.load(Ordering::Relaxed);
     put(table, "diskFullInHours", i64::try_from(hours).unwrap_or(-1));
+    put(table, "diskRefusesWrites", shard.marks.disk_full.load(Ordering::Relaxed) != 0);
 }
 
 async fn add_delay(table: &mut Table, shard: &Rc<Shard>) {

@@ -15,6 +15,7 @@ pub mod offset;
 pub mod pop;
 pub mod pull;
 pub mod query;
+pub(crate) mod redriven;
 pub mod relay;
 pub mod replicas;
 pub(crate) mod replicated;
@@ -34,6 +35,7 @@ pub mod timer;
 pub mod topic;
 pub mod transaction;
 pub mod users;
+pub(crate) mod waiting;
 
 #[doc(hidden)]
 pub use crate::compat::in_handlers::*;

@@ -17,6 +17,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_proto::headers::admin::{ExchangeHaInfo, ReadCommitLog};
 
 /// The memory reserved for a response that lists a slave's own offset commits. Their number is not known in advance.
@@ -33,6 +34,15 @@ pub(crate) fn check_controller_mode(shard: &Shard) -> Result<(), BrokerError> {
 pub(crate) fn check_node(shard: &Shard, req: &Request<'_>) -> Result<(), BrokerError> {
     let checked = shard.config().transport.check_address(req.origin.peer.ip());
     checked.map_err(|error| BrokerError::refused(code::NO_PERMISSION, error.to_string()))
+}
+
+/// Handles `ACT_FOR_ADDRESS`, with which a console makes the policies of its user apply to that user's own address.
+pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
+    let address = address.map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
+    check_node(shard, req)?;
+    shard.conns.get(req.origin.conn).inspect(|conn| conn.set_peer(address));
+    Ok(Response::ok().into())
 }
 
 /// Handles `GET_ALL_CONSUMER_OFFSET` on shard 0. With the UringMQ-only field `handOver`, a starting master gets the

@@ -7,6 +7,7 @@ mod forecast;
 pub(crate) mod history;
 mod lite_lags;
 pub(crate) mod metrics;
+pub(crate) mod position;
 pub(crate) mod report;
 mod samples;
 mod survey;
@@ -312,6 +313,15 @@ pub async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
             Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
         }
     }
+}
+
+/// Handles `GET_TRAFFIC_HISTORY` on shard 0: returns one series of `VIEW_BROKER_STATS_DATA` as three lists of
+/// `(start in ms, messages per second)`, for the last minute, hour and day.
+pub(crate) async fn traffic_history(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let (h, history) = (ViewBrokerStats::decode(req.cmd)?, shard.get::<History>());
+    history.collect(shard).await;
+    let chart = series_named(shard, h.stats_name, h.stats_key).map(|series| history.chart(&series, shard.now_ms()));
+    Ok(Response::ok().body(serde_json::to_vec(&chart.unwrap_or_default()).expect("numbers")))
 }
 
 fn series_named(shard: &Shard, name: &str, key: &str) -> Option<Series> {

@@ -242,7 +242,7 @@ impl Topics {
 
     fn is_guarded(&self, name: &str, policy: Policy) -> bool {
         (policy.guard_system_topics && self.is_system(name))
-            || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC].contains(&name)
+            || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC, names::REDRIVEN_TOPIC].contains(&name)
     }
 
     /// Returns the sorted names for `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.

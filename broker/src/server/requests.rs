@@ -144,6 +144,12 @@ requests! {
     DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;
     GET_TIER_STATUS          => Control, Light, task, INSPECT, h::tier::tier_status;
     MANAGE_TIER              => Control, Light, task, OPERATE, h::tier::manage_tier;
+    GET_WAITING_MESSAGES     => Control, Read,  task, QUERY, h::waiting::waiting_messages;
+    GET_GROUP_POSITION       => Owner,   Read,  task, GET_POLLING, h::stats::position::group_position;
+    GET_REDRIVEN             => Control, Read,  task, GET_REDRIVEN, h::redriven::list;
+    MARK_REDRIVEN            => Control, Light, task, MARK_REDRIVEN, h::redriven::mark;
+    GET_TRAFFIC_HISTORY      => Control, Light, task, INSPECT, h::stats::traffic_history;
+    ACT_FOR_ADDRESS          => Local,   Light, sync, SUPER, h::replicas::act_for_address;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;
     GET_COLD_DATA_FLOW_CTR_INFO => Control, Light, sync, INSPECT, h::cold::thresholds;
@@ -170,10 +176,10 @@ requests! {
     AUTH_DELETE_ACL          => Control, Light, task, CHANGE_USERS, h::users::change;
     AUTH_GET_ACL             => Control, Light, task, READ_USERS, h::users::read;
     AUTH_LIST_ACL            => Control, Light, task, READ_USERS, h::users::read;
-    UPDATE_AND_CREATE_ACL_CONFIG => Control, Light, task, SUPER, h::users::change_accounts;
-    DELETE_ACL_CONFIG        => Control, Light, task, SUPER, h::users::change_accounts;
+    UPDATE_AND_CREATE_ACL_CONFIG => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
+    DELETE_ACL_CONFIG        => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
     GET_BROKER_CLUSTER_ACL_INFO => Control, Light, task, READ_USERS, h::users::account_versions;
-    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => Control, Light, task, SUPER, h::users::change_accounts;
+    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
 }
 
 pub fn row(code: i32) -> Option<&'static Row> {

@@ -7,6 +7,8 @@ use uringmq_proto::names;
 use uringmq_proto::types::TopicId;
 use uringmq_tier::Retention;
 
+const MARK_HOURS: u32 = 10 * 8760;
+
 /// Whether the topic holds messages that wait for a delivery service.
 pub(super) fn is_waiting_topic(name: &str) -> bool {
     [names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::TRANS_HALF_TOPIC, names::TRANS_OP_HALF_TOPIC]
@@ -17,6 +19,8 @@ pub(super) fn is_waiting_topic(name: &str) -> bool {
 pub(super) fn of(shard: &Shard, name: &str) -> Retention {
     match shard.topics.borrow().get(name) {
         _ if name == names::STATE_LOG_TOPIC => Retention::Hours(0),
+        // Its marks must outlive the dead letters that they name, whose topics can have a long retention of their own.
+        _ if name == names::REDRIVEN_TOPIC => Retention::Hours(MARK_HOURS),
         _ if is_waiting_topic(name) => Retention::ForRestore,
         // A replay would bring back what compaction has removed.
         Some(topic) if attributes::is_compaction(&topic.config) => Retention::ForRestore,

@@ -28,10 +28,11 @@ metrics! {
     EXPIRED = Counter "uringmq_consumer_expired_messages_total" [topic consumer_group] "Messages that retention removed before the group had consumed them";
     WAITING_CARRIED = Counter "uringmq_waiting_messages_carried_total" [kind] "Waiting messages stored again before their segment was deleted: timer, delay, half or pop";
     WAITING_DROPPED = Counter "uringmq_waiting_messages_dropped_total" [kind] "Waiting messages deleted with their segment because the disk was full";
-    SENT_BACK = Counter "uringmq_send_back_messages_total" [topic consumer_group is_retry is_system] "Messages that consumers sent back";
+    SENT_BACK = Counter "uringmq_send_back_messages_total" [topic consumer_group is_retry is_system] "Messages that consumers sent back, or popped and did not acknowledge in time";
     DEAD_LETTERS = Counter "rocketmq_send_to_dlq_messages_total" [consumer_group] "Messages stored as dead letters";
     COMMITS = Counter "rocketmq_commit_messages_total" [topic] "Transactions committed";
     ROLLBACKS = Counter "rocketmq_rollback_messages_total" [topic] "Transactions rolled back";
+    DISCARDED = Counter "uringmq_discarded_transactions_total" [] "Half messages that were set aside, mostly after transactionCheckMax checks";
     TIMERS = Gauge "rocketmq_timing_messages" [] "Timer messages that wait";
     TIMERS_IN = Counter "rocketmq_timer_enqueue_total" [] "Timer messages put on the wheel";
     TIMERS_OUT = Counter "rocketmq_timer_dequeue_total" [] "Timer messages delivered";
@@ -61,6 +62,8 @@ metrics! {
     MASTER = Gauge "uringmq_replication_master" [] "1 on a master, 0 on a slave";
     FOLLOWING = Gauge "uringmq_replication_following" [] "On a slave, 1 while its master feeds it";
     SLAVES = Gauge "uringmq_replication_slaves" [] "On a master, the connected slaves";
+    SYNCED_REPLICAS = Gauge "uringmq_replication_in_sync_replicas" [] "On a master, itself and the connected slaves that are within haMaxGapNotInSync";
+    WANTED_REPLICAS = Gauge "uringmq_replication_wanted_replicas" [] "On a master, the replicas that its role, totalReplicas, inSyncReplicas and minInSyncReplicas call for";
     FORWARDED = Counter "uringmq_replication_forwarded_requests_total" [] "Requests that this broker has passed on to its master";
     REPAIRED = Counter "uringmq_replication_repaired_total" [] "Damaged records and blocks that were repaired from other replicas";
     UNREPAIRED = Counter "uringmq_replication_repair_failures_total" [] "Attempts to repair a damaged place for which the other replicas had no deciding copy";
@@ -90,6 +93,7 @@ metrics! {
     GRPC_MEMORY = Gauge "uringmq_grpc_memory_bytes" [pool] "The gateway's part of uringmq_memory_used_bytes";
     CERTIFICATE_EXPIRY = Gauge "uringmq_tls_certificate_expiry_timestamp_seconds" [tls_setting] "When the certificates of each TLS file expire, in Unix time";
     NAMESRV_BROKERS = Gauge "uringmq_namesrv_brokers" [] "Brokers registered with a NameServer";
+    NAMESRV_MISSING = Gauge "uringmq_namesrv_missing_broker" [broker_name address] "1 for each broker that was registered and has not come back";
     NAMESRV_TOPICS = Gauge "uringmq_namesrv_topics" [] "Topics that have a route";
     NAMESRV_CONNECTIONS = Gauge "uringmq_namesrv_connections" [] "Connections of a NameServer";
     NAMESRV_REQUESTS = Counter "uringmq_namesrv_requests_total" [] "Requests to a NameServer";

@@ -90,6 +90,7 @@ impl Metrics {
         self.set(m::MASTER, is_master.into());
         if is_master {
             self.set(m::SLAVES, slaves.len() as f64);
+            self.set(m::SYNCED_REPLICAS, (report.node.replication.in_sync_slave_nums + 1).into());
             self.set(m::SLAVE_LAG, slaves.iter().map(|slave| slave.diff).max().unwrap_or(0).max(0) as f64);
         }
     }

@@ -24,6 +24,7 @@ pub mod lite;
 pub mod lock;
 pub mod mapping;
 pub mod offset;
+pub mod on_call;
 pub mod pop;
 pub mod register;
 pub mod route;

@@ -97,7 +97,7 @@ header! {
         topic: Option<&'c str> = "topic",
         offline: bool = "offline" or false,
     }
-    /// Header of `VIEW_BROKER_STATS_DATA`.
+    /// Header of `VIEW_BROKER_STATS_DATA` and `GET_TRAFFIC_HISTORY`.
     pub struct ViewBrokerStats<'c> {
         stats_name: &'c str = "statsName",
         stats_key: &'c str = "statsKey",
@@ -119,7 +119,7 @@ header! {
         consumer_group: Option<&'c str> = "consumerGroup",
         node_only: bool = "nodeOnly" or false,
     }
-    /// Header of `FORWARD_FOR_CLIENT`.
+    /// Header of `FORWARD_FOR_CLIENT` and `ACT_FOR_ADDRESS`.
     pub struct ForwardForClient<'c> {
         client_address: &'c str = "clientAddress",
     }
@@ -139,5 +139,26 @@ header! {
     /// Header of `MANAGE_TIER`. The action is `verify` or `rewind`.
     pub struct ManageTier<'a> {
         action: &'a str = "action",
+    }
+    /// Header of `GET_WAITING_MESSAGES`.
+    pub struct GetWaitingMessages<'a> {
+        topic: &'a str = "topic",
+        /// Only the messages with this id or offset id.
+        msg_id: Option<&'a str> = "msgId",
+        cursor: Option<&'a str> = "cursor",
+        delay_levels_only: bool = "delayLevelsOnly" or false,
+    }
+    /// Header of `GET_GROUP_POSITION`.
+    pub struct GetGroupPosition<'a> {
+        consumer_group: &'a str = "consumerGroup",
+        topic: &'a str = "topic",
+        queue_id: i32 = "queueId",
+        offset: Option<i64> = "offset",
+    }
+    /// Header of `GET_REDRIVEN` and `MARK_REDRIVEN`. Only the first uses `from`.
+    pub struct DeadLetterQueue<'a> {
+        group: &'a str = "group",
+        queue_id: i32 = "queueId",
+        from: i64 = "from" or 0,
     }
 }

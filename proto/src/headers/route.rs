@@ -47,7 +47,11 @@ header! {
         zone_mode: Option<&'c str> = "__ZONE_MODE",
         zone_name: Option<&'c str> = "__ZONE_NAME",
     }
-    /// Header of `WIPE_WRITE_PERM_OF_BROKER` and `ADD_WRITE_PERM_OF_BROKER`.
+    /// Header of `GET_MISSING_BROKERS`.
+    pub struct GetMissingBrokers<'c> {
+        topic: Option<&'c str> = "topic",
+    }
+    /// Header of `WIPE_WRITE_PERM_OF_BROKER`, `ADD_WRITE_PERM_OF_BROKER` and `FORGET_MISSING_BROKERS`.
     pub struct BrokerNameOnly<'c> {
         broker_name: &'c str = "brokerName",
     }

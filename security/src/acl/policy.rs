@@ -127,6 +127,10 @@ impl Entry {
         Entry { resource, actions, sources: Networks::default(), allows }
     }
 
+    pub(super) fn has_sources(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
     pub fn allows(&self) -> bool {
         self.allows
     }

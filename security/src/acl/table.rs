@@ -197,10 +197,21 @@ impl Table {
 
     /// Whether these are the name and password of an enabled super user.
     pub fn is_super_user(&self, given: &Credentials) -> bool {
+        self.logged_in(given).is_some_and(|user| user.is_super)
+    }
+
+    /// Whether the sender's address can change what `user` may do.
+    pub fn depends_on_address(&self, user: &User) -> bool {
+        let mut entries = user.policies.iter().flat_map(Policy::entries);
+        !user.is_super && (self.white != WhiteList::default() || entries.any(Entry::has_sources))
+    }
+
+    /// Returns the enabled user with this name and password.
+    pub fn logged_in(&self, given: &Credentials) -> Option<&Arc<User>> {
         // Compare even for an unknown name, so that timing does not reveal which users exist.
         let user = self.user(given.name());
-        user.map_or(given, |user| &user.credentials).matches(given)
-            && user.is_some_and(|user| user.is_super && user.is_enabled)
+        let matches = user.map_or(given, |user| &user.credentials).matches(given);
+        user.filter(|user| matches && user.is_enabled)
     }
 
     /// Authenticates the sender. A request that names a user must be signed by that user.

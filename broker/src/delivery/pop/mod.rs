@@ -156,6 +156,15 @@ pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked
     }
 }
 
+/// Whether a popped message is acknowledged. `None` if the group's offset tells that. Call on the queue's owner.
+pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> Option<bool> {
+    let pop = shard.get::<Pop>();
+    if pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset) {
+        return Some(false);
+    }
+    pop.orders.acked_ahead(key, group).contains(&offset).then_some(true)
+}
+
 /// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `pop_ms`. Such a pop must
 /// not affect the group's offset.
 fn was_moved(shard: &Shard, key: QueueKey, group: &str, pop_ms: i64) -> bool {

@@ -35,6 +35,11 @@ pub(super) async fn read(
     if let Some(bytes) = read_carried(owner, carried).await? {
         return Ok(Some(bytes));
     }
+    read_from_queue(owner, key, offset).await
+}
+
+/// Reads the record at a queue offset, from the log, the compacted files or the tier. Call on the queue's owner.
+pub(crate) async fn read_from_queue(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     match entry(owner, key, offset).await? {
         Some(entry) => owner.stored_records([(entry.phy, entry.bytes)].into_iter()).await.remove(0),
         None => Ok(None),

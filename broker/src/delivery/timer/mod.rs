@@ -25,6 +25,7 @@ mod fire;
 mod follow;
 mod load;
 pub mod near;
+pub(crate) mod pending;
 pub(crate) mod progress;
 pub mod put;
 pub(crate) mod recalls;

@@ -28,7 +28,7 @@ pub(crate) struct Window {
 }
 
 pub(crate) const MINUTE: Window = Window { index: 0, bucket_ticks: 1, buckets: 6 };
-pub(crate) const HOUR: Window = Window { index: 1, bucket_ticks: 60, buckets: 6 };
+pub(crate) const HOUR: Window = Window { index: 1, bucket_ticks: 12, buckets: 30 };
 pub(crate) const DAY: Window = Window { index: 2, bucket_ticks: 360, buckets: 24 };
 
 impl Window {
@@ -295,8 +295,8 @@ mod tests {
         let steps = Vec::from_iter(past.steps(MINUTE, Duration::from_secs(1029)));
         assert_eq!(steps[2..], [(39_000, 0.0), (29_000, 9.0), (19_000, 9.0), (9_000, 9.0)]);
         (103..20_000).for_each(|tick| past.add(tick, Count::of(90, 0)));
-        assert_eq!(rates(&past, 200_000), [(450, 9.0), (28_800, 9.0), (763_200, 9.0)]);
-        assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 6, 24]);
+        assert_eq!(rates(&past, 200_000), [(450, 9.0), (32_040, 9.0), (763_200, 9.0)]);
+        assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 30, 24]);
         let sums = |later_s: u64| rates(&past, 200_000 + later_s).map(|(sum, _)| sum > 0);
         assert_eq!([60, 3600, 86_400].map(sums), [[false, true, true], [false, false, true], [false; 3]]);
     }

@@ -5,8 +5,8 @@ use crate::access::Access;
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::control::Control;
 use crate::control::registration::discovery;
-use crate::delivery::carry;
 use crate::delivery::timer::{self, Timers};
+use crate::delivery::{carry, transaction};
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
 use crate::shard::{Shard, stages};
@@ -78,6 +78,7 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
         (m::SEND_FAILURES, failed),
         (m::DRAINING, shard.is_draining.get().into()),
         (m::FORWARDED, shard.try_get::<Replicas>().map_or(0, |replicas| replicas.forwarded.load(Ordering::Relaxed))),
+        (m::DISCARDED, transaction::discarded(shard)),
         (m::TIMERS, timers.waiting().max(0) as u64),
         (m::TIMERS_IN, timers.enqueued.get()),
         (m::TIMERS_OUT, timers.delivered.get()),
@@ -97,6 +98,8 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
     shard.memory_used().into_iter().for_each(|(pool, bytes)| out.add(m::MEMORY, &[pool], bytes as f64));
     if shard.follows() {
         out.set(m::FOLLOWING, shard.master_is_there().into());
+    } else {
+        out.set(m::WANTED_REPLICAS, shard.config().wanted_replicas() as f64);
     }
 }
 

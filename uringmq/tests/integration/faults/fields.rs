@@ -404,6 +404,28 @@ pub const BROKER: &[Request] = &[
     head(31006, &[may("draining", Bool, "false")]),
     head(31007, &[]),
     head(31008, &[must("action", Text, "verify")]),
+    head(
+        31022,
+        &[
+            must("topic", Text, "P"),
+            may("msgId", Text, "x"),
+            may("cursor", Text, "0:0"),
+            may("delayLevelsOnly", Bool, "false"),
+        ],
+    ),
+    head(
+        31023,
+        &[
+            must("consumerGroup", Text, "g"),
+            must("topic", Text, "P"),
+            must("queueId", Int, "0"),
+            may("offset", Long, "0"),
+        ],
+    ),
+    head(31024, &[must("group", Text, "g"), must("queueId", Int, "0"), may("from", Long, "0")]),
+    Request { fields: &[must("group", Text, "g"), must("queueId", Int, "0")], ..with_body(31025, "{\"ranges\":[]}") },
+    head(31026, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
+    head(31027, &[must("clientAddress", Text, "127.0.0.1:1")]),
     head(907, &[]),
     head(908, &[must("masterFlushOffset", Long, "0")]),
     head(45, &[]),
@@ -476,6 +498,8 @@ pub const NAMESRV: &[Request] = &[
     head(101, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(102, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(219, &[must("namespace", Text, "n")]),
+    head(31020, &[may("topic", Text, "P")]),
+    head(31021, &[must("brokerName", Text, "gone")]),
     // `REGISTER_BROKER` without a body refreshes a registration.
     Request { fields: REGISTERED, may_be_bare: true, ..with_body(103, "{}") },
     head(104, &BROKER_OF),

@@ -77,7 +77,7 @@ fn each_code_of_the_broker_serves_the_entitled_and_nobody_else() {
     // such as an invalid recall.
     let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
     for request in requests() {
-        let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005].contains(&request.code);
+        let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005, 31027].contains(&request.code);
         let answer = ask(if needs_super { &mut root } else { &mut entitled }, request);
         assert_eq!(answer.code, ask(&mut anyone, request).code, "{}: {answer:?}", request.code);
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
@@ -107,5 +107,5 @@ fn the_name_server_serves_routes_to_all_and_takes_changes_from_nodes() {
         changes.extend((who(request.code) == Who::Nodes).then_some(request.code));
     }
     changes.sort_unstable();
-    assert_eq!(changes, [100, 102, 103, 104, 205, 216, 217, 318, 319, 322, 327, 904]);
+    assert_eq!(changes, [100, 102, 103, 104, 205, 216, 217, 318, 319, 322, 327, 904, 31021]);
 }

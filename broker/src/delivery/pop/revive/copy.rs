@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::timeout;
@@ -19,8 +20,8 @@ use uringmq_store::StoreError;
 use uringmq_tier::TierError;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(20);
-/// Other checkpoints wait while one is revived, so it waits only this long for the tier. The fetch goes on, and the next
-/// attempt finds the message in the cache.
+/// Other checkpoints wait while one is revived, so it waits only this long for the tier. The fetch goes on, and the
+/// next attempt finds the message in the cache.
 const TIER_WAIT: Duration = Duration::from_millis(50);
 
 fn still_fetching() -> StoreError {
@@ -102,6 +103,10 @@ impl Revival {
             }
         }
         count(&pop.revived, copies);
+        // As for send-backs, repeated failures are counted under the original topic.
+        if let Some(first) = owner.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
+            messages.iter().for_each(|(_, bytes)| owner.count_sent_back(first.id, &group, bytes.len()));
+        }
         Ok(())
     }
 }

@@ -1,0 +1,136 @@
+//! `MARK_REDRIVEN` and `GET_REDRIVEN` (UringMQ only): which of a group's dead letters were sent again.
+//!
+//! Each mark is a message in a system topic, tagged with the group and the queue. So it is as durable and as replicated
+//! as the dead letters, and outlives those that it names. A mark that is older than the queue's first dead letter is
+//! ignored, because it may belong to a deleted topic with the same offsets.
+use crate::base::error::{BrokerError, stopping};
+use crate::control::{self, confirm::check_receipt};
+use crate::delivery::pop::source;
+use crate::delivery::{append, system_queue};
+use crate::handlers::replicated;
+use crate::handlers::request::Request;
+use crate::metadata::ranges;
+use crate::shard::Shard;
+use crate::shard::appends::NewMessage;
+use crate::shard::queue_info::{bounds, queue_key};
+use std::rc::Rc;
+use uringmq_proto::body::on_call::Redriven;
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::DeadLetterQueue;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::QueueKey;
+use uringmq_proto::{body, names};
+use uringmq_store::StoreError;
+
+const RANGES_A_MARK_MAX: i64 = 256;
+const MARKS_A_PAGE: usize = 256;
+const RESPONSE_BYTES: usize = 3 << 20;
+
+fn tag(h: &DeadLetterQueue<'_>) -> String {
+    format!("{}@{}", h.group, h.queue_id)
+}
+
+fn dead_letter_queue(shard: &Shard, h: &DeadLetterQueue<'_>) -> Result<Option<QueueKey>, BrokerError> {
+    ranges::check("queueId", h.queue_id, 0..=i64::from(i32::MAX))?;
+    Ok(queue_key(shard, &names::dlq_topic(h.group), h.queue_id))
+}
+
+/// Handles `MARK_REDRIVEN` on shard 0.
+pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = DeadLetterQueue::decode(req.cmd)?;
+    let mut marked: Redriven = body::parse_request(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
+    replicated::refuse_on_slave(shard)?;
+    let key = dead_letter_queue(shard, &h)?;
+    if marked.ranges.is_empty() {
+        return Ok(Response::ok());
+    }
+    let key = key.ok_or_else(|| BrokerError::NoTopic(names::dlq_topic(h.group)))?;
+    let end = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
+    let (end, signed) = (end.ok_or_else(stopping)? as i64, |offset| i64::try_from(offset).unwrap_or(i64::MAX));
+    ranges::check("the number of ranges", marked.ranges.len() as i64, 0..=RANGES_A_MARK_MAX)?;
+    for (from, to) in &marked.ranges {
+        ranges::check("the end of a range", signed(*to), signed(*from)..=end)?;
+    }
+    marked.next = None;
+    let (topic, mut properties) = (control::ensure_saved_topic(shard, names::REDRIVEN_TOPIC).await?, String::new());
+    message::push_property(&mut properties, prop::TAGS, &tag(&h));
+    let mark = NewMessage {
+        topic: &topic,
+        queue: 0,
+        flag: 0,
+        sys_flag: 0,
+        born_timestamp_ms: shard.now_ms(),
+        born_host: req.origin.peer,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body: &serde_json::to_vec(&marked).expect("numbers"),
+        properties: &properties,
+        wait_durable: true,
+    };
+    check_receipt(shard, append::store(shard, mark).await?)?;
+    Ok(Response::ok())
+}
+
+/// Handles `GET_REDRIVEN` on shard 0.
+pub(crate) async fn list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = DeadLetterQueue::decode(req.cmd)?;
+    ranges::check("from", h.from, 0..=i64::MAX)?;
+    let (letters, tag, from) = (dead_letter_queue(shard, &h)?, tag(&h), h.from as u64);
+    let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
+    let mut page = Redriven::default();
+    if let Some((letters, marks)) = letters.zip(queue_key(shard, names::REDRIVEN_TOPIC, 0))
+        && let Some(first_phy) =
+            shard.run_on(shard.owner(letters), move |owner| first_phy(owner, letters)).await.ok_or_else(stopping)??
+    {
+        let read = move |owner| read_marks(owner, marks, from, tag, first_phy);
+        page = shard.run_on(shard.owner(marks), read).await.ok_or_else(stopping)??;
+    }
+    Ok(Response::ok().body(serde_json::to_vec(&page).expect("numbers")))
+}
+
+/// The commit log offset of a queue's first message. `None` if the queue is empty.
+async fn first_phy(owner: Rc<Shard>, key: QueueKey) -> Result<Option<u64>, StoreError> {
+    let (min, end) = bounds(&owner, key);
+    // If the record has just expired or is damaged, no mark is ruled out.
+    let phy = source::read_from_queue(&owner, key, min as i64).await?.and_then(|bytes| source::log_offset(&bytes));
+    Ok((min < end).then_some(phy.unwrap_or(0)))
+}
+
+async fn read_marks(
+    owner: Rc<Shard>,
+    key: QueueKey,
+    from: u64,
+    tag: String,
+    first_phy: u64,
+) -> Result<Redriven, StoreError> {
+    owner.caught_up().await;
+    let (mut page, mut entries, (min, end)) = (Redriven::default(), Vec::new(), bounds(&owner, key));
+    let from = from.max(min);
+    let Some(queue) = owner.queues.get(key).filter(|_| from < end) else { return Ok(page) };
+    owner.entries(&queue, from, MARKS_A_PAGE.min((end - from) as usize), &mut entries).await?;
+    page.next = entries.last().map(|last| last.end()).filter(|next| *next < end);
+    entries.retain(|entry| entry.tags().is_none_or(|code| code == message::tags_code(Some(&tag))));
+    for bytes in system_queue::records_of(&owner, &entries).await {
+        if let Ok(Found::Record(record)) = record::parse(&bytes?.unwrap_or_default(), false)
+            && record.phy_offset as u64 > first_phy
+            && message::property(record.properties, prop::TAGS) == Some(&tag)
+        {
+            page.ranges.extend(serde_json::from_slice::<Redriven>(record.body).unwrap_or_default().ranges);
+        }
+    }
+    Ok(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let h = DeadLetterQueue { group: "billing", queue_id: 0, from: 0 };
+        let mark: Redriven = serde_json::from_slice(br#"{"ranges":[[0,100],[102,103]]}"#).unwrap();
+        assert_eq!((&*tag(&h), mark.ranges), ("billing@0", vec![(0, 100), (102, 103)]));
+    }
+}

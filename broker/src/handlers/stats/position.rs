@@ -1,0 +1,51 @@
+//! `GET_GROUP_POSITION` (UringMQ only): the message that a group waits for in a queue, and the state of another one.
+use super::backlog;
+use crate::base::error::BrokerError;
+use crate::delivery::pop::{self, source};
+use crate::handlers::request::Request;
+use crate::metadata::ranges;
+use crate::shard::Shard;
+use crate::shard::queue_info::queue_key;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::GetGroupPosition;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::QueueKey;
+
+/// Handles `GET_GROUP_POSITION` on the queue's owner. With `offset`, the response has that message's `state`. Otherwise
+/// it has `oldestOffset`, and `oldestId` if the group has a lag.
+pub(crate) async fn group_position(owner: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = GetGroupPosition::decode(req.cmd)?;
+    ranges::check("queueId", h.queue_id, 0..=i64::from(i32::MAX))?;
+    let key = queue_key(owner, h.topic, h.queue_id).filter(|key| owner.owner(*key) == owner.id);
+    let (key, group) = (key.ok_or_else(|| BrokerError::NoTopic(h.topic.to_owned()))?, Arc::from(h.consumer_group));
+    if let Some(offset) = h.offset {
+        return Ok(Response::ok().with("state", state_of(owner, key, &group, offset)));
+    }
+    let oldest = backlog::position(owner, key, &group).await.oldest;
+    let bytes = source::read_from_queue(owner, key, oldest as i64).await?.unwrap_or_default();
+    let mut response = Response::ok().with("oldestOffset", oldest);
+    if let Ok(Found::Record(record)) = record::parse(&bytes, false) {
+        let mut id = message::property(record.properties, prop::UNIQ_KEY).unwrap_or_default().to_owned();
+        if id.is_empty() {
+            message::write_offset_id(&mut id, record.store_host, record.phy_offset as u64);
+        }
+        response = response.with("oldestId", id);
+    }
+    Ok(response)
+}
+
+/// `passed` means that the group will not get the message from this queue again; it may have become a retry.
+fn state_of(owner: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> &'static str {
+    let is_before = |end: Option<i64>| end.is_some_and(|end| offset < end);
+    match pop::is_acked(owner, key, group, offset) {
+        Some(false) => "inFlight",
+        Some(true) => "passed",
+        None if is_before(owner.offsets.get(key, group)) => "passed",
+        None if is_before(owner.offsets.pull_offset(key, group)) => "inFlight",
+        None => "waiting",
+    }
+}

@@ -1,0 +1,149 @@
+//! `GET_WAITING_MESSAGES` (UringMQ only): lists the timer, delayed and half messages of one real topic. They wait in
+//! system queues that all topics share, so each request scans a bounded part of one such queue.
+use crate::base::error::{BrokerError, stopping};
+use crate::delivery::delay::Delay;
+use crate::delivery::system_queue::{self, Step};
+use crate::delivery::{append, timer, transaction};
+use crate::handlers::replicated;
+use crate::handlers::request::Request;
+use crate::shard::Shard;
+use std::rc::Rc;
+use uringmq_proto::body::on_call::{WaitingKind, WaitingMessage, WaitingPage};
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::admin::GetWaitingMessages;
+use uringmq_proto::headers::{Header, HeaderError};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::QueueKey;
+use uringmq_proto::{names, recall};
+use uringmq_runtime::yield_to_io;
+use uringmq_store::consume_queue::Entry;
+
+/// A request ends after it has scanned this many entries, or read this many bytes.
+const SCANNED_MAX: usize = 4096;
+const READ_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES: usize = 4 << 20;
+/// Longer ids, keys and tags are cut, so that a page fits into `RESPONSE_BYTES`.
+const TEXT_BYTES_MAX: usize = 128;
+
+/// A system queue. Cursors number them in this order, the delay levels last.
+#[derive(Clone, Copy)]
+enum Source {
+    Halves,
+    Discarded,
+    Timers,
+    DelayLevel(u32),
+}
+
+impl Source {
+    fn numbered(shard: &Shard, number: u32) -> Option<Self> {
+        Some(match number {
+            0 => Source::Halves,
+            1 => Source::Discarded,
+            2 => Source::Timers,
+            _ => Source::DelayLevel(Some(number - 2).filter(|level| *level <= shard.get::<Delay>().level_count())?),
+        })
+    }
+
+    /// The queue, and the offset before which nothing waits.
+    fn start(self, shard: &Shard) -> Option<(QueueKey, u64)> {
+        let (topic, queue, first) = match self {
+            Source::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(shard)),
+            Source::Discarded => (names::TRANS_CHECK_MAX_TIME_TOPIC, 0, 0),
+            Source::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(shard)?),
+            Source::DelayLevel(level) => {
+                (names::SCHEDULE_TOPIC, level - 1, shard.get::<Delay>().offset(level as usize))
+            }
+        };
+        Some((QueueKey { topic: shard.topic(topic)?.id, queue }, first))
+    }
+
+    /// Describes `record`, unless it waits no longer.
+    fn describe(self, shard: &Shard, entry: &Entry, record: &Record<'_>) -> Option<WaitingMessage> {
+        let property = |name| message::property(record.properties, name);
+        let text = |name| property(name).map(cut);
+        let mut row = WaitingMessage::default();
+        message::write_offset_id(&mut row.offset_id, record.store_host, record.phy_offset as u64);
+        row.id = text(prop::UNIQ_KEY).unwrap_or_else(|| row.offset_id.clone());
+        (row.tags, row.keys, row.born_time) = (text(prop::TAGS), text(prop::KEYS), record.born_timestamp_ms);
+        match self {
+            Source::Halves if !transaction::is_open(shard, entry.base) => return None,
+            Source::Halves | Source::Discarded => {
+                row.kind = if matches!(self, Source::Halves) { WaitingKind::Half } else { WaitingKind::Discarded };
+                row.checks = property(prop::TRANSACTION_CHECK_TIMES).and_then(|text| text.parse().ok()).or(Some(0));
+                row.producer_group = text(prop::PGROUP);
+            }
+            Source::DelayLevel(_) => (row.kind, row.due_time) = (WaitingKind::Delayed, Some(entry.tags_code)),
+            Source::Timers => {
+                let (out_ms, due_ms) = timer::pending::times(shard, record)?;
+                if let Some(key) = property(prop::TIMER_DEL_UNIQKEY) {
+                    (row.kind, row.id) = (WaitingKind::Recall, cut(key.split_once('+').map_or(key, |(_, id)| id)));
+                    return Some(row);
+                }
+                let (topic, broker) = (property(prop::REAL_TOPIC)?, &shard.config().broker_name);
+                let id = property(prop::UNIQ_KEY).filter(|id| id.len() <= TEXT_BYTES_MAX);
+                row.recall_handle = id.map(|id| recall::handle(topic, broker, out_ms + 1, id));
+                row.due_time = Some(due_ms);
+            }
+        }
+        Some(row)
+    }
+}
+
+fn cut(text: &str) -> String {
+    text.char_indices().take_while(|(at, _)| *at < TEXT_BYTES_MAX).map(|(_, character)| character).collect()
+}
+
+/// Handles `GET_WAITING_MESSAGES` on shard 0.
+pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let h = GetWaitingMessages::decode(req.cmd)?;
+    replicated::refuse_on_slave(shard)?;
+    let (mut number, mut offset) = parse_cursor(h.cursor.unwrap_or(if h.delay_levels_only { "3:0" } else { "0:0" }))?;
+    let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
+    shard.run_on_all(|each| async move { each.caught_up().await }).await;
+    let (mut page, mut scanned, mut read_bytes) = (WaitingPage::default(), 0, 0);
+    while let Some(source) = Source::numbered(shard, number) {
+        if shard.doors.is_closed() {
+            return Err(stopping().into());
+        }
+        if scanned >= SCANNED_MAX || read_bytes >= READ_BYTES_MAX {
+            page.next = Some(format!("{number}:{offset}"));
+            break;
+        }
+        let (from, entries) = next_entries(shard, source, offset).await?;
+        (number, offset) = if entries.is_empty() { (number + 1, 0) } else { (number, from + entries.len() as u64) };
+        for (entry, bytes) in entries.iter().zip(system_queue::records_of(shard, &entries).await) {
+            let bytes = bytes?.unwrap_or_default();
+            (scanned, read_bytes) = (scanned + 1, read_bytes + bytes.len());
+            if let Ok(Found::Record(record)) = record::parse(&bytes, false)
+                && message::property(record.properties, prop::REAL_TOPIC) == Some(h.topic)
+                && !append::is_orphan(shard, &record)
+            {
+                let is_wanted = |row: &WaitingMessage| h.msg_id.is_none_or(|id| id == row.id || id == row.offset_id);
+                page.messages.extend(source.describe(shard, entry, &record).filter(is_wanted));
+            }
+        }
+        yield_to_io().await;
+    }
+    Ok(Response::ok().body(serde_json::to_vec(&page).expect("numbers and texts")))
+}
+
+fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
+    let parsed = text.split_once(':').and_then(|(source, offset)| source.parse().ok().zip(offset.parse().ok()));
+    parsed.ok_or_else(|| HeaderError::Bad { field: "cursor", want: "the `next` of a response", value: text.to_owned() })
+}
+
+/// Returns one batch of the entries that may still wait at or after `offset`, and the offset of the first.
+async fn next_entries(shard: &Rc<Shard>, source: Source, offset: u64) -> Result<(u64, Vec<Entry>), BrokerError> {
+    let Some((key, first)) = source.start(shard) else { return Ok((0, Vec::new())) };
+    let mut from = offset.max(first);
+    let mut step = system_queue::step(shard, key, from).await?;
+    while let Step::Outside(min) = step
+        && min > from
+    {
+        (from, step) = (min, system_queue::step(shard, key, min).await?);
+    }
+    let mut entries = step.into_entries();
+    entries.truncate(crate::delivery::carry::batch_len(entries.iter().map(|entry| entry.bytes)));
+    Ok((from, entries))
+}

@@ -1,0 +1,87 @@
+//! Remembers the brokers that have left the route table, so that operators' tools can report them. Clients never see
+//! these entries.
+use super::{BrokerKey, RouteTable};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use uringmq_proto::body::on_call::MissingBroker;
+
+const KEPT: Duration = Duration::from_secs(7 * 86_400);
+/// At this limit, the oldest entry is dropped.
+const BROKERS_MAX: usize = 256;
+
+#[derive(Debug)]
+struct Absence {
+    key: BrokerKey,
+    name: String,
+    id: i64,
+    since: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Missing {
+    /// Oldest first.
+    brokers: Vec<Absence>,
+    /// The topics of each broker group that has no replica left.
+    topics: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Missing {
+    pub fn add(&mut self, key: &BrokerKey, name: &str, id: i64) {
+        if self.brokers.len() == BROKERS_MAX {
+            self.brokers.remove(0);
+        }
+        self.brokers.push(Absence { key: key.clone(), name: name.to_owned(), id, since: Instant::now() });
+        self.tidy();
+    }
+
+    pub fn add_topics(&mut self, name: &str, topics: BTreeSet<String>) {
+        self.topics.insert(name.to_owned(), topics);
+    }
+
+    /// Call when an address joins the group `name`. If it `adds_replica`, it may replace another address, as after a
+    /// move to a new pod.
+    pub fn returned(&mut self, key: &BrokerKey, name: &str, adds_replica: bool) {
+        let same_address = self.brokers.iter().position(|absence| absence.key == *key);
+        let same_group = self.brokers.iter().position(|absence| adds_replica && absence.name == name);
+        if let Some(index) = same_address.or(same_group) {
+            self.brokers.remove(index);
+        }
+        self.topics.remove(name);
+        self.tidy();
+    }
+
+    pub fn delete_topic(&mut self, topic: &str) {
+        self.topics.values_mut().for_each(|topics| _ = topics.remove(topic));
+    }
+
+    pub fn tidy(&mut self) {
+        self.brokers.retain(|absence| absence.since.elapsed() < KEPT);
+        self.topics.retain(|name, _| self.brokers.iter().any(|absence| absence.name == *name));
+    }
+}
+
+impl RouteTable {
+    /// Lists the missing brokers. With `topic`, only those whose absence leaves queues of that topic without a replica.
+    pub(crate) fn missing_brokers(&self, topic: Option<&str>) -> Vec<MissingBroker> {
+        let Missing { brokers, topics } = &self.missing;
+        let had = |absence: &&Absence| {
+            topic.is_none_or(|topic| topics.get(&absence.name).is_some_and(|all| all.contains(topic)))
+        };
+        let row = |absence: &Absence| {
+            let mut row = MissingBroker::default();
+            (row.cluster, row.address) = (absence.key.cluster.clone(), absence.key.addr.clone());
+            (row.name, row.id) = (absence.name.clone(), absence.id);
+            row.missing_for_ms = absence.since.elapsed().as_millis() as i64;
+            row.is_group_gone = !self.brokers.contains_key(&absence.name);
+            row
+        };
+        brokers.iter().filter(had).map(row).collect()
+    }
+
+    /// Stops reporting the missing brokers of a group. Returns their number.
+    pub(crate) fn forget_missing(&mut self, name: &str) -> usize {
+        let count = self.missing.brokers.extract_if(.., |absence| absence.name == name).count();
+        self.missing.tidy();
+        count
+    }
+}

@@ -1,0 +1,70 @@
+//! The bodies of UringMQ's requests for operators: missing brokers, waiting messages and redriven dead letters. Times
+//! are ms since the epoch.
+use serde::{Deserialize, Serialize};
+
+/// A broker that was registered with a NameServer and has not come back. `GET_MISSING_BROKERS` returns a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MissingBroker {
+    pub cluster: String,
+    pub name: String,
+    pub id: i64,
+    pub address: String,
+    pub missing_for_ms: i64,
+    /// Whether no replica of its group is registered, so that its messages cannot be read.
+    pub is_group_gone: bool,
+}
+
+/// Why a message is not in its topic yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum WaitingKind {
+    #[default]
+    Timer,
+    Delayed,
+    Half,
+    /// A half message that was checked too often.
+    Discarded,
+    /// Not a message: it cancels the timer with the same id.
+    Recall,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitingMessage {
+    pub kind: WaitingKind,
+    pub id: String,
+    pub offset_id: String,
+    pub tags: Option<String>,
+    pub keys: Option<String>,
+    pub born_time: i64,
+    pub due_time: Option<i64>,
+    /// For a half message, how often its producer was asked.
+    pub checks: Option<u64>,
+    pub producer_group: Option<String>,
+    pub recall_handle: Option<String>,
+}
+
+/// The response to `GET_WAITING_MESSAGES`. It can be empty although later pages are not.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitingPage {
+    pub messages: Vec<WaitingMessage>,
+    /// The `cursor` of the next request; `None` after the last page.
+    pub next: Option<String>,
+}
+
+/// The response to `GET_REDRIVEN`, and the body of `MARK_REDRIVEN`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Redriven {
+    /// Queue offsets of dead letters, as pairs of the first and the one after the last. They may overlap.
+    pub ranges: Vec<(u64, u64)>,
+    /// The `from` of the next request; `None` after the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+}
