@@ -131,12 +131,13 @@ clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop
 lint() {
   local bin node
   bin=$(with_interop python_env)/bin || return
-  node=$(dirname "$bin")/eslint-9.39.1
-  [ -x "$node/node_modules/.bin/eslint" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 || return
+  node=$(dirname "$bin")/node-tools-1
+  [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 prettier@3.6.2 typescript@5.9.2 || return
   shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability,tiering} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/tiering \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
+    && (cd console && "$node/node_modules/.bin/prettier" --log-level warn --check assets/*.js assets/*.css types.d.ts && "$node/node_modules/.bin/tsc" -p jsconfig.json) \
     && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
 }
 
@@ -354,6 +355,7 @@ run_stage() {
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
+    bulk) stage bulk cargo test --test integration --quiet -- --ignored --nocapture a_hundred_thousand_ ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
@@ -373,7 +375,7 @@ QUICK=(unit interop-short operations security-short grpc-short pairs-short store
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger s3 chaos kill kill-sync)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big million-timers large-tables deb kill-20 kill-sync-20 deny)
+SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade)
 

@@ -3,57 +3,102 @@
 //! `--json` is given.
 mod brokers;
 mod controllers;
+mod dead_letters;
 mod doctor;
 mod drain;
 mod error;
+mod find;
 mod flags;
 mod groups;
+mod help;
 mod input;
 mod messages;
 mod offsets;
 mod options;
 mod output;
+mod passwords;
+mod profiles;
+mod progress;
 mod render;
 mod streams;
 mod targets;
 mod tier;
 mod top;
 mod topics;
+mod transfer;
 mod users;
+mod waiting;
 
-pub use doctor::{Check, CheckFile};
+pub use crate::cluster::health::Check;
+pub use doctor::CheckFile;
 pub use options::NAMESRV_DEFAULT;
 
+use crate::cluster::Cluster;
 use crate::secure;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use error::{Error, Result};
-use options::CommonOptions;
+use flags::{OptionalFlag, Parsed, within};
+use options::Connection;
 use output::Output;
 use std::ffi::OsString;
+use std::time::Duration;
 
-/// The families of subcommands, in the order of `--help`.
-#[derive(Subcommand)]
-enum Family {
+#[derive(Args)]
+#[group(skip)]
+#[command(next_help_heading = "Common options")]
+struct CommonOptions {
     #[command(flatten)]
-    Streams(streams::Command),
-    #[command(flatten)]
-    Doctor(doctor::Command),
-    #[command(flatten)]
-    Topics(topics::Command),
-    #[command(flatten)]
-    Groups(groups::Command),
-    #[command(flatten)]
-    Offsets(offsets::Command),
-    #[command(flatten)]
-    Messages(messages::Command),
-    #[command(flatten)]
-    Brokers(brokers::Command),
-    #[command(flatten)]
-    Tier(tier::Command),
-    #[command(flatten)]
-    Controllers(controllers::Command),
-    #[command(flatten)]
-    Users(users::Command),
+    connection: Connection,
+    /// Use these saved options; see profile [default: $URINGMQ_PROFILE]
+    #[arg(global = true, long, value_name = "NAME")]
+    profile: Option<String>,
+    /// Print JSON; a stream has one object per line
+    #[arg(global = true, long)]
+    json: bool,
+    /// How long to wait for each response [default: 10]
+    #[arg(global = true, long, value_name = "SECONDS", value_parser = within(1..=86_400u64))]
+    timeout: Option<Parsed<u64>>,
+}
+
+impl CommonOptions {
+    fn client(&self) -> Result<Cluster> {
+        let variable = |name| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
+        let namesrv = variable("NAMESRV_ADDR");
+        let saved = match self.profile.clone().or_else(|| variable("URINGMQ_PROFILE")) {
+            Some(name) => Some(profiles::load()?.remove(&name).ok_or(Error::UnknownProfile(name))?),
+            // The default profile's credentials are never sent to another cluster.
+            None if self.connection.namesrv_addr.is_some() || namesrv.is_some() => None,
+            None => profiles::load()?.remove(profiles::DEFAULT),
+        };
+        let cluster = self.connection.or(&saved.unwrap_or_default()).client(namesrv.as_deref())?;
+        if let Some(seconds) = self.timeout.get()? {
+            cluster.timeout.set(Duration::from_secs(seconds));
+        }
+        Ok(cluster)
+    }
+}
+
+/// Declares the families of subcommands, under the headings and in the order of `--help`.
+macro_rules! families {
+    ($($title:literal: $($variant:ident($module:ident)),* $(+ $more:expr)?;)*) => {
+        #[derive(Subcommand)]
+        enum Family {
+            $($(#[command(flatten)] $variant($module::Command),)*)*
+        }
+
+        const SECTIONS: &[help::Section<'static>] = &[$(($title, &[$($module::Command::augment_subcommands,)* $($more)?])),*];
+    };
+}
+
+families! {
+    "Diagnosis and messages": Doctor(doctor), Streams(streams), Find(find), DeadLetters(dead_letters), Waiting(waiting), Transfer(transfer);
+    "Topics": Topics(topics);
+    "Groups and offsets": Groups(groups), Offsets(offsets);
+    "Messages, as in mqadmin": Messages(messages);
+    "Brokers and NameServers": Brokers(brokers), Tier(tier);
+    "Controllers": Controllers(controllers);
+    "Users and policies": Users(users);
+    "Setup": Profiles(profiles) + secure::AdminArgs::augment_args;
 }
 
 /// The parsed command-line arguments after `uringmq admin`.
@@ -63,9 +108,13 @@ pub struct AdminLine(ArgMatches);
 impl Args for AdminLine {
     fn augment_args(command: Command) -> Command {
         let command = Family::augment_subcommands(command).mut_subcommands(|sub| {
-            if Family::has_subcommand(sub.get_name()) { sub.mut_args(flags::with_conventions) } else { sub }
+            if Family::has_subcommand(sub.get_name()) {
+                sub.mut_args(flags::with_conventions).mut_subcommands(|action| action.mut_args(flags::with_conventions))
+            } else {
+                sub
+            }
         });
-        CommonOptions::augment_args(secure::AdminArgs::augment_args(command))
+        help::in_sections(CommonOptions::augment_args(secure::AdminArgs::augment_args(command)), SECTIONS)
             .next_help_heading(None)
             .about("Inspect and manage a running cluster, UringMQ's or Apache's")
     }
@@ -113,11 +162,20 @@ fn typed<T: FromArgMatches>(line: &ArgMatches) -> T {
 }
 
 fn run(family: &Family, options: &CommonOptions, check_file: CheckFile) -> Result<()> {
-    let cluster = &options.client()?;
-    let out = &Output { cluster, is_json: options.json };
+    // Saving a profile needs no password, and deleting one must work even if its files are gone.
+    let cluster = &match family {
+        Family::Profiles(_) => Cluster::new("", Default::default(), None),
+        _ => options.client()?,
+    };
+    let out = &Output { cluster, is_json: options.json, warned: Default::default() };
     let result = match family {
         Family::Streams(command) => command.run(cluster, out),
         Family::Doctor(command) => command.run(cluster, out, check_file),
+        Family::Find(command) => command.run(cluster, out),
+        Family::DeadLetters(command) => command.run(cluster, out),
+        Family::Waiting(command) => command.run(cluster, out),
+        Family::Transfer(command) => command.run(cluster, out),
+        Family::Profiles(command) => command.run(&options.connection, out),
         Family::Topics(command) => command.run(cluster, out),
         Family::Groups(command) => command.run(cluster, out),
         Family::Offsets(command) => command.run(cluster, out),

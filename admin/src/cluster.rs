@@ -1,19 +1,32 @@
 //! A blocking admin client for a UringMQ or Apache cluster. It manages connections, looks up routes and discovers
 //! brokers.
 mod apache;
+pub(crate) mod dead_letters;
+pub(crate) mod failures;
+pub(crate) mod filter;
 pub mod findings;
+pub(crate) mod health;
+mod history;
 pub mod messages;
+mod missing;
 pub mod reader;
 pub mod reports;
+pub(crate) mod resets;
 pub(crate) mod rows;
+pub(crate) mod scan;
 pub mod sending;
+pub(crate) mod settings;
+pub(crate) mod states;
 pub mod traces;
+pub(crate) mod transfer;
 pub mod views;
+pub(crate) mod waiting;
 
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_net::blocking::{self, Client, Timeouts};
@@ -23,10 +36,14 @@ use uringmq_proto::codes::{request, response, response_name};
 use uringmq_proto::command::{FAQ, OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
+const NAMESRV_PORT: u16 = 9876;
+/// Further warnings are dropped until the kept ones are taken.
+const PROBLEMS_MAX: usize = 100;
 
 /// Why a command failed, in words for the operator.
 #[derive(Debug)]
@@ -82,6 +99,8 @@ pub struct Cluster {
     pub(crate) namesrv: Vec<String>,
     transport: Arc<Transport>,
     credentials: Option<Credentials>,
+    /// The address whose rights the brokers are to apply, instead of this host's.
+    acts_for: Option<SocketAddr>,
     /// How long to wait for each response.
     pub timeout: Cell<Duration>,
     /// The broker to list in place of the whole cluster while no NameServer responds.
@@ -91,16 +110,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a client. `namesrv` lists addresses separated by `;` or `,`. `transport` provides only the TLS settings;
-    /// requests are signed with `credentials`.
+    /// Creates a client. `namesrv` lists addresses separated by `;` or `,`, by default on port 9876. `transport`
+    /// provides the TLS settings; requests are signed with `credentials`.
     pub fn new(namesrv: &str, transport: Arc<Transport>, credentials: Option<Credentials>) -> Self {
         let namesrv =
-            namesrv.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
+            namesrv.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect();
         let timeout = Cell::new(Duration::from_secs(10));
         Cluster {
             namesrv,
             transport,
             credentials,
+            acts_for: None,
             timeout,
             fallback: None,
             clients: RefCell::default(),
@@ -108,10 +128,16 @@ impl Cluster {
         }
     }
 
+    /// Makes the brokers judge requests as if they came from `address`. That takes a super user's credentials in the
+    /// transport, as a broker has them for its peers.
+    pub fn act_for(&mut self, address: IpAddr) {
+        self.acts_for = Some((address, 0).into());
+    }
+
     /// Records a warning for the operator, such as why a result is incomplete. Duplicates are dropped.
     pub(crate) fn note(&self, problem: String) {
         let mut problems = self.problems.borrow_mut();
-        if !problems.contains(&problem) {
+        if problems.len() < PROBLEMS_MAX && !problems.contains(&problem) {
             problems.push(problem);
         }
     }
@@ -123,7 +149,19 @@ impl Cluster {
     fn connect(&self, address: &str) -> io::Result<Client> {
         let timeouts = Timeouts { connect: CONNECT_MAX, write: self.timeout.get(), read: self.timeout.get() };
         let stream = blocking::connect(address, &self.transport, timeouts)?;
-        Ok(Client::new(stream, Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: true }))
+        let mut client = Client::new(stream, Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: true });
+        if let Some(user_address) = self.acts_for.filter(|_| self.namesrv.iter().all(|namesrv| namesrv != address)) {
+            let header = ForwardForClient { client_address: &user_address.to_string() };
+            let (ext, signer) = (header.ext(), self.transport.credentials());
+            let answer = client.call(Request { code: request::ACT_FOR_ADDRESS, ext: &ext, body: b"", signer })?;
+            if answer.code != response::SUCCESS {
+                let why = answer.remark.unwrap_or_default();
+                return Err(io::Error::other(format!(
+                    "the user's rights depend on the address, which it did not accept: {why}"
+                )));
+            }
+        }
+        Ok(client)
     }
 
     /// Sends a request and waits for its response. The connection is reused only after a response has arrived, so it
@@ -214,7 +252,9 @@ impl Cluster {
                 Ok(Broker::all_of(own).collect())
             }
             (answer, _) => {
-                Ok(parse::<ClusterInfo>(&answer?)?.broker_addr_table.values().flat_map(Broker::all_of).collect())
+                let info: ClusterInfo = parse(&answer?)?;
+                self.note_gone(None);
+                Ok(info.broker_addr_table.values().flat_map(Broker::all_of).collect())
             }
         }
     }
@@ -226,11 +266,28 @@ impl Cluster {
         Ok(brokers)
     }
 
+    /// Returns the name of the only cluster.
+    pub(crate) fn only_cluster(&self) -> Outcome<String> {
+        let mut names = BTreeSet::from_iter(self.brokers()?.into_iter().map(|broker| broker.cluster));
+        match names.len() {
+            0 | 1 => Ok(names.pop_first().ok_or("no broker is registered")?),
+            _ => Err(format!("there are several clusters, so name one: {}", Vec::from_iter(names).join(", ")).into()),
+        }
+    }
+
+    /// Asks for an offset of a queue. `code` is `GET_MIN_OFFSET`, `GET_MAX_OFFSET` or, with `time_ms`,
+    /// `SEARCH_OFFSET_BY_TIMESTAMP`.
+    fn queue_offset(&self, broker: &Broker, (topic, queue): (&str, i32), code: i32, time_ms: i64) -> Outcome<i64> {
+        let ext = [("topic", topic.into()), ("queueId", queue.into()), ("timestamp", time_ms.into())];
+        number(&self.ok(&broker.address, code, &ext, b"")?, "offset")
+    }
+
     pub(crate) fn route(&self, topic: &str) -> Outcome<TopicRouteData> {
         let found = unless(
             response::TOPIC_NOT_EXIST,
             self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic.into())]),
         )?;
+        self.note_gone(Some(topic));
         let missing =
             || Failure { text: format!("topic {topic} does not exist"), code: Some(response::TOPIC_NOT_EXIST) };
         parse(&found.ok_or_else(missing)?)
@@ -263,6 +320,14 @@ impl Cluster {
     }
 }
 
+fn with_port(address: &str) -> String {
+    match address.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::from((ip, NAMESRV_PORT)).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{NAMESRV_PORT}"),
+    }
+}
+
 pub(crate) fn parse<T: DeserializeOwned>(answer: &OwnedCommand) -> Outcome<T> {
     fastjson::from_slice(&answer.body).map_err(|error| format!("a response cannot be read: {error}").into())
 }
@@ -272,4 +337,15 @@ pub(crate) fn number(answer: &OwnedCommand, field: &str) -> Outcome<i64> {
         .get(field)
         .and_then(|text| text.parse().ok())
         .ok_or_else(|| format!("a response has no number {field}").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_server_without_a_port_gets_the_default() {
+        let cluster = Cluster::new("localhost; ns:1,10.0.0.1;::1;[::1];[::1]:2", Arc::default(), None);
+        assert_eq!(cluster.namesrv, ["localhost:9876", "ns:1", "10.0.0.1:9876", "[::1]:9876", "[::1]:9876", "[::1]:2"]);
+    }
 }

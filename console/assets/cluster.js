@@ -1,154 +1,186 @@
-// The pages that follow the cluster. Each returns its nodes, and may name a call whose result `update` gets every few seconds.
-import { card, chart, count, differences, el, flagged, href, link, note, numeric, rate, span, sum, table, tiles, time } from "./parts.js";
+// The pages about the brokers, and the columns that other pages share with them.
+import { chart, differences } from "./chart.js";
+import { count, flagged, numeric, rate, span, time } from "./format.js";
+import { fromBroker, t } from "./i18n.js";
+import { actions, card, el, finding, link, note, sum, tiles } from "./parts.js";
+import { table } from "./table.js";
 
-const TOPIC = ["Topic", "topic", link("topic")];
-const GROUP = ["Group", "group", link("group")];
-const OLDEST = ["Oldest waiting", "oldestMs", numeric((ms, row) => (row.lag > 0 ? span(ms) : "–"))];
-const LAG = [["Lag", "lag", flagged], ["In flight", "inFlight", count], OLDEST];
-const OUT = [["Delivered", "outTotal", count], ["Out/s", "outRate", rate]];
-const MEMBERS = ["Members", "members", count];
+/** @satisfies {Record<string, Column>} */
+export const COLUMN = {
+  topic: [t("Topic"), "topic", link("topic")],
+  group: [t("Group"), "group", link("group")],
+  broker: [t("Broker"), "broker"],
+  lag: [t("Lag"), "lag", flagged],
+  inFlight: [t("In flight"), "inFlight", count],
+  oldest: [t("Oldest waiting"), "oldestMs", numeric((ms, row) => (row.lag > 0 ? span(ms) : "–"))],
+  inRate: [t("In/s"), "inRate", rate],
+  outRate: [t("Out/s"), "outRate", rate],
+  delivered: [t("Delivered"), "outTotal", count],
+  failed: [t("Failed"), "failedTotal", flagged],
+  members: [t("Members"), "members", count],
+};
+export const LAG = [COLUMN.lag, COLUMN.inFlight, COLUMN.oldest];
+
 const percent = numeric((value) => el("span", { className: value >= 75 ? "warn" : "" }, `${value.toFixed(0)} %`));
-const state = (text) => el("span", { className: text === "ready" ? "good" : "bad" }, text);
 
+/** @returns {Page} */
 export function overview() {
-  const [figures, load, rates] = [el("div", { className: "tiles" }), chart(["Sent", "Delivered"]), differences()];
+  const [checks, figures] = [el("div", { id: "checks" }), el("div", { className: "tiles" })];
+  const [load, rates] = [chart([t("Sent"), t("Delivered")]), differences()];
   const brokers = table(
     [
-      ["Cluster", "cluster"], ["Broker", "broker"], ["Id", "id", count], ["Role", "role"], ["Address", "address"], ["State", "state", state],
-      ["In/s", "inRate", rate], ["Out/s", "outRate", rate], ["Disk", "diskPercent", percent], ["Slaves", "slaves", count],
-      ["Slave lag, bytes", "slaveLagBytes", count], ["Started", "startTime", time],
+      [t("Cluster"), "cluster"],
+      COLUMN.broker,
+      [t("Id"), "id", count],
+      [t("Role"), "role"],
+      [t("Address"), "address"],
+      [t("State"), "state", (text) => el("span", { className: text === "ready" ? "good" : "bad" }, fromBroker(text))],
+      COLUMN.inRate,
+      COLUMN.outRate,
+      [t("Disk"), "diskPercent", percent],
+      [t("Slaves"), "slaves", count],
+      [t("Slave lag, bytes"), "slaveLagBytes", count],
+      [t("Started"), "startTime", time],
     ],
-    "No broker is registered.",
+    t("No broker is registered."),
   );
-  const lags = table([GROUP, TOPIC, ...LAG, ["Out/s", "outRate", rate], MEMBERS], "No group is behind.");
+  const lags = table([COLUMN.group, COLUMN.topic, ...LAG, COLUMN.outRate, COLUMN.members], t("No group is behind."));
+  /** @param {{ brokers: Row[], checks: Row[], lags: Row[], lag: number, inTotal: number, outTotal: number }} data */
   const update = (data) => {
+    const found = data.checks.map((check) =>
+      finding(`${check.subject}: ${fromBroker(check.finding)}`, check.remedy, check.state === "fail"),
+    );
+    checks.replaceChildren(...(found.length ? found : [el("p", { className: "good" }, t("All checks pass."))]));
     const ready = data.brokers.filter((broker) => broker.state === "ready").length;
+    const [inRate, outRate] = [sum(data.brokers, "inRate"), sum(data.brokers, "outRate")];
     figures.replaceChildren(
       ...tiles([
-        ["Messages in per second, last minute", rate(sum(data.brokers, "inRate"))],
-        ["Messages out per second, last minute", rate(sum(data.brokers, "outRate"))],
-        ["Lag of all groups", count(data.lag)],
-        ["Brokers ready", `${ready} of ${data.brokers.length}`],
+        [t("Brokers ready"), t("{} of {}", ready, data.brokers.length), ready < data.brokers.length],
+        [t("Messages in per second, last minute"), rate(inRate)],
+        [t("Messages out per second, last minute"), rate(outRate)],
+        [t("Lag of all groups"), count(data.lag)],
       ]),
     );
-    load.push(...(rates([data.inTotal, data.outTotal]) ?? [sum(data.brokers, "inRate"), sum(data.brokers, "outRate")]));
+    load.push(...(rates([data.inTotal, data.outTotal]) ?? [inRate, outRate]));
     brokers.fill(data.brokers);
     lags.fill(data.lags);
   };
-  return { title: "Cluster", nodes: [figures, card("Messages per second", load), card("Brokers", brokers), card("Largest lags", lags)], call: "overview", update };
+  load.loadHour({});
+  const nodes = [
+    checks,
+    figures,
+    card(t("Messages per second"), load),
+    card(t("Brokers"), brokers),
+    card(t("Largest lags"), lags),
+  ];
+  return { title: t("Cluster"), nodes, call: "overview", update };
 }
 
-function list(title, call, key, columns, isSystem) {
-  const rows = table(columns, `No ${key} matches.`);
-  const filter = el("input", { type: "search", placeholder: "Filter by name", ariaLabel: "Filter by name" });
+/**
+ * A page that lists topics or groups.
+ * @param {{ title: string, call: string, key: string, columns: Column[], isSystem: (row: Row) => boolean, create: HTMLElement }} list
+ * @returns {Page}
+ */
+export function listPage({ title, call, key, columns, isSystem, create }) {
+  const rows = table(columns, t("Nothing matches."));
+  const filter = el("input", { type: "search", placeholder: t("Filter by name"), ariaLabel: t("Filter by name") });
   const system = el("input", { type: "checkbox" });
+  /** @type {Row[]} */
   let all = [];
+  /** @param {Row[]} fresh */
   const update = (fresh) => {
-    all = fresh;
-    rows.fill(all.filter((row) => (system.checked || !isSystem(row)) && row[key].toLowerCase().includes(filter.value.trim().toLowerCase())));
+    const wanted = filter.value.trim().toLowerCase();
+    rows.fill(
+      (all = fresh).filter((row) => (system.checked || !isSystem(row)) && row[key].toLowerCase().includes(wanted)),
+    );
   };
   filter.oninput = system.onchange = () => update(all);
-  const controls = el("div", { className: "actions" }, filter, el("label", { className: "check" }, system, `Show system ${call}`));
+  const controls = actions(filter, el("label", { className: "check" }, system, t("Include the system's own")), create);
   return { title, nodes: [card(null, controls, rows)], call, update };
 }
 
-export function topics() {
-  const columns = [TOPIC, ["Queues", "queues", count], ["Stored", "stored", count], ["Sent", "inTotal", count], ["In/s", "inRate", rate], ...OUT, LAG[0]];
-  return list("Topics", "topics", "topic", columns, (row) => row.system || /^%(RETRY|DLQ)%/.test(row.topic));
-}
-
-export function groups() {
-  const dead = numeric((value, row) => (value > 0 ? el("a", { href: href("dead-letters", { group: row.group }) }, count(value)) : "0"));
-  return list("Groups", "groups", "group", [GROUP, MEMBERS, ["Mode", "mode"], LAG[0], OLDEST, ...OUT, ["Dead letters", "deadLetters", dead]], (row) => row.system);
-}
-
-// Brokers have steps of their own, so each is sampled at the steps of the first.
-function past(brokers, window) {
-  const all = brokers.map((broker) => broker.history[window] ?? []).sort((a, b) => b.length - a.length);
-  return (all[0] ?? []).map(([ms]) => [ms, all.reduce((total, steps) => total + (steps.findLast((step) => step[0] <= ms)?.[1] ?? 0), 0)]);
-}
-
-export function topic({ name }) {
-  const [figures, live, history, rates] = [el("div", { className: "tiles" }), chart(["Sent", "Delivered"]), chart(["Sent"]), differences()];
-  const window = el("select", { ariaLabel: "Period" }, ["Live", "Last minute", "Last hour", "Last day"].map((text) => el("option", {}, text)));
-  const readers = table([GROUP, ...LAG, ...OUT, MEMBERS], "No group consumes this topic.");
-  const permission = (perm) => ["none", "write", "read", "read, write"][(perm >> 1) & 3];
-  const brokers = table([["Broker", "broker"], ["Permission", "perm", permission], ["Queues", "queues", count], ["Stored", "stored", count], ["In/s", "inRate", rate]], "");
-  let last = [];
-  window.onchange = () => {
-    [live.hidden, history.hidden] = [window.selectedIndex > 0, window.selectedIndex === 0];
-    history.set(past(last, window.selectedIndex - 1));
-  };
-  const update = ({ total, groups: rows, brokers: parts }) => {
-    figures.replaceChildren(
-      ...tiles([["Messages in per second, last minute", rate(total.inRate)], ["Sent since the start", count(total.inTotal)], ["Stored", count(total.stored)], ["Lag of all groups", count(total.lag ?? 0)]]),
-    );
-    live.push(...(rates([total.inTotal, total.outTotal]) ?? [total.inRate, total.outRate]));
-    last = parts;
-    window.onchange();
-    readers.fill(rows);
-    brokers.fill(parts);
-  };
-  const controls = el("div", { className: "actions" }, el("h2", {}, "Messages per second"), el("a", { href: href("messages", { topic: name }) }, "Newest messages"), window);
-  return { title: name, section: "topics", nodes: [figures, card(null, controls, live, history), card("Groups", readers), card("Brokers", brokers)], call: "topic", update };
-}
-
-export function group({ name }) {
-  const [figures, findings, lag] = [el("div", { className: "tiles" }), el("div", { id: "findings" }), chart(["Lag"])];
-  const queues = table(
-    [
-      TOPIC, ["Broker", "broker"], ["Queue", "queue", count], ["End", "end", count], ["Committed", "committed", count], ...LAG,
-      ["Last pull", "lastPullMs", numeric((ms) => `${span(ms)} ago`)], ["Pulled by", "pulledBy"], ["Locked by", "lockedBy"],
-    ],
-    "The group has no offsets.",
-  );
-  const members = table([["Client", "client"], ["Address", "address"], ["Language", "language"], ["Subscribes to", "subscribes"]], "No member is connected.");
-  const update = (data) => {
-    const behind = sum(data.topics, "lag");
-    const oldest = Math.max(0, ...data.topics.map((row) => row.oldestMs ?? 0));
-    figures.replaceChildren(
-      ...tiles([["Lag", count(behind)], ["Oldest waiting", oldest ? span(oldest) : "–"], ["Messages out per second, last minute", rate(sum(data.topics, "outRate"))], ["Members", count(data.members.length)]]),
-    );
-    const found = data.findings.map(({ cause, remedy }) => el("div", { className: "finding" }, el("b", {}, cause), el("div", {}, remedy)));
-    findings.replaceChildren(...(found.length ? found : [note(behind ? "No fault was found: its queues are being pulled." : "It is not behind.")]));
-    lag.push(behind);
-    queues.fill(data.queues);
-    members.fill(data.members);
-  };
-  return { title: name, section: "groups", nodes: [figures, card("Why is this group behind?", findings), card("Lag", lag), card("Queues", queues), card("Members", members)], call: "group", update };
-}
-
+/** @type {Fields} */
 const STAGES = {
-  send: "The whole send, in the last minute",
-  gather: "Reading the rest of the socket's data",
-  toWriter: "Passing to the writer's core",
-  wait: "Waiting for the write before",
-  write: "Writing to the disk",
-  sync: "Syncing, with SYNC_FLUSH",
-  back: "Passing back to the connection's core",
-  answer: "Writing the responses",
-  dispatch: "Adding to the queues",
-  wake: "Waking held pulls",
+  send: t("The whole send, in the last minute"),
+  gather: t("Reading the rest of the socket's data"),
+  toWriter: t("Passing to the writer's core"),
+  wait: t("Waiting for the previous write"),
+  write: t("Writing to the disk"),
+  sync: t("Syncing, with SYNC_FLUSH"),
+  back: t("Passing back to the connection's core"),
+  answer: t("Writing the responses"),
+  dispatch: t("Adding to the queues"),
+  wake: t("Waking held pulls"),
 };
+const micros = numeric((value) => (value < 1000 ? `${value.toFixed(0)} µs` : `${(value / 1000).toFixed(1)} ms`));
+/** @type {Show} */
+const bar = (value) => el("meter", { value });
 
+/** @param {Row} node */
+function stagesOf(node) {
+  /** @type {Row[]} */
+  const measured = node.latencies.filter((/** @type {Row} */ row) => row.count > 0);
+  const largest = Math.max(1, ...measured.map((row) => row.micros[1]));
+  return table(
+    [
+      [t("Stage"), "stage"],
+      [t("Count"), "count", count],
+      ["p50", "0", micros],
+      ["p99", "1", micros],
+      ["p99.9", "2", micros],
+      [t("Max"), "3", micros],
+      [t("p99, compared"), "share", bar],
+    ],
+    node.unready ?? (node.nowTime ? t("Nothing was sent yet.") : t("Only UringMQ brokers report their latency.")),
+    measured.map((row) => ({
+      ...row.micros,
+      count: row.count,
+      stage: STAGES[row.name.replace(/^\d-/, "")] ?? row.name,
+      share: row.micros[1] / largest,
+    })),
+  );
+}
+
+/**
+ * @param {Row[]} cores
+ * @param {number[] | null} busy Each core's share of the time since the last refresh.
+ */
+function coresOf(cores, busy) {
+  return table(
+    [
+      [t("Shard"), "name"],
+      [t("Connections"), "connections", count],
+      [t("Load"), "percent", percent],
+      ["", "load", bar],
+    ],
+    "",
+    cores.map((core, id) => ({
+      ...core,
+      name: core.isWriter ? t("{}, the writer", id) : id,
+      load: busy?.[id] ?? 0,
+      percent: busy && busy[id] * 100,
+    })),
+  );
+}
+
+/** @returns {Page} */
 export function latency() {
   const [all, loads] = [el("div", { className: "stack" }), new Map()];
-  const micros = numeric((value) => (value < 1000 ? `${value.toFixed(0)} µs` : `${(value / 1000).toFixed(1)} ms`));
-  const bar = (value) => el("meter", { value });
-  const columns = [["Stage", "stage"], ["Count", "count", count], ["p50", 0, micros], ["p99", 1, micros], ["p99.9", 2, micros], ["Max", 3, micros], ["p99, compared", "share", bar]];
+  /** @param {Row} node */
   const ofNode = (node) => {
-    const measured = node.latencies.filter((row) => row.count > 0);
-    const largest = Math.max(1, ...measured.map((row) => row.micros[1]));
-    const stages = measured.map((row) => ({ ...row.micros, count: row.count, stage: STAGES[row.name.replace(/^\d-/, "")] ?? row.name, share: row.micros[1] / largest }));
     if (!loads.has(node.address)) loads.set(node.address, differences());
-    const busy = loads.get(node.address)(node.cores.map((core) => core.cpuSeconds));
-    const cores = node.cores.map((core, id) => ({ ...core, name: core.isWriter ? `${id}, the writer` : id, load: busy?.[id] ?? 0, percent: busy && busy[id] * 100 }));
+    const busy = loads.get(node.address)(node.cores.map((/** @type {Row} */ core) => core.cpuSeconds));
     return card(
-      `${node.name} at ${node.address}`,
-      table(columns, node.unready ?? (node.nowTime ? "Nothing was sent yet." : "Only UringMQ brokers report their latency."), stages),
-      ...(cores.length === 0 ? [] : [el("h3", {}, "Cores"), table([["Shard", "name"], ["Connections", "connections", count], ["Load", "percent", percent], ["", "load", bar]], "", cores)]),
+      t("{} at {}", node.name, node.address),
+      stagesOf(node),
+      node.cores.length > 0 && [el("h3", {}, t("Cores")), coresOf(node.cores, busy)],
     );
   };
-  const update = (nodes) => all.replaceChildren(...nodes.map(ofNode));
-  return { title: "Latency", nodes: [note("Stages count batches of messages since the broker's start."), all], call: "latency", update };
+  const nodes = [note(t("Stages count batches of messages since the broker's start.")), all];
+  return {
+    title: t("Latency"),
+    nodes,
+    call: "latency",
+    update: (brokers) => all.replaceChildren(...brokers.map(ofNode)),
+  };
 }

@@ -69,11 +69,10 @@ impl Password {
         Ok(Credentials::new(USER, text.trim()))
     }
 
-    /// Whether `given` may use the console. With ACL, only super users may, because the broker would check a policy's
-    /// source addresses against the console's address instead of the user's.
+    /// Whether `given` may use the console. With ACL any user may, because the brokers judge each request.
     pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, LoginError> {
         if users.authenticates() {
-            Ok(users.table().is_super_user(given))
+            Ok(users.table().logged_in(given).is_some())
         } else {
             Ok(self.credentials()?.matches(given))
         }

@@ -13,17 +13,23 @@ const STYLE: &str = "text/css; charset=utf-8";
 /// The Content Security Policy. It forbids inline scripts, resources from other origins, and embedding in a frame.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-const ASSETS: [(&str, &str, &str); 9] = [
-    ("/", "text/html; charset=utf-8", include_str!("../assets/index.html")),
-    ("/icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
-    ("/console.css", STYLE, include_str!("../assets/console.css")),
-    ("/main.js", SCRIPT, include_str!("../assets/main.js")),
-    ("/parts.js", SCRIPT, include_str!("../assets/parts.js")),
-    ("/cluster.js", SCRIPT, include_str!("../assets/cluster.js")),
-    ("/messages.js", SCRIPT, include_str!("../assets/messages.js")),
-    ("/uplot.js", SCRIPT, include_str!("../assets/vendor/uplot.js")),
-    ("/uplot.css", STYLE, include_str!("../assets/vendor/uplot.css")),
-];
+macro_rules! assets {
+    ($($module:literal)*) => {
+        &[
+            ("/", "text/html; charset=utf-8", include_str!("../assets/index.html")),
+            ("/icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
+            ("/console.css", STYLE, include_str!("../assets/console.css")),
+            ("/uplot.js", SCRIPT, include_str!("../assets/vendor/uplot.js")),
+            ("/uplot.css", STYLE, include_str!("../assets/vendor/uplot.css")),
+            $((concat!("/", $module, ".js"), SCRIPT, include_str!(concat!("../assets/", $module, ".js"))),)*
+        ]
+    };
+}
+
+const ASSETS: &[(&str, &str, &str)] = assets! {
+    "main" "api" "login" "i18n" "zh" "parts" "format" "table" "chart" "dialogs" "cluster"
+    "topics" "groups" "editors" "messages" "message" "results" "dead-letters" "waiting" "transfer"
+};
 
 pub(crate) fn reply(status: StatusCode, kind: &'static str, body: Bytes) -> Reply {
     let head = Response::builder()

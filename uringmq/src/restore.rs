@@ -16,7 +16,8 @@ pub fn run(job: &RestoreJob<'_>) -> Result<String, String> {
         |ms: Option<i64>| ms.map_or_else(|| "none were uploaded".to_owned(), |ms| format!("as of {}", local_time(ms)));
     Ok(format!(
         "messages: {} in the tier, {} timers, {} delayed; {}\ntables: {} topics, {} groups and their offsets; {}\n\
-         Start this store as the master, start its slaves empty, restart the consumers, and create the users again.",
+         With ACL, put back config/accessControl.json or create the users again.\n\
+         Start this store as the master, start its slaves empty, and restart the consumers.",
         done.tiered_messages,
         done.timers,
         done.delayed,

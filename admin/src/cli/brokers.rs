@@ -35,6 +35,8 @@ pub(super) enum Command {
     AddWritePerm(WritePermArgs),
     /// Stop new sends to a broker group, and show what is left on it
     Drain(DrainArgs),
+    /// Stop reporting the missing brokers of a group that was retired
+    ForgetBroker(ForgetBrokerArgs),
     /// Show each slave's replication lag
     HaStatus(HaStatusArgs),
 }
@@ -64,9 +66,28 @@ impl Command {
                 out.finish(write_perm(cluster, args, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount")?)
             }
             Self::Drain(args) => drain::run(cluster, args, out),
+            Self::ForgetBroker(args) => out.finish(forget(cluster, &args.broker_name)?),
             Self::HaStatus(args) => out.repeat(args.interval.get()?, || replication(cluster, &args.targets)),
         }
     }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ForgetBrokerArgs {
+    /// The broker group's name
+    #[arg(id = "brokerName", short = 'b', long)]
+    broker_name: String,
+}
+
+fn forget(cluster: &Cluster, name: &str) -> Result<Vec<Changed>> {
+    if cluster.missing_brokers().iter().all(|broker| broker.name != name) {
+        return Err(Error::NotMissing(name.to_owned()));
+    }
+    let ext = [("brokerName", name.into())];
+    change_each(&name_servers(cluster), |address| {
+        Ok(cluster.ok(address, request::FORGET_MISSING_BROKERS, &ext, b"")?.remark)
+    })
 }
 
 #[derive(Args)]

@@ -255,9 +255,9 @@ pub(super) struct ElectMasterArgs {
     /// The broker's name; also -bn
     #[arg(id = "brokerName", long)]
     broker_name: String,
-    /// The broker's cluster
+    /// The broker's cluster [default: the only cluster]
     #[arg(id = "clusterName", short = 'c', long)]
-    cluster_name: String,
+    cluster_name: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -270,7 +270,7 @@ struct Election {
 
 fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
     let header = ElectMaster {
-        cluster_name: &args.cluster_name,
+        cluster_name: &super::targets::cluster_or_only(cluster, &args.cluster_name)?,
         broker_name: &args.broker_name,
         broker_id: args.broker_id.get()?,
         designate_elect: true,

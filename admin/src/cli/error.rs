@@ -1,6 +1,7 @@
 //! The errors of `uringmq admin`, with the texts that operators see.
 use crate::cluster::Failure;
 use std::io;
+use std::path::PathBuf;
 use thiserror::Error;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::properties::PropertiesError;
@@ -28,31 +29,37 @@ pub(super) enum Error {
     Usage(&'static str),
     #[error("--groupRetryPolicy: {0}")]
     InvalidRetryPolicy(serde_json::Error),
-    #[error("property '{0}': a name or a value cannot be empty, or hold the bytes 1 and 2")]
-    InvalidProperty(String),
-    #[error("--{flag} {charset} is not supported; leave it out to get such bodies in Base64")]
-    UnsupportedCharset { flag: &'static str, charset: String },
     #[error("--msgTraceEnable true is not supported: only Apache's clients write traces")]
     UnsupportedTrace,
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     #[error("{}", with_flag_names(.0))]
     Tls(#[from] TlsError),
-    #[error("--tls-key-password-file: cannot read '{path}': {cause}")]
-    PasswordFile { path: String, cause: io::Error },
+    #[error("--{flag}: cannot read '{path}': {cause}")]
+    PasswordFile { flag: &'static str, path: String, cause: io::Error },
+    #[error("there is no terminal on which to ask for the password; use --{0}")]
+    NoTerminal(&'static str),
+    #[error("profile {0} does not exist; see profile list")]
+    UnknownProfile(String),
+    #[error("{}: {cause}", path.display())]
+    File { path: PathBuf, cause: io::Error },
 
     // Errors on standard input and output
-    #[error("cannot read standard input: {0}")]
+    #[error("cannot read the input: {0}")]
     Input(io::Error),
     #[error("standard input is empty, and a message needs a body")]
     InputEmpty,
     #[error(
-        "standard input looks like UTF-16 or UTF-32 without a byte order mark; save it as UTF-8, or send binary data \
+        "the input looks like UTF-16 or UTF-32 without a byte order mark; save it as UTF-8, or send binary data \
          with --whole"
     )]
     InputUnmarked,
     #[error("a message must have less than {LARGE_FRAME_BYTES_MAX} bytes")]
     InputTooLarge,
+    #[error("line {number}: {why}")]
+    BadLine { number: u64, why: String },
+    #[error("line {number}: {why} (messages imported before it: {sent}; resume with --from-line {number})")]
+    PartlyImported { number: u64, why: String, sent: u64 },
     #[error("cannot write the result: {0}")]
     Output(io::Error),
     /// The reader of the output has exited, as `head` does. The command ends with status 0.
@@ -106,6 +113,10 @@ pub(super) enum Error {
          -l removes it anyway"
     )]
     LastReplicaInSync(String),
+    #[error("{0} dead letters could not be sent")]
+    NotRedriven(u64),
+    #[error("no broker of the group {0} is missing")]
+    NotMissing(String),
     #[error("no broker has tiered storage; set tieredStoreUrl")]
     NoTier,
     #[error("the tier has objects that are missing or damaged, or could not be checked")]

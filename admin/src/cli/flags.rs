@@ -1,8 +1,10 @@
 //! Parsers for the values of flags.
 use super::error::{InvalidValue, Result};
+use crate::cluster::filter;
 use crate::time;
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, Command};
+use encoding_rs::Encoding;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 /// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
 /// with a hyphen, as in `--attributes -a`.
 pub(super) fn with_conventions(arg: Arg) -> Arg {
-    let is_single = matches!(arg.get_action(), ArgAction::Set);
+    let is_single = matches!(arg.get_action(), ArgAction::Set) && !arg.is_positional();
     arg.value_name(None).allow_hyphen_values(is_single)
 }
 
@@ -80,7 +82,11 @@ pub(super) fn boolean() -> Parser<bool> {
 
 /// Parses a time into milliseconds since the epoch.
 pub(super) fn time_ms() -> Parser<i64> {
-    Parser::new(time::FORMS, |text| time::parse(text.trim()))
+    Parser::new(time::FORMS, time::parse)
+}
+
+pub(super) fn charset() -> Parser<&'static Encoding> {
+    Parser::new(filter::CHARSETS, filter::charset)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each};
 use super::topics;
 use crate::cluster::rows::{self, GroupRow};
+use crate::cluster::settings::{Edit, set};
 use crate::cluster::{Cluster, Outcome, unless};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -22,9 +23,9 @@ use uringmq_proto::{fastjson, names};
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
 pub(super) enum Command {
-    /// Create or replace a consumer group
+    /// Create or replace a consumer group; with --merge, change some of its settings
     UpdateSubGroup(UpdateSubGroupArgs),
-    /// Delete a consumer group; with -c also its retry and dead-letter topics
+    /// Delete a consumer group; without -b also its retry and dead-letter topics
     DeleteSubGroup(DeleteSubGroupArgs),
     /// Show a group's settings on each broker
     GetConsumerConfig(GetConsumerConfigArgs),
@@ -103,37 +104,33 @@ pub(super) struct UpdateSubGroupArgs {
     /// Attribute changes, as +a=b,-c
     #[arg(long)]
     attributes: Option<String>,
+    /// Keep the settings that are not given, instead of resetting them to their defaults
+    #[arg(long)]
+    merge: bool,
 }
 
 fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> {
-    let base = SubscriptionGroupConfig::new(args.group_name.as_str());
     let policy = args.group_retry_policy.as_ref().map(|text| fastjson::from_slice(text.as_bytes()));
-    let changes = args
-        .attributes
-        .iter()
-        .flat_map(|text| text.split(','))
-        .map(|change| change.split_once('=').unwrap_or((change, "")));
-    let config = SubscriptionGroupConfig {
-        consume_enable: args.consume_enable.get_or(true)?,
-        consume_from_min_enable: args.consume_from_min_enable.get_or(false)?,
-        consume_broadcast_enable: args.consume_broadcast_enable.get_or(false)?,
-        consume_message_orderly: args.consume_message_orderly.get_or(false)?,
-        retry_queue_nums: args.retry_queue_nums.get_or(base.retry_queue_nums)?,
-        retry_max_times: args.retry_max_times.get_or(base.retry_max_times)?,
-        group_retry_policy: policy.transpose().map_err(Error::InvalidRetryPolicy)?.unwrap_or_default(),
-        broker_id: args.broker_id.get()?.map_or(base.broker_id, i64::from),
-        which_broker_when_consume_slowly: args
-            .which_broker_when_consume_slowly
-            .get()?
-            .map_or(base.which_broker_when_consume_slowly, i64::from),
-        notify_consumer_ids_changed_enable: args.notify_consumer_ids_changed.get_or(true)?,
-        attributes: changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect(),
-        ..base
+    let policy = policy.transpose().map_err(Error::InvalidRetryPolicy)?;
+    let (enabled, from_min) = (args.consume_enable.get()?, args.consume_from_min_enable.get()?);
+    let (broadcasts, orderly) = (args.consume_broadcast_enable.get()?, args.consume_message_orderly.get()?);
+    let (retry_queues, retries) = (args.retry_queue_nums.get()?, args.retry_max_times.get()?);
+    let (replica, slow_replica) = (args.broker_id.get()?, args.which_broker_when_consume_slowly.get()?);
+    let notifies = args.notify_consumer_ids_changed.get()?;
+    let apply = &|config: &mut SubscriptionGroupConfig| {
+        set(&mut config.consume_enable, enabled);
+        set(&mut config.consume_from_min_enable, from_min);
+        set(&mut config.consume_broadcast_enable, broadcasts);
+        set(&mut config.consume_message_orderly, orderly);
+        set(&mut config.retry_queue_nums, retry_queues);
+        set(&mut config.retry_max_times, retries);
+        set(&mut config.group_retry_policy, policy.clone());
+        set(&mut config.broker_id, replica.map(i64::from));
+        set(&mut config.which_broker_when_consume_slowly, slow_replica.map(i64::from));
+        set(&mut config.notify_consumer_ids_changed_enable, notifies);
     };
-    let body = fastjson::to_vec(&config);
-    change_each(&args.targets.masters(cluster)?, |address| {
-        Ok(cluster.ok(address, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body)?.remark)
-    })
+    let edit = Edit { name: &args.group_name, apply, attributes: args.attributes.as_deref(), merges: args.merge };
+    change_each(&args.targets.masters(cluster)?, |address| Ok(cluster.edit_group(address, &edit)?))
 }
 
 #[derive(Args)]
@@ -152,14 +149,14 @@ pub(super) struct DeleteSubGroupArgs {
 fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs) -> Result<Vec<Changed>> {
     let (group, masters) = (args.group_name.as_str(), args.targets.masters(cluster)?);
     let ext = [("groupName", group.into()), ("cleanOffset", args.remove_offset.get_or(false)?.into())];
-    if args.targets.cluster_name.is_some() {
+    if args.targets.broker_addr.is_none() {
         warn_unless(cluster, config(cluster, group));
     }
     let done =
         change_each(&masters, |address| Ok(cluster.ok(address, request::DELETE_SUBSCRIPTIONGROUP, &ext, b"")?.remark))?;
-    if let Some(cluster_name) = &args.targets.cluster_name {
+    if args.targets.broker_addr.is_none() {
         for topic in [names::retry_topic(group), names::dlq_topic(group)] {
-            topics::remove(cluster, &topic, &masters, cluster_name)?;
+            topics::remove(cluster, &topic, &masters, &masters[0].cluster)?;
         }
     }
     Ok(done)
@@ -183,10 +180,8 @@ struct GroupConfig {
 fn config(cluster: &Cluster, group: &str) -> Result<Vec<GroupConfig>> {
     let mut all = Vec::new();
     for broker in cluster.leaders()? {
-        // Fetch the whole table, because querying a group by name would auto-create it.
-        let mut table: Value = cluster.get(&broker.address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
-        let found = table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(group));
-        all.extend(found.map(|config| GroupConfig { broker: broker.name, config: config.take() }));
+        let found = cluster.group_config(&broker.address, group)?;
+        all.extend(found.map(|config| GroupConfig { broker: broker.name, config }));
     }
     if all.is_empty() { Err(Error::UnknownGroup(group.to_owned())) } else { Ok(all) }
 }

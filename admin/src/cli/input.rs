@@ -1,4 +1,4 @@
-//! Splits the standard input of `produce` into message bodies.
+//! Splits the input of `produce` and `import` into lines.
 use super::error::{Error, Result};
 use std::io::{self, BufRead, Cursor, Read, stdin};
 use uringmq_base::text_file::{BYTE_ORDER_MARK, Encoding};
@@ -23,7 +23,14 @@ pub(super) fn whole() -> Result<Vec<u8>> {
 /// Calls `each` with every non-empty line as soon as the line is complete. UTF-16 is converted to UTF-8; other input is
 /// passed unchanged.
 pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
-    let mut input = stdin().lock();
+    each_numbered_line(stdin().lock(), &mut |_, line| each(line))
+}
+
+/// As [`each_line`], for any input. Lines are numbered from 1, including the empty ones.
+pub(super) fn each_numbered_line(
+    mut input: impl BufRead,
+    each: &mut dyn FnMut(u64, &[u8]) -> Result<()>,
+) -> Result<()> {
     let start = read_start(&mut input).map_err(Error::Input)?;
     let encoding = match has_mark(&start) {
         true => Encoding::of(&start).map_err(Error::Input)?,
@@ -31,7 +38,9 @@ pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>
         false => Encoding::Bytes,
     };
     let (mut input, line_feed) = (Cursor::new(start).chain(input), encoding.encode("\n"));
+    let mut number = 0;
     loop {
+        number += 1;
         let mut bytes = read_line(&mut input, &line_feed).map_err(Error::Input)?;
         match bytes.len() {
             0 => return Ok(()),
@@ -45,7 +54,7 @@ pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>
             eprintln!("warning: only a line feed ends a line; text with bare carriage returns is one message");
         }
         if !body.is_empty() {
-            each(body)?;
+            each(number, body)?;
         }
     }
 }

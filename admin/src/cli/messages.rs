@@ -1,19 +1,20 @@
 //! mqadmin's subcommands for messages.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, time_ms, within};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, charset, time_ms, within};
 use super::groups;
 use super::output::{self, Output};
 use super::targets::brokers_with;
 use crate::cluster::messages::{Index, Message, MessageView, Span};
 use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::{SendResult, Sender};
+use crate::cluster::sending::{SendResult, Sender, encode_properties};
 use crate::cluster::traces::TraceEvent;
 use crate::cluster::{Broker, Cluster};
 use crate::time;
 use clap::{Args, Subcommand};
+use encoding_rs::Encoding;
 use serde::Serialize;
 use uringmq_proto::codes::request;
-use uringmq_proto::message::{NAME_END, VALUE_END, prop, push_property};
+use uringmq_proto::message::prop;
 use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC, is_light_queue};
 
 #[derive(Subcommand)]
@@ -52,13 +53,6 @@ impl Command {
     }
 }
 
-fn check_charset(flag: &'static str, charset: Option<&str>) -> Result<()> {
-    match charset.filter(|name| !name.replace('-', "").eq_ignore_ascii_case("utf8")) {
-        Some(name) => Err(Error::UnsupportedCharset { flag, charset: name.to_owned() }),
-        None => Ok(()),
-    }
-}
-
 fn span(begin: &Option<Parsed<i64>>, end: &Option<Parsed<i64>>) -> Result<Span> {
     Ok((begin.get_or(0)?, end.get_or(i64::MAX)?))
 }
@@ -89,9 +83,14 @@ enum QueryResult {
     Delivered(serde_json::Value),
 }
 
-fn show_or_deliver(cluster: &Cluster, recipient: &Recipient, message: &Message) -> Result<QueryResult> {
+fn show_or_deliver(
+    cluster: &Cluster,
+    recipient: &Recipient,
+    message: &Message,
+    charset: Option<&'static Encoding>,
+) -> Result<QueryResult> {
     let (group, client) = match (recipient.consumer_group.as_deref(), recipient.client_id.as_deref()) {
-        (None, None) => return Ok(QueryResult::Shown(Box::new(message.view(usize::MAX)))),
+        (None, None) => return Ok(QueryResult::Shown(Box::new(message.view_in(charset, usize::MAX)))),
         (Some(group), Some(client)) => (group, client),
         _ => return Err(Error::Usage("-g and -d need each other")),
     };
@@ -123,21 +122,21 @@ pub(super) struct QueryMsgByIdArgs {
     /// Has no effect
     #[arg(id = "unitName", short = 'u', long)]
     unit_name: Option<String>,
-    /// Only UTF-8; other bodies are printed in Base64
-    #[arg(id = "bodyFormat", short = 'f', long)]
-    body_format: Option<String>,
+    /// The character set of the body, such as GBK; other bodies are printed in Base64 [default: UTF-8]
+    #[arg(id = "bodyFormat", short = 'f', long, value_parser = charset())]
+    body_format: Option<Parsed<&'static Encoding>>,
     /// Only this cluster; for a light queue, its parent topic
     #[arg(short = 'c', long)]
     cluster: Option<String>,
 }
 
 fn by_id(cluster: &Cluster, args: &QueryMsgByIdArgs) -> Result<Vec<QueryResult>> {
-    check_charset("bodyFormat", args.body_format.as_deref())?;
+    let charset = args.body_format.get()?;
     let resends = args.send_message.get_or(false)?;
     let query = |id: &str| match cluster.find_by_id(&args.topic, args.cluster.as_deref(), id.trim())?.first() {
         None => Err(Error::NoMessageWithId { topic: args.topic.clone(), id: id.to_owned() }),
         Some(message) if resends => Ok(QueryResult::Resent(cluster.send_again(message)?)),
-        Some(message) => show_or_deliver(cluster, &args.recipient, message),
+        Some(message) => show_or_deliver(cluster, &args.recipient, message, charset),
     };
     args.msg_id.split(',').map(query).collect()
 }
@@ -175,7 +174,7 @@ fn by_unique_key(cluster: &Cluster, args: &QueryMsgByUniqueKeyArgs) -> Result<Ve
     if !args.show_all || args.recipient.client_id.is_some() {
         found.truncate(1);
     }
-    found.iter().map(|message| show_or_deliver(cluster, &args.recipient, message)).collect()
+    found.iter().map(|message| show_or_deliver(cluster, &args.recipient, message, None)).collect()
 }
 
 #[derive(Args)]
@@ -250,16 +249,16 @@ pub(super) struct QueryMsgByOffsetArgs {
     /// The offset
     #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
     offset: Parsed<i64>,
-    /// Only UTF-8; other bodies are printed in Base64
-    #[arg(id = "bodyFormat", short = 'f', long)]
-    body_format: Option<String>,
+    /// The character set of the body, such as GBK; other bodies are printed in Base64 [default: UTF-8]
+    #[arg(id = "bodyFormat", short = 'f', long, value_parser = charset())]
+    body_format: Option<Parsed<&'static Encoding>>,
     /// For a light queue, its parent topic
     #[arg(id = "routeTopic", short = 'r', long)]
     route_topic: Option<String>,
 }
 
 fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageView> {
-    check_charset("bodyFormat", args.body_format.as_deref())?;
+    let charset = args.body_format.get()?;
     let (topic, offset) = (args.topic.as_str(), args.offset.get()?);
     let via = args.route_topic.as_deref().filter(|_| is_light_queue(topic));
     let mut reader = Reader::new(cluster, topic);
@@ -267,7 +266,7 @@ fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageVi
     // A message in a light queue carries its parent topic and the parent's queue offset, so its offset cannot be
     // compared.
     let found = reader.read()?.filter(|message| message.offset == offset || message.topic != topic);
-    Ok(found.ok_or_else(|| Error::NoMessageAtOffset { topic: topic.to_owned(), offset })?.view(usize::MAX))
+    Ok(found.ok_or_else(|| Error::NoMessageAtOffset { topic: topic.to_owned(), offset })?.view_in(charset, usize::MAX))
 }
 
 #[derive(Args)]
@@ -293,10 +292,16 @@ fn trace(cluster: &Cluster, args: &QueryMsgTraceByIdArgs) -> Result<Vec<TraceEve
     Ok(cluster.trace_events(args.trace_topic.as_deref().unwrap_or(TRACE_TOPIC), &args.msg_id, span, most)?)
 }
 
-fn print_all(out: &Output<'_>, mut reader: Reader<'_>, end_ms: i64, most: i64, body_bytes_max: usize) -> Result<()> {
+fn print_all(
+    out: &Output<'_>,
+    mut reader: Reader<'_>,
+    end_ms: i64,
+    most: i64,
+    view: impl Fn(&Message) -> MessageView,
+) -> Result<()> {
     for _ in 0..most {
         let Some(message) = reader.read()?.filter(|message| message.stored_ms <= end_ms) else { break };
-        out.print(&message.view(body_bytes_max))?;
+        out.print(&view(&message))?;
         if !out.is_json {
             output::write(b"\n")?;
         }
@@ -310,9 +315,9 @@ pub(super) struct PrintMsgArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    /// Only UTF-8; other bodies are printed in Base64
-    #[arg(id = "charsetName", short = 'c', long)]
-    charset_name: Option<String>,
+    /// The character set of the bodies, such as GBK; other bodies are printed in Base64 [default: UTF-8]
+    #[arg(id = "charsetName", short = 'c', long, value_parser = charset())]
+    charset_name: Option<Parsed<&'static Encoding>>,
     /// Only these tags, as 'A || B'
     #[arg(id = "subExpression", short = 's', long)]
     sub_expression: Option<String>,
@@ -329,13 +334,13 @@ pub(super) struct PrintMsgArgs {
 }
 
 fn print(cluster: &Cluster, args: &PrintMsgArgs, out: &Output<'_>) -> Result<()> {
-    check_charset("charsetName", args.charset_name.as_deref())?;
+    let charset = args.charset_name.get()?;
     let (begin_ms, end_ms) = span(&args.begin_timestamp, &args.end_timestamp)?;
     let mut reader = Reader::new(cluster, &args.topic);
     reader.tags = args.sub_expression.as_deref().unwrap_or("*");
     reader.open_all(args.lmq_parent_topic.as_deref(), Start::Time(begin_ms))?;
     let body_bytes_max = if args.print_body.get_or(true)? { usize::MAX } else { 0 };
-    print_all(out, reader, end_ms, i64::MAX, body_bytes_max)
+    print_all(out, reader, end_ms, i64::MAX, |message| message.view_in(charset, body_bytes_max))
 }
 
 #[derive(Args)]
@@ -382,19 +387,7 @@ fn consume(cluster: &Cluster, args: &ConsumeMessageArgs, out: &Output<'_>) -> Re
             ids.try_for_each(|id| reader.open(&broker, id, start))?;
         }
     }
-    print_all(out, reader, end_ms, args.message_number.get_or(128)?, usize::MAX)
-}
-
-/// Encodes the properties that have a value.
-pub(super) fn properties(pairs: &[(&str, Option<&str>)]) -> Result<String> {
-    let mut text = String::new();
-    for (name, value) in pairs.iter().filter_map(|&(name, value)| Some((name, value?))) {
-        if [name, value].iter().any(|part| part.is_empty() || part.contains([NAME_END, VALUE_END])) {
-            return Err(Error::InvalidProperty(name.to_owned()));
-        }
-        push_property(&mut text, name, value);
-    }
-    Ok(text)
+    print_all(out, reader, end_ms, args.message_number.get_or(128)?, |message| message.view(usize::MAX))
 }
 
 #[derive(Args)]
@@ -427,7 +420,7 @@ fn send(cluster: &Cluster, args: &SendMessageArgs) -> Result<SendResult> {
     if args.msg_trace_enable.get_or(false)? {
         return Err(Error::UnsupportedTrace);
     }
-    let properties = properties(&[(prop::KEYS, args.key.as_deref()), (prop::TAGS, args.tags.as_deref())])?;
+    let properties = encode_properties(&[(prop::KEYS, args.key.as_deref()), (prop::TAGS, args.tags.as_deref())])?;
     let mut sender = Sender::new(cluster, &args.topic, args.broker.as_deref(), args.qid.get()?)?;
     Ok(sender.send(&properties, args.body.as_bytes())?)
 }

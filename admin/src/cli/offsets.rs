@@ -2,19 +2,14 @@
 use super::error::{Error, Result};
 use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
-use super::targets::{brokers_with, server_at};
-use crate::cluster::{Broker, Cluster, number, unless};
+use super::targets::server_at;
+use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Moved, OFFSET_BY_TIME, parse_target};
+use crate::cluster::{Cluster, number, unless};
 use crate::time;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::ResetConsumerOffset;
-
-// Sentinel values for the timestamp, queue id and offset of an offset reset request.
-const END_OF_QUEUE: i64 = -1;
-const ALL_QUEUES: i32 = -1;
-const OFFSET_BY_TIME: i64 = -1;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -53,7 +48,7 @@ pub(super) struct ResetOffsetByTimeArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    #[arg(short = 's', long, value_parser = reset_time(), help = time::FORMS)]
+    #[arg(short = 's', long, value_parser = Parser::new(time::FORMS, parse_target), help = time::FORMS)]
     timestamp: Parsed<i64>,
     /// With false, a broker that resets through its clients moves offsets back only [default: true]
     #[arg(short = 'f', long, value_parser = boolean())]
@@ -70,13 +65,12 @@ pub(super) struct ResetOffsetByTimeArgs {
     /// To this offset, whatever -s says; needs -q
     #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
     offset: Option<Parsed<i64>>,
+    /// Only show the offsets that this would set
+    #[arg(long)]
+    dry_run: bool,
 }
 
-fn reset_time() -> Parser<i64> {
-    Parser::new(time::FORMS, |text| if text == "now" { Some(END_OF_QUEUE) } else { time::parse(text.trim()) })
-}
-
-fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<NewOffset>> {
+fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<Moved>> {
     let (queue, offset) = (args.queue.get()?, args.offset.get()?);
     if (queue.is_some() && args.broker.is_none()) || (offset.is_some() && queue.is_none()) {
         return Err(Error::Usage("-o needs -q, and -q needs -b"));
@@ -89,11 +83,18 @@ fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<NewOffse
         queue_id: queue.unwrap_or(ALL_QUEUES),
         offset: offset.unwrap_or(OFFSET_BY_TIME),
     };
-    let brokers = match &args.broker {
-        Some(address) => vec![server_at(address)],
-        None => brokers_with(cluster, &args.topic, args.cluster.as_deref())?,
+    let holders = cluster.holders(&args.topic, args.cluster.as_deref());
+    let holders = match &args.broker {
+        None => holders?,
+        Some(address) => match holders.into_iter().flatten().find(|(broker, _)| broker.address == *address) {
+            Some(holder) => vec![holder],
+            None if args.dry_run => {
+                return Err(Error::TopicNotOnBroker { topic: args.topic.clone(), broker: address.clone() });
+            }
+            None => vec![(server_at(address), 0)],
+        },
     };
-    reset_on(cluster, &brokers, &header)
+    Ok(cluster.reset(&holders, &header, args.dry_run)?)
 }
 
 #[derive(Args)]
@@ -111,9 +112,12 @@ pub(super) struct SkipAccumulatedMessageArgs {
     /// Only this cluster; for a light queue, its parent topic
     #[arg(short = 'c', long)]
     cluster: Option<String>,
+    /// Only show the offsets that this would set
+    #[arg(long)]
+    dry_run: bool,
 }
 
-fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<NewOffset>> {
+fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<Moved>> {
     let header = ResetConsumerOffset {
         group: &args.group,
         topic: &args.topic,
@@ -122,19 +126,7 @@ fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<NewO
         queue_id: ALL_QUEUES,
         offset: OFFSET_BY_TIME,
     };
-    reset_on(cluster, &brokers_with(cluster, &args.topic, args.cluster.as_deref())?, &header)
-}
-
-fn reset_on(cluster: &Cluster, brokers: &[Broker], header: &ResetConsumerOffset<'_>) -> Result<Vec<NewOffset>> {
-    let mut rows = Vec::new();
-    for broker in brokers {
-        let moved: ResetOffsetBody =
-            cluster.get(&broker.address, request::INVOKE_BROKER_TO_RESET_OFFSET, &header.ext())?;
-        for (queue, offset) in moved.offset_table.0 {
-            rows.push(NewOffset { broker: queue.broker_name, queue: queue.queue_id, offset });
-        }
-    }
-    Ok(rows)
+    Ok(cluster.reset(&cluster.holders(&args.topic, args.cluster.as_deref())?, &header, args.dry_run)?)
 }
 
 #[derive(Args)]

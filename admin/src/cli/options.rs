@@ -1,13 +1,12 @@
-//! The options that all subcommands share, and the client that they configure.
+//! The options that say how to reach a cluster, and the client that they configure.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, within};
+use super::passwords;
 use super::render::visible;
 use crate::cluster::Cluster;
 use clap::Args;
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use uringmq_base::text_file;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_security::config::TlsMode;
 use uringmq_security::hosts::Hosts;
@@ -17,19 +16,23 @@ use uringmq_security::{SecurityConfig, Transport};
 /// The NameServer that the commands use without `-n`. `standalone` listens there by default.
 pub const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
-#[derive(Args)]
+/// The options that a profile saves.
+#[derive(Args, Clone, Default, Serialize, Deserialize)]
 #[group(skip)]
-#[command(next_help_heading = "Common options")]
-pub(super) struct CommonOptions {
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Connection {
     /// The NameServers [default: $NAMESRV_ADDR, or 127.0.0.1:9876]
-    #[arg(global = true, short = 'n', long = "namesrvAddr", value_name = "HOST:PORT;…")]
-    namesrv_addr: Option<String>,
-    /// Print JSON; a stream has one object per line
-    #[arg(global = true, long)]
-    pub json: bool,
+    #[arg(global = true, short = 'n', long = "namesrvAddr", value_name = "HOST[:PORT];…")]
+    pub namesrv_addr: Option<String>,
     /// Sign requests with this file's accessKey and secretKey [default: $ROCKETMQ_HOME/conf/tools.yml]
     #[arg(global = true, long, value_name = "FILE")]
     credentials: Option<String>,
+    /// Sign requests as this user, whose password is asked for
+    #[arg(global = true, long, value_name = "NAME", conflicts_with = "credentials")]
+    user: Option<String>,
+    /// A file with the password of that user
+    #[arg(global = true, long, value_name = "FILE", requires = "user")]
+    user_password_file: Option<String>,
     /// Connect by TLS; without --tls-ca, accept any certificate
     #[arg(global = true, long)]
     tls: bool,
@@ -37,8 +40,8 @@ pub(super) struct CommonOptions {
     #[arg(global = true, long, value_name = "FILE")]
     tls_ca: Option<String>,
     /// A server's certificate must be valid for one of these hosts
-    #[arg(global = true, long, value_name = "HOST,HOST", requires = "tls_ca", value_parser = Hosts::read)]
-    tls_hosts: Option<Hosts>,
+    #[arg(global = true, long, value_name = "HOST,HOST", requires = "tls_ca", value_parser = checked_hosts)]
+    tls_hosts: Option<String>,
     /// Connect by TLS, and present this client certificate
     #[arg(global = true, long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<String>,
@@ -48,27 +51,57 @@ pub(super) struct CommonOptions {
     /// A file with the password of that key
     #[arg(global = true, long, value_name = "FILE", requires = "tls_key")]
     tls_key_password_file: Option<String>,
-    /// How long to wait for each response [default: 10]
-    #[arg(global = true, long, value_name = "SECONDS", value_parser = within(1..=86_400u64))]
-    timeout: Option<Parsed<u64>>,
 }
 
-impl CommonOptions {
-    pub fn client(&self) -> Result<Cluster> {
-        let (credentials, transport) = (self.credentials()?, self.transport()?);
-        let variable = std::env::var("NAMESRV_ADDR").ok().filter(|text| !text.trim().is_empty());
-        let namesrv = self.namesrv_addr.as_deref().or(variable.as_deref()).unwrap_or(NAMESRV_DEFAULT);
-        let cluster = Cluster::new(namesrv, transport, credentials);
-        if let Some(seconds) = self.timeout.get()? {
-            cluster.timeout.set(Duration::from_secs(seconds));
+fn checked_hosts(text: &str) -> std::result::Result<String, String> {
+    Hosts::read(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+impl Connection {
+    /// Fills in from `saved` what is not given. The options of one identity are taken together or not at all.
+    pub fn or(&self, saved: &Self) -> Self {
+        let user = if self.credentials.is_some() || self.user.is_some() { self } else { saved };
+        let key = if self.tls_cert.is_some() { self } else { saved };
+        let trust = if self.tls_ca.is_some() { self } else { saved };
+        Connection {
+            namesrv_addr: self.namesrv_addr.clone().or_else(|| saved.namesrv_addr.clone()),
+            tls: self.tls || saved.tls,
+            tls_ca: trust.tls_ca.clone(),
+            tls_hosts: trust.tls_hosts.clone(),
+            tls_cert: key.tls_cert.clone(),
+            tls_key: key.tls_key.clone(),
+            tls_key_password_file: key.tls_key_password_file.clone(),
+            ..user.clone()
         }
-        Ok(cluster)
+    }
+
+    pub fn with_absolute_paths(&self) -> Self {
+        let mut all = self.clone();
+        let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
+            &mut all;
+        for path in
+            [credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file].into_iter().flatten()
+        {
+            *path = std::path::absolute(&*path).map_or_else(|_| path.clone(), |whole| whole.display().to_string());
+        }
+        all
+    }
+
+    /// `namesrv` applies if these options name none.
+    pub fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
+        let (credentials, transport) = (self.credentials()?, self.transport()?);
+        Ok(Cluster::new(self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT), transport, credentials))
     }
 
     fn credentials(&self) -> Result<Option<Credentials>> {
-        Ok(match &self.credentials {
-            Some(file) => Some(Credentials::from_file(Path::new(file))?),
-            None => default_credentials(),
+        const FLAG: &str = "user-password-file";
+        Ok(match (&self.credentials, &self.user, &self.user_password_file) {
+            (Some(file), ..) => Some(Credentials::from_file(Path::new(file))?),
+            (None, Some(user), Some(path)) => Some(Credentials::new(user, &passwords::from_file(FLAG, path)?)),
+            (None, Some(user), None) => {
+                Some(Credentials::new(user, &passwords::ask(&format!("Password of {}: ", visible(user)), FLAG)?))
+            }
+            (None, None, _) => default_credentials(),
         })
     }
 
@@ -82,11 +115,12 @@ impl CommonOptions {
         tls.trusted_for_servers = path(&self.tls_ca);
         tls.client_chain = path(&self.tls_cert);
         tls.client_key = path(&self.tls_key);
-        tls.node_hosts = self.tls_hosts.clone().unwrap_or_default();
+        if let Some(hosts) = &self.tls_hosts {
+            tls.node_hosts =
+                Hosts::read(hosts).map_err(|_| Error::Usage("the profile's tlsHosts is not a list of hosts"))?;
+        }
         if let Some(path) = &self.tls_key_password_file {
-            let failed = |cause| Error::PasswordFile { path: path.clone(), cause };
-            let text = text_file::read(Path::new(path)).map_err(failed)?;
-            tls.client_key_password = text.lines().next().unwrap_or_default().into();
+            tls.client_key_password = passwords::from_file("tls-key-password-file", path)?.as_str().into();
         }
         Ok(Transport::load(&tls)?)
     }

@@ -3,13 +3,16 @@ use super::error::{Error, Result};
 use super::render::{text, visible};
 use crate::cluster::Cluster;
 use serde::Serialize;
-use std::io::{ErrorKind, Write, stdout};
+use std::cell::RefCell;
+use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::time::Duration;
 
 pub(super) struct Output<'a> {
     /// The client whose problems are printed as warnings.
     pub cluster: &'a Cluster,
     pub is_json: bool,
+    /// The last warnings that were printed. A command that runs for long meets the same ones again.
+    pub warned: RefCell<Vec<String>>,
 }
 
 impl Output<'_> {
@@ -20,7 +23,14 @@ impl Output<'_> {
 
     /// Prints the warnings that have come up since the last call.
     pub fn print_warnings(&self) {
-        self.cluster.take_problems().iter().for_each(|problem| eprintln!("warning: {}", visible(problem)));
+        let problems = self.cluster.take_problems();
+        if !problems.is_empty() {
+            let warned = self.warned.replace(problems.clone());
+            problems
+                .iter()
+                .filter(|problem| !warned.contains(problem))
+                .for_each(|problem| eprintln!("warning: {}", visible(problem)));
+        }
     }
 
     /// Prints a subcommand's only result, after its warnings.
@@ -33,7 +43,7 @@ impl Output<'_> {
     pub fn repeat<T: Serialize>(&self, interval_seconds: Option<u64>, query: impl Fn() -> Result<T>) -> Result<()> {
         let Some(seconds) = interval_seconds else { return self.finish(query()?) };
         loop {
-            self.print(&query()?)?;
+            self.finish(query()?)?;
             std::thread::sleep(Duration::from_secs(seconds));
         }
     }
@@ -45,6 +55,16 @@ pub(super) fn write(bytes: &[u8]) -> Result<()> {
         ErrorKind::BrokenPipe => Error::OutputClosed,
         _ => Error::Output(error),
     })
+}
+
+/// Prints a body. Control characters are escaped on a terminal; a pipe gets the raw bytes, followed by `end`.
+pub(super) fn write_body(body: &[u8], end: &[u8]) -> Result<()> {
+    if stdout().is_terminal() {
+        return write(
+            String::from_iter(String::from_utf8_lossy(body).lines().map(|line| visible(line) + "\n")).as_bytes(),
+        );
+    }
+    write(&[body, end].concat())
 }
 
 /// Turns a failed lookup before a deletion into a warning. The name may be mistyped, or an earlier attempt may have

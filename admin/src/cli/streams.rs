@@ -4,13 +4,12 @@ use super::flags::{OptionalFlag, Parsed, Parser, within};
 use super::output::{self, Output};
 use super::render::visible;
 use super::top::{self, TopArgs};
-use super::{groups, input, messages};
+use super::{groups, input};
 use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::{SendResult, Sender};
+use crate::cluster::sending::{SendResult, Sender, encode_properties};
 use crate::cluster::{Cluster, rows, unless};
 use crate::time;
 use clap::{Args, Subcommand};
-use std::io::{IsTerminal, stdout};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
@@ -87,7 +86,7 @@ impl ProduceArgs {
             (prop::TIMER_DELAY_SEC, delay.as_deref()),
         ];
         pairs.extend(custom.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))));
-        messages::properties(&pairs)
+        Ok(encode_properties(&pairs)?)
     }
 }
 
@@ -141,7 +140,7 @@ pub(super) struct ConsumeArgs {
     /// Resume at this group's offsets, and commit them; it must have no other members
     #[arg(short = 'g', long)]
     group: Option<String>,
-    /// first, now, or a time such as '2026-01-31 08:00:00' [default: first]
+    /// first, now, or a time such as 1h or '2026-01-31 08:00:00' [default: first]
     #[arg(long, value_parser = start_position())]
     from: Option<Parsed<Start>>,
     /// Only these tags, as 'A || B'
@@ -177,6 +176,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         }
         opened => opened?,
     }
+    out.print_warnings();
     let (mut left, mut kept_up) = (args.count.get_or(i64::MAX)?, Instant::now());
     while left > 0 {
         let mut step = || {
@@ -184,6 +184,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
                 kept_up = Instant::now();
                 // Read newly added queues from their start, since all their messages are new.
                 unless(response::TOPIC_NOT_EXIST, reader.open_all(None, Start::First))?;
+                out.print_warnings();
                 if reader.resumes {
                     reader.commit()?;
                 }
@@ -192,7 +193,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         };
         match step() {
             Ok(Some(message)) if out.is_json => out.print(&message.view(usize::MAX)).map(|()| left -= 1)?,
-            Ok(Some(message)) => print_body(&message.body()).map(|()| left -= 1)?,
+            Ok(Some(message)) => output::write_body(&message.body(), b"\n").map(|()| left -= 1)?,
             Ok(None) if args.follow => sleep(POLL),
             Ok(None) => break,
             // Retry, because the cause may be a restart or a failover.
@@ -209,16 +210,6 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
     Ok(())
 }
 
-/// Prints a body and a line feed. Control characters are escaped on a terminal; a pipe gets the raw bytes.
-fn print_body(body: &[u8]) -> Result<()> {
-    if stdout().is_terminal() {
-        return output::write(
-            String::from_iter(String::from_utf8_lossy(body).lines().map(|line| visible(line) + "\n")).as_bytes(),
-        );
-    }
-    output::write(&[body, b"\n"].concat())
-}
-
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct LagArgs {
@@ -232,7 +223,7 @@ pub(super) struct LagArgs {
 
 fn lag(cluster: &Cluster, args: &LagArgs, out: &Output<'_>) -> Result<()> {
     if let Some(group) = &args.group {
-        return out.finish(cluster.group_details(group, args.topic.as_deref())?);
+        return out.finish(cluster.diagnose(group, args.topic.as_deref())?);
     }
     let (scope, reports) = cluster.reports_of(args.topic.as_deref())?;
     out.finish(rows::lags(&reports, &scope))

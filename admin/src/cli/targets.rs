@@ -10,7 +10,7 @@ pub(super) struct Targets {
     /// One broker, as HOST:PORT
     #[arg(id = "brokerAddr", short = 'b', long)]
     pub broker_addr: Option<String>,
-    /// The brokers of this cluster
+    /// The brokers of this cluster [default: the only cluster]
     #[arg(id = "clusterName", short = 'c', long)]
     pub cluster_name: Option<String>,
 }
@@ -18,21 +18,25 @@ pub(super) struct Targets {
 impl Targets {
     /// Returns the broker given with `-b`, or the masters of the cluster given with `-c`.
     pub fn masters(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
-        self.select(|name| masters_of(cluster, name))
+        self.select(cluster, |name| masters_of(cluster, name))
     }
 
     /// Returns the broker given with `-b`, or the masters and slaves of the cluster given with `-c`.
     pub fn replicas(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
-        self.select(|name| replicas_of(cluster, name))
+        self.select(cluster, |name| replicas_of(cluster, name))
     }
 
-    fn select(&self, of_cluster: impl FnOnce(&str) -> Result<Vec<Broker>>) -> Result<Vec<Broker>> {
+    fn select(&self, cluster: &Cluster, of_cluster: impl FnOnce(&str) -> Result<Vec<Broker>>) -> Result<Vec<Broker>> {
         match (&self.broker_addr, &self.cluster_name) {
             (Some(address), None) => Ok(vec![server_at(address)]),
-            (None, Some(name)) => of_cluster(name),
+            (None, name) => of_cluster(&cluster_or_only(cluster, name)?),
             _ => Err(Error::Usage("give either -b HOST:PORT or -c CLUSTER")),
         }
     }
+}
+
+pub(super) fn cluster_or_only(cluster: &Cluster, name: &Option<String>) -> Result<String> {
+    Ok(name.clone().map_or_else(|| cluster.only_cluster(), Ok)?)
 }
 
 pub(super) fn server_at(address: &str) -> Broker {

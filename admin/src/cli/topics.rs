@@ -2,18 +2,19 @@
 use super::error::Result;
 use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::{Output, warn_unless};
-use super::targets::{Changed, Targets, brokers_with, change_each, masters_of};
+use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use crate::cluster::rows::{merged_subscriptions, merged_topics};
+use crate::cluster::settings::{Edit, set};
 use crate::cluster::{Broker, Cluster, parse};
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::stats::{TopicList, TopicStatsTable};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::request;
-use uringmq_proto::headers::topic::CreateTopic;
 use uringmq_proto::names;
 
 #[derive(Subcommand)]
@@ -27,7 +28,7 @@ pub(super) enum Command {
     TopicStatus(TopicStatusArgs),
     /// List the clusters that have a topic
     TopicClusterList(TopicClusterListArgs),
-    /// Create or replace a topic
+    /// Create or replace a topic; with --merge, change some of its settings
     UpdateTopic(UpdateTopicArgs),
     /// Change a topic's permission
     UpdateTopicPerm(UpdateTopicPermArgs),
@@ -179,22 +180,6 @@ fn clusters(cluster: &Cluster, args: &TopicClusterListArgs) -> Result<BTreeSet<S
     Ok(brokers_with(cluster, &args.topic, None)?.into_iter().map(|broker| broker.cluster).collect())
 }
 
-fn put(cluster: &Cluster, address: &str, config: &TopicConfig, attributes: Option<&str>) -> Result<Option<String>> {
-    let header = CreateTopic {
-        topic: &config.topic_name,
-        default_topic: Some(names::AUTO_CREATE_TOPIC),
-        read_queue_nums: config.read_queue_nums,
-        write_queue_nums: config.write_queue_nums,
-        perm: config.perm,
-        topic_filter_type: "SINGLE_TAG",
-        topic_sys_flag: config.topic_sys_flag,
-        order: config.order,
-        attributes,
-        force: false,
-    };
-    Ok(cluster.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark)
-}
-
 /// Besides write (2) and read (4), a permission may have the bit 1, which lets new topics inherit it.
 fn permission() -> Parser<i32> {
     within(0..=7)
@@ -229,36 +214,36 @@ pub(super) struct UpdateTopicArgs {
     /// Attribute changes, as +a=b,-c
     #[arg(short = 'a', long)]
     attributes: Option<String>,
+    /// Keep the settings that are not given, instead of resetting them to their defaults
+    #[arg(long)]
+    merge: bool,
 }
 
 fn update(cluster: &Cluster, args: &UpdateTopicArgs) -> Result<Vec<Changed>> {
-    let config = TopicConfig {
-        read_queue_nums: args.read_queue_nums.get_or(8)?,
-        write_queue_nums: args.write_queue_nums.get_or(8)?,
-        perm: args.perm.get_or(6)?,
-        order: args.order.get_or(false)?,
-        topic_sys_flag: i32::from(args.unit.get_or(false)?) | i32::from(args.has_unit_sub.get_or(false)?) << 1,
-        ..TopicConfig::new(args.topic.as_str(), 0)
+    let (read, write, perm) = (args.read_queue_nums.get()?, args.write_queue_nums.get()?, args.perm.get()?);
+    let (order, flags) = (args.order.get()?, [args.unit.get()?, args.has_unit_sub.get()?]);
+    let apply = &|config: &mut TopicConfig| {
+        set(&mut config.read_queue_nums, read);
+        set(&mut config.write_queue_nums, write);
+        set(&mut config.perm, perm);
+        set(&mut config.order, order);
+        for (bit, is_set) in flags.iter().enumerate().filter_map(|(bit, is_set)| Some((bit, (*is_set)?))) {
+            config.topic_sys_flag = config.topic_sys_flag & !(1 << bit) | i32::from(is_set) << bit;
+        }
     };
-    let masters = args.targets.masters(cluster)?;
-    let done = change_each(&masters, |address| put(cluster, address, &config, args.attributes.as_deref()))?;
-    if config.order {
-        // Producers of an ordered topic get its queues from the NameServers' `ORDER_TOPIC_CONFIG` entry.
-        let named = match args.targets.broker_addr {
-            Some(_) => brokers_with(cluster, &args.topic, None)?,
-            None => masters,
-        };
-        let queues =
-            Vec::from_iter(named.iter().map(|broker| format!("{}:{}", broker.name, config.write_queue_nums))).join(";");
-        let ext = [
-            ("namespace", "ORDER_TOPIC_CONFIG".into()),
-            ("key", config.topic_name.as_str().into()),
-            ("value", queues.into()),
-        ];
-        cluster
-            .namesrv
-            .iter()
-            .try_for_each(|address| cluster.ok(address, request::PUT_KV_CONFIG, &ext, b"").map(drop))?;
+    let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: args.merge };
+    let (masters, ordered) = (args.targets.masters(cluster)?, RefCell::new(BTreeMap::new()));
+    let done = change_each(&masters, |address| {
+        let (remark, config) = cluster.edit_topic(address, &edit)?;
+        ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
+        Ok(remark)
+    })?;
+    let ordered = ordered.into_inner();
+    if let Some(first) = ordered.values().next().filter(|_| !args.merge || write.is_some() || order.is_some()) {
+        let named =
+            if args.targets.broker_addr.is_some() { brokers_with(cluster, &args.topic, None)? } else { masters };
+        let queues = named.into_iter().map(|broker| (broker.name, *ordered.get(&broker.address).unwrap_or(first)));
+        cluster.publish_order(&args.topic, &queues.collect())?;
     }
     Ok(done)
 }
@@ -279,12 +264,17 @@ pub(super) struct UpdateTopicPermArgs {
 fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs) -> Result<Vec<Changed>> {
     let (topic, perm) = (args.topic.as_str(), args.perm.get()?);
     let brokers = match &args.targets {
-        Targets { broker_addr: None, cluster_name: Some(name) } => brokers_with(cluster, topic, Some(name))?,
+        Targets { broker_addr: None, cluster_name } => {
+            brokers_with(cluster, topic, Some(&cluster_or_only(cluster, cluster_name)?))?
+        }
         targets => targets.masters(cluster)?,
     };
+    let edit =
+        Edit { name: topic, apply: &|config: &mut TopicConfig| config.perm = perm, attributes: None, merges: true };
     change_each(&brokers, |address| {
-        let config = cluster.get(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())])?;
-        put(cluster, address, &TopicConfig { perm, ..config }, None)
+        // This fails for a topic that does not exist, which the edit would create.
+        cluster.ok(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())], b"")?;
+        Ok(cluster.edit_topic(address, &edit)?.0)
     })
 }
 
@@ -294,15 +284,16 @@ pub(super) struct DeleteTopicArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    /// From this cluster
+    /// From this cluster [default: the only cluster]
     #[arg(id = "clusterName", short = 'c', long)]
-    cluster_name: String,
+    cluster_name: Option<String>,
 }
 
 fn delete(cluster: &Cluster, args: &DeleteTopicArgs) -> Result<Vec<Changed>> {
-    let masters = masters_of(cluster, &args.cluster_name)?;
-    warn_unless(cluster, brokers_with(cluster, &args.topic, Some(&args.cluster_name)));
-    remove(cluster, &args.topic, &masters, &args.cluster_name)
+    let cluster_name = &cluster_or_only(cluster, &args.cluster_name)?;
+    let masters = masters_of(cluster, cluster_name)?;
+    warn_unless(cluster, brokers_with(cluster, &args.topic, Some(cluster_name)));
+    remove(cluster, &args.topic, &masters, cluster_name)
 }
 
 /// Deletes a topic from the brokers and then from the NameServers. In the other order, a registration could restore it.

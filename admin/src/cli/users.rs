@@ -1,6 +1,7 @@
 //! Subcommands for the users and policies of ACL 2.0.
 use super::error::{Error, Result};
 use super::output::{Output, warn_unless};
+use super::passwords;
 use super::targets::{Changed, Targets, change_each};
 use crate::cluster::{Broker, Cluster, parse};
 use clap::{Args, Subcommand};
@@ -107,18 +108,30 @@ pub(super) struct CreateUserArgs {
     /// The user
     #[arg(short = 'u', long)]
     username: String,
-    /// The user's password
+    /// The user's password; without it and --password-file, it is asked for
     #[arg(short = 'p', long)]
-    password: String,
+    password: Option<String>,
+    /// A file whose first line is the user's password
+    #[arg(long, conflicts_with = "password")]
+    password_file: Option<String>,
     /// Normal or Super
     #[arg(id = "userType", short = 't', long)]
     user_type: Option<String>,
 }
 
+fn password(given: &Option<String>, file: &Option<String>, asks: bool) -> Result<Option<String>> {
+    match (given, file) {
+        (None, Some(path)) => passwords::from_file("password-file", path).map(Some),
+        (None, None) if asks => passwords::ask_new("password-file").map(Some),
+        _ => Ok(given.clone()),
+    }
+}
+
 fn create_user(cluster: &Cluster, args: &CreateUserArgs) -> Result<Vec<Changed>> {
+    let password = password(&args.password, &args.password_file, true)?;
     let user = UserBody {
         username: &args.username,
-        password: Some(&args.password),
+        password: password.as_deref(),
         user_type: args.user_type.as_deref(),
         user_status: None,
     };
@@ -136,6 +149,12 @@ pub(super) struct UpdateUserArgs {
     /// The user's password
     #[arg(short = 'p', long)]
     password: Option<String>,
+    /// A file whose first line is the user's password
+    #[arg(long, conflicts_with = "password")]
+    password_file: Option<String>,
+    /// Ask for a new password
+    #[arg(long, conflicts_with_all = ["password", "password_file"])]
+    ask_password: bool,
     /// Normal or Super
     #[arg(id = "userType", short = 't', long)]
     user_type: Option<String>,
@@ -145,12 +164,13 @@ pub(super) struct UpdateUserArgs {
 }
 
 fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>> {
-    if args.password.is_none() && args.user_type.is_none() && args.user_status.is_none() {
+    let password = password(&args.password, &args.password_file, args.ask_password)?;
+    if password.is_none() && args.user_type.is_none() && args.user_status.is_none() {
         return Err(Error::Usage("give at least one of -p, -t and -s"));
     }
     let user = UserBody {
         username: &args.username,
-        password: args.password.as_deref(),
+        password: password.as_deref(),
         user_type: args.user_type.as_deref(),
         user_status: args.user_status.as_deref(),
     };

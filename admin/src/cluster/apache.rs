@@ -109,7 +109,7 @@ fn group(cluster: &Cluster, broker: &Broker, name: &str) -> Outcome<Group> {
 
 /// Fetches one statistics series. The Apache broker reports no running total, so the last day's sum is used instead. It
 /// responds with `SYSTEM_ERROR` for a series without traffic, which is treated as zero.
-fn traffic(cluster: &Cluster, broker: &Broker, name: &str, key: &str) -> Outcome<Traffic> {
+pub(super) fn traffic(cluster: &Cluster, broker: &Broker, name: &str, key: &str) -> Outcome<Traffic> {
     let asked = cluster.get::<BrokerStatsData>(
         &broker.address,
         request::VIEW_BROKER_STATS_DATA,

@@ -27,7 +27,7 @@ pub fn of(report: &Report) -> Vec<Finding> {
     let mut add = |cause: String, remedy| found.push(Finding { cause, remedy });
     let behind = Vec::from_iter(report.subscriptions.iter().filter(|row| row.lag > Some(0)));
     if group.is_disabled {
-        add("Consuming is disabled for the group.".to_owned(), "Enable it with updateSubGroup -s true.");
+        add("Consuming is disabled for the group.".to_owned(), "Enable it with updateSubGroup --merge -s true.");
     }
     if group.members.is_empty() && !behind.is_empty() {
         add(
@@ -97,7 +97,7 @@ fn of_queues(
         let hidden = (i64::from(queue.id) >= i64::from(read_queues)).then(|| {
             (
                 format!("hidden from consumers, because readQueueNums is {read_queues}"),
-                "Raise it with updateTopic -r until these queues are consumed.",
+                "Raise it with updateTopic --merge -r until these queues are consumed.",
             )
         });
         if let Some(cause) = hidden.or_else(|| of_queue(group, queue)) {

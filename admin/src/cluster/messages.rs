@@ -2,6 +2,7 @@
 use super::{Broker, Cluster, Outcome, unless};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use encoding_rs::Encoding;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -10,6 +11,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::compressed;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 
 /// The maximum size of a body after decompression.
@@ -22,6 +24,7 @@ pub struct Message {
     pub queue: i32,
     pub offset: i64,
     pub(super) position: u64,
+    pub(super) record_bytes: usize,
     pub(super) flag: i32,
     pub(super) sys_flag: i32,
     pub(super) born_ms: i64,
@@ -41,6 +44,9 @@ pub(crate) struct MessageView {
     pub id: String,
     pub offset_id: String,
     pub topic: String,
+    /// For a timer, delayed or half message, the topic that it waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub real_topic: Option<String>,
     pub broker: String,
     pub queue: i32,
     pub offset: i64,
@@ -92,6 +98,7 @@ impl Message {
                 queue: record.queue_id,
                 offset: record.queue_offset,
                 position: record.phy_offset as u64,
+                record_bytes: record.bytes,
                 flag: record.flag,
                 sys_flag: record.sys_flag,
                 born_ms: record.born_timestamp_ms,
@@ -107,7 +114,7 @@ impl Message {
         Ok(all)
     }
 
-    fn items(&self) -> Option<Vec<Message>> {
+    pub(super) fn items(&self) -> Option<Vec<Message>> {
         let body = (self.sys_flag & sys_flag::NEED_UNWRAP != 0).then(|| self.body())?;
         let head = Message { sys_flag: 0, stored_body: Vec::new(), ..self.clone() };
         let item = |(item, offset): (Result<message::BatchItem<'_>, _>, i64)| {
@@ -125,6 +132,11 @@ impl Message {
 
     pub fn property(&self, name: &str) -> Option<&str> {
         message::property(&self.properties, name)
+    }
+
+    /// The topic that the message waits for, if it is stored in a system topic.
+    pub(crate) fn real_topic(&self) -> Option<&str> {
+        self.property(prop::REAL_TOPIC).filter(|_| names::is_system_topic(&self.topic))
     }
 
     pub fn offset_id(&self) -> String {
@@ -152,13 +164,21 @@ impl Message {
     }
 
     pub(crate) fn view(&self, body_bytes_max: usize) -> MessageView {
-        let body = self.body();
+        self.view_in(None, body_bytes_max)
+    }
+
+    /// As [`Message::view`], for a body that may be text in `charset`.
+    pub(crate) fn view_in(&self, charset: Option<&'static Encoding>, body_bytes_max: usize) -> MessageView {
+        let bytes = self.body();
+        let text = charset.and_then(|charset| charset.decode_without_bom_handling_and_without_replacement(&bytes));
+        let body = text.as_deref().map_or(&*bytes, str::as_bytes);
         let shown = &body[..body.len().min(body_bytes_max)];
         let properties = message::properties(&self.properties).map(|(name, value)| (name.to_owned(), value.into()));
         MessageView {
             id: self.id(),
             offset_id: self.offset_id(),
             topic: self.topic.clone(),
+            real_topic: self.real_topic().map(str::to_owned),
             broker: self.broker.clone(),
             queue: self.queue,
             offset: self.offset,
@@ -169,8 +189,8 @@ impl Message {
             store_time: self.stored_ms,
             reconsume_times: self.reconsume_times,
             properties: properties.collect(),
-            body_bytes: body.len(),
-            body: match std::str::from_utf8(&body) {
+            body_bytes: bytes.len(),
+            body: match std::str::from_utf8(body) {
                 Ok(_) => Body::Text(shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()),
                 Err(_) => Body::Base64(STANDARD.encode(shown)),
             },
@@ -202,10 +222,7 @@ impl Cluster {
         let matches = |found: &Message| match index {
             Index::Id => found.id() == key,
             Index::Tags => found.property(prop::TAGS) == Some(key),
-            Index::Keys => {
-                found.id() == key
-                    || found.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
-            }
+            Index::Keys => found.has_key(key),
         };
         let mut found = Vec::new();
         for (broker, _) in brokers {
@@ -221,22 +238,31 @@ impl Cluster {
 
     /// Looks up a message by offset id or producer-assigned id. Only the topic's brokers are queried, never the address
     /// inside an offset id: the id is untrusted input, and after a failover the message is served from another address.
+    /// A timer, delayed or half message is found while it waits.
     pub fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
         let holders = self.holders(topic, via)?;
-        if let Some((_, position)) = message::parse_offset_id(id) {
-            let header = ViewMessage { offset: position as i64, topic: Some(topic) };
-            for (broker, _) in &holders {
-                let answer = unless(
-                    response::SYSTEM_ERROR,
-                    self.ok(&broker.address, request::VIEW_MESSAGE_BY_ID, &header.ext(), b""),
-                )?;
-                let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body).ok()).unwrap_or_default();
-                if found.first().is_some_and(|message| message.offset_id().eq_ignore_ascii_case(id)) {
-                    return Ok(found);
-                }
+        for (broker, _) in &holders {
+            if let Some(found) = self.view_message(broker, topic, id)? {
+                return Ok(found);
             }
         }
-        self.find_by_key(&holders, topic, (Index::Id, id), ALWAYS, 32)
+        let mut found = self.find_by_key(&holders, topic, (Index::Id, id), ALWAYS, 32)?;
+        if found.is_empty() {
+            for (broker, waiting) in self.find_waiting(&holders, topic, id)? {
+                found.extend(self.view_message(&broker, topic, &waiting.offset_id)?.into_iter().flatten());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the messages of the record with this offset id, if the broker has it.
+    fn view_message(&self, broker: &Broker, topic: &str, id: &str) -> Outcome<Option<Vec<Message>>> {
+        let Some((_, position)) = message::parse_offset_id(id) else { return Ok(None) };
+        let header = ViewMessage { offset: position as i64, topic: Some(topic) };
+        let answer =
+            unless(response::SYSTEM_ERROR, self.ok(&broker.address, request::VIEW_MESSAGE_BY_ID, &header.ext(), b""))?;
+        let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body).ok());
+        Ok(found.filter(|found| found.first().is_some_and(|message| message.offset_id().eq_ignore_ascii_case(id))))
     }
 
     /// Returns a topic's messages with the given key, at most `most` per broker.

@@ -1,14 +1,14 @@
 //! Reads the queues of a topic as one sequence, merged by store time.
+use super::filter::has_tag;
 use super::messages::Message;
 use super::{Broker, Cluster, Outcome, number, unless};
 use std::collections::VecDeque;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::offset::{QueryConsumerOffset, UpdateConsumerOffset};
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
-use uringmq_proto::message::prop;
 use uringmq_proto::names::TOOLS_CONSUMER;
 
-const PULLED_MAX: i32 = 32;
+pub(super) const PULLED_MAX: i32 = 32;
 
 /// The position at which reading a queue starts.
 #[derive(Clone, Copy)]
@@ -61,10 +61,7 @@ impl<'a> Reader<'a> {
             known.broker = broker.clone();
             return Ok(());
         }
-        let ask = |code, time_ms: i64| {
-            let ext = [("topic", self.topic.into()), ("queueId", queue.into()), ("timestamp", time_ms.into())];
-            number(&self.cluster.ok(&broker.address, code, &ext, b"")?, "offset")
-        };
+        let ask = |code, time_ms| self.cluster.queue_offset(broker, (self.topic, queue), code, time_ms);
         let header = QueryConsumerOffset {
             consumer_group: self.group,
             topic: self.topic,
@@ -125,43 +122,11 @@ impl<'a> Reader<'a> {
     /// Pulls the next batch for the cursor at `index`. Returns whether the cursor's offset changed.
     fn pull(&mut self, index: usize) -> Outcome<bool> {
         let cursor = &mut self.cursors[index];
-        let header = PullMessage {
-            consumer_group: self.group,
-            topic: self.topic,
-            queue_id: cursor.queue,
-            queue_offset: cursor.next,
-            max_msg_nums: PULLED_MAX,
-            sys_flag: pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
-            suspend_timeout_ms: 0,
-            subscription: Some(self.tags),
-            sub_version: 0,
-            expression_type: Some("TAG"),
-            max_msg_bytes: Some(i32::MAX),
-            request_source: None,
-            proxy_forward_client_id: None,
-            lite_topic: None,
-        };
-        let answer = self.cluster.call(&cursor.broker.address, request::PULL_MESSAGE, &header.ext(), b"")?;
-        if ![response::SUCCESS, response::PULL_NOT_FOUND, response::PULL_RETRY_IMMEDIATELY, response::PULL_OFFSET_MOVED]
-            .contains(&answer.code)
-        {
-            return Err(self.cluster.refusal(&cursor.broker.address, &answer));
-        }
-        // Filter again here: the broker compares only tag hashes, and returns a stored batch whole, including messages
-        // before the requested offset.
-        let is_wanted = |message: &Message| {
-            let has_tag = |tag: &str| tag.trim() == "*" || Some(tag.trim()) == message.property(prop::TAGS);
-            self.tags.split("||").any(has_tag) && (message.topic != self.topic || message.offset >= header.queue_offset)
-        };
-        let delta = number(&answer, "offsetDelta").unwrap_or(0);
-        let messages = Message::all(&cursor.broker.name, &answer.body)?.into_iter();
-        cursor
-            .pulled
-            .extend(messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted));
-        let next = number(&answer, "nextBeginOffset")?;
-        cursor.is_drained = answer.code == response::PULL_NOT_FOUND;
-        Ok(std::mem::replace(&mut cursor.next, next) != next)
+        let pulled =
+            self.cluster.pull(&cursor.broker, (self.topic, cursor.queue), cursor.next, (self.group, self.tags))?;
+        cursor.pulled.extend(pulled.messages);
+        cursor.is_drained = pulled.is_at_end;
+        Ok(std::mem::replace(&mut cursor.next, pulled.next) != pulled.next)
     }
 
     /// Commits the group's offsets past the messages that [`Reader::read`] has returned.
@@ -180,5 +145,55 @@ impl<'a> Reader<'a> {
             }
         }
         Ok(())
+    }
+}
+
+pub(super) struct Pulled {
+    pub messages: Vec<Message>,
+    pub next: i64,
+    pub is_at_end: bool,
+}
+
+impl Cluster {
+    /// Pulls one batch from `offset` on, without waiting and without a commit.
+    pub(super) fn pull(
+        &self,
+        broker: &Broker,
+        (topic, queue): (&str, i32),
+        offset: i64,
+        (group, tags): (&str, &str),
+    ) -> Outcome<Pulled> {
+        let header = PullMessage {
+            consumer_group: group,
+            topic,
+            queue_id: queue,
+            queue_offset: offset,
+            max_msg_nums: PULLED_MAX,
+            sys_flag: pull_flag::SUBSCRIPTION,
+            commit_offset: 0,
+            suspend_timeout_ms: 0,
+            subscription: Some(tags),
+            sub_version: 0,
+            expression_type: Some("TAG"),
+            max_msg_bytes: Some(i32::MAX),
+            request_source: None,
+            proxy_forward_client_id: None,
+            lite_topic: None,
+        };
+        let answer = self.call(&broker.address, request::PULL_MESSAGE, &header.ext(), b"")?;
+        if ![response::SUCCESS, response::PULL_NOT_FOUND, response::PULL_RETRY_IMMEDIATELY, response::PULL_OFFSET_MOVED]
+            .contains(&answer.code)
+        {
+            return Err(self.refusal(&broker.address, &answer));
+        }
+        // Filter again here: the broker compares only tag hashes, and returns a stored batch whole, including messages
+        // before the requested offset.
+        let is_wanted =
+            |message: &Message| has_tag(message, tags) && (message.topic != topic || message.offset >= offset);
+        let delta = number(&answer, "offsetDelta").unwrap_or(0);
+        let messages = Message::all(&broker.name, &answer.body)?.into_iter();
+        let messages = messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted);
+        let (next, is_at_end) = (number(&answer, "nextBeginOffset")?, answer.code == response::PULL_NOT_FOUND);
+        Ok(Pulled { messages: messages.collect(), next, is_at_end })
     }
 }

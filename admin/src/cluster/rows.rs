@@ -39,6 +39,7 @@ pub(crate) fn merged_subscriptions(reports: &[Report]) -> BTreeMap<(&str, &str),
 
 fn absorb(sum: &mut Subscription, row: &Subscription) {
     add(&mut sum.got, row.got);
+    sum.sent_back += row.sent_back;
     sum.lag = sum.lag.into_iter().chain(row.lag).reduce(u64::saturating_add);
     (sum.in_flight, sum.age_ms) = (sum.in_flight + row.in_flight, sum.age_ms.max(row.age_ms));
 }
@@ -105,6 +106,7 @@ pub(crate) struct GroupRow {
     pub oldest_ms: Option<i64>,
     pub out_total: u64,
     pub out_rate: f64,
+    pub failed_total: u64,
     pub dead_letters: u64,
     pub system: bool,
 }
@@ -122,6 +124,7 @@ pub(crate) fn groups(reports: &[Report]) -> Vec<GroupRow> {
             oldest_ms: sum.age_ms,
             out_total: sum.got.messages,
             out_rate: sum.got.rate,
+            failed_total: sum.sent_back,
             dead_letters: topics.get(&*dlq_topic(name)).map_or(0, |topic| topic.stored),
             system: group.is_system,
         }
@@ -139,6 +142,7 @@ pub(crate) struct LagRow {
     pub oldest_ms: Option<i64>,
     pub out_total: u64,
     pub out_rate: f64,
+    pub failed_total: u64,
     pub members: usize,
 }
 
@@ -155,6 +159,7 @@ pub(crate) fn lags(reports: &[Report], scope: &Scope) -> Vec<LagRow> {
             oldest_ms: row.age_ms,
             out_total: row.got.messages,
             out_rate: row.got.rate,
+            failed_total: row.sent_back,
             members: group.member_count,
         })
     };
@@ -205,12 +210,39 @@ pub(crate) fn broker(node: &Node) -> BrokerRow {
     }
 }
 
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Failures {
+    /// Failed deliveries per second, over the last minute.
+    pub failed_rate: f64,
+    /// Their share of all deliveries.
+    pub failed_percent: f64,
+    /// Messages that wait for a retry, or are being retried.
+    pub retrying: u64,
+    pub dead_letters: u64,
+    pub not_redriven: u64,
+}
+
+/// The oldest message of a queue that was delivered and is not consumed.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Blocking {
+    pub topic: String,
+    pub broker: String,
+    pub queue: u32,
+    pub offset: i64,
+    pub id: String,
+    pub age_ms: Option<i64>,
+}
+
 /// The details of one consumer group, including the diagnosed causes of its lag.
 #[derive(Serialize)]
 pub(crate) struct GroupDetails {
     pub topics: Vec<LagRow>,
     pub queues: Vec<QueueRow>,
     pub members: Vec<MemberRow>,
+    pub failures: Option<Failures>,
+    pub blocking: Vec<Blocking>,
     pub findings: Vec<findings::Finding>,
 }
 
@@ -272,6 +304,8 @@ pub(crate) fn group_details(reports: &[Report], name: &str) -> Option<GroupDetai
         topics: lags(reports, &Scope::Group(name.to_owned())),
         queues,
         members: members.collect(),
+        failures: None,
+        blocking: Vec::new(),
         findings,
     })
 }

@@ -1,9 +1,8 @@
 //! Sends new messages, and resends stored messages and dead letters.
 use super::messages::Message;
-use super::{Broker, Cluster, Outcome, number, unless};
+use super::{Broker, Cluster, Failure, Outcome, number, unless};
 use crate::time::now_ms;
 use serde::Serialize;
-use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::{self, group::SubscriptionGroupConfig};
@@ -27,10 +26,34 @@ pub(crate) struct SendResult {
     pub offset_id: Option<String>,
 }
 
+/// Encodes the properties that have a value.
+pub(crate) fn encode_properties(pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
+    let mut text = String::new();
+    for (name, value) in pairs.iter().filter_map(|&(name, value)| Some((name, value?))) {
+        if [name, value].iter().any(|part| part.is_empty() || part.contains([message::NAME_END, message::VALUE_END])) {
+            return Err(
+                format!("property '{name}': a name or a value cannot be empty, or hold the bytes 1 and 2").into()
+            );
+        }
+        message::push_property(&mut text, name, value);
+    }
+    Ok(text)
+}
+
+impl SendResult {
+    /// Fails unless the message is as safe as the broker's settings demand.
+    pub fn confirmed(&self) -> Outcome<()> {
+        match self.status {
+            "SEND_OK" => Ok(()),
+            status => Err(format!("{} stored the message, but could not confirm it: {status}", self.broker).into()),
+        }
+    }
+}
+
 /// Sends to one queue, so that its messages stay in order.
 pub(crate) struct Sender<'a> {
     cluster: &'a Cluster,
-    topic: &'a str,
+    topic: String,
     broker: Broker,
     queue: i32,
     /// Whether the topic had no route, so that the first send will auto-create it.
@@ -40,34 +63,58 @@ pub(crate) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// Picks at random among the writable queues that fit `broker` and `queue`.
-    pub fn new(cluster: &'a Cluster, topic: &'a str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
+    pub fn new(cluster: &'a Cluster, topic: &str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
+        let such = if queue.is_some() || broker.is_some() { "such " } else { "" };
+        Self::choose(cluster, topic, such, |mut queues| {
+            queues.retain(|(master, id)| {
+                broker.is_none_or(|name| name == master.name) && queue.is_none_or(|wanted| wanted == *id)
+            });
+            fastrand::choice(queues)
+        })
+    }
+
+    /// Picks the message's own queue if its topic has that, and otherwise one that depends only on that queue.
+    pub fn like(cluster: &'a Cluster, message: &Message) -> Outcome<Self> {
+        Self::choose(cluster, &message.topic, "", |mut queues| {
+            queues.sort_by(|a, b| (&a.0.name, a.1).cmp(&(&b.0.name, b.1)));
+            let own = queues.iter().position(|(master, id)| (&master.name, *id) == (&message.broker, message.queue));
+            // Spread other brokers' queues evenly. With one broker, a queue keeps its number.
+            let starts = Vec::from_iter((0..queues.len()).filter(|index| queues[*index].1 == 0));
+            let start =
+                starts.get(message::java_hash(&message.broker, 0).unsigned_abs() as usize % starts.len().max(1))?;
+            Some(queues.swap_remove(own.unwrap_or((start + message.queue as usize) % queues.len())))
+        })
+    }
+
+    fn choose(
+        cluster: &'a Cluster,
+        topic: &str,
+        such: &str,
+        pick: impl FnOnce(Vec<(Broker, i32)>) -> Option<(Broker, i32)>,
+    ) -> Outcome<Self> {
         names::check_topic(topic).map_err(|error| error.to_string())?;
         let own = unless(response::TOPIC_NOT_EXIST, cluster.route(topic))?;
         let creates = own.is_none();
         let route = match own {
             Some(route) => route,
-            None => unless(response::TOPIC_NOT_EXIST, cluster.route(names::AUTO_CREATE_TOPIC))?
-                .ok_or_else(|| format!("topic {topic} does not exist; create it with updateTopic"))?,
+            None => {
+                unless(response::TOPIC_NOT_EXIST, cluster.route(names::AUTO_CREATE_TOPIC))?.ok_or_else(|| Failure {
+                    text: format!("topic {topic} does not exist; create it with updateTopic"),
+                    code: Some(response::TOPIC_NOT_EXIST),
+                })?
+            }
         };
         let mut queues = Vec::new();
-        for master in route
-            .broker_datas
-            .iter()
-            .flat_map(Broker::all_of)
-            .filter(|one| one.id == 0 && broker.is_none_or(|name| name == one.name))
-        {
+        for master in route.broker_datas.iter().flat_map(Broker::all_of).filter(|one| one.id == 0) {
             let data =
                 route.queue_datas.iter().find(|data| data.broker_name == master.name && data.perm & perm::WRITE != 0);
             let count = data.map_or(0, |data| data.write_queue_nums).min(if creates { NEW_QUEUES } else { i32::MAX });
-            queues.extend(
-                (0..count).filter(|id| queue.is_none_or(|wanted| wanted == *id)).map(|id| (master.clone(), id)),
-            );
+            queues.extend((0..count).map(|id| (master.clone(), id)));
         }
-        let such = if queue.is_some() || broker.is_some() { "such " } else { "" };
-        let (broker, queue) = fastrand::choice(queues)
-            .ok_or_else(|| format!("topic {topic} has no {such}writable queue; see topicRoute"))?;
+        let (broker, queue) =
+            pick(queues).ok_or_else(|| format!("topic {topic} has no {such}writable queue; see topicRoute"))?;
         let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
-        Ok(Sender { cluster, topic, broker, queue, creates, ids })
+        Ok(Sender { cluster, topic: topic.to_owned(), broker, queue, creates, ids })
     }
 
     pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
@@ -76,9 +123,8 @@ impl<'a> Sender<'a> {
         self.send_with((0, 0, now_ms()), &properties, body)
     }
 
-    /// Sends a copy of `message` without the properties that earlier deliveries and delays added. When sending to a
-    /// retry topic, `retry_of` names the message's original topic.
-    fn send_copy(&self, message: &Message, retry_of: Option<&str>) -> Outcome<SendResult> {
+    /// Sends a copy of `message` without the properties that earlier deliveries and delays added.
+    pub fn send_copy(&self, message: &Message) -> Outcome<SendResult> {
         use prop::*;
         let mut added = vec![
             DELAY,
@@ -108,7 +154,8 @@ impl<'a> Sender<'a> {
         let is_retry = self.topic.starts_with(names::RETRY_PREFIX);
         added.extend([INNER_MULTI_DISPATCH, LITE_TOPIC].into_iter().filter(|_| is_retry));
         let mut properties = message::without(&message.properties, &added);
-        if let Some(topic) = retry_of.or(message.property(RETRY_TOPIC)).filter(|_| is_retry) {
+        let names_origin = is_retry || self.topic.starts_with(names::DLQ_PREFIX);
+        if let Some(topic) = message.first_topic().or(message.property(RETRY_TOPIC)).filter(|_| names_origin) {
             message::push_property(&mut properties, RETRY_TOPIC, topic);
         }
         let flags = (message.flag, message.sys_flag & !sys_flag::OF_BROKER, message.born_ms);
@@ -131,7 +178,7 @@ impl<'a> Sender<'a> {
         }
         let header = SendMessage {
             producer_group: GROUP,
-            topic: self.topic,
+            topic: &self.topic,
             default_topic: names::AUTO_CREATE_TOPIC,
             default_topic_queue_nums: NEW_QUEUES,
             queue_id: self.queue,
@@ -170,45 +217,24 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
-/// instead, which is mapped back here.
-fn original_topic<'m>(message: &'m Message, group: &str) -> Option<&'m str> {
-    message.property(prop::RETRY_TOPIC).map(|topic| names::retried_topic(group, topic).unwrap_or(topic))
-}
-
 impl Cluster {
-    /// Sends a copy of `message` with the same id, but without the properties that earlier deliveries and delays added.
-    pub(crate) fn send_copy(&self, message: &Message, topic: &str) -> Outcome<SendResult> {
-        Sender::new(self, topic, None, None)?.send_copy(message, None)
-    }
-
-    /// Resends a dead letter to its group's retry topic or, with `to_all_groups`, to its original topic. The dead
-    /// letter is not removed.
-    pub fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
-        let dead = names::dlq_topic(group);
-        let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
-        let message = found.ok_or_else(|| format!("group {group} has no dead letter {offset_id}"))?;
-        Ok(json!(match to_all_groups {
-            true => self.send_copy(
-                &message,
-                original_topic(&message, group).ok_or("the message does not name its first topic")?
-            )?,
-            false => self.send_retry(&message, group)?,
-        }))
-    }
-
     /// Sends a message to its topic again, or a dead letter to its group.
     pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
         match message.topic.strip_prefix(names::DLQ_PREFIX) {
-            Some(group) if original_topic(message, group).is_some() => self.send_retry(message, group),
-            _ => self.send_copy(message, &message.topic),
+            _ if message.real_topic().is_some() => {
+                Err("the message still waits, so a copy would be a duplicate".into())
+            }
+            Some(group) if message.first_topic().is_some() => self.resend_letter(message, group, false),
+            _ => Sender::new(self, &message.topic, None, None)?.send_copy(message),
         }
     }
 
-    /// Sends a copy of a dead letter to the group's retry topic. If the group consumes by POP, the broker moves the
-    /// copy to the POP retry topic.
-    fn send_retry(&self, message: &Message, group: &str) -> Outcome<SendResult> {
-        let reports = self.reports(&Scope::Group(group.to_owned()))?;
+    /// Returns a sender to the group's retry topic, for copies of `letter`. If the group consumes by POP, the broker
+    /// moves them to the POP retry topic.
+    pub(super) fn retry_sender(&self, letter: &Message, group: &str) -> Outcome<Sender<'_>> {
+        // A user who may not see the locks loses nothing: at worst the copy becomes a new dead letter.
+        let reports =
+            unless(response::NO_PERMISSION, self.reports(&Scope::Group(group.to_owned())))?.unwrap_or_default();
         if reports
             .iter()
             .flat_map(|report| &report.subscriptions)
@@ -219,9 +245,9 @@ impl Cluster {
         }
         // Prefer the broker that stores the dead letter, because it also hosts the original topic.
         let retry = names::retry_topic(group);
-        let sender = Sender::new(self, &retry, Some(&message.broker), None)
-            .or_else(|_| Sender::new(self, &retry, None, None))?;
-        if message.property(prop::LITE_TOPIC).is_some() {
+        let sender = Sender::new(self, &retry, Some(&letter.broker), Some(0))
+            .or_else(|_| Sender::new(self, &retry, None, Some(0)))?;
+        if letter.property(prop::LITE_TOPIC).is_some() {
             let ext = [("group", group.into())];
             let answer = self.ok(&sender.broker.address, request::GET_SUBSCRIPTIONGROUP_CONFIG, &ext, b"")?;
             let config: SubscriptionGroupConfig = body::parse(&answer.body).map_err(|error| error.to_string())?;
@@ -229,6 +255,6 @@ impl Cluster {
                 return Err("the group consumes lite topics, which have no retries; resend it to the topic".into());
             }
         }
-        sender.send_copy(message, original_topic(message, group))
+        Ok(sender)
     }
 }

@@ -1,9 +1,8 @@
 //! JSON views of a cluster for the console. Fields whose names end in `Time` are milliseconds since the epoch.
-use super::messages::Message;
 use super::rows::{self, GroupDetails};
 use super::{Cluster, Outcome};
 use serde_json::{Value, json};
-use uringmq_monitor::report::{Node, Report, Scope, Subscription};
+use uringmq_monitor::report::{Node, Report, Scope};
 
 pub fn topics(reports: &[Report]) -> Vec<Value> {
     rows::topics(reports).iter().map(|row| json!(row)).collect()
@@ -41,7 +40,7 @@ impl Cluster {
 
     /// Returns a consumer group's queues and members, and the causes of its lag.
     pub fn group_view(&self, name: &str, topic: Option<&str>) -> Outcome<Value> {
-        Ok(json!(self.group_details(name, topic)?))
+        Ok(json!(self.diagnose(name, topic)?))
     }
 
     pub(crate) fn group_details(&self, name: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
@@ -67,23 +66,5 @@ impl Cluster {
         Ok(
             json!({"total": total, "brokers": Vec::from_iter(reports.iter().filter_map(broker)), "groups": lags(&reports, &scope)}),
         )
-    }
-
-    /// Returns the state of `message` for each group: committed, pulled or waiting. The state is derived from offsets
-    /// alone, so a group's filter may have skipped a "committed" message.
-    pub fn progress_of(&self, message: &Message) -> Outcome<Vec<Value>> {
-        let reports = self.reports(&Scope::Topic(message.topic.clone()))?;
-        let rows =
-            reports.iter().filter(|report| report.node.name == message.broker).flat_map(|report| &report.subscriptions);
-        let state = |row: &Subscription| {
-            let queue = row.queues.iter().find(|queue| queue.id as i32 == message.queue)?;
-            let state = match message.offset - queue.committed as i64 {
-                ..0 => "committed",
-                ahead if ahead < queue.in_flight as i64 => "pulled",
-                _ => "waiting",
-            };
-            Some(json!({"group": &*row.group, "state": state}))
-        };
-        Ok(rows.filter(|row| *row.topic == *message.topic).filter_map(state).collect())
     }
 }

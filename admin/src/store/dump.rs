@@ -6,14 +6,12 @@ use super::files::SegmentFiles;
 use super::filter::Filter;
 use super::log::{LogScanner, Step};
 use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError};
-use base64::prelude::{BASE64_STANDARD, Engine};
-use clap::{Args, ValueEnum};
-use serde::Serialize;
+use crate::line::{Body, line};
+use clap::Args;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use uringmq_proto::message::{properties, write_offset_id};
 use uringmq_proto::record::Record;
 use uringmq_store::lock;
 
@@ -47,68 +45,6 @@ pub(crate) struct ExportArgs {
     /// How to write message bodies. Bodies that a client compressed are not decompressed
     #[arg(long, value_enum, default_value_t = Body::Base64)]
     body: Body,
-}
-
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-enum Body {
-    /// Omit the body
-    None,
-    /// As text, or as base64 if the body is not valid UTF-8
-    Utf8,
-    /// As base64
-    Base64,
-}
-
-/// A record as it is printed.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Line<'a> {
-    offset: u64,
-    bytes: usize,
-    topic: &'a str,
-    queue: i32,
-    queue_offset: i64,
-    msg_id: String,
-    store_timestamp: i64,
-    store_host: String,
-    born_timestamp: i64,
-    born_host: String,
-    flag: i32,
-    sys_flag: i32,
-    reconsume_times: i32,
-    prepared_transaction_offset: i64,
-    properties: BTreeMap<&'a str, &'a str>,
-    body_bytes: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
-}
-
-fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
-    let mut msg_id = String::new();
-    write_offset_id(&mut msg_id, record.store_host, record.phy_offset as u64);
-    let text = if body == Body::Utf8 { std::str::from_utf8(record.body).ok() } else { None };
-    Line {
-        offset: record.phy_offset as u64,
-        bytes: record.bytes,
-        topic: record.topic,
-        queue: record.queue_id,
-        queue_offset: record.queue_offset,
-        msg_id,
-        store_timestamp: record.store_timestamp_ms,
-        store_host: record.store_host.to_string(),
-        born_timestamp: record.born_timestamp_ms,
-        born_host: record.born_host.to_string(),
-        flag: record.flag,
-        sys_flag: record.sys_flag,
-        reconsume_times: record.reconsume_times,
-        prepared_transaction_offset: record.prepared_transaction_offset,
-        properties: properties(record.properties).collect(),
-        body_bytes: record.body.len(),
-        body: text,
-        body_base64: (body != Body::None && text.is_none()).then(|| BASE64_STANDARD.encode(record.body)),
-    }
 }
 
 /// Prints the records that match a filter.

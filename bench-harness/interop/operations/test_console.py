@@ -1,53 +1,12 @@
 """The console in headless Chromium."""
 
 import json
-import os
 import re
-import shutil
 import time
 
-import pytest
-from playwright.sync_api import expect, sync_playwright
-from support import PATIENCE_S, WORK, admin, console_url, create, fetch, mqadmin, produce, run, text, until
-
-MARKUP = "<img/src=x/onerror=window.hit=1>"
-expect.set_options(timeout=PATIENCE_S * 1000)
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which(os.environ.get("CHROMIUM", "chromium")), timeout=PATIENCE_S * 1000)
-
-
-@pytest.fixture
-def page(browser):
-    """A tab in which no script may fail, no policy be violated, and nothing be fetched from elsewhere."""
-    tab, faults = browser.new_page(viewport={"width": 1280, "height": 800}), []
-    tab.set_default_timeout(PATIENCE_S * 1000)
-    tab.on("pageerror", faults.append)
-    tab.on("console", lambda line: line.type == "error" and "Failed to load resource" not in line.text and faults.append(line.text))
-    tab.on("request", lambda request: request.url.startswith(console_url()) or faults.append(request.url))
-    yield tab
-    tab.close()
-    assert faults == []
-
-
-def visit(page, place):
-    page.goto(f"{console_url()}#/{place}")
-
-
-def picture(page, name):
-    if "SCREENSHOTS" in os.environ:
-        page.screenshot(path=f"{os.environ['SCREENSHOTS']}/{name}.png", full_page=True)
-
-
-def tile(page, name):
-    return page.locator(".tile").filter(has=page.get_by_text(name, exact=True)).locator("b")
-
-
-def row(page, name):
-    return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+from pages import MARKUP, picture, row, tile, visit
+from playwright.sync_api import expect
+from support import WORK, admin, create, fetch, mqadmin, produce, run, text, until
 
 
 def test_a_message_is_found_by_key_and_its_markup_stays_text(page, java):
@@ -101,7 +60,7 @@ def test_a_dead_letter_is_resent_after_a_login(page, java):
     expect(row(page, "shipping")).to_be_visible()
     picture(page, "dead-letters")
     page.get_by_role("link", name="shipping").click()
-    page.get_by_role("button", name="Resend").click()
+    page.get_by_role("button", name="Resend", exact=True).click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("A change needs a login.")
     dialog.get_by_label("Password").fill("a guess")
@@ -111,7 +70,7 @@ def test_a_dead_letter_is_resent_after_a_login(page, java):
     assert ("shipping", "Parcels", sent) not in java.got
     dialog.get_by_label("Password").fill((WORK / "store/config/consolePassword").read_text().strip())
     dialog.get_by_role("button", name="Log in").click()
-    expect(page.get_by_role("status")).to_have_text(f"{sent} was sent again.")
+    expect(page.get_by_role("status").first).to_have_text(f"{sent} was sent again.")
     until("its delivery", lambda: ("shipping", "Parcels", sent) in java.got)
     picture(page, "resent")
     java.do("stop", "shipping")

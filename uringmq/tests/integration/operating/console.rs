@@ -100,18 +100,18 @@ fn a_session_works_beside_the_basic_login_of_a_proxy() {
     let session = log_in(&http, "root", "root-s3cret").unwrap().replace("Authorization: Bearer", "X-Console-Token:");
     assert_eq!(http.call("GET /api/topics", &[basic, &session], "").0, 200);
     assert_eq!(http.call("GET /api/topics", &[basic], "").0, 401);
-    let script = http.get("/main.js").1;
+    let script = http.get("/login.js").1;
     assert!(script.contains("X-Console-Token") && !script.contains("Authorization"));
 }
 
 #[test]
-fn with_acl_only_a_super_user_sees_anything() {
+fn with_acl_only_an_enabled_user_sees_anything() {
     let (server, mut root) = secured("console-acl", "consolePassword=unused");
     let http = Http::of(&server);
     add_user(&mut root, "app", &["* All"]);
     root.ok(3001, &[("username", "boss")], br#"{"username":"boss","password":"pw","userType":"Super"}"#);
     assert_eq!(["/api/topics", "/", "/metrics"].map(|path| http.get(path).0), [401, 200, 200]);
-    assert_eq!([log_in(&http, "admin", "unused"), log_in(&http, "app", "app-s3cret")], [Err(403), Err(403)]);
+    assert_eq!([log_in(&http, "admin", "unused"), log_in(&http, "app", "guess")], [Err(403), Err(403)]);
     let session = log_in(&http, "boss", "pw").unwrap();
     assert_eq!(http.call("GET /api/topics", &[&session], "").0, 200);
     root.ok(3002, &[("username", "boss")], br#"{"username":"boss","userStatus":"disable"}"#);

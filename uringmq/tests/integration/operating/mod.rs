@@ -6,11 +6,12 @@ mod drain;
 mod lag;
 mod logs;
 mod metrics;
+mod on_call;
 
 use crate::common::{Process, eventually, uringmq};
 use serde_json::Value;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub const PROM: &str = "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.
 pub struct Http {
     addr: SocketAddr,
     transport: Arc<Transport>,
+    source: IpAddr,
 }
 
 impl Http {
@@ -32,12 +34,19 @@ impl Http {
         let find =
             || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
         assert!(eventually(|| find().is_some()), "{}", server.log());
-        Http { addr: find().unwrap(), transport: Arc::default() }
+        Http { addr: find().unwrap(), transport: Arc::default(), source: [127, 0, 0, 1].into() }
+    }
+
+    /// The same client, at another loopback address.
+    fn from(self, source: IpAddr) -> Self {
+        Http { source, ..self }
     }
 
     /// Sends a request such as `GET /path`, and returns the status and the body. `headers` may override `Host`.
     pub fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
-        let socket = TcpStream::connect(self.addr).unwrap();
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::new(self.source, 0).into()).and_then(|()| socket.connect(&self.addr.into())).unwrap();
+        let socket = TcpStream::from(socket);
         socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let mut stream = Stream::handshake(socket, self.transport.client_tls(Purpose::Remoting)).unwrap();
         let host = if headers.iter().any(|header| header.starts_with("Host:")) {

@@ -53,7 +53,9 @@ fn flags(binary: &Path, command: &str) -> Names {
     let rows = |indent: usize| move |line: &&str| (1..=indent).contains(&(line.len() - line.trim_start().len()));
     let own = help.lines().filter(rows(6)).flat_map(|row| row.split_whitespace().take_while(|w| w.starts_with('-')));
     let own = own.map(|flag| flag.trim_end_matches([',', '.']).to_owned()).collect();
-    let listed = help.lines().skip_while(|line| *line != "Commands:").take_while(|line| !line.is_empty());
+    // `admin` lists its subcommands in several sections.
+    let (after, before) = if help.contains("\nTopics:") { ("Usage:", "Common options:") } else { ("Commands:", "") };
+    let listed = help.lines().skip_while(|line| !line.starts_with(after)).take_while(|line| *line != before);
     let subcommands = listed.filter(rows(2)).filter_map(|row| row.split_whitespace().next());
     let below = subcommands.filter(|name| *name != "help").flat_map(|name| flags(binary, &format!("{command} {name}")));
     below.chain([(command.to_owned(), own)]).collect()

@@ -1,0 +1,151 @@
+//! The calls that change the cluster.
+use super::form::Form;
+use crate::cluster::dead_letters::{BATCH, Plan, Redrive};
+use crate::cluster::resets::{self, ALL_QUEUES, OFFSET_BY_TIME};
+use crate::cluster::sending::{self, Sender};
+use crate::cluster::settings::{Edit, set};
+use crate::cluster::transfer::{Importer, parse_line};
+use crate::cluster::{Broker, Cluster, Failure, Outcome};
+use crate::time;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::headers::admin::ResetConsumerOffset;
+use uringmq_proto::message::prop;
+
+const STEP_TIME: Duration = Duration::from_secs(2);
+
+/// One step of a redrive. The page repeats it with the cursor, and paces the steps.
+pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
+    let (filter, begun) = (form.filter()?, Instant::now());
+    let most =
+        form.number("most", 1..=i32::MAX)?.map_or(if is_dry_run { u64::MAX } else { 5 * BATCH }, |most| most as u64);
+    let plan = Plan { to_topic: form.get("target") == Some("topic"), again: false, is_dry_run };
+    let mut redrive = Redrive::open(cluster, form.need("group")?, &filter, plan, form.get("cursor"))?;
+    redrive
+        .run(|redrive| redrive.tally.redriven < most && (redrive.scan.scanned == 0 || begun.elapsed() < STEP_TIME))?;
+    let mut result = json!(redrive.tally);
+    result["cursor"] = json!(redrive.scan.cursor());
+    Ok(result)
+}
+
+/// Returns the new offsets, and the time in ms, so that the reset after a preview goes to the same place.
+pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
+    let (group, topic) = (form.need("group")?, form.need("topic")?);
+    let timestamp_ms = form.parsed("time", time::FORMS, resets::parse_target)?.ok_or("the field time is missing")?;
+    let header = ResetConsumerOffset {
+        group,
+        topic,
+        timestamp_ms,
+        is_force: true,
+        queue_id: ALL_QUEUES,
+        offset: OFFSET_BY_TIME,
+    };
+    Ok(json!({"time": timestamp_ms, "queues": cluster.reset(&cluster.holders(topic, None)?, &header, is_dry_run)?}))
+}
+
+/// The masters that have the topic or group. With `create`, all masters of the cluster, none of which may have it.
+fn masters(cluster: &Cluster, form: &Form<'_>, has_it: impl Fn(&str) -> Outcome<bool>) -> Outcome<Vec<Broker>> {
+    let (name, creates) = (form.need("name")?, form.flag("create")? == Some(true));
+    let only = creates
+        .then(|| form.get("cluster").map_or_else(|| cluster.only_cluster(), |name| Ok(name.to_owned())))
+        .transpose()?;
+    let mut found = Vec::new();
+    for broker in cluster
+        .brokers()?
+        .into_iter()
+        .filter(|broker| broker.id == 0 && only.as_ref().is_none_or(|name| *name == broker.cluster))
+    {
+        match (creates, has_it(&broker.address)?) {
+            (true, true) => return Err(format!("{name} exists already").into()),
+            (false, false) => {}
+            _ => found.push(broker),
+        }
+    }
+    if found.is_empty() { Err(format!("no master was found for {name}").into()) } else { Ok(found) }
+}
+
+fn on_each<T>(masters: Vec<Broker>, change: impl Fn(&str) -> Outcome<T>) -> Outcome<BTreeMap<String, T>> {
+    let mut done = BTreeMap::new();
+    for master in masters {
+        let done_on = || String::from_iter(done.keys().map(|name| format!("; done on {name}")));
+        let result =
+            change(&master.address).map_err(|failure| Failure { text: failure.text + &done_on(), ..failure })?;
+        done.insert(master.name, result);
+    }
+    Ok(done)
+}
+
+/// Changes only the settings that the form has.
+pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (name, queues) = (form.need("name")?, |field| form.number(field, 0..=i32::MAX));
+    let (read, write, perm) = (queues("readQueueNums")?, queues("writeQueueNums")?, form.number("perm", 0..=7)?);
+    let apply = &|config: &mut TopicConfig| {
+        set(&mut config.read_queue_nums, read);
+        set(&mut config.write_queue_nums, write);
+        set(&mut config.perm, perm);
+    };
+    let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
+    let masters = masters(cluster, form, |address| Ok(cluster.topic_config(address, name)?.is_some()))?;
+    let done = on_each(masters, |address| cluster.edit_topic(address, &edit))?;
+    if write.is_some() && done.values().any(|(_, config)| config.order) {
+        cluster.publish_order(
+            name,
+            &done.iter().map(|(broker, (_, config))| (broker.clone(), config.write_queue_nums)).collect(),
+        )?;
+    }
+    done.values().filter_map(|(remark, _)| remark.clone()).for_each(|remark| cluster.note(remark));
+    Ok(json!(Vec::from_iter(done.keys())))
+}
+
+/// Changes only the settings that the form has.
+pub(super) fn save_group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (name, retries) = (form.need("name")?, form.number("retryMaxTimes", 0..=i32::MAX)?);
+    let (enabled, orderly) = (form.flag("consumeEnable")?, form.flag("consumeMessageOrderly")?);
+    let broadcasts = form.flag("consumeBroadcastEnable")?;
+    let apply = &|config: &mut SubscriptionGroupConfig| {
+        set(&mut config.retry_max_times, retries);
+        set(&mut config.consume_enable, enabled);
+        set(&mut config.consume_message_orderly, orderly);
+        set(&mut config.consume_broadcast_enable, broadcasts);
+    };
+    let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
+    let masters = masters(cluster, form, |address| Ok(cluster.group_config(address, name)?.is_some()))?;
+    Ok(json!(Vec::from_iter(on_each(masters, |address| cluster.edit_group(address, &edit))?.keys())))
+}
+
+/// `properties` has one `NAME=VALUE` on each line.
+pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let delay = form.number("delay", 1..=i32::MAX)?.map(|seconds| seconds.to_string());
+    let mut pairs =
+        vec![(prop::KEYS, form.get("keys")), (prop::TAGS, form.get("tag")), (prop::TIMER_DELAY_SEC, delay.as_deref())];
+    for line in form.get("properties").unwrap_or_default().lines().filter(|line| !line.trim().is_empty()) {
+        let (name, value) = line.split_once('=').ok_or_else(|| format!("the property '{line}' is not NAME=VALUE"))?;
+        pairs.push((name.trim(), Some(value)));
+    }
+    let (properties, body) = (sending::encode_properties(&pairs)?, form.need("body")?);
+    Ok(json!(Sender::new(cluster, form.need("topic")?, None, None)?.send(&properties, body.as_bytes())?))
+}
+
+/// Checks or sends a part of an export, which begins at the line `firstLine`.
+pub(super) fn import(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (first, only_checks) =
+        (form.number("firstLine", 1..=i32::MAX)?.unwrap_or(1), form.flag("check")? == Some(true));
+    let (mut importer, mut count) = (Importer::new(cluster), 0u64);
+    for (number, line) in
+        (i64::from(first)..).zip(form.need("lines")?.lines()).filter(|(_, line)| !line.trim().is_empty())
+    {
+        let at_line = |why| format!("line {number}: {why}");
+        for message in parse_line(line.as_bytes(), form.get("topic")).map_err(at_line)? {
+            if !only_checks {
+                importer
+                    .send(&message)
+                    .map_err(|failure| at_line(failure.text + "; the lines before it were imported"))?;
+            }
+            count += 1;
+        }
+    }
+    Ok(count.into())
+}

@@ -1,0 +1,52 @@
+//! The fields of a call. An empty field counts as absent.
+use crate::cluster::Outcome;
+use crate::cluster::filter::{self, Filter};
+use crate::time;
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
+pub(super) struct Form<'a>(pub &'a HashMap<String, String>);
+
+impl Form<'_> {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str).filter(|text| !text.is_empty())
+    }
+
+    pub fn need(&self, name: &str) -> Outcome<&str> {
+        self.get(name).ok_or_else(|| format!("the field {name} is missing").into())
+    }
+
+    pub fn parsed<T>(&self, name: &str, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Outcome<Option<T>> {
+        let parsed = |text: &str| {
+            parse(text.trim()).ok_or_else(|| format!("the field {name} is '{text}'; expected {expected}").into())
+        };
+        self.get(name).map(parsed).transpose()
+    }
+
+    pub fn time(&self, name: &str) -> Outcome<Option<i64>> {
+        self.parsed(name, time::FORMS, time::parse)
+    }
+
+    pub fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        self.parsed(name, &expected, |text| text.parse().ok().filter(|number| range.contains(number)))
+    }
+
+    pub fn flag(&self, name: &str) -> Outcome<Option<bool>> {
+        self.parsed(name, "true or false", |text| text.parse().ok())
+    }
+
+    pub fn filter(&self) -> Outcome<Filter> {
+        let text = |name| self.get(name).map(str::to_owned);
+        Ok(Filter {
+            from_ms: self.time("from")?,
+            to_ms: self.time("to")?,
+            body: text("body"),
+            charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,
+            sql: self.get("sql").map(filter::sql).transpose()?,
+            tags: text("tag"),
+            key: text("key"),
+            first_topic: text("firstTopic"),
+        })
+    }
+}

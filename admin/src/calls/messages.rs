@@ -1,0 +1,115 @@
+//! The calls that read messages.
+use super::form::Form;
+use crate::cluster::dead_letters::Marks;
+use crate::cluster::filter::Filter;
+use crate::cluster::messages::{ALWAYS, Message};
+use crate::cluster::scan::{Budget, Order, Scan};
+use crate::cluster::waiting::{self, Query};
+use crate::cluster::{Cluster, Outcome, unless};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response::TOPIC_NOT_EXIST;
+use uringmq_proto::names;
+
+const MESSAGES_MAX: usize = 100;
+const EXPORTED_MAX: usize = 5000;
+const SCANNED_MAX: u64 = 100_000;
+const SCAN_TIME: Duration = Duration::from_secs(5);
+const BODY_BYTES_SHOWN: usize = 32 * 1024;
+const WAITING_PAGES_MAX: usize = 64;
+
+fn shown(messages: &[Message]) -> Value {
+    messages.iter().map(|message| message.to_json(BODY_BYTES_SHOWN)).collect()
+}
+
+/// Returns the first messages in a time range, oldest first. Without a range, returns the latest messages, newest
+/// first.
+fn browse(cluster: &Cluster, topic: &str, from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<Value> {
+    let filter = Filter { from_ms, to_ms, ..Filter::default() };
+    let order = if from_ms.or(to_ms).is_none() { Order::NewestFirst } else { Order::OldestFirst };
+    let mut scan = Scan::open(cluster, topic, &filter, order, None)?;
+    let found = std::iter::from_fn(|| scan.next().transpose()).take(MESSAGES_MAX);
+    found.map(|message| Ok(message?.to_json(BODY_BYTES_SHOWN))).collect()
+}
+
+pub(super) fn look_up(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let topic = form.need("topic")?;
+    match (form.get("key"), form.get("id")) {
+        (_, Some(id)) => Ok(shown(&cluster.find_by_id(topic, None, id.trim())?)),
+        (Some(key), None) => Ok(shown(&cluster.search(topic, key, MESSAGES_MAX as i32)?)),
+        (None, None) => browse(cluster, topic, form.time("from")?, form.time("to")?),
+    }
+}
+
+pub(super) fn dead_letters(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    browse(cluster, &names::dlq_topic(form.need("group")?), form.time("from")?, None)
+}
+
+/// Reads one page of the topic `topic`, or of the dead letters of `group`. Returns the rest of the scan too.
+fn page<'a>(
+    cluster: &'a Cluster,
+    form: &Form<'_>,
+    order: Order,
+    matches: usize,
+) -> Outcome<(Vec<Message>, Marks, Scan<'a>)> {
+    let (filter, cursor, is_pending) = (form.filter()?, form.get("cursor"), form.flag("pending")? == Some(true));
+    let (marks, mut scan) = match form.get("group") {
+        Some(group) => {
+            let scan = cluster.scan_dead_letters(group, &filter, order, cursor)?;
+            (Marks::of(cluster, group, &scan)?, scan)
+        }
+        None => (Marks::default(), Scan::open(cluster, form.need("topic")?, &filter, order, cursor)?),
+    };
+    let budget = Budget { matches, scanned: SCANNED_MAX, deadline: Some(Instant::now() + SCAN_TIME) };
+    let found =
+        scan.page(&budget, |message| filter.matches(message) && !(is_pending && marks.has(message) == Some(true)))?;
+    Ok((found, marks, scan))
+}
+
+pub(super) fn search(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let order = form.parsed("order", "newest, oldest or live", |text| {
+        [("newest", Order::NewestFirst), ("oldest", Order::OldestFirst), ("live", Order::Live)]
+            .into_iter()
+            .find(|of| of.0 == text)
+    });
+    let (found, marks, scan) = page(cluster, form, order?.map_or(Order::NewestFirst, |of| of.1), MESSAGES_MAX)?;
+    let row = |message: &Message| {
+        let mut view = message.to_json(BODY_BYTES_SHOWN);
+        (view["redriven"], view["firstTopic"]) = (json!(marks.has(message)), json!(message.first_topic()));
+        view
+    };
+    Ok(json!({"messages": Vec::from_iter(found.iter().map(row)), "scanned": scan.scanned, "cursor": scan.cursor()}))
+}
+
+pub(super) fn export(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (found, _, scan) = page(cluster, form, Order::OldestFirst, EXPORTED_MAX)?;
+    let lines = String::from_iter(found.iter().map(Message::to_line));
+    Ok(
+        json!({"lines": lines, "count": found.len(), "scanned": scan.scanned, "left": scan.left(), "cursor": scan.cursor()}),
+    )
+}
+
+/// The messages of a stored batch share their offset id, so `offset` selects one.
+fn the_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
+    let offset = form.parsed("offset", "a queue offset", |text| text.parse().ok())?;
+    let found = cluster.find_by_id(form.need("topic")?, None, form.need("id")?)?;
+    let found = found.into_iter().find(|message| offset.is_none_or(|offset: i64| offset == message.offset));
+    Ok(found.ok_or("the message has expired")?)
+}
+
+pub(super) fn body(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    Ok(BASE64_STANDARD.encode(the_message(cluster, form)?.body()).into())
+}
+
+pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (message, topic) = (the_message(cluster, form)?, form.get("traceTopic").unwrap_or(names::TRACE_TOPIC));
+    let events = unless(TOPIC_NOT_EXIST, cluster.trace(topic, &message.id(), ALWAYS, 64))?.unwrap_or_default();
+    let groups = if message.real_topic().is_some() { Vec::new() } else { cluster.states_of(&message)? };
+    Ok(json!({"events": events, "groups": groups}))
+}
+
+pub(super) fn waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (id, kind) = (form.get("id"), form.parsed("kind", waiting::KINDS, waiting::kind)?);
+    Ok(json!(cluster.waiting(Query { id, kind, pages_max: WAITING_PAGES_MAX, ..Query::of(form.need("topic")?) })?))
+}

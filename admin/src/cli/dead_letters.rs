@@ -1,0 +1,140 @@
+//! `dlq`: lists, exports and redrives a group's dead letters.
+use super::error::{Error, Result};
+use super::find::{FilterArgs, PageArgs};
+use super::flags::{OptionalFlag, Parsed, within};
+use super::output::Output;
+use super::{progress, transfer};
+use crate::cluster::Cluster;
+use crate::cluster::dead_letters::{Marks, Plan, Redrive};
+use crate::cluster::filter::Filter;
+use crate::cluster::messages::Message;
+use crate::cluster::scan::Order;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// List, export or redrive a group's dead letters
+    #[command(subcommand)]
+    Dlq(Action),
+}
+
+#[derive(Subcommand)]
+pub(super) enum Action {
+    /// List dead letters, the newest first, and whether each was redriven
+    List(ListArgs),
+    /// Write dead letters as JSON lines, in the format of export
+    Export(ExportArgs),
+    /// Send dead letters to their group again. The broker remembers which, so a second run sends only new ones
+    Redrive(RedriveArgs),
+}
+
+#[derive(Args)]
+#[group(skip)]
+struct Selection {
+    /// The consumer group
+    #[arg(short = 'g', long)]
+    group: String,
+    /// Only the messages that were sent to this topic
+    #[arg(short = 't', long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
+}
+
+impl Selection {
+    fn filter(&self) -> Result<Filter> {
+        Ok(Filter { first_topic: self.topic.clone(), ..self.filter.get()? })
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Leave out those that were redriven
+    #[arg(long)]
+    pending: bool,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ExportArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Leave out those that were redriven
+    #[arg(long)]
+    pending: bool,
+    /// A new file [default: standard output]
+    #[arg(short = 'o', long)]
+    output: Option<PathBuf>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct RedriveArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// The most messages per second
+    #[arg(long, value_parser = within(1..=1_000_000u32))]
+    rate: Option<Parsed<u32>>,
+    /// Stop after this many
+    #[arg(short = 'l', long, value_parser = within(1..=u64::MAX))]
+    limit: Option<Parsed<u64>>,
+    /// Only count what would be sent
+    #[arg(long)]
+    dry_run: bool,
+    /// Send to each message's first topic, for all its groups; needed for groups that pull in order
+    #[arg(long)]
+    to_topic: bool,
+    /// Also send those that were redriven before
+    #[arg(long)]
+    again: bool,
+}
+
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        let Self::Dlq(action) = self;
+        let (selection, pending, order, cursor) = match action {
+            Action::List(args) => (&args.selection, args.pending, Order::NewestFirst, args.page.cursor.as_deref()),
+            Action::Export(args) => (&args.selection, args.pending, Order::OldestFirst, None),
+            Action::Redrive(args) => return redrive(cluster, args, out),
+        };
+        let filter = selection.filter()?;
+        let mut scan = cluster.scan_dead_letters(&selection.group, &filter, order, cursor)?;
+        let marks = Marks::of(cluster, &selection.group, &scan)?;
+        let is_wanted = |letter: &Message| filter.matches(letter) && !(pending && marks.has(letter) == Some(true));
+        match action {
+            Action::List(args) => args.page.print(out, &mut scan, &filter, &is_wanted, &|letter| marks.has(letter)),
+            Action::Export(args) => transfer::export(out, scan, &is_wanted, args.output.as_deref()),
+            Action::Redrive(_) => Ok(()),
+        }
+    }
+}
+
+fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()> {
+    let (filter, limit) = (args.selection.filter()?, args.limit.get_or(u64::MAX)?);
+    let pause = args.rate.get()?.filter(|_| !args.dry_run).map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
+    let plan = Plan { to_topic: args.to_topic, again: args.again, is_dry_run: args.dry_run };
+    let mut redrive = Redrive::open(cluster, &args.selection.group, &filter, plan, None)?;
+    let (bar, mut due, mut paced) = (progress::bar("redriving", redrive.scan.left()), Instant::now(), 0);
+    redrive.run(|redrive| {
+        bar.set_position(redrive.scan.scanned);
+        if std::mem::replace(&mut paced, redrive.tally.redriven) != redrive.tally.redriven {
+            // Time that was lost to a stall is not made up by a burst.
+            due = (due + pause).max(Instant::now() - pause);
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
+        redrive.tally.redriven < limit
+    })?;
+    drop(bar);
+    let mut result = json!(redrive.tally);
+    (result["notRead"], result["dryRun"]) = (redrive.scan.left().into(), args.dry_run.into());
+    out.finish(result)?;
+    if redrive.tally.failed > 0 { Err(Error::NotRedriven(redrive.tally.failed)) } else { Ok(()) }
+}

@@ -1,0 +1,310 @@
+//! `find` and `messageState`, and the flags that select messages.
+use super::error::{Error, Result};
+use super::flags::{OptionalFlag, Parsed, charset, time_ms, within};
+use super::output::{self, Output};
+use super::render::visible;
+use crate::cluster::Cluster;
+use crate::cluster::filter::{self, Filter};
+use crate::cluster::messages::Message;
+use crate::cluster::scan::{Budget, Order, Scan};
+use crate::time;
+use clap::{Args, Subcommand, ValueEnum};
+use encoding_rs::{Encoding, UTF_8};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(200);
+const INDENTS_MAX: usize = 40;
+const PREVIEW_CHARS: usize = 48;
+
+#[derive(Subcommand)]
+#[command(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Search a topic by body, tag, key or SQL92, page by page or live
+    Find(Box<FindArgs>),
+    /// Show what has become of a message in each group
+    MessageState(MessageArgs),
+}
+
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        match self {
+            Self::Find(args) => find(cluster, args, out),
+            Self::MessageState(args) => {
+                let message = the_message(cluster, &args.topic, &args.msg_id)?;
+                if message.real_topic().is_some() {
+                    return Err(Error::Usage("the message is not in its topic, so no group has it; see waiting list"));
+                }
+                out.finish(cluster.states_of(&message)?)
+            }
+        }
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct MessageArgs {
+    /// The topic that the message was sent to
+    #[arg(short = 't', long)]
+    pub topic: String,
+    /// The producer's id of the message, or its offset id
+    #[arg(id = "msgId", short = 'i', long)]
+    pub msg_id: String,
+}
+
+fn the_message(cluster: &Cluster, topic: &str, id: &str) -> Result<Message> {
+    let found = cluster.find_by_id(topic, None, id.trim())?.into_iter().next();
+    found.ok_or_else(|| Error::NoMessageWithId { topic: topic.to_owned(), id: id.to_owned() })
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct FilterArgs {
+    #[arg(long, value_parser = time_ms(), help = format!("Stored at or after this time: {}", time::FORMS))]
+    from: Option<Parsed<i64>>,
+    /// Stored at or before this time
+    #[arg(long, value_parser = time_ms())]
+    to: Option<Parsed<i64>>,
+    /// The body contains this text
+    #[arg(long)]
+    body: Option<String>,
+    /// The properties match this SQL92 expression, such as "region = 'eu' AND cents > 100"
+    #[arg(long)]
+    sql: Option<String>,
+    /// One of these tags, as 'A || B'
+    #[arg(long)]
+    tag: Option<String>,
+    /// This key or message id
+    #[arg(short = 'k', long)]
+    key: Option<String>,
+    /// The character set of the bodies, such as GBK [default: UTF-8]
+    #[arg(long, value_parser = charset())]
+    charset: Option<Parsed<&'static Encoding>>,
+}
+
+impl FilterArgs {
+    pub fn get(&self) -> Result<Filter> {
+        Ok(Filter {
+            from_ms: self.from.get()?,
+            to_ms: self.to.get()?,
+            body: self.body.clone(),
+            charset: self.charset.get()?,
+            sql: self.sql.as_deref().map(filter::sql).transpose()?,
+            tags: self.tag.clone(),
+            key: self.key.clone(),
+            first_topic: None,
+        })
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct PageArgs {
+    /// The most messages to show [default: 20]
+    #[arg(short = 'l', long, value_parser = within(1..=100_000usize))]
+    limit: Option<Parsed<usize>>,
+    /// The most messages to read in search of them [default: 100000]
+    #[arg(long, value_parser = within(1..=u64::MAX))]
+    scan: Option<Parsed<u64>>,
+    /// Continue where the last page ended; give the same other flags
+    #[arg(long)]
+    pub cursor: Option<String>,
+    /// How to show each message
+    #[arg(long, value_enum, default_value_t = View::Table)]
+    view: View,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq)]
+enum View {
+    /// One row, with the start of the body
+    Table,
+    /// All fields and properties
+    Full,
+    /// The body, indented if it is JSON
+    Json,
+    /// The body as a hex dump
+    Hex,
+    /// The body's bytes alone, for a file
+    Raw,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row<'a> {
+    id: String,
+    store_time: i64,
+    first_topic: Option<&'a str>,
+    redriven: Option<bool>,
+    tags: Option<String>,
+    keys: Option<String>,
+    body: String,
+}
+
+fn text_of(message: &Message, filter: &Filter) -> String {
+    filter.charset.unwrap_or(UTF_8).decode_without_bom_handling(&message.body()).0.into_owned()
+}
+
+/// Indents the text itself if it is JSON, because parsing it would round long numbers and drop repeated names.
+fn indented(text: String) -> String {
+    if serde_json::from_str::<serde::de::IgnoredAny>(&text).is_err() {
+        return text;
+    }
+    let line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(INDENTS_MAX)));
+    let (mut out, mut depth, mut is_quoted, mut is_escaped) = (String::new(), 0, false, false);
+    for character in text.chars() {
+        match character {
+            _ if is_quoted || character == '"' => {
+                is_quoted ^= character == '"' && !is_escaped;
+                is_escaped = character == '\\' && !is_escaped;
+                out.push(character);
+            }
+            '{' | '[' | ',' => {
+                depth += usize::from(character != ',');
+                out += &format!("{character}{}", line(depth));
+            }
+            '}' | ']' => {
+                depth -= 1;
+                out.truncate(out.trim_end().len());
+                out += &format!("{}{character}", if out.ends_with(['{', '[']) { String::new() } else { line(depth) });
+            }
+            ':' => out += ": ",
+            _ => out.extend((!character.is_whitespace()).then_some(character)),
+        }
+    }
+    out
+}
+
+fn hex_dump(bytes: &[u8]) -> String {
+    let line = |(index, row): (usize, &[u8])| {
+        let hex = String::from_iter(row.iter().map(|byte| format!("{byte:02x} ")));
+        let text =
+            String::from_iter(row.iter().map(|byte| if matches!(byte, b' '..=b'~') { *byte as char } else { '.' }));
+        format!("{:08x}  {hex:48} {text}\n", index * 16)
+    };
+    bytes.chunks(16).enumerate().map(line).collect()
+}
+
+/// Says whether a dead letter was redriven; `None` for other messages.
+pub(super) type IsRedriven<'a> = &'a dyn Fn(&Message) -> Option<bool>;
+
+fn to_json(message: &Message, filter: &Filter, is_redriven: IsRedriven<'_>) -> Value {
+    let mut view = json!(message.view_in(filter.charset, usize::MAX));
+    is_redriven(message).into_iter().for_each(|redriven| view["redriven"] = redriven.into());
+    view
+}
+
+impl PageArgs {
+    /// Prints the next page of `scan`, and how to get the one after it.
+    pub fn print(
+        &self,
+        out: &Output<'_>,
+        scan: &mut Scan<'_>,
+        filter: &Filter,
+        is_wanted: &dyn Fn(&Message) -> bool,
+        is_redriven: IsRedriven<'_>,
+    ) -> Result<()> {
+        let budget = Budget { matches: self.limit.get_or(20)?, scanned: self.scan.get_or(100_000)?, deadline: None };
+        let (found, cursor) = (scan.page(&budget, is_wanted)?, scan.cursor());
+        if out.is_json {
+            let messages = Vec::from_iter(found.iter().map(|message| to_json(message, filter, is_redriven)));
+            return out.finish(json!({"messages": messages, "scanned": scan.scanned, "cursor": cursor}));
+        }
+        self.show(out, &found, filter, is_redriven)?;
+        if let Some(cursor) = cursor {
+            eprintln!(
+                "read {} messages, and {} are left; continue with --cursor {}",
+                scan.scanned,
+                scan.left(),
+                visible(&cursor)
+            );
+        }
+        Ok(())
+    }
+
+    fn show(&self, out: &Output<'_>, messages: &[Message], filter: &Filter, is_redriven: IsRedriven<'_>) -> Result<()> {
+        if self.view == View::Table && !out.is_json {
+            return out.print(&Vec::from_iter(messages.iter().map(|message| {
+                let (view, body) = (message.view(0), text_of(message, filter).chars().take(PREVIEW_CHARS).collect());
+                let (first_topic, redriven) = (message.first_topic(), is_redriven(message));
+                Row {
+                    id: view.id,
+                    store_time: view.store_time,
+                    first_topic,
+                    redriven,
+                    tags: view.tags,
+                    keys: view.keys,
+                    body,
+                }
+            })));
+        }
+        messages.iter().try_for_each(|message| {
+            let heading = format!("{}  {}\n", visible(&message.id()), time::show(message.stored_ms));
+            match self.view {
+                _ if out.is_json => out.print(&to_json(message, filter, is_redriven)),
+                View::Table | View::Full => {
+                    out.print(&to_json(message, filter, is_redriven)).and_then(|()| output::write(b"\n"))
+                }
+                View::Json => {
+                    let text = indented(text_of(message, filter));
+                    output::write(
+                        (heading + &String::from_iter(text.lines().map(|line| visible(line) + "\n"))).as_bytes(),
+                    )
+                }
+                View::Hex => output::write((heading + &hex_dump(&message.body())).as_bytes()),
+                View::Raw => output::write_body(&message.body(), b""),
+            }
+        })
+    }
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct FindArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Look this id up in the index, instead of reading the topic
+    #[arg(id = "msgId", short = 'i', long, conflicts_with_all = ["follow", "cursor", "from", "to", "body", "sql", "tag", "key"])]
+    msg_id: Option<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    page: PageArgs,
+    /// Start with the oldest message, which --from implies
+    #[arg(long)]
+    oldest_first: bool,
+    /// Show matching messages as they arrive, until --limit is reached or without an end
+    #[arg(short = 'f', long, conflicts_with_all = ["cursor", "to", "scan"])]
+    follow: bool,
+}
+
+fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
+    let filter = args.filter.get()?;
+    if let Some(id) = &args.msg_id {
+        return args.page.show(out, &[the_message(cluster, &args.topic, id)?], &filter, &|_| None);
+    }
+    let order = match args.follow {
+        true => Order::Live,
+        false if args.oldest_first || filter.from_ms.is_some() => Order::OldestFirst,
+        false => Order::NewestFirst,
+    };
+    let mut scan = Scan::open(cluster, &args.topic, &filter, order, args.page.cursor.as_deref())?;
+    if order != Order::Live {
+        return args.page.print(out, &mut scan, &filter, &|message| filter.matches(message), &|_| None);
+    }
+    out.print_warnings();
+    let mut left = args.page.limit.get_or(usize::MAX)?;
+    while left > 0 {
+        let (budget, before) = (Budget { matches: left.min(100), scanned: 1000, deadline: None }, scan.scanned);
+        let found = scan.page(&budget, |message| filter.matches(message))?;
+        if !found.is_empty() {
+            args.page.show(out, &found, &filter, &|_| None)?;
+        }
+        left -= found.len();
+        if scan.scanned == before {
+            std::thread::sleep(POLL);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! `waiting`: the timer, delayed and half messages of a topic.
+use super::error::Result;
+use super::find::MessageArgs;
+use super::flags::{OptionalFlag, Parsed, Parser, within};
+use super::output::Output;
+use crate::cluster::Cluster;
+use crate::cluster::waiting::{self, Query};
+use clap::{Args, Subcommand};
+use uringmq_proto::body::on_call::WaitingKind;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Count and list a topic's timer, delayed and half messages; recall one, or check it again
+    #[command(subcommand)]
+    Waiting(Action),
+}
+
+#[derive(Subcommand)]
+pub(super) enum Action {
+    /// Count the messages that wait for a topic, and list those that are due first
+    List(ListArgs),
+    /// Cancel a timer message; needs recallMessageEnable on the broker
+    Recall(MessageArgs),
+    /// Ask the producers of a discarded transaction again
+    Recheck(MessageArgs),
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct ListArgs {
+    /// The topic that the messages were sent to; %RETRY%GROUP for a group's retries
+    #[arg(short = 't', long)]
+    topic: String,
+    /// Only the message with this id or offset id
+    #[arg(id = "msgId", short = 'i', long)]
+    msg_id: Option<String>,
+    /// List only one kind: timer, delayed, half or discarded
+    #[arg(long, value_parser = Parser::new(waiting::KINDS, waiting::kind))]
+    kind: Option<Parsed<WaitingKind>>,
+    /// The most messages to list [default: 20]
+    #[arg(short = 'l', long, value_parser = within(0..=100_000usize))]
+    limit: Option<Parsed<usize>>,
+}
+
+impl Command {
+    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+        let Self::Waiting(action) = self;
+        match action {
+            Action::List(args) => {
+                let (id, kind, listed_max) = (args.msg_id.as_deref(), args.kind.get()?, args.limit.get_or(20)?);
+                let mut found =
+                    cluster.waiting(Query { id, kind, listed_max, pages_max: usize::MAX, ..Query::of(&args.topic) })?;
+                // The handles are too wide for a table.
+                found.messages.iter_mut().filter(|_| !out.is_json).for_each(|row| row.message.recall_handle = None);
+                out.finish(found)
+            }
+            Action::Recall(args) => {
+                out.finish(serde_json::json!({"recalled": cluster.recall(&args.topic, &args.msg_id)?}))
+            }
+            Action::Recheck(args) => {
+                out.finish(serde_json::json!({"resumed": cluster.recheck(&args.topic, &args.msg_id)?}))
+            }
+        }
+    }
+}

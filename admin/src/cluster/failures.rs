@@ -1,0 +1,106 @@
+//! Whether a group fails its messages: the rate, the retries, the dead letters, and the messages that hold up a queue.
+//! A group that fails everything has no lag, so its offsets do not show this.
+use super::findings::Finding;
+use super::rows::{Blocking, Failures, GroupDetails, QueueRow};
+use super::waiting::{Query, Waiting};
+use super::{Broker, Cluster, Outcome, apache, number, unless};
+use std::cmp::Reverse;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::GetGroupPosition;
+use uringmq_proto::names;
+
+/// A message that is in flight for less than this is not reported as holding up its queue.
+const BLOCKING_MS_MIN: i64 = 3000;
+const BLOCKING_MAX: usize = 8;
+/// The console asks every few seconds, so the search for retries is short.
+const RETRY_PAGES_MAX: usize = 8;
+
+impl Cluster {
+    /// As [`Cluster::group_details`], with the group's failures.
+    pub(crate) fn diagnose(&self, group: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
+        let (mut details, brokers) = (self.group_details(group, topic)?, self.leaders()?);
+        let mut failures = Failures::default();
+        for broker in &brokers {
+            if let Err(failure) = self.add_failures(broker, group, &details, &mut failures) {
+                self.note(format!("the failures on {} are not fully counted: {}", broker.name, failure.text));
+            }
+        }
+        let is_retry = |topic: &str| topic.starts_with(names::RETRY_PREFIX);
+        failures.retrying +=
+            details.topics.iter().filter(|row| is_retry(&row.topic)).filter_map(|row| row.lag).sum::<u64>();
+        let delivered: f64 = details.topics.iter().map(|row| row.out_rate).sum();
+        failures.failed_percent =
+            if failures.failed_rate > 0.0 { (failures.failed_rate / delivered).min(1.0) * 100.0 } else { 0.0 };
+        let mut held = Vec::from_iter(
+            details.queues.iter().filter(|row| row.in_flight > 0 && row.oldest_ms >= Some(BLOCKING_MS_MIN)),
+        );
+        held.sort_by_key(|row| Reverse(row.oldest_ms));
+        details.blocking =
+            held.into_iter().take(BLOCKING_MAX).filter_map(|row| self.blocking(&brokers, group, row)).collect();
+        details.findings.extend(findings(&failures));
+        details.failures = Some(failures);
+        Ok(details)
+    }
+
+    fn add_failures(&self, broker: &Broker, group: &str, details: &GroupDetails, sum: &mut Failures) -> Outcome<()> {
+        for row in details.topics.iter().filter(|row| !row.topic.starts_with(names::RETRY_PREFIX)) {
+            sum.failed_rate +=
+                apache::traffic(self, broker, "SNDBCK_PUT_NUMS", &format!("{}@{group}", row.topic))?.rate;
+        }
+        let dead = names::dlq_topic(group);
+        let [first, end] = [request::GET_MIN_OFFSET, request::GET_MAX_OFFSET]
+            .map(|code| self.queue_offset(broker, (&dead, 0), code, 0));
+        let (first, end) = (first?.max(0) as u64, end?.max(0) as u64);
+        if first < end {
+            let redriven = self.redriven(broker, group, 0)?.map_or(0, |offsets| offsets.count_from(first));
+            sum.dead_letters += end - first;
+            sum.not_redriven += (end - first).saturating_sub(redriven);
+        }
+        let (retry, mut waiting) = (names::retry_topic(group), Waiting::default());
+        let query = Query { listed_max: 0, pages_max: RETRY_PAGES_MAX, delay_levels_only: true, ..Query::of(&retry) };
+        self.add_waiting(broker, query, &mut waiting)?;
+        sum.retrying += waiting.delayed as u64;
+        Ok(())
+    }
+
+    fn blocking(&self, brokers: &[Broker], group: &str, row: &QueueRow) -> Option<Blocking> {
+        let broker = brokers.iter().find(|broker| broker.name == row.broker)?;
+        let header =
+            GetGroupPosition { consumer_group: group, topic: &row.topic, queue_id: row.queue as i32, offset: None };
+        let asked = self.ok(&broker.address, request::GET_GROUP_POSITION, &header.ext(), b"");
+        let found =
+            unless(response::REQUEST_CODE_NOT_SUPPORTED, asked).map_err(|failure| self.note(failure.text)).ok()??;
+        Some(Blocking {
+            topic: row.topic.to_string(),
+            broker: row.broker.clone(),
+            queue: row.queue,
+            offset: number(&found, "oldestOffset").ok()?,
+            id: found.get("oldestId")?.to_owned(),
+            age_ms: row.oldest_ms,
+        })
+    }
+}
+
+fn findings(failures: &Failures) -> impl Iterator<Item = Finding> {
+    let Failures { failed_rate, failed_percent, retrying, not_redriven, .. } = *failures;
+    let read_log = "Read the consumers' log. They fail these messages, or do not acknowledge them in time.";
+    [
+        (
+            failed_rate > 0.0,
+            format!("The group failed {failed_percent:.0} % of its deliveries in the last minute."),
+            read_log,
+        ),
+        (
+            retrying > 0,
+            format!("Messages that wait for a retry: {retrying}."),
+            "They become dead letters after the group's last retry.",
+        ),
+        (
+            not_redriven > 0,
+            format!("Dead letters that were not redriven: {not_redriven}."),
+            "See them with uringmq admin dlq list. Once the cause is fixed, send them again with dlq redrive.",
+        ),
+    ]
+    .into_iter()
+    .filter_map(|(holds, cause, remedy)| holds.then_some(Finding { cause, remedy }))
+}

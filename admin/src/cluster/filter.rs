@@ -1,0 +1,67 @@
+//! Selects messages by their contents, on the client.
+use super::Outcome;
+use super::messages::Message;
+use encoding_rs::Encoding;
+use uringmq_filter::Expression;
+use uringmq_proto::message::prop;
+use uringmq_proto::names;
+
+#[derive(Default)]
+pub(crate) struct Filter {
+    /// The first and the last store time, in ms.
+    pub from_ms: Option<i64>,
+    pub to_ms: Option<i64>,
+    /// A text that the body contains.
+    pub body: Option<String>,
+    /// The character set of bodies; `None` for UTF-8.
+    pub charset: Option<&'static Encoding>,
+    pub sql: Option<Expression>,
+    /// As `A || B`.
+    pub tags: Option<String>,
+    /// A key or an id.
+    pub key: Option<String>,
+    /// For dead letters, the topic that they were sent to.
+    pub first_topic: Option<String>,
+}
+
+pub(crate) const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
+
+pub(crate) fn charset(name: &str) -> Option<&'static Encoding> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+}
+
+pub(crate) fn sql(text: &str) -> Outcome<Expression> {
+    Ok(Expression::parse(text).map_err(|error| format!("the SQL92 expression is invalid: {error}"))?)
+}
+
+pub(super) fn has_tag(message: &Message, tags: &str) -> bool {
+    tags.split("||").map(str::trim).any(|tag| tag == "*" || Some(tag) == message.property(prop::TAGS))
+}
+
+impl Message {
+    pub(super) fn has_key(&self, key: &str) -> bool {
+        self.id() == key || self.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
+    }
+
+    /// The topic that a dead letter was sent to. The Apache broker records the POP retry topic of the last attempt
+    /// instead, which is mapped back here.
+    pub(crate) fn first_topic(&self) -> Option<&str> {
+        let (topic, group) = (self.property(prop::RETRY_TOPIC)?, self.topic.strip_prefix(names::DLQ_PREFIX)?);
+        Some(names::retried_topic(group, topic).unwrap_or(topic))
+    }
+}
+
+impl Filter {
+    pub fn matches(&self, message: &Message) -> bool {
+        let contains = |text: &str| match self.charset {
+            Some(charset) => charset.decode_without_bom_handling(&message.body()).0.contains(text),
+            None => memchr::memmem::find(&message.body(), text.as_bytes()).is_some(),
+        };
+        (self.from_ms.unwrap_or(i64::MIN)..=self.to_ms.unwrap_or(i64::MAX)).contains(&message.stored_ms)
+            && self.tags.as_deref().is_none_or(|tags| has_tag(message, tags))
+            && self.key.as_deref().is_none_or(|key| message.has_key(key))
+            && self.first_topic.as_deref().is_none_or(|topic| message.first_topic() == Some(topic))
+            && self.sql.as_ref().is_none_or(|sql| sql.matches(|name| message.property(name)))
+            && self.body.as_deref().is_none_or(contains)
+    }
+}

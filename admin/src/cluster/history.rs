@@ -1,0 +1,70 @@
+//! The message rates of the last hour, for the console's charts.
+use super::{Broker, Cluster, Outcome, unless};
+use std::collections::BTreeSet;
+use uringmq_monitor::report::Scope;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::ViewBrokerStats;
+use uringmq_proto::names;
+
+/// Each pair of a topic and a group costs a request, so only the busiest on each broker count.
+const PAIRS_MAX: usize = 50;
+
+/// `(start in ms, messages per second)`, oldest first.
+type Steps = Vec<(i64, f64)>;
+
+impl Cluster {
+    /// Returns points of a time in ms and two rates: sent and delivered, or for a group, delivered and failed.
+    pub(crate) fn history(&self, scope: &Scope) -> Outcome<Vec<(i64, f64, f64)>> {
+        let mut series: [Vec<Steps>; 2] = Default::default();
+        for broker in self.leaders()? {
+            if let Err(failure) = self.add_history(&broker, scope, &mut series) {
+                self.note(format!("the history lacks {}: {}", broker.name, failure.text));
+            }
+        }
+        // Each broker has steps of its own, so all are sampled at the steps of the one with the longest history.
+        let times = series.iter().flatten().max_by_key(|steps| steps.len()).into_iter().flatten().map(|step| step.0);
+        let at = |all: &[Steps], ms| {
+            all.iter().filter_map(|steps| steps.iter().rfind(|step| step.0 <= ms + 1000)).map(|step| step.1).sum()
+        };
+        Ok(BTreeSet::from_iter(times).into_iter().map(|ms| (ms, at(&series[0], ms), at(&series[1], ms))).collect())
+    }
+
+    fn add_history(&self, broker: &Broker, scope: &Scope, [first, second]: &mut [Vec<Steps>; 2]) -> Outcome<()> {
+        let steps = |name, key: &str| self.steps(broker, name, key);
+        if matches!(scope, Scope::Node | Scope::All) {
+            first.push(steps("BROKER_PUT_NUMS", &broker.cluster)?);
+            second.push(steps("BROKER_GET_NUMS", &broker.cluster)?);
+            return Ok(());
+        }
+        let mut pairs = self.report(broker, scope)?.subscriptions;
+        pairs.sort_by_key(|row| std::cmp::Reverse(row.got.day));
+        for row in pairs.iter().take(PAIRS_MAX) {
+            let key = format!("{}@{}", row.topic, row.group);
+            match scope {
+                Scope::Group(_) => {
+                    first.push(steps("GROUP_GET_NUMS", &key)?);
+                    second.push(steps("SNDBCK_PUT_NUMS", &key)?);
+                }
+                _ if row.topic.starts_with(names::RETRY_PREFIX) && !scope.has_topic(&row.topic) => {}
+                _ => second.push(steps("GROUP_GET_NUMS", &key)?),
+            }
+        }
+        if let Scope::Topic(topic) = scope {
+            first.push(steps("TOPIC_PUT_NUMS", topic)?);
+        }
+        Ok(())
+    }
+
+    /// The steps of the last hour, with finer ones for the last minute. Apache's broker has none.
+    fn steps(&self, broker: &Broker, stats_name: &str, stats_key: &str) -> Outcome<Steps> {
+        let asked = self.get::<Vec<Steps>>(
+            &broker.address,
+            request::GET_TRAFFIC_HISTORY,
+            &ViewBrokerStats { stats_name, stats_key }.ext(),
+        );
+        let mut windows = unless(response::REQUEST_CODE_NOT_SUPPORTED, asked)?.unwrap_or_default().into_iter();
+        let (minute, hour) = (windows.next().unwrap_or_default(), windows.next().unwrap_or_default());
+        let minute_ms = minute.first().map_or(i64::MAX, |step| step.0);
+        Ok(hour.into_iter().filter(|step| step.0 < minute_ms).chain(minute).collect())
+    }
+}

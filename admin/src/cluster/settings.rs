@@ -1,0 +1,146 @@
+//! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
+//! reads the others first.
+use super::{Cluster, Outcome, unless};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::topic::CreateTopic;
+use uringmq_proto::{fastjson, names};
+
+const QUEUES_DEFAULT: i32 = 8;
+
+pub(crate) struct Edit<'a, T> {
+    pub name: &'a str,
+    /// Sets what the user has given.
+    pub apply: &'a dyn Fn(&mut T),
+    /// Changes of attributes, as `+a=b,-c`. The broker keeps the other attributes.
+    pub attributes: Option<&'a str>,
+    /// Whether the other settings keep their values. Otherwise they get their defaults.
+    pub merges: bool,
+}
+
+/// Changes a setting if a value is given.
+pub(crate) fn set<T>(setting: &mut T, given: Option<T>) {
+    if let Some(value) = given {
+        *setting = value;
+    }
+}
+
+/// The settings that mqadmin gives a new topic.
+pub(crate) fn new_topic(name: &str) -> TopicConfig {
+    TopicConfig { perm: names::perm::READ | names::perm::WRITE, ..TopicConfig::new(name, QUEUES_DEFAULT) }
+}
+
+/// The settings that mqadmin gives a new group.
+pub(crate) fn new_group(name: &str) -> SubscriptionGroupConfig {
+    SubscriptionGroupConfig {
+        consume_from_min_enable: false,
+        consume_broadcast_enable: false,
+        ..SubscriptionGroupConfig::new(name)
+    }
+}
+
+impl Cluster {
+    pub(crate) fn topic_config(&self, address: &str, name: &str) -> Outcome<Option<TopicConfig>> {
+        unless(response::TOPIC_NOT_EXIST, self.get(address, request::GET_TOPIC_CONFIG, &[("topic", name.into())]))
+    }
+
+    /// Returns the settings as the broker sent them. Fetches the whole table, because a request for one group creates
+    /// it.
+    pub(crate) fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
+        let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
+        Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
+    }
+
+    /// Returns the broker's remark and the new settings.
+    pub(crate) fn edit_topic(
+        &self,
+        address: &str,
+        edit: &Edit<'_, TopicConfig>,
+    ) -> Outcome<(Option<String>, TopicConfig)> {
+        let (config, resets) = combine(edit, self.topic_config(address, edit.name), new_topic(edit.name))?;
+        let filter_type = json!(config.topic_filter_type);
+        let header = CreateTopic {
+            topic: edit.name,
+            default_topic: Some(names::AUTO_CREATE_TOPIC),
+            read_queue_nums: config.read_queue_nums,
+            write_queue_nums: config.write_queue_nums,
+            perm: config.perm,
+            topic_filter_type: filter_type.as_str().unwrap_or_default(),
+            topic_sys_flag: config.topic_sys_flag,
+            order: config.order,
+            attributes: edit.attributes,
+            force: false,
+        };
+        let remark = self.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark;
+        self.note_resets(address, &resets);
+        Ok((remark, config))
+    }
+
+    /// Tells the NameServers the queues of an ordered topic, by broker name. Its producers get them from there.
+    pub(crate) fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
+        let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
+        let ext = [("namespace", "ORDER_TOPIC_CONFIG".into()), ("key", topic.into()), ("value", value.into())];
+        self.namesrv.iter().try_for_each(|address| self.ok(address, request::PUT_KV_CONFIG, &ext, b"").map(drop))
+    }
+
+    /// Returns the broker's remark.
+    pub(crate) fn edit_group(
+        &self,
+        address: &str,
+        edit: &Edit<'_, SubscriptionGroupConfig>,
+    ) -> Outcome<Option<String>> {
+        let current = match self.group_config(address, edit.name) {
+            // This user may not list the groups. If the request for this one creates it, the update would do so anyway.
+            Err(failure) if edit.merges && failure.code.is_some() => {
+                self.get(address, request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", edit.name.into())]).map(Some)
+            }
+            found => found,
+        };
+        let parse = |config| serde_json::from_value(config).map_err(|error| format!("{address}: {error}").into());
+        let (mut config, resets) =
+            combine(edit, current.and_then(|found| found.map(parse).transpose()), new_group(edit.name))?;
+        let changes = edit
+            .attributes
+            .iter()
+            .flat_map(|text| text.split(','))
+            .map(|change| change.split_once('=').unwrap_or((change, "")));
+        config.attributes = changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect();
+        let remark =
+            self.ok(address, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &fastjson::to_vec(&config))?.remark;
+        self.note_resets(address, &resets);
+        Ok(remark)
+    }
+
+    fn note_resets(&self, address: &str, resets: &[String]) {
+        if !resets.is_empty() {
+            self.note(format!(
+                "{address}: this has reset {}; --merge keeps the settings that are not given",
+                resets.join(", ")
+            ));
+        }
+    }
+}
+
+/// Returns the new settings, and a description of each that goes back to its default although the user did not name it.
+fn combine<T: Serialize>(edit: &Edit<'_, T>, current: Outcome<Option<T>>, mut fresh: T) -> Outcome<(T, Vec<String>)> {
+    // Without a merge the current settings serve only for the warning, so the change needs no right to read them.
+    let mut current = if edit.merges { current? } else { current.unwrap_or_default() };
+    current.iter_mut().chain([&mut fresh]).for_each(edit.apply);
+    Ok(match current {
+        Some(merged) if edit.merges => (merged, Vec::new()),
+        Some(merged) => {
+            let (kept, reset) = (json!(merged), json!(fresh));
+            let lost = kept
+                .as_object()
+                .into_iter()
+                .flatten()
+                .filter(|(name, value)| *name != "attributes" && reset[name] != **value);
+            (fresh, lost.map(|(name, value)| format!("{name} from {value} to {}", reset[name])).collect())
+        }
+        None => (fresh, Vec::new()),
+    })
+}

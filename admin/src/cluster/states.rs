@@ -1,0 +1,154 @@
+//! What has become of one message in each group. A group's offset passes a message whether it was consumed, filtered
+//! out or failed, so this also follows the message's retries and dead letters by its id.
+use super::filter::{has_tag, sql};
+use super::messages::{Index, Message};
+use super::waiting::{Query, Waiting};
+use super::{Broker, Cluster, Outcome, unless};
+use serde::Serialize;
+use serde_json::{Value, json};
+use uringmq_monitor::report::{Scope, Subscription};
+use uringmq_proto::body::stats::QuerySubscriptionBody;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::GetGroupPosition;
+use uringmq_proto::message::prop;
+use uringmq_proto::names;
+
+/// Following the copies takes several requests, so it is done only for this many groups.
+const GROUPS_FOLLOWED_MAX: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum State {
+    Waiting,
+    /// Pulled or popped, and neither committed nor acknowledged.
+    Pulled,
+    Committed,
+    Filtered,
+    Retrying,
+    Dead,
+    /// A dead letter that was sent to its topic again.
+    Redriven,
+}
+
+#[derive(Serialize)]
+pub(crate) struct GroupState {
+    group: String,
+    state: State,
+    /// The number of the last retry or dead letter since the message was sent or redriven.
+    retries: Option<i32>,
+    note: Option<&'static str>,
+}
+
+impl Cluster {
+    /// Returns the state of `message` in each group: waiting, pulled, committed, filtered, retrying, dead or redriven.
+    pub fn progress_of(&self, message: &Message) -> Outcome<Vec<Value>> {
+        Ok(self.states_of(message)?.iter().map(|state| json!(state)).collect())
+    }
+
+    pub(crate) fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
+        let broker = self.leaders()?.into_iter().find(|broker| broker.name == message.broker);
+        let broker = broker.ok_or_else(|| format!("broker {} is gone", message.broker))?;
+        let (report, mut all) = (self.report(&broker, &Scope::Topic(message.topic.clone()))?, Vec::new());
+        for row in report.subscriptions.iter().filter(|row| *row.topic == *message.topic) {
+            let Some(by_offsets) = state_by_offsets(row, message) else { continue };
+            let mut state = GroupState { group: row.group.to_string(), state: by_offsets, retries: None, note: None };
+            if all.len() >= GROUPS_FOLLOWED_MAX {
+                state.note = Some("by its offset alone");
+            } else if let Err(failure) = self.follow(&broker, message, &mut state) {
+                state.note = Some("by its offset alone");
+                self.note(failure.text);
+            }
+            all.push(state);
+        }
+        Ok(all)
+    }
+
+    fn follow(&self, broker: &Broker, message: &Message, found: &mut GroupState) -> Outcome<()> {
+        let group = found.group.as_str();
+        found.state = self.state_in_queue(broker, group, message)?.unwrap_or(found.state);
+        // A consumer commits some seconds after it has sent a message back, so a pulled one can have copies too.
+        if found.state != State::Waiting
+            && let Some((state, retries)) = self.state_of_copies(broker, group, message)?
+        {
+            (found.state, found.retries) = (state, retries);
+            return Ok(());
+        }
+        match self.subscribes_to(broker, group, message)? {
+            Some(false) => found.state = State::Filtered,
+            None if found.state == State::Committed => found.note = Some("or filtered out; the group is offline"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for a broker that does not know the request.
+    fn state_in_queue(&self, broker: &Broker, group: &str, message: &Message) -> Outcome<Option<State>> {
+        let (topic, queue_id, offset) = (message.topic.as_str(), message.queue, Some(message.offset));
+        let header = GetGroupPosition { consumer_group: group, topic, queue_id, offset };
+        let asked = self.ok(&broker.address, request::GET_GROUP_POSITION, &header.ext(), b"");
+        Ok(unless(response::REQUEST_CODE_NOT_SUPPORTED, asked)?.map(|response| match response.get("state") {
+            Some("passed") => State::Committed,
+            Some("inFlight") => State::Pulled,
+            _ => State::Waiting,
+        }))
+    }
+
+    /// The state of the message's newest retry or dead letter, if it has one.
+    fn state_of_copies(
+        &self,
+        broker: &Broker,
+        group: &str,
+        message: &Message,
+    ) -> Outcome<Option<(State, Option<i32>)>> {
+        let (id, retry, dead) = (message.id(), names::retry_topic(group), names::dlq_topic(group));
+        // A retry moves from a delay level to the retry topic, so look in that order.
+        let mut waiting = Waiting::default();
+        self.add_waiting(broker, Query { id: Some(&id), delay_levels_only: true, ..Query::of(&retry) }, &mut waiting)?;
+        if waiting.delayed > 0 {
+            return Ok(Some((State::Retrying, None)));
+        }
+        let [pop_v1, pop_v2] = [false, true].map(|is_v2| names::pop_retry_topic(group, &message.topic, is_v2));
+        let (holder, mut copies) = ([(broker.clone(), 0)], Vec::new());
+        for topic in [&retry, &pop_v1, &pop_v2, &dead] {
+            copies.extend(self.find_by_key(&holder, topic, (Index::Id, &id), (0, i64::MAX), 32)?);
+        }
+        copies.retain(|copy| {
+            copy.position > message.position && copy.property(prop::ORIGIN_GROUP).is_none_or(|of| of == group)
+        });
+        let Some(newest) = copies.iter().max_by_key(|copy| copy.position) else { return Ok(None) };
+        let state = if newest.topic == dead {
+            let marks = self.redriven(broker, group, newest.queue)?;
+            if marks.is_some_and(|offsets| offsets.contains(newest.offset as u64)) {
+                State::Redriven
+            } else {
+                State::Dead
+            }
+        } else {
+            self.state_in_queue(broker, group, newest)?
+                .filter(|state| *state == State::Committed)
+                .unwrap_or(State::Retrying)
+        };
+        Ok(Some((state, Some(newest.reconsume_times))))
+    }
+
+    /// Whether the group's present subscription matches the message. `None` if the group has no members.
+    fn subscribes_to(&self, broker: &Broker, group: &str, message: &Message) -> Outcome<Option<bool>> {
+        let ext = [("group", group.into()), ("topic", message.topic.as_str().into())];
+        let body: QuerySubscriptionBody = self.get(&broker.address, request::QUERY_SUBSCRIPTION_BY_CONSUMER, &ext)?;
+        let Some(subscription) = body.subscription_data else { return Ok(None) };
+        Ok(Some(match (subscription.expression_type.as_str(), subscription.sub_string.trim()) {
+            (_, "") => true,
+            ("SQL92", text) => sql(text)?.matches(|name| message.property(name)),
+            (_, tags) => has_tag(message, tags),
+        }))
+    }
+}
+
+fn state_by_offsets(row: &Subscription, message: &Message) -> Option<State> {
+    let queue = row.queues.iter().find(|queue| queue.id as i32 == message.queue)?;
+    Some(match message.offset - queue.committed as i64 {
+        ..0 => State::Committed,
+        ahead if ahead < queue.in_flight as i64 => State::Pulled,
+        _ => State::Waiting,
+    })
+}

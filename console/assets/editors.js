@@ -1,0 +1,153 @@
+// The forms that create and edit topics and groups, send a message, and reset offsets. Those that stay on their page
+// return the text for its status line.
+import { api, change, showProblems } from "./api.js";
+import { confirmed, showForm } from "./dialogs.js";
+import { count, flagged, time, withZone } from "./format.js";
+import { t } from "./i18n.js";
+import { el, go, href, messageOf, note, select, sum } from "./parts.js";
+import { table } from "./table.js";
+
+/** @typedef {"topic" | "group"} Kind */
+/** @typedef {Record<string, [string, import("./dialogs.js").Input]>} Inputs */
+
+/** @param {number} value */
+const number = (value) => el("input", { type: "number", min: "0", required: true, value: String(value) });
+
+/** @param {boolean} value */
+const yesOrNo = (value) =>
+  select(
+    [
+      ["true", t("yes")],
+      ["false", t("no")],
+    ],
+    String(value),
+  );
+
+/** @type {(kind: Kind, settings: Row) => Inputs} */
+function inputsOf(kind, settings) {
+  const present = Object.entries(settings.attributes ?? {}).map(([name, value]) => `${name}=${value}`);
+  const label = present.length ? t("Changes of the attributes {}", present.join(", ")) : t("Attributes");
+  const attributes = el("input", {
+    placeholder: kind === "topic" ? "+message.type=FIFO,-reserve.time" : "+name=value,-name",
+  });
+  if (kind === "group") {
+    return {
+      consumeEnable: [t("May consume"), yesOrNo(settings.consumeEnable)],
+      consumeMessageOrderly: [t("Consumes in order"), yesOrNo(settings.consumeMessageOrderly)],
+      consumeBroadcastEnable: [t("May broadcast"), yesOrNo(settings.consumeBroadcastEnable)],
+      retryMaxTimes: [t("Retries before a dead letter"), number(settings.retryMaxTimes)],
+      attributes: [label, attributes],
+    };
+  }
+  /** @type {[string, string][]} */
+  const permissions = [t("none"), t("write"), t("read"), t("read, write")].map((text, index) => [
+    String((index << 1) | (settings.perm & 1)),
+    text,
+  ]);
+  return {
+    writeQueueNums: [t("Queues to write, on each broker"), number(settings.writeQueueNums)],
+    readQueueNums: [t("Queues to read, on each broker"), number(settings.readQueueNums)],
+    perm: [t("Permission"), select(permissions, String(settings.perm))],
+    attributes: [label, attributes],
+  };
+}
+
+/** @param {Kind} kind */
+export async function create(kind) {
+  const defaults = await api("settings", { [kind]: "*" }).catch((error) =>
+    showProblems("settings", [messageOf(error)]),
+  );
+  if (!defaults) return;
+  /** @type {Inputs} */
+  const inputs = {
+    name: [t("Name"), el("input", { required: true })],
+    ...inputsOf(kind, defaults),
+    cluster: [t("Cluster, if there are several"), el("input")],
+  };
+  const title = kind === "topic" ? t("Create a topic") : t("Create a group");
+  const name = await showForm({ title, verb: t("Create"), inputs }, async (values) => {
+    await change(`save-${kind}`, { ...values, name: values.name.trim(), create: "true" });
+    return values.name.trim();
+  });
+  if (name) go(href(kind, { name }));
+}
+
+/**
+ * Sends only the settings that were changed, so the others keep their values on each broker.
+ * @type {(kind: Kind, name: string, settings: Row) => Promise<string | undefined>}
+ */
+export function edit(kind, name, settings) {
+  const inputs = inputsOf(kind, settings);
+  return showForm({ title: t("Edit {}", name), verb: t("Save"), inputs }, async (values) => {
+    const changed = Object.entries(values).filter(
+      ([key, value]) => value !== (key === "attributes" ? "" : String(settings[key])),
+    );
+    if (changed.length === 0) return t("Nothing was changed.");
+    const lines = changed.map(([key, value]) =>
+      note(key === "attributes" ? value : `${key}: ${settings[key]} → ${value}`),
+    );
+    if (!(await confirmed(t("Change {}?", name), t("Change"), ...lines))) return undefined;
+    return t("Saved on {}.", (await change(`save-${kind}`, { ...Object.fromEntries(changed), name })).join(", "));
+  });
+}
+
+/** @param {string} topic */
+export function sendMessage(topic) {
+  /** @type {Inputs} */
+  const inputs = {
+    body: [t("Body"), el("textarea", { required: true, rows: 5 })],
+    keys: [t("Keys"), el("input")],
+    tag: [t("Tag"), el("input")],
+    properties: [t("Properties, one NAME=VALUE on each line"), el("textarea", { rows: 2 })],
+    delay: [t("Delay in seconds"), el("input", { type: "number", min: "1" })],
+  };
+  return showForm({ title: t("Send to {}", topic), verb: t("Send"), inputs }, async (values) => {
+    const { status, id } = await change("send", { ...values, topic });
+    return `${status} ${id}`;
+  });
+}
+
+/**
+ * Shows the offsets before and after, and asks.
+ * @param {string} group
+ * @param {string[]} topics
+ */
+export function resetOffsets(group, topics) {
+  /** @type {Inputs} */
+  const inputs = {
+    topic: [
+      t("Topic"),
+      topics.length ? select(topics.map((topic) => [topic, topic])) : el("input", { required: true }),
+    ],
+    time: [t("To this time: 1h, 2026-01-31 08:00, or now"), el("input", { required: true })],
+  };
+  return showForm(
+    { title: t("Reset the offsets of {}", group), verb: t("Preview"), inputs },
+    async ({ topic, time: typed }) => {
+      const preview = await api("reset-preview", { group, topic, time: withZone(typed) });
+      /** @param {Row[]} queues */
+      const effect = (queues) =>
+        t(
+          "{} messages are delivered again, and {} are skipped.",
+          count(sum(queues, "repeated")),
+          count(sum(queues, "skipped")),
+        );
+      const queues = table(
+        [
+          [t("Broker"), "broker"],
+          [t("Queue"), "queue", count],
+          [t("Before"), "before", count],
+          [t("After"), "offset", count],
+          [t("Repeated"), "repeated", flagged],
+          [t("Skipped"), "skipped", flagged],
+        ],
+        "",
+        preview.queues,
+      );
+      const title =
+        preview.time < 0 ? t("Skip to the end of {}?", topic) : t("Reset {} to {}?", topic, time(preview.time));
+      if (!(await confirmed(title, t("Reset"), el("p", {}, effect(preview.queues)), queues))) return undefined;
+      return effect((await change("reset", { group, topic, time: String(preview.time) })).queues);
+    },
+  );
+}

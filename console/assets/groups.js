@@ -1,0 +1,142 @@
+// The list of groups, and one group with the causes of its lag and its failures.
+import { api } from "./api.js";
+import { chart, differences } from "./chart.js";
+import { COLUMN, LAG, listPage } from "./cluster.js";
+import { create, edit, resetOffsets } from "./editors.js";
+import { count, numeric, rate, span } from "./format.js";
+import { fromBroker, t } from "./i18n.js";
+import { actions, button, card, el, finding, href, note, statusLine, sum, tiles } from "./parts.js";
+import { table } from "./table.js";
+
+/** @type {(group: string, text: string) => HTMLElement} */
+const toDeadLetters = (group, text) => el("a", { href: href("dead-letters", { group }) }, text);
+
+export const groups = () =>
+  listPage({
+    title: t("Groups"),
+    call: "groups",
+    key: "group",
+    columns: [
+      COLUMN.group,
+      COLUMN.members,
+      [t("Mode"), "mode"],
+      COLUMN.lag,
+      COLUMN.oldest,
+      COLUMN.delivered,
+      COLUMN.outRate,
+      COLUMN.failed,
+      [
+        t("Dead letters"),
+        "deadLetters",
+        numeric((value, row) => (value > 0 ? toDeadLetters(row.group, count(value)) : "0")),
+      ],
+    ],
+    isSystem: (row) => row.system,
+    create: button(t("Create a group"), () => create("group")),
+  });
+
+/** @type {Column[]} */
+const PLACE = [COLUMN.topic, COLUMN.broker, [t("Queue"), "queue", count]];
+/** @type {Column[]} */
+const QUEUES = [
+  ...PLACE,
+  [t("End"), "end", count],
+  [t("Committed"), "committed", count],
+  ...LAG,
+  [t("Last pull"), "lastPullMs", numeric((ms) => t("{} ago", span(ms)))],
+  [t("Pulled by"), "pulledBy"],
+  [t("Locked by"), "lockedBy"],
+];
+/** @type {Column[]} */
+const BLOCKING = [
+  ...PLACE,
+  [t("Offset"), "offset", count],
+  [t("Age"), "ageMs", span],
+  [t("Message id"), "id", (id, row) => el("a", { href: href("messages", { topic: row.topic, id }) }, id)],
+];
+
+/** @param {{ topics: Row[], members: Row[], failures: Row }} data */
+function figuresOf({ topics, members, failures }) {
+  const oldest = Math.max(0, ...topics.map((row) => row.oldestMs ?? 0));
+  return tiles([
+    [t("Lag"), count(sum(topics, "lag"))],
+    [t("Oldest waiting"), oldest ? span(oldest) : "–"],
+    [t("Failed, last minute"), `${rate(failures.failedPercent)} %`, failures.failedPercent > 0],
+    [t("Retrying"), count(failures.retrying)],
+    [t("Dead letters, not redriven"), count(failures.notRedriven), failures.notRedriven > 0],
+    [t("Members"), count(members.length)],
+  ]);
+}
+
+/** @type {(fields: Fields) => Page} */
+export function group({ name }) {
+  const [figures, findings, status] = [el("div", { className: "tiles" }), el("div", { id: "findings" }), statusLine()];
+  const [lag, load, rates] = [
+    chart([t("Lag")]),
+    chart([t("Delivered"), t("Failed")], ["#10b981", "#ef4444"]),
+    differences(),
+  ];
+  const [queues, blocking] = [table(QUEUES, t("The group has no offsets.")), table(BLOCKING, "")];
+  const blockers = Object.assign(card(t("Messages that hold up a queue"), blocking), { id: "blocking", hidden: true });
+  const members = table(
+    [
+      [t("Client"), "client"],
+      [t("Address"), "address"],
+      [t("Language"), "language"],
+      [t("Subscribes to"), "subscribes"],
+    ],
+    t("No member is connected."),
+  );
+  /** @type {string[]} */
+  let topics = [];
+  /** @param {Record<"topics" | "members" | "queues" | "blocking" | "findings", Row[]> & { failures: Row }} data */
+  const update = (data) => {
+    const behind = sum(data.topics, "lag");
+    const found = data.findings.map(({ cause, remedy }) => finding(fromBroker(cause), remedy));
+    figures.replaceChildren(...figuresOf(data));
+    findings.replaceChildren(
+      ...(found.length
+        ? found
+        : [note(behind ? t("No fault was found: its queues are being pulled.") : t("It is not behind."))]),
+    );
+    lag.push(behind);
+    load.push(
+      ...(rates([sum(data.topics, "outTotal"), sum(data.topics, "failedTotal")]) ?? [
+        sum(data.topics, "outRate"),
+        data.failures.failedRate,
+      ]),
+    );
+    blockers.hidden = data.blocking.length === 0;
+    blocking.fill(data.blocking);
+    queues.fill(data.queues);
+    members.fill(data.members);
+    topics = data.topics.map((row) => row.topic).filter((topic) => !topic.startsWith("%RETRY%"));
+  };
+  load.loadHour({ group: name });
+  const controls = actions(
+    button(t("Reset offsets"), () => status.report(() => resetOffsets(name, topics))),
+    button(t("Edit"), () => status.report(async () => edit("group", name, await api("settings", { group: name })))),
+    toDeadLetters(name, t("Dead letters")),
+    el("a", { href: href("waiting", { topic: `%RETRY%${name}` }) }, t("Waiting retries")),
+  );
+  const charts = el(
+    "div",
+    { className: "columns" },
+    card(t("Messages per second"), load),
+    card(t("Lag since this page was opened"), lag),
+  );
+  const nodes = [
+    el("div", { className: "toolbar" }, controls, status),
+    figures,
+    card(t("Why is this group behind or failing?"), findings),
+    blockers,
+    charts,
+  ];
+  return {
+    title: name,
+    section: "groups",
+    nodes: [...nodes, card(t("Queues"), queues), card(t("Members"), members)],
+    call: "group",
+    update,
+  };
+}

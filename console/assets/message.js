@@ -1,0 +1,173 @@
+// One message: its record, its body in several views, its state in each group, and its trace.
+import { api } from "./api.js";
+import { count, time } from "./format.js";
+import { fromBroker, t } from "./i18n.js";
+import { actions, button, card, download, el, failure, href, link, note, pairs, select, statusLine } from "./parts.js";
+import { table } from "./table.js";
+
+/** @type {Fields} */
+const STATES = {
+  waiting: t("waiting"),
+  pulled: t("in flight"),
+  committed: t("consumed"),
+  filtered: t("filtered out"),
+  retrying: t("retrying"),
+  dead: t("dead letter"),
+  redriven: t("redriven"),
+};
+
+/** @param {string} text */
+const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+
+/** @param {Row} message */
+const bytesOf = (message) =>
+  message.body === undefined ? fromBase64(message.bodyBase64) : new TextEncoder().encode(message.body);
+
+/** @type {(message: Row, charset?: string) => string} */
+export const textOf = (message, charset) =>
+  charset ? new TextDecoder(charset).decode(bytesOf(message)) : (message.body ?? t("(binary)"));
+
+/** @param {Uint8Array} bytes */
+function hexDump(bytes) {
+  const lines = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const row = [...bytes.subarray(at, at + 16)];
+    const hex = row.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+    const text = row.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : ".")).join("");
+    lines.push(`${at.toString(16).padStart(8, "0")}  ${hex.padEnd(47)}  ${text}`);
+  }
+  return lines.join("\n");
+}
+
+/**
+ * Indents the text itself, because parsing it would round ids of more than 15 digits.
+ * @param {string} text
+ */
+function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const line = (/** @type {number} */ change) => `\n${"  ".repeat(Math.min((depth += change), 40))}`;
+  return text.replace(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return token + line(1);
+    if (token === "}" || token === "]") return line(-1) + token;
+    return token === "," ? `,${line(0)}` : token === ":" ? ": " : token.trim();
+  });
+}
+
+/** @param {Row} message */
+const keyOf = (message) => ({
+  topic: message.realTopic ?? message.topic,
+  id: message.offsetId,
+  offset: String(message.offset),
+});
+
+/** @type {(message: Row, charset?: string) => HTMLElement} */
+function bodyOf(message, charset) {
+  const [bytes, text, status] = [bytesOf(message), el("pre"), statusLine()];
+  /** @type {Record<string, () => string>} */
+  const views = {
+    text: () => new TextDecoder(charset || "utf-8").decode(bytes),
+    json: () => indented(views.text()),
+    hex: () => hexDump(bytes),
+    gbk: () => new TextDecoder("gbk").decode(bytes),
+  };
+  const view = select(
+    [
+      ["text", t("Text")],
+      ["json", "JSON"],
+      ["hex", t("Hex")],
+      ["gbk", "GBK"],
+    ],
+    message.body === undefined && !charset ? "hex" : "text",
+  );
+  const show = () => (text.textContent = views[view.value]());
+  Object.assign(view, { ariaLabel: t("View"), onchange: show });
+  show();
+  const save = async () => void download(`${message.id}.bin`, [fromBase64(await api("body", keyOf(message)))]);
+  const size = count(message.bodyBytes);
+  const title =
+    bytes.length < message.bodyBytes
+      ? t("Body, {} bytes; the first {}", size, count(bytes.length))
+      : t("Body, {} bytes", size);
+  return el(
+    "div",
+    { className: "body" },
+    actions(
+      el("h3", {}, title),
+      view,
+      button(t("Download"), () => status.report(save)),
+    ),
+    status,
+    text,
+  );
+}
+
+/** @type {(message: Row, trace: Row) => Node[]} */
+function progressOf(message, { groups, events }) {
+  /** @type {Show} */
+  const state = (name) =>
+    el("span", { className: name === "dead" ? "bad" : name === "retrying" ? "warn" : "" }, STATES[name] ?? name);
+  const waits = el(
+    "a",
+    { href: href("waiting", { topic: message.realTopic, id: message.id }) },
+    t("It is held for topic {}.", message.realTopic),
+  );
+  return [
+    el("h3", {}, t("Groups")),
+    message.realTopic
+      ? waits
+      : table(
+          [
+            [t("Group"), "group", link("group")],
+            [t("State"), "state", state],
+            [t("Retries"), "retries", count],
+            ["", "note", fromBroker],
+          ],
+          t("No group has offsets on this queue."),
+          groups,
+        ),
+    el("h3", {}, t("Trace")),
+    table(
+      [
+        [t("Time"), "eventTime", time],
+        [t("Event"), "event", fromBroker],
+        [t("Group"), "group"],
+        [t("Took, ms"), "tookMs", count],
+        [t("Outcome"), "outcome", fromBroker],
+      ],
+      t("There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in the clients."),
+      events,
+    ),
+  ];
+}
+
+/** @type {(message: Row, charset?: string) => HTMLElement} */
+export function details(message, charset) {
+  const progress = el("div", {}, note(t("Loading…")));
+  api("trace", keyOf(message)).then(
+    (trace) => progress.replaceChildren(...progressOf(message, trace)),
+    (error) => progress.replaceChildren(failure(error)),
+  );
+  const place = pairs([
+    [t("Id"), message.id],
+    [t("Offset id"), message.offsetId],
+    [t("Topic"), link("topic")(message.realTopic ?? message.topic, message)],
+    [t("Place"), t("{}, queue {}, offset {}", message.broker, message.queue, message.offset)],
+    [t("Sent at"), t("{} from {}", time(message.bornTime), message.bornHost)],
+    [t("Stored at"), time(message.storeTime)],
+    [t("Retries"), count(message.reconsumeTimes)],
+  ]);
+  /** @type {(title: string, content: Node) => HTMLElement} */
+  const part = (title, content) => el("div", {}, el("h3", {}, title), content);
+  const columns = el(
+    "div",
+    { className: "columns" },
+    part(t("Record"), place),
+    part(t("Properties"), pairs(Object.entries(message.properties))),
+  );
+  return card(t("Message"), columns, bodyOf(message, charset), progress);
+}

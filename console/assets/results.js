@@ -1,0 +1,145 @@
+// A list of messages that is found by index, read page by page, or followed live, and the form fields that filter it.
+import { api } from "./api.js";
+import { count, time, withZone } from "./format.js";
+import { t } from "./i18n.js";
+import { details, textOf } from "./message.js";
+import { actions, button, card, el, failure, field, note, select, sleep } from "./parts.js";
+import { table } from "./table.js";
+
+const PREVIEW_CHARS = 200;
+// The ids of one producer differ only at their ends.
+const ID_CHARS = 16;
+const LIVE_ROWS = 100;
+const LIVE_MS = 1000;
+
+/**
+ * The inputs that select messages in a scan, by the names of their fields.
+ * @param {Fields} fields
+ */
+export function filterFields(fields) {
+  /** @type {(name: string, label: string, placeholder?: string) => [string, HTMLLabelElement]} */
+  const input = (name, label, placeholder = "") => [
+    name,
+    field(label, el("input", { name, value: fields[name] ?? "", placeholder, className: "short" })),
+  ];
+  const charset = Object.assign(
+    select(
+      [
+        ["", "UTF-8"],
+        ["gbk", "GBK"],
+        ["big5", "Big5"],
+      ],
+      fields.charset,
+    ),
+    { name: "charset" },
+  );
+  return new Map([
+    input("key", t("Key")),
+    input("body", t("Body contains")),
+    input("sql", "SQL92", "region = 'eu'"),
+    input("tag", t("Tag"), "A || B"),
+    input("from", t("From"), "1h"),
+    input("to", t("To"), "2026-01-31 08:00"),
+    ["charset", field(t("Character set"), charset)],
+  ]);
+}
+
+/**
+ * The values of a form's visible inputs that are not empty.
+ * @param {HTMLFormElement} form
+ * @returns {Fields}
+ */
+export function valuesOf(form) {
+  const inputs = /** @type {HTMLInputElement[]} */ ([...form.querySelectorAll("label:not([hidden]) [name]")]);
+  return Object.fromEntries(inputs.map((input) => [input.name, input.value.trim()]).filter(([, value]) => value));
+}
+
+/** @type {(fields: Fields) => Fields} */
+export const forBroker = (fields) => ({ ...fields, from: withZone(fields.from ?? ""), to: withZone(fields.to ?? "") });
+
+/**
+ * @param {Fields} fields Without `order`, a lookup in the index.
+ * @param {Column[]} columns Those after the id and the time.
+ */
+export function results(fields, columns) {
+  const [heading, footer, open] = [el("h2", {}, t("Loading…")), el("div"), el("div", { id: "message" })];
+  /** @param {Row} message */
+  const show = (message) => open.replaceChildren(details(message, fields.charset));
+  /** @type {Show} */
+  const opener = (id, message) => {
+    const onclick = () => {
+      show(message);
+      open.scrollIntoView({ block: "nearest" });
+    };
+    return el(
+      "button",
+      { type: "button", className: "link", onclick, title: id },
+      el("code", {}, id.length > ID_CHARS ? `…${id.slice(-ID_CHARS)}` : id),
+    );
+  };
+  const rows = table(
+    [[t("Id"), "id", opener], [t("Stored at"), "storeTime", time], ...columns],
+    t("Nothing was found."),
+  );
+  const node = el("div", { className: "stack" }, card(null, heading, rows, footer), open);
+
+  /** @param {Row[]} found */
+  function fill(found) {
+    heading.textContent = found.length === 1 ? t("1 message") : t("{} messages", found.length);
+    rows.fill(
+      found.map((message) => ({ ...message, preview: textOf(message, fields.charset).slice(0, PREVIEW_CHARS) })),
+    );
+    if (found.length === 1 && fields.order !== "live") show(found[0]);
+  }
+
+  /** @param {string[]} cursors Those of the pages so far; the last is that of the page to show. */
+  async function showPage(cursors) {
+    const page = await api("search", { ...forBroker(fields), cursor: cursors.at(-1) ?? "" });
+    open.replaceChildren();
+    fill(page.messages);
+    /** @type {(label: string, next: string[]) => HTMLElement} */
+    const turn = (label, next) => button(label, () => showPage(next).catch(fail));
+    const read = page.cursor
+      ? t("Page {}. Messages read: {}. More are left.", cursors.length + 1, count(page.scanned))
+      : t("Page {}. Messages read: {}. This is the end.", cursors.length + 1, count(page.scanned));
+    footer.replaceChildren(
+      actions(
+        cursors.length > 0 && turn(t("Previous page"), cursors.slice(0, -1)),
+        page.cursor && turn(t("Next page"), [...cursors, page.cursor]),
+        note(read),
+      ),
+    );
+  }
+
+  async function follow() {
+    /** @type {Row[]} */
+    let found = [];
+    let cursor = "";
+    do {
+      const page = await api("search", { ...forBroker(fields), cursor });
+      [found, cursor] = [[...page.messages.toReversed(), ...found].slice(0, LIVE_ROWS), page.cursor ?? ""];
+      fill(found);
+      footer.replaceChildren(note(t("Live: the newest {} are shown.", LIVE_ROWS)));
+      await sleep(page.messages.length < LIVE_ROWS ? LIVE_MS : 0);
+    } while (node.isConnected);
+  }
+
+  async function lookUp() {
+    fill(await api("messages", fields));
+    if (fields.key)
+      footer.replaceChildren(
+        note(
+          t("The index gives each broker's newest matches. To page through all, choose Newest and give the key there."),
+        ),
+      );
+  }
+
+  /** @param {unknown} error */
+  function fail(error) {
+    heading.textContent = "";
+    footer.replaceChildren(failure(error));
+  }
+
+  (fields.order === "live" ? follow() : fields.order ? showPage([]) : lookUp()).catch(fail);
+  return node;
+}

@@ -1,0 +1,67 @@
+// A table that can be sorted, and filled again without losing its order.
+import { count, isNumeric } from "./format.js";
+import { t } from "./i18n.js";
+import { button, el, note } from "./parts.js";
+
+const ROWS_SHOWN = 200;
+
+/**
+ * @param {Column[]} columns
+ * @param {string} empty What to say if there are no rows.
+ * @param {Row[]} [rows]
+ */
+export function table(columns, empty, rows) {
+  const node = el("div", { className: "scroll" });
+  /** @type {Row[]} */
+  let all = [];
+  let [orderKey, orderSign, shown] = ["", 0, ""];
+
+  /** @param {Column} column */
+  function heading([title, key, show]) {
+    const sort = () => {
+      [orderKey, orderSign] = [key, orderKey === key ? -orderSign : isNumeric(show) ? -1 : 1];
+      draw();
+    };
+    const arrow = orderKey === key ? (orderSign > 0 ? " ↑" : " ↓") : "";
+    return el("th", { className: isNumeric(show) ? "number" : "" }, title && button(title + arrow, sort));
+  }
+
+  /** @type {(row: Row, column: Column) => HTMLElement} */
+  const cell = (row, [, key, show]) => {
+    const value = row[key] ?? "";
+    const properties = {
+      className: isNumeric(show) ? "number" : "",
+      title: typeof value === "string" ? value.slice(0, 500) : "",
+    };
+    return el("td", properties, value === "" ? "–" : show ? show(value, row) : String(value));
+  };
+
+  function draw() {
+    /** @param {Row} row */
+    const by = (row) => row[orderKey] ?? -1;
+    const sorted = all.toSorted((a, b) => orderSign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
+    const body = sorted.slice(0, ROWS_SHOWN).map((row) =>
+      el(
+        "tr",
+        {},
+        columns.map((column) => cell(row, column)),
+      ),
+    );
+    const whole = el("table", {}, el("thead", {}, el("tr", {}, columns.map(heading))), el("tbody", {}, body));
+    const rest = all.length > ROWS_SHOWN ? note(t("The first {} of {}.", ROWS_SHOWN, count(all.length))) : "";
+    node.replaceChildren(all.length ? whole : note(empty), rest);
+  }
+
+  /** @param {Row[]} fresh */
+  function fill(fresh) {
+    const [text, selection] = [JSON.stringify(fresh), getSelection()];
+    // Redrawing would take away what the user is selecting.
+    if (text !== shown && (!selection || selection.isCollapsed || !node.contains(selection.anchorNode))) {
+      [all, shown] = [fresh, text];
+      draw();
+    }
+  }
+
+  if (rows) fill(rows);
+  return Object.assign(node, { fill });
+}

@@ -1,0 +1,80 @@
+//! Rewinding a group, changing one setting, and the options that save typing.
+use super::*;
+use crate::common::now_ms;
+
+#[test]
+fn a_reset_takes_any_form_of_time_and_shows_before_and_after() {
+    let (server, mut client) = start("reset", "");
+    client.send_many("T", 0, "", 10);
+    stdout(&server, &["consume", "-t", "T", "-g", "g", "-c", "4"]);
+    let reset = |flags: &str| admin(server.namesrv, &format!("resetOffsetByTime -g g -t T -s {flags}"))[0].clone();
+    let next_second = (now_ms() / 1000 + 1).to_string();
+    for (time, offset) in
+        [("20260101000000", 0), ("1h", 0), ("2026-01-01T00:00:00+08:00", 0), (&next_second, 10), ("now", 10)]
+    {
+        let row = reset(&format!("{time} --dry-run"));
+        assert_eq!([&row["before"], &row["offset"]], [4, offset], "{time}");
+    }
+    assert_eq!(admin(server.namesrv, "skipAccumulatedMessage -g g -t T --dry-run")[0]["skipped"], 6);
+    assert!(
+        text(&try_admin(server.namesrv, "resetOffsetByTime -g g -t T -s 2200-01-01 --dry-run").stderr)
+            .contains("in the future")
+    );
+    assert_eq!(client.committed("g", "T", 0), Some(4));
+    assert_eq!(
+        reset("2d"),
+        json!({"broker": "broker-a", "queue": 0, "before": 4, "offset": 0, "repeated": 4, "skipped": 0})
+    );
+    assert_eq!(stdout(&server, &["consume", "-t", "T", "-g", "g"]).lines().count(), 10);
+}
+
+#[test]
+fn a_merge_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
+    let (server, mut client) = start("merge", "");
+    let warnings = |line: &str| text(&try_admin(server.namesrv, line).stderr);
+    let group = || admin(server.namesrv, "getConsumerConfig -g g")[0]["config"].clone();
+    assert_eq!(warnings("updateSubGroup -g g -s false -o true -r 3 --attributes +priority.factor=5"), "");
+    let mut expected = group();
+    assert!(column(&admin(server.namesrv, "lag -g g")["findings"], "remedy")[0].contains("--merge"));
+    expected["consumeEnable"] = true.into();
+    assert_eq!((warnings("updateSubGroup -g g --merge -s true"), group()), (String::new(), expected));
+    assert!(
+        warnings("updateSubGroup -g g -s true")
+            .contains("reset consumeMessageOrderly from true to false, retryMaxTimes from 3 to 16;")
+    );
+
+    let mut topic = || serde_json::from_slice::<Value>(&client.ok(351, &[("topic", "Wide")], b"").body).unwrap();
+    assert_eq!(
+        warnings("updateTopic -t Wide -r 16 -w 16 -u true")
+            + &warnings("updateTopic -t Wide --merge -s true -a +reserve.time=0"),
+        ""
+    );
+    let merged = topic();
+    assert_eq!([&merged["readQueueNums"], &merged["writeQueueNums"], &merged["topicSysFlag"]], [16, 16, 3]);
+    assert!(
+        warnings("updateTopic -t Wide -w 16").contains("reset readQueueNums from 16 to 8, topicSysFlag from 3 to 0;")
+    );
+    assert_eq!((&topic()["readQueueNums"], &topic()["attributes"]), (&json!(8), &json!({"reserve.time": "0"})));
+}
+
+#[test]
+fn a_profile_saves_the_connection_and_help_has_sections() {
+    let (server, _) = start("profiles", "");
+    let run = |line: &str| {
+        let mut command = uringmq();
+        command.arg("admin").args(line.split(' ')).env("XDG_CONFIG_HOME", &server.dir).env_remove("NAMESRV_ADDR");
+        let output = command.output().unwrap();
+        text(&[output.stdout, output.stderr].concat())
+    };
+    ["prod", "default"].into_iter().for_each(|name| drop(run(&format!("profile save {name} -n {}", server.namesrv))));
+    assert!(["clusterList --profile prod", "clusterList"].map(run).iter().all(|said| said.contains("broker-a")));
+    assert!(
+        !run("profile delete prod").contains("prod")
+            && run("lag --profile prod").contains("profile prod does not exist")
+    );
+    let help = run("--help");
+    assert!(
+        help.contains("\nTopics:\n  topicList ") && help.contains("\n  secure ") && help.contains("--profile"),
+        "{help}"
+    );
+}

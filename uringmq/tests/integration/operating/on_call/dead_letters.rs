@@ -1,0 +1,96 @@
+//! Listing, exporting and redriving dead letters.
+use super::*;
+use crate::common::Pull;
+use std::ops::Range;
+
+/// Stores dead letters of the group `g`. Odd ones have the tag `odd`.
+fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
+    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    ["%DLQ%g", "%RETRY%g"].into_iter().for_each(|topic| create(server, client, topic, 1));
+    let letter = |number: usize| {
+        let properties =
+            [("RETRY_TOPIC", "T"), ("UNIQ_KEY", &format!("m{number}")), ("TAGS", ["even", "odd"][number % 2])];
+        (format!("{number:<100}"), props(&properties))
+    };
+    for batch in Vec::from_iter(numbers.map(letter)).chunks(500) {
+        let items = Vec::from_iter(batch.iter().map(|(body, properties)| (body.as_bytes(), properties.as_str())));
+        assert_eq!(client.send_batch("%DLQ%g", 0, &items).code, 0);
+    }
+}
+
+fn retries(client: &mut Client) -> Vec<usize> {
+    let (mut all, end) = (Vec::new(), client.bounds("%RETRY%g", 0).1);
+    while (all.len() as i64) < end {
+        let pulled = client.pull(&Pull::at("%RETRY%g", 0, all.len() as i64)).messages;
+        all.extend(pulled.iter().map(|message| text(&message.body).trim().parse::<usize>().unwrap()));
+    }
+    all
+}
+
+#[test]
+fn a_filtered_redrive_leaves_the_others_and_a_second_run_resends_nothing() {
+    let (mut server, mut client) = start("redrive", "");
+    add_letters(&server, &mut client, 0..500);
+    let redrive =
+        |server: &Server, flags: &str| admin(server.namesrv, &format!("dlq redrive -g g{flags}"))["redriven"].clone();
+    assert_eq!((redrive(&server, " --dry-run --tag odd"), retries(&mut client).len()), (250.into(), 0));
+    let begun = std::time::Instant::now();
+    assert!(redrive(&server, " --tag odd --rate 50 -l 20") == 20 && begun.elapsed().as_millis() >= 350);
+    assert_eq!([redrive(&server, " --tag odd"), redrive(&server, " -t Other")], [230, 0]);
+    let page = admin(server.namesrv, "dlq list -g g -l 2");
+    assert_eq!(
+        (column(&page["messages"], "id"), &page["messages"][0]["redriven"]),
+        (vec!["m499", "m498"], &json!(true))
+    );
+    let next =
+        admin(server.namesrv, &format!("dlq list -g g -l 2 --pending --cursor {}", page["cursor"].as_str().unwrap()));
+    assert_eq!(column(&next["messages"], "id"), ["m496", "m494"]);
+    assert_eq!(stdout(&server, &["dlq", "export", "-g", "g", "--pending"]).lines().count(), 250);
+
+    server.kill();
+    server.start_stopped();
+    ["%DLQ%g", "%RETRY%g", "T"].into_iter().for_each(|topic| await_route(&server, topic));
+    let mut client = server.client();
+    assert_eq!([redrive(&server, ""), redrive(&server, "")], [250, 0]);
+    assert_eq!(retries(&mut client), Vec::from_iter((1..500).step_by(2).chain((0..500).step_by(2))));
+    assert_eq!(redrive(&server, " --again --to-topic -k m7"), 1);
+    assert_eq!(client.pull_all("T", 0, 0, 1)[0].prop("UNIQ_KEY"), Some("m7"));
+
+    // The letters of a recreated group have the same offsets.
+    admin(server.namesrv, "deleteSubGroup -g g");
+    add_letters(&server, &mut client, 0..10);
+    assert_eq!(redrive(&server, ""), 10);
+    admin(server.namesrv, "deleteTopic -t T");
+    assert!(refusal(&server, "dlq redrive -g g --again --to-topic").contains("topic T does not exist"));
+    assert!(refusal(&server, "dlq list -g nobody").contains("has never had a dead letter"));
+}
+
+fn interrupt_and_resume(count: usize) {
+    let (server, mut client) = start(&format!("resume-{count}"), "");
+    add_letters(&server, &mut client, 0..count);
+    let mut first =
+        command(&server, &["dlq", "redrive", "-g", "g", "--rate", &(count / 5).to_string()]).spawn().unwrap();
+    assert!(eventually(|| client.bounds("%RETRY%g", 0).1 as usize > count / 10 + 30));
+    first.kill().unwrap();
+    first.wait().unwrap();
+    let (small_kib, _) =
+        with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json", "-l", "100", "--rate", "200"]));
+    let (large_kib, result) = with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json"]));
+    let mut all = retries(&mut client);
+    println!("{result}; {} repeated; {small_kib} KiB for 100 letters, {large_kib} KiB for the rest", all.len() - count);
+    assert!(all.len() <= count + 100 && result["redrivenBefore"].as_u64() > Some(100) && large_kib < small_kib + 8192);
+    all.sort_unstable();
+    all.dedup();
+    assert_eq!(all, Vec::from_iter(0..count));
+}
+
+#[test]
+fn an_interrupted_redrive_loses_nothing_and_repeats_at_most_a_batch() {
+    interrupt_and_resume(2000);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn a_hundred_thousand_letters_are_redriven() {
+    interrupt_and_resume(100_000);
+}

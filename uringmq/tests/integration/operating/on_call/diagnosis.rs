@@ -1,0 +1,134 @@
+//! Is the cluster well, and why does a group fail?
+use super::*;
+use crate::common::{Node, Pair, Pop, Pull, free_port};
+use crate::faults::retry::send_back;
+use crate::operating::PROM;
+
+#[test]
+fn a_missing_slave_and_a_dead_master_fail_doctor_and_make_results_partial() {
+    let mut pair = Pair::new("on-call-health", PROM, "brokerRole=SYNC_MASTER");
+    pair.namesrv.kill();
+    pair.namesrv.set("bindAddress", &format!("{PROM}bindAddress"));
+    pair.namesrv.start();
+    let (namesrv, port) = (pair.namesrv.addr, free_port());
+    let conf = format!(
+        "brokerName=other\nbrokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr={namesrv}\n\
+         storePathRootDir=store\nmappedFileSizeCommitLog=1048576\nshards=1\n"
+    );
+    let mut other = Node::new("broker", pair.namesrv.dir.join("other"), conf, port);
+    pair.master.start();
+    other.start();
+    let failures = || {
+        Vec::from_iter(
+            text(&try_admin(namesrv, "doctor").stdout)
+                .lines()
+                .filter(|line| line.starts_with("fail"))
+                .map(str::to_owned),
+        )
+    };
+    let is_failure = |words: &str| eventually(|| failures().iter().any(|line| line.contains(words)));
+    assert!(is_failure("has 1 of 2 replicas in sync"), "{:?}", failures());
+    let replicas = |name| Http::of(&pair.master).metric(&format!("uringmq_replication_{name}_replicas"), &[]);
+    assert_eq!([replicas("in_sync"), replicas("wanted")], [Some(1.0), Some(2.0)]);
+    pair.slave.start();
+    assert!(eventually(|| failures().iter().all(|line| line.contains("disk"))), "{:?}", failures());
+    admin(namesrv, "updateTopic -t T -r 1 -w 1");
+    admin(namesrv, &format!("updateTopic -t Own -b {}", pair.master.addr));
+    pair.master.client().sent("T", 0, "", b"kept");
+    other.client().sent("T", 0, "", b"gone");
+    assert!(eventually(|| try_admin(namesrv, "consume -t T").stdout == b"kept\ngone\n"));
+
+    other.kill();
+    assert!(is_failure("has been missing") && try_admin(namesrv, "doctor").status.code() == Some(1));
+    let consumed = try_admin(namesrv, "consume -t T");
+    let warning = "warning: the result is partial: broker other is missing, with its part of topic T\n";
+    assert_eq!((text(&consumed.stdout), text(&consumed.stderr)), ("kept\n".to_owned(), warning.to_owned()));
+    assert!(
+        text(&try_admin(namesrv, "lag").stderr).contains("partial")
+            && try_admin(namesrv, "consume -t Own").stderr.is_empty()
+    );
+    let missing = || Http::of(&pair.namesrv).metric("uringmq_namesrv_missing_broker", &[("broker_name", "other")]);
+    assert_eq!(missing(), Some(1.0));
+    other.start();
+    assert!(eventually(|| missing().is_none()));
+    assert!(other.stop().success() && eventually(|| missing().is_some()));
+    admin(namesrv, "forgetBroker -b other");
+    assert!(missing().is_none() && try_admin(namesrv, "consume -t T").stderr.is_empty());
+}
+
+fn send_ids(client: &mut Client, tags: &[&str]) {
+    for (number, tag) in tags.iter().enumerate() {
+        client.sent("T", 0, &props(&[("UNIQ_KEY", &format!("m{number}")), ("TAGS", tag)]), b"x");
+    }
+}
+
+#[track_caller]
+fn assert_states(server: &Server, expected: &[&str]) {
+    let state = |number| admin(server.namesrv, &format!("messageState -t T -i m{number}"))[0]["state"].clone();
+    let states = || Vec::from_iter((0..expected.len()).map(state));
+    assert!(eventually(|| states() == expected), "{:?}", states());
+}
+
+#[test]
+fn a_pulling_group_shows_its_failures_and_the_true_state_of_each_message() {
+    let (server, mut client) = start("pull-failures", "messageDelayLevel=1s 1h 1h");
+    client.heartbeat("g", "T", ("TAG", "A"), "CONSUME_FROM_FIRST_OFFSET");
+    send_ids(&mut client, &["A", "B", "A", "A", "A", "A", "A"]);
+    let sent = client.pull_all("T", 0, 0, 7);
+    client.pull(&Pull { group: "g", count: 6, ..Pull::at("T", 0, 0) });
+    [(2, "2"), (3, "1"), (4, "-1")]
+        .into_iter()
+        .for_each(|(number, level)| send_back(&mut client, &sent[number], "g", level, "16"));
+    client.commit("g", "T", 0, 5);
+    client.pull_all("%RETRY%g", 0, 0, 1);
+    assert_states(&server, &["committed", "filtered", "retrying", "retrying", "dead", "pulled", "waiting"]);
+    let view = until("the blocking message", || {
+        Some(admin(server.namesrv, "lag -g g")).filter(|view| view["blocking"][0].is_object())
+    });
+    let failures = ["retrying", "deadLetters", "notRedriven"].map(|name| view["failures"][name].clone());
+    assert_eq!((failures, &view["blocking"][0]["id"]), ([2, 1, 1].map(Value::from), &json!("m5")));
+    assert!(column(&view["findings"], "cause").contains(&"Dead letters that were not redriven: 1."), "{view}");
+    assert_eq!(admin(server.namesrv, "lag -t T")[0]["failedTotal"], 3);
+
+    await_route(&server, "%DLQ%g");
+    admin(server.namesrv, "dlq redrive -g g");
+    client.commit("g", "%RETRY%g", 0, 1);
+    assert_states(&server, &["committed", "filtered", "retrying", "committed", "retrying"]);
+    assert_eq!(admin(server.namesrv, "lag -g g")["failures"]["notRedriven"], 0);
+}
+
+/// gRPC groups consume by these requests too.
+#[test]
+fn a_popping_group_shows_its_failures_and_the_true_state_of_each_message() {
+    let (server, mut client) = start("pop-failures", "");
+    send_ids(&mut client, &["A"; 5]);
+    let popped = client.pop_all(&Pop { count: 3, invisible_ms: 600_000, ..Pop::of("T", "g") }, 3);
+    client.pop_all(&Pop { count: 1, invisible_ms: 1000, ..Pop::of("T", "g") }, 1);
+    send_back(&mut client, &popped[2].message, "g", "-1", "16");
+    popped[1..].iter().for_each(|one| client.acked("g", one));
+    assert_states(&server, &["pulled", "committed", "dead", "retrying", "waiting"]);
+    let view = until("the blocking message", || {
+        Some(admin(server.namesrv, "lag -g g")).filter(|view| view["blocking"][0].is_object())
+    });
+    assert_eq!((&view["blocking"][0]["id"], &view["failures"]["retrying"]), (&json!("m0"), &json!(1)));
+    assert!(view["failures"]["failedPercent"].as_f64() > Some(0.0), "{view}");
+    assert_eq!(admin(server.namesrv, "lag -t T")[0]["failedTotal"], 2);
+
+    await_route(&server, "%DLQ%g");
+    assert_eq!(admin(server.namesrv, "dlq redrive -g g")["redriven"], 1);
+    let mut again = Vec::new();
+    until("the redriven message", || {
+        again.extend(client.pop(&Pop::of("T", "g")).messages);
+        again.iter().find(|one| one.message.prop("UNIQ_KEY") == Some("m2")).map(|one| client.acked("g", one))
+    });
+    assert_states(&server, &["pulled", "committed", "committed"]);
+}
+
+#[test]
+fn doctor_fails_while_sends_are_refused_for_lack_of_space() {
+    let (server, mut client) = start("refusing", "cleanResourceInterval=100\ncleanFileForciblyEnable=false");
+    let is_refusing = || text(&try_admin(server.namesrv, "doctor").stdout).contains("refuses sends");
+    assert!(!is_refusing());
+    client.ok(25, &[], format!("diskFullFreeBytes={}", 1u64 << 60).as_bytes());
+    assert!(eventually(is_refusing) && try_admin(server.namesrv, "doctor").status.code() == Some(1));
+}
