@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. Adjust the thresholds to your load, and add a rule on `up` for your scrape job.
+# docs/runbooks.md has the steps for each alert.
 groups:
   - name: uringmq
     rules:
@@ -69,6 +70,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} has new dead letters."
+      - alert: UringMQTransactionsDiscarded
+        expr: increase(uringmq_discarded_transactions_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} has discarded transactions whose producers gave no outcome."
+      - alert: UringMQBrokerMissing
+        expr: max by (broker_name, address) (uringmq_namesrv_missing_broker) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.broker_name }} at {{ $labels.address }} has left the NameServers and not come back."
+      - alert: UringMQTooFewReplicas
+        expr: uringmq_replication_in_sync_replicas < uringmq_replication_wanted_replicas
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} has only {{ $value }} of its replicas in sync."
       - alert: UringMQSlaveBehind
         expr: uringmq_replication_lag_bytes > 268435456
         for: 5m

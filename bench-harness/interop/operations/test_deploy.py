@@ -104,3 +104,13 @@ def test_the_manifests_fit_the_schemas_and_configure_valid_servers(tmp_path):
         words = [word.replace("/etc/uringmq", str(tmp_path)) for word in container["command"]]
         done = subprocess.run([*words, "-p"], env=env, capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, "") and "\nmetricsExporterType=PROM\n" in done.stdout
+
+
+def test_each_alert_has_a_runbook_whose_commands_are_understood(tmp_path):
+    """An unknown subcommand or flag is refused before --help is reached."""
+    runbooks = (REPO / "docs/runbooks.md").read_text()
+    alerts = [rule["alert"] for rule in yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]]
+    assert sorted(re.findall(r"^### (\w+)$", runbooks, re.MULTILINE)) == sorted(alerts)
+    for command in set(re.findall(r"`uringmq (admin .*?|store .*?)`", runbooks)):
+        done = subprocess.run([URINGMQ, *command.split(), "--help"], capture_output=True, text=True, cwd=tmp_path)
+        assert done.returncode == 0 and "Usage:" in done.stdout, f"{command}: {done.stderr}"
