@@ -8,10 +8,24 @@ fn numbers(messages: &[Message]) -> Vec<i64> {
     messages.iter().map(|message| String::from_utf8_lossy(&message.body).parse().unwrap()).collect()
 }
 
+/// Pulls to the end of the queue, as a consumer does.
+fn drain(client: &mut Client, mut pull: Pull<'_>) -> Vec<Message> {
+    let mut found = Vec::new();
+    until("the end of the queue", || {
+        let pulled = client.pull(&pull);
+        found.extend(pulled.messages);
+        pull.offset = pulled.next;
+        (pulled.next == pulled.max).then_some(())
+    });
+    found
+}
+
 #[test]
 fn pulls_replay_the_history_into_the_local_log_also_after_a_kill() {
     let (mut server, mut client) = start("pulls", "");
-    let mut sent = send(&mut client, "T", 0..300);
+    let mut sent = send(&mut client, "T", 0..12);
+    await_upload(&mut client);
+    sent.extend(send(&mut client, "T", 12..300));
     expire_log(&server);
     sent.extend(send(&mut client, "T", 300..320));
     for _ in 0..2 {
@@ -24,8 +38,11 @@ fn pulls_replay_the_history_into_the_local_log_also_after_a_kill() {
         server.start_stopped();
         client = server.client();
     }
-    assert_eq!(numbers(&client.pull(&Pull { count: 3, ..Pull::at("T", 0, 10).of("odd") }).messages), [11, 13, 15]);
-    assert_eq!(numbers(&client.pull(&Pull::at("T", 0, 0).sql("n > 40 AND n < 43")).messages), [41, 42]);
+    let odd = drain(&mut client, Pull { count: 3, ..Pull::at("T", 0, 10).of("odd") });
+    assert_eq!(numbers(&odd), Vec::from_iter((11..320).step_by(2)));
+    let sql = Pull::at("T", 0, 0).sql("n > 40 AND n < 43");
+    assert!(client.pull(&sql).next <= 12, "a pull ends with the round of uploads that it began in");
+    assert_eq!(numbers(&drain(&mut client, sql)), [41, 42]);
 }
 
 #[test]
@@ -122,10 +139,10 @@ fn a_batch_queue_is_replayed_from_within_a_batch() {
     let (server, mut client) = start("batches", "");
     client.create_batch_topic("B", "1");
     (0..4).for_each(|batch| _ = client.send_inner_batch("B", 0, &format!("key{batch}"), 5));
-    let local = client.pull(&Pull::at("B", 0, 7)).messages;
+    let local = drain(&mut client, Pull::at("B", 0, 7));
     expire_log(&server);
-    let replayed = client.pull(&Pull::at("B", 0, 7));
-    assert_eq!((identities(&replayed.messages), replayed.next, replayed.min), (identities(&local), 20, 0));
+    let replayed = drain(&mut client, Pull::at("B", 0, 7));
+    assert_eq!((identities(&replayed), client.bounds("B", 0)), (identities(&local), (0, 20)));
 }
 
 #[test]
