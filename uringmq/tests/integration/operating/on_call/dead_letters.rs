@@ -76,7 +76,8 @@ fn interrupt_and_resume(count: usize) {
     let (small_kib, _) =
         with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json", "-l", "100", "--rate", "200"]));
     let (large_kib, result) = with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json"]));
-    let mut all = retries(&mut client);
+    // The broker may have closed the first connection as idle.
+    let mut all = retries(&mut server.client());
     println!("{result}; {} repeated; {small_kib} KiB for 100 letters, {large_kib} KiB for the rest", all.len() - count);
     assert!(all.len() <= count + 100 && result["redrivenBefore"].as_u64() > Some(100) && large_kib < small_kib + 8192);
     all.sort_unstable();
@@ -90,7 +91,7 @@ fn an_interrupted_redrive_loses_nothing_and_repeats_at_most_a_batch() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "takes minutes"]
 fn a_hundred_thousand_letters_are_redriven() {
     interrupt_and_resume(100_000);
 }

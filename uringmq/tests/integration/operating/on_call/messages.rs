@@ -126,11 +126,11 @@ fn copy_both_ways(count: usize) {
             .success()
     );
     server.start_stopped();
-    let mut client = server.client();
     for (file, topic) in [("live.jsonl", "Live"), ("stored.jsonl", "Stored")] {
         await_route(&server, topic);
         let (import_kib, imported) = with_peak(command(&server, &["import", file, "-t", topic, "--json"]));
         println!("{imported}; {peak_kib} KiB for the export, {import_kib} KiB for the import");
+        let mut client = server.client();
         assert!(
             imported["imported"] == count && contents(&mut client, topic) == contents(&mut client, "From"),
             "{file}"
