@@ -39,8 +39,8 @@ use crate::shard::queue_info::bounds;
 use futures_lite::future;
 use halves::{Claim, Halves, State};
 use passed::Passed;
-use policy::{CheckAction, Policy, need_of};
-use producers::{ask_producer, lacks_producer};
+use policy::{CheckAction, Policy, action_for};
+use producers::{send_check, lacks_producer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -79,9 +79,9 @@ pub struct HalfMessages {
     /// Set when enough transactions have ended to fill an op message.
     full: Event,
     /// A round-robin counter that spreads check requests over a group's producers.
-    turn: Cell<usize>,
+    round_robin: Cell<usize>,
     /// Serializes the tasks that advance through the half queue: the check scan and retention.
-    passing: Turn,
+    scan_lock: Turn,
     /// The commit log offset at which the last expiring segment ends. Earlier records may be deleted at any moment, so
     /// a half message stored there is read from its newest copy.
     carried_to: Cell<u64>,
@@ -208,7 +208,7 @@ pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> 
         |at, entry, half| {
             if halves.state(at) == State::Open
                 && !append::is_orphan(shard, half)
-                && !matches!(need_of(half, shard.now_ms(), &policy), CheckAction::Discard(_))
+                && !matches!(action_for(half, shard.now_ms(), &policy), CheckAction::Discard(_))
             {
                 each(at, entry);
             }
@@ -347,7 +347,7 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let began_ms = shard.now_ms();
     let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.ok_or_else(stopping)?;
     let service = shard.get::<HalfMessages>();
-    let _turn = service.passing.take().await;
+    let _turn = service.scan_lock.take().await;
     if only_lacks_producers(shard, key).await? {
         return Ok(());
     }
@@ -394,8 +394,8 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
             } else {
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
-                match need_of(&half, shard.now_ms(), &policy) {
-                    CheckAction::Nothing => return Ok(true),
+                match action_for(&half, shard.now_ms(), &policy) {
+                    CheckAction::Wait => return Ok(true),
                     CheckAction::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
                     _ => return Ok(false),
                 }
@@ -427,20 +427,20 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
     if half.store_timestamp_ms > began_ms {
         return Ok(false);
     }
-    match need_of(&half, shard.now_ms(), &Policy::of(shard)) {
+    match action_for(&half, shard.now_ms(), &Policy::of(shard)) {
         // A commit or rollback may have started or completed while the record was read.
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),
         _ if append::is_orphan(shard, &half) => {}
-        CheckAction::Nothing => return Ok(false),
+        CheckAction::Wait => return Ok(false),
         CheckAction::Check if !lacks_producer(shard, &half) => {
             if let Some((receipt, properties)) = requeue(shard, &half, 1).await?
                 && service.halves.borrow().state(receipt.queue_offset.0) == State::Open
             {
-                ask_producer(shard, &half, &properties, &receipt);
+                send_check(shard, &half, &properties, &receipt);
             }
         }
-        CheckAction::Time | CheckAction::Check => drop(requeue(shard, &half, 0).await?),
+        CheckAction::Immune | CheckAction::Check => drop(requeue(shard, &half, 0).await?),
         CheckAction::Discard(why) => discard(shard, &half, why).await?,
     }
     // A commit or rollback may have started meanwhile. It can still fail, so the pass must not move past the message.

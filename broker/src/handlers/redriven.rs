@@ -1,8 +1,9 @@
 //! `MARK_REDRIVEN` and `GET_REDRIVEN` (UringMQ only): which of a group's dead letters were sent again.
 //!
-//! Each mark is a message in a system topic, tagged with the group and the queue. So it is as durable and as replicated
-//! as the dead letters, and outlives those that it names. A mark that is older than the queue's first dead letter is
-//! ignored, because it may belong to a deleted topic with the same offsets.
+//! A mark lists the offset ranges of dead letters that were sent again. It is a message in a system topic, tagged with
+//! the group and the queue. So it is as durable and as replicated as the dead letters, and expires no earlier than
+//! those that it lists. A mark that is older than the queue's first dead letter is ignored, because it may belong to a
+//! deleted topic with the same offsets.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, confirm::check_receipt};
 use crate::delivery::pop::source;
@@ -24,8 +25,8 @@ use uringmq_proto::types::QueueKey;
 use uringmq_proto::{body, names};
 use uringmq_store::StoreError;
 
-const RANGES_A_MARK_MAX: i64 = 256;
-const MARKS_A_PAGE: usize = 256;
+const MARK_RANGES_MAX: i64 = 256;
+const MARKS_PER_PAGE: usize = 256;
 const RESPONSE_BYTES: usize = 3 << 20;
 
 fn tag(h: &DeadLetterQueue<'_>) -> String {
@@ -49,7 +50,7 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     let key = key.ok_or_else(|| BrokerError::NoTopic(names::dlq_topic(h.group)))?;
     let end = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
     let (end, signed) = (end.ok_or_else(stopping)? as i64, |offset| i64::try_from(offset).unwrap_or(i64::MAX));
-    ranges::check("the number of ranges", marked.ranges.len() as i64, 0..=RANGES_A_MARK_MAX)?;
+    ranges::check("the number of ranges", marked.ranges.len() as i64, 0..=MARK_RANGES_MAX)?;
     for (from, to) in &marked.ranges {
         ranges::check("the end of a range", signed(*to), signed(*from)..=end)?;
     }
@@ -65,7 +66,7 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
         born_host: req.origin.peer,
         reconsume_times: 0,
         prepared_transaction_offset: 0,
-        body: &serde_json::to_vec(&marked).expect("numbers"),
+        body: &serde_json::to_vec(&marked).expect("serializable"),
         properties: &properties,
         wait_durable: true,
     };
@@ -87,7 +88,7 @@ pub(crate) async fn list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
         let read = move |owner| read_marks(owner, marks, from, tag, first_phy);
         page = shard.run_on(shard.owner(marks), read).await.ok_or_else(stopping)??;
     }
-    Ok(Response::ok().body(serde_json::to_vec(&page).expect("numbers")))
+    Ok(Response::ok().body(serde_json::to_vec(&page).expect("serializable")))
 }
 
 /// The commit log offset of a queue's first message. `None` if the queue is empty.
@@ -109,7 +110,7 @@ async fn read_marks(
     let (mut page, mut entries, (min, end)) = (Redriven::default(), Vec::new(), bounds(&owner, key));
     let from = from.max(min);
     let Some(queue) = owner.queues.get(key).filter(|_| from < end) else { return Ok(page) };
-    owner.entries(&queue, from, MARKS_A_PAGE.min((end - from) as usize), &mut entries).await?;
+    owner.entries(&queue, from, MARKS_PER_PAGE.min((end - from) as usize), &mut entries).await?;
     page.next = entries.last().map(|last| last.end()).filter(|next| *next < end);
     entries.retain(|entry| entry.tags().is_none_or(|code| code == message::tags_code(Some(&tag))));
     for bytes in system_queue::records_of(&owner, &entries).await {

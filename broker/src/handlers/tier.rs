@@ -12,7 +12,7 @@ use uringmq_proto::headers::{Header, HeaderError};
 
 /// Handles `GET_TIER_STATUS` on shard 0.
 pub(crate) async fn tier_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    Ok(Response::ok().body(serde_json::to_vec(&status(shard).await).expect("numbers and texts")))
+    Ok(Response::ok().body(serde_json::to_vec(&status(shard).await).expect("serializable")))
 }
 
 /// Handles `MANAGE_TIER` on shard 0.

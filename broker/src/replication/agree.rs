@@ -75,9 +75,9 @@ impl<'a> Asked<'a> {
     pub async fn bounds(&self) -> Result<Bounds, SyncError> {
         let answer = calls::call(&self.conn(), request::GET_BROKER_RUNTIME_INFO, &[]).await?;
         let unreadable = |why: String| SyncError::Body { code: request::GET_BROKER_RUNTIME_INFO, why };
-        let told: KvTable = fastjson::from_slice(&answer.body).map_err(|e| unreadable(e.to_string()))?;
+        let info: KvTable = fastjson::from_slice(&answer.body).map_err(|e| unreadable(e.to_string()))?;
         let number = |key: &str| {
-            let text = told.table.get(key).ok_or_else(|| unreadable(format!("no {key}")))?;
+            let text = info.table.get(key).ok_or_else(|| unreadable(format!("no {key}")))?;
             // The Apache broker reports -1 as the start of an empty log.
             text.parse::<i64>().map(|offset| offset.max(0) as u64).map_err(|_| unreadable(format!("{key} is {text}")))
         };
@@ -140,9 +140,9 @@ fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {
 /// is later.
 pub async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let root = shard.config().store_root.clone();
-    let noted = checkpoint::read(&shard.io, &root).await?.logics_phy;
+    let checkpointed = checkpoint::read(&shard.io, &root).await?.logics_phy;
     shard.take_quiet_hints();
-    Ok(noted.max(shard.dispatch.last().0))
+    Ok(checkpointed.max(shard.dispatch.last().0))
 }
 
 #[cfg(test)]
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_outside_the_masters_cannot_go_on() {
+    fn a_log_end_outside_the_masters_bounds_is_rejected() {
         let there = Bounds { min: 50, max: 100 };
         assert!(matches!(
             compare_ends(101, Bounds { min: 0, ..there }),

@@ -18,8 +18,8 @@ const READ_BYTES: usize = 512 * 1024;
 pub(super) struct Backlog {
     reader: Rc<LogReader>,
     ahead: Option<Read>,
-    precedence: ProducerPriority,
-    gave_way: bool,
+    priority: ProducerPriority,
+    has_throttled: bool,
 }
 
 /// A read in flight. Its task is detached, so dropping this does not cancel it.
@@ -33,8 +33,8 @@ impl Backlog {
         Backlog {
             reader: Rc::new(LogReader::new(shard.io.clone(), &shard.config().to_store_config())),
             ahead: None,
-            gave_way: false,
-            precedence: ProducerPriority::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
+            has_throttled: false,
+            priority: ProducerPriority::new(shard.marks.written.load(Ordering::Acquire), Instant::now()),
         }
     }
 
@@ -49,16 +49,16 @@ impl Backlog {
         let begun = Instant::now();
         self.reader.trim(shard.marks.min());
         let read = self.ahead.take().filter(|read| read.from == at).unwrap_or_else(|| self.start(at, written));
-        let stretch = read.task.await.expect("nobody cancels it")?;
+        let stretch = read.task.await.expect("never cancelled")?;
         let next = PhyOffset(at.0 + stretch.bytes().len() as u64);
         // Do not read ahead near the end of the log: the tail cache may have those bytes when they are needed.
         if next.0 + READ_BYTES as u64 <= written.0 {
-            match self.gives_way(shard, at, written) {
+            match self.must_pause(shard, at, written) {
                 true => {
-                    if !std::mem::replace(&mut self.gave_way, true) {
+                    if !std::mem::replace(&mut self.has_throttled, true) {
                         tracing::info!("reads for a lagging slave give way to producers (haProducersFirst)");
                     }
-                    sleep(ProducerPriority::rest(begun.elapsed())).await;
+                    sleep(ProducerPriority::pause(begun.elapsed())).await;
                 }
                 false => self.ahead = Some(self.start(next, written)),
             }
@@ -78,9 +78,9 @@ impl Backlog {
 
     /// Whether to pause reading in favour of producers (`haProducersFirst`). Never pauses while sends wait for these
     /// bytes to be replicated.
-    fn gives_way(&mut self, shard: &Shard, at: PhyOffset, written: PhyOffset) -> bool {
+    fn must_pause(&mut self, shard: &Shard, at: PhyOffset, written: PhyOffset) -> bool {
         let (marks, config) = (&shard.marks, shard.config.borrow());
         let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at.0;
-        self.precedence.gives_way(READ_BYTES, written.0, Instant::now()) && config.ha_producers_first && !awaited
+        self.priority.must_pause(READ_BYTES, written.0, Instant::now()) && config.ha_producers_first && !awaited
     }
 }

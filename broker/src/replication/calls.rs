@@ -26,7 +26,7 @@ use uringmq_store::StoreError;
 /// The time allowed for one response. It is long, because giving up on a slow peer only adds to its work.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a pending request checks that this slave still replicates from the same master.
-const WATCH: Duration = Duration::from_millis(100);
+const MASTER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The approximate size of one consumer offset in a response.
 const OFFSET_BYTES: usize = 100;
 
@@ -97,7 +97,7 @@ pub(super) async fn while_followed<T>(
 ) -> T {
     let watch = async {
         loop {
-            sleep(WATCH).await;
+            sleep(MASTER_CHECK_INTERVAL).await;
             if followed_master(shard).as_ref() != Some(master) {
                 conns.close_all("the master is no longer followed");
             }

@@ -42,16 +42,16 @@ impl Default for Rate {
 
 impl Rate {
     pub fn add(&self, bytes: usize) {
-        self.turn_over();
+        self.roll_window();
         self.bytes.set(self.bytes.get() + bytes as u64);
     }
 
     pub fn per_second(&self) -> u64 {
-        self.turn_over();
+        self.roll_window();
         self.last.get()
     }
 
-    fn turn_over(&self) {
+    fn roll_window(&self) {
         let past = self.since.get().elapsed();
         if past >= Duration::from_secs(1) {
             let bytes = self.bytes.take();

@@ -102,14 +102,14 @@ mod tests {
         assert_eq!(master(1, &[(1, 0)], 0).unwrap(), epochs(&[(1, 0)]), "again, with nothing written");
         assert_eq!(master(3, &[(1, 0)], 0).unwrap(), epochs(&[(3, 0)]));
         assert_eq!(master(3, &[(1, 0)], 500).unwrap(), epochs(&[(1, 0), (3, 500)]));
-        assert_eq!(master(3, &[(1, 0), (3, 500)], 900).unwrap(), epochs(&[(1, 0), (3, 500)]), "it goes on");
+        assert_eq!(master(3, &[(1, 0), (3, 500)], 900).unwrap(), epochs(&[(1, 0), (3, 500)]), "the epoch continues");
         assert_eq!(master(3, &[(1, 0), (3, 500)], 500).unwrap(), epochs(&[(1, 0), (3, 500)]));
         assert_eq!(master(4, &[(1, 0), (3, 500)], 400).unwrap(), epochs(&[(1, 0), (4, 400)]), "the log lost its end");
         assert!(matches!(master(2, &[(1, 0), (3, 500)], 900), Err(EpochFileError::Old { given: 2, own: 3 })));
     }
 
     #[test]
-    fn a_slave_claims_no_epoch_that_it_has_no_bytes_of() {
+    fn a_slave_drops_epochs_for_which_it_has_no_data() {
         let slave = |list: &[(i32, u64)], end| in_role(epochs(list), end, &Role::Slave).unwrap();
         assert_eq!(slave(&[(1, 0), (3, 500)], 500), epochs(&[(1, 0)]));
         assert_eq!(slave(&[(1, 0), (3, 500)], 501), epochs(&[(1, 0), (3, 500)]));

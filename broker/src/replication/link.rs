@@ -19,7 +19,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Wraps a connected socket of glommio's.
+    /// Wraps a connected glommio socket.
     pub fn new(stream: glommio::net::TcpStream) -> io::Result<Self> {
         Link::over(stream.into())
     }

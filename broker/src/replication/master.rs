@@ -36,7 +36,7 @@ use uringmq_store::StoreError;
 /// The target size of one socket write from the tail cache.
 const OUT_BYTES: usize = 256 * 1024;
 /// How often to check the log for new data when no notification arrives.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The size of the read buffer for a slave's offset reports. Only the latest report in each read is used.
 const REPORTS_BYTES: usize = 4096;
 /// The most slaves connected at once. Far above real deployments, this bounds the memory for their buffers.
@@ -61,15 +61,15 @@ enum AdmitError {
 /// Accepts slaves on the HA port until shutdown begins.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, shard.doors.clone());
-    let (refusals, greeting) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
+    let (refusals, pending) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
     while let Some(stream) = accepting.accept().await {
         let link = match stream.bind_to_executor().and_then(Link::over) {
             Ok(link) => link,
             Err(_) => continue, // the peer has already disconnected
         };
-        let (shard, refusals, greeting, peer) = (shard.clone(), refusals.clone(), Rc::clone(&greeting), link.peer);
+        let (shard, refusals, pending, peer) = (shard.clone(), refusals.clone(), Rc::clone(&pending), link.peer);
         spawn_local(async move {
-            match admit(&shard, link, &greeting).await {
+            match admit(&shard, link, &pending).await {
                 Ok(link) => run(shard, link).await,
                 Err(why) => {
                     let line = || format!("closed the connection of {peer} to the HA port: {why}");
@@ -81,19 +81,19 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     }
 }
 
-/// Checks a new connection's address and the connection limits, and performs the TLS handshake. `greeting` has the peer
+/// Checks a new connection's address and the connection limits, and performs the TLS handshake. `pending` has the peer
 /// address of each handshake in progress, so that one host cannot take all slots.
-async fn admit(shard: &Shard, link: Link, greeting: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
+async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
     let (transport, host) = (shard.config().transport.clone(), link.peer.ip());
     transport.check_address(host)?;
-    let of_host = greeting.borrow().iter().filter(|other| **other == host).count();
-    if of_host >= HANDSHAKES_PER_HOST_MAX || greeting.borrow().len() >= HANDSHAKES_MAX {
+    let of_host = pending.borrow().iter().filter(|other| **other == host).count();
+    if of_host >= HANDSHAKES_PER_HOST_MAX || pending.borrow().len() >= HANDSHAKES_MAX {
         return Err(AdmitError::TooManyHandshakes);
     }
-    greeting.borrow_mut().push(host);
+    pending.borrow_mut().push(host);
     let secured = link.secure_as_master(&transport).await;
-    let place = greeting.borrow().iter().position(|other| *other == host);
-    greeting.borrow_mut().swap_remove(place.expect("added above"));
+    let place = pending.borrow().iter().position(|other| *other == host);
+    pending.borrow_mut().swap_remove(place.expect("added above"));
     let link = secured.map_err(AdmitError::Handshake)?;
     match replication(shard).slaves.borrow().len() < SLAVES_MAX {
         true => Ok(link),
@@ -109,27 +109,27 @@ async fn run(shard: Rc<Shard>, link: Link) {
     let slave = Rc::new(Slave::new(link));
     let peer = slave.link.peer;
     info!(%peer, "a slave connected");
-    replication(&shard).come(&shard, slave.clone());
+    replication(&shard).add_slave(&shard, slave.clone());
     let ended = future::or(future::or(read_reports(&shard, &slave), send_log(&shard, &slave)), async {
         shard.doors.closed().await;
         Ok(())
     });
     let ended = ended.await;
-    replication(&shard).gone(&shard, &slave);
-    if matches!(ended, Err(Ended::Store(_))) {
+    replication(&shard).remove_slave(&shard, &slave);
+    if matches!(ended, Err(Disconnect::Store(_))) {
         let at = slave.acked.get().max(shard.marks.min().0);
         shard.run_on(0, move |s| healing::repair_from(s, at)).await;
     }
     match ended {
         Ok(()) => info!(%peer, acked = slave.acked.get(), "slave disconnected: the broker is stopping"),
-        Err(e @ Ended::Behind { .. }) => warn!(%peer, error = %e, "slave disconnected"),
+        Err(e @ Disconnect::Behind { .. }) => warn!(%peer, error = %e, "slave disconnected"),
         Err(e) => info!(%peer, acked = slave.acked.get(), error = %e, "slave disconnected"),
     }
 }
 
 /// Why a slave's connection ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum Disconnect {
     #[error("{0}")]
     Socket(#[from] io::Error),
     #[error("{0}")]
@@ -154,24 +154,24 @@ enum Ended {
 }
 
 /// Reads the slave's handshake and offset reports until the connection fails or times out.
-async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
-    let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
+async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
+    let timeout = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = [0; REPORTS_BYTES];
     let mut kept = 0;
     loop {
         let silent = async {
-            sleep(patience).await;
-            Err(Ended::Silent(patience))
+            sleep(timeout).await;
+            Err(Disconnect::Silent(timeout))
         };
         kept += future::or(async { Ok(slave.link.read(&mut buffer[kept..]).await?) }, silent).await?;
         // Detect a slave that uses TLS: no offset report or HA handshake starts with a TLS record header.
         if slave.next.get().is_none() && buffer[..kept].starts_with(&[0x16, 3]) {
-            return Err(Ended::Tls);
+            return Err(Disconnect::Tls);
         }
         if let Some(switch) = &replication(shard).switch
             && slave.next.get().is_none()
         {
-            let taken = greet(shard, switch, slave, &buffer[..kept]).await?;
+            let taken = shake_hands(shard, switch, slave, &buffer[..kept]).await?;
             buffer.copy_within(taken..kept, 0);
             kept -= taken;
             if slave.replica.get().is_none() {
@@ -188,7 +188,7 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
         let written = shard.marks.written.load(Ordering::Acquire);
         let sent = slave.next.get().unwrap_or(written);
         if newest > sent {
-            return Err(Ended::Ahead { reported: newest, sent });
+            return Err(Disconnect::Ahead { reported: newest, sent });
         }
         slave.acked.set(newest);
         if slave.next.get().is_none() {
@@ -213,7 +213,7 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
 
 /// Controller mode: responds to the handshakes at the start of `bytes`, and returns the number of bytes consumed. There
 /// may be several, because a slave repeats its handshake after 5 s.
-async fn greet(shard: &Rc<Shard>, switch: &Switch, slave: &Slave, bytes: &[u8]) -> Result<usize, Ended> {
+async fn shake_hands(shard: &Rc<Shard>, switch: &Switch, slave: &Slave, bytes: &[u8]) -> Result<usize, Disconnect> {
     let mut taken = 0;
     // A handshake starts with the integer 1. An offset report starts with 2, and is left for the caller.
     while bytes[taken..].len() >= 4 && (slave.replica.get().is_none() || bytes[taken..].starts_with(&[0, 0, 0, 1])) {
@@ -239,7 +239,7 @@ fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
 }
 
 /// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
-async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
+async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
     let config = shard.config();
     let heartbeat = Duration::from_millis(config.ha_heartbeat_ms);
     let mut backlog = Backlog::new(shard);
@@ -256,14 +256,14 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Ended> {
         out.clear();
         let (min, written) = (shard.marks.min().0, shard.marks.written.load(Ordering::Acquire));
         if at < min {
-            return Err(Ended::Behind { at, min });
+            return Err(Disconnect::Behind { at, min });
         }
         let next = gather(shard, &mut backlog, at, written, &mut out).await?;
         if out.is_empty() {
             let quiet = last.elapsed();
             let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;
-            if quiet < heartbeat && !(more_confirmed && quiet >= LOOK_AGAIN) {
-                let wait = LOOK_AGAIN.min(heartbeat - quiet);
+            if quiet < heartbeat && !(more_confirmed && quiet >= POLL_INTERVAL) {
+                let wait = POLL_INTERVAL.min(heartbeat - quiet);
                 future::or(slave.bell.wait(), async {
                     sleep(wait).await;
                 })
@@ -326,40 +326,40 @@ fn confirm_of(shard: &Shard) -> u64 {
     }
 }
 
-fn heads(shard: &Shard) -> Heads {
+fn heads(shard: &Shard) -> HeadFormat {
     match &replication(shard).switch {
-        Some(switch) => Heads::Switch { epochs: switch.epochs.borrow().clone(), confirm: confirm_of(shard) },
-        None => Heads::Plain,
+        Some(switch) => HeadFormat::Switch { epochs: switch.epochs.borrow().clone(), confirm: confirm_of(shard) },
+        None => HeadFormat::Plain,
     }
 }
 
 /// The frame header format: that of the default HA protocol, or of controller mode.
-enum Heads {
+enum HeadFormat {
     Plain,
     Switch { epochs: Epochs, confirm: u64 },
 }
 
-impl Heads {
+impl HeadFormat {
     fn bytes(&self) -> usize {
         match self {
-            Heads::Plain => HEAD_BYTES,
-            Heads::Switch { .. } => ha_switch::HEAD_BYTES,
+            HeadFormat::Plain => HEAD_BYTES,
+            HeadFormat::Switch { .. } => ha_switch::HEAD_BYTES,
         }
     }
 
     /// Returns the log offset that a body starting at `at` must not cross: the start of the next epoch, if any.
     fn end(&self, at: u64) -> u64 {
         match self {
-            Heads::Plain => u64::MAX,
-            Heads::Switch { epochs, .. } => epochs.of(at).and_then(|(_, next)| next).unwrap_or(u64::MAX),
+            HeadFormat::Plain => u64::MAX,
+            HeadFormat::Switch { epochs, .. } => epochs.of(at).and_then(|(_, next)| next).unwrap_or(u64::MAX),
         }
     }
 
     /// Overwrites the start of `out` with a frame header.
     fn write(&self, out: &mut [u8], at: u64, body_bytes: usize) {
         match self {
-            Heads::Plain => out[..HEAD_BYTES].copy_from_slice(&TransferHead { at, body_bytes }.encode()),
-            Heads::Switch { epochs, confirm } => {
+            HeadFormat::Plain => out[..HEAD_BYTES].copy_from_slice(&TransferHead { at, body_bytes }.encode()),
+            HeadFormat::Switch { epochs, confirm } => {
                 let epoch = epochs.of(at).expect("a master has begun its epoch").0;
                 let head = Head { body_bytes, at, epoch, confirm: *confirm };
                 out[..ha_switch::HEAD_BYTES].copy_from_slice(&head.encode());
@@ -379,7 +379,7 @@ struct Frames {
     segment_bytes: u64,
     body_max: usize,
     written: u64,
-    heads: Heads,
+    heads: HeadFormat,
 }
 
 impl Frames {
@@ -451,7 +451,7 @@ mod tests {
             let buffer = Arc::new(piece.to_vec());
             tail.push(Span { phy, at: 0, bytes: piece.len() as u32, buffer }, |_| {});
         }
-        let frames = Frames { segment_bytes: 128, body_max: 50, written: 333, heads: Heads::Plain };
+        let frames = Frames { segment_bytes: 128, body_max: 50, written: 333, heads: HeadFormat::Plain };
         for from in [0, 1, 120, 127, 128, 332] {
             let mut out = Vec::new();
             assert_eq!(frames.of_tail(&tail, from, &mut out), 333);
@@ -468,7 +468,7 @@ mod tests {
             let buffer = Arc::new(vec![1; 5]);
             tail.push(Span { phy: PhyOffset(phy), at: 0, bytes: 5, buffer }, |_| {});
         }
-        let frames = Frames { segment_bytes: 128, body_max: 50, written: 25, heads: Heads::Plain };
+        let frames = Frames { segment_bytes: 128, body_max: 50, written: 25, heads: HeadFormat::Plain };
         let mut out = Vec::new();
         assert_eq!(frames.of_tail(&tail, 12, &mut out), 15);
         assert_eq!(joined(&out, &frames, 12), [1; 3]);
@@ -487,7 +487,7 @@ mod tests {
             segment_bytes: 128,
             body_max: 50,
             written: 400,
-            heads: Heads::Switch { epochs: epochs.clone(), confirm: 7 },
+            heads: HeadFormat::Switch { epochs: epochs.clone(), confirm: 7 },
         };
         let mut tail = TailCache::new(1 << 20);
         tail.push(Span { phy: PhyOffset(0), at: 0, bytes: 400, buffer: Arc::new(log.clone()) }, |_| {});

@@ -95,13 +95,13 @@ impl Replication {
             }
             return;
         }
-        let witness = |slave: &Rc<Slave>| SlaveProgress {
+        let progress = |slave: &Rc<Slave>| SlaveProgress {
             replica: slave.replica.get(),
             brought: slave.brought.get(),
             confirmed: slave.confirmed(shard),
         };
-        let witnesses: SmallVec<[SlaveProgress; 8]> = slaves.iter().map(witness).collect();
-        let mark = replicated_mark(confirmed_per_slave(&witnesses), config.copies(shard.marks.in_sync()));
+        let all_progress: SmallVec<[SlaveProgress; 8]> = slaves.iter().map(progress).collect();
+        let mark = replicated_mark(confirmed_per_slave(&all_progress), config.copies(shard.marks.in_sync()));
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
             shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
         }
@@ -113,11 +113,11 @@ impl Replication {
         if self.switch.is_none() {
             let least =
                 shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.config.borrow().ha_gap_bytes_max);
-            let in_step = |slave: &&Rc<Slave>| slave.next.get().is_some() && slave.acked.get() >= least;
+            let in_sync = |slave: &&Rc<Slave>| slave.next.get().is_some() && slave.acked.get() >= least;
             shard
                 .marks
                 .in_sync
-                .store(1 + self.slaves.borrow().iter().filter(in_step).count() as u64, Ordering::Relaxed);
+                .store(1 + self.slaves.borrow().iter().filter(in_sync).count() as u64, Ordering::Relaxed);
         }
     }
 
@@ -128,16 +128,16 @@ impl Replication {
             return switch.mark(shard, &slaves, 0, 0);
         }
         let least = shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.config.borrow().ha_gap_bytes_max);
-        let in_step = slaves.iter().filter(|slave| slave.next.get().is_some()).map(|slave| slave.confirmed(shard));
-        in_step.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
+        let in_sync = slaves.iter().filter(|slave| slave.next.get().is_some()).map(|slave| slave.confirmed(shard));
+        in_sync.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
     }
 
-    fn come(&self, shard: &Shard, slave: Rc<Slave>) {
+    fn add_slave(&self, shard: &Shard, slave: Rc<Slave>) {
         self.slaves.borrow_mut().push(slave);
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
     }
 
-    fn gone(&self, shard: &Shard, slave: &Rc<Slave>) {
+    fn remove_slave(&self, shard: &Shard, slave: &Rc<Slave>) {
         self.slaves.borrow_mut().retain(|other| !Rc::ptr_eq(other, slave));
         if let (Some(switch), Some(id)) = (&self.switch, slave.replica.get())
             && !self.slaves.borrow().iter().any(|other| other.replica.get() == Some(id))
@@ -212,7 +212,7 @@ fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<[u64; 8]> {
         None => later.brought >= old.confirmed,
     };
     let counts = |(index, old): &(usize, &SlaveProgress)| !all[index + 1..].iter().any(|later| replaces(later, old));
-    all.iter().enumerate().filter(counts).map(|(_, witness)| witness.confirmed).collect()
+    all.iter().enumerate().filter(counts).map(|(_, progress)| progress.confirmed).collect()
 }
 
 /// Returns the highest offset that `replicas - 1` slaves have confirmed. The master is the remaining replica.
@@ -227,7 +227,7 @@ mod tests {
     use smallvec::smallvec;
 
     #[test]
-    fn the_role_keeps_off_the_writer_where_it_can() {
+    fn replication_avoids_the_writer_shard_if_possible() {
         let at = |shards, writer| shard_of(shards, writer);
         assert_eq!([at(1, 0), at(2, 0), at(2, 1), at(3, 2), at(3, 0), at(8, 3)], [0, 1, 0, 1, 2, 7]);
     }
@@ -246,10 +246,10 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_what_enough_slaves_have() {
+    fn the_replicated_offset_is_the_highest_that_enough_slaves_confirmed() {
         assert_eq!(replicated_mark(smallvec![], 2), 0);
         assert_eq!(replicated_mark(smallvec![5, 9, 7], 2), 9, "any one slave");
         assert_eq!(replicated_mark(smallvec![5, 9, 7], 3), 7, "any two");
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 5), 0, "four are not there");
+        assert_eq!(replicated_mark(smallvec![5, 9, 7], 5), 0, "fewer than four slaves");
     }
 }

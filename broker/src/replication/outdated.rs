@@ -28,7 +28,7 @@ pub(super) async fn empty_queues(
         topics.extend(emptied?);
     }
     if !topics.is_empty() {
-        note(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
+        save_deletions(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
         info!(queues = topics.len(), "emptied queues of topics that the master has deleted");
     }
     Ok(topics)
@@ -36,7 +36,7 @@ pub(super) async fn empty_queues(
 
 /// Persists the commit log offset (`begins`) of each topic's last deletion, so that recovery does not put older
 /// messages back into its queues.
-pub(super) async fn note<'a>(
+pub(super) async fn save_deletions<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a str>,
     begins: impl Fn(&str) -> u64,

@@ -25,7 +25,7 @@ pub struct Needs {
 }
 
 impl Needs {
-    fn note(&mut self, d: &Dispatch<'_>, known: Option<Known>) {
+    fn add(&mut self, d: &Dispatch<'_>, known: Option<Known>) {
         let first = d.queue_offset == 0 && names::lite_parts(d.topic).is_some();
         if !d.queued || (known.is_some_and(|known| known.stays) && !first) {
             return;
@@ -92,9 +92,9 @@ impl Received {
         // `misfit` is the offset of the first record or blank that does not fit this broker's segments, which happens
         // if the master's segment size differs.
         let (mut misfit, room) = (None, |at: u64| rules.segment_bytes - at % rules.segment_bytes);
-        let is_blank_astray = |from: u64, to: u64| to > from && !to.is_multiple_of(rules.segment_bytes);
+        let is_stray_blank = |from: u64, to: u64| to > from && !to.is_multiple_of(rules.segment_bytes);
         let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
-            if is_blank_astray(records_to, d.phy.0) || u64::from(d.bytes) + BLANK_BYTES > room(d.phy.0) {
+            if is_stray_blank(records_to, d.phy.0) || u64::from(d.bytes) + BLANK_BYTES > room(d.phy.0) {
                 misfit.get_or_insert(records_to);
             }
             records_to = d.phy.0 + u64::from(d.bytes);
@@ -104,7 +104,7 @@ impl Received {
             let mut enter = |d: Dispatch<'_>, hash_count: usize| {
                 let topic = (rules.topic)(d.topic);
                 match rules.met {
-                    None => needs.note(&d, topic),
+                    None => needs.add(&d, topic),
                     Some(met) if is_former(&met.lives, d.topic, d.phy) => return,
                     Some(_) => {}
                 }
@@ -116,7 +116,7 @@ impl Received {
             }
         });
         let whole_to = walked.and_then(|to| {
-            let misfit = misfit.or(is_blank_astray(records_to, to.0).then_some(records_to));
+            let misfit = misfit.or(is_stray_blank(records_to, to.0).then_some(records_to));
             // An end-of-segment blank is complete only once all its padding has arrived.
             let to = if to.0 <= end { to.0 } else { records_to };
             match misfit.or((end - to >= room(to)).then_some(to)) {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_cut_anywhere_gives_pieces_of_whole_records() {
+    fn a_log_split_anywhere_gives_pieces_of_whole_records() {
         let log = log(&["t"; 3]);
         for cut in 1..=log.len() {
             let (mut received, mut end) = (Received::default(), 0);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn records_wait_for_their_topic_and_are_entered_once() {
+    fn records_wait_for_their_topic_and_get_one_entry() {
         let mut received = received(log(&["t", "u"]));
         let needs = received.check(200, &RULES).unwrap();
         assert_eq!(needs.topics, BTreeMap::from([("u".to_owned(), (1, Form::Plain))]));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn offset_0_ends_a_lite_topics_life_also_while_it_may_expire_here() {
+    fn offset_0_recreates_a_lite_topic_even_while_it_may_be_expiring() {
         const QUEUE: &str = "%LMQ%$P$a";
         for (stays, ends) in [(Some(true), true), (Some(false), true), (None, false)] {
             let topic = |_: &str| stays.map(|stays| Known { id: TopicId(7), stays });
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_log_is_refused() {
+    fn corrupt_records_are_refused() {
         for (byte, wrong) in [(188, "body CRC"), (101, BEYOND_SEGMENT)] {
             let mut received = received(log(&["t"; 3]));
             received.bytes[byte] ^= 1;

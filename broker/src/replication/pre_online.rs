@@ -34,11 +34,11 @@ use uringmq_remoting::connection::Conn;
 use uringmq_store::StoreError;
 
 /// How long to wait for a slave's first response, and for a NameServer's if the configuration implies slaves.
-const ASK_MAX: Duration = Duration::from_secs(3);
+const REPLY_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 enum SlaveOffsetsError {
-    #[error("no response within {ASK_MAX:?}")]
+    #[error("no response within {REPLY_WAIT:?}")]
     Silent,
     #[error("its commit log differs from this one at {0}, so its offsets name other messages")]
     Diverged(PhyOffset),
@@ -51,7 +51,7 @@ enum SlaveOffsetsError {
 }
 
 /// A slave's log bounds and committed offsets, with the connections to that slave.
-struct Offer<'a> {
+struct Fetched<'a> {
     slave: Asked<'a>,
     conn: Rc<Conn>,
     log: Bounds,
@@ -76,16 +76,16 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
         return;
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
-    let Some(found) = slaves::find(shard, if expects_slaves { ASK_MAX } else { REGISTRATION_WAIT_MAX }).await else {
+    let Some(found) = slaves::find(shard, if expects_slaves { REPLY_WAIT } else { REGISTRATION_WAIT_MAX }).await else {
         return warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
     };
     // The NameServers may still list this address from a time when it was a slave's.
     let own = shard.store_host.to_string();
     let slaves = found.into_iter().filter(|addr| *addr != own).map(|broker| Master { ha: String::new(), broker });
     let slaves = Vec::from_iter(slaves);
-    for (slave, offer) in slaves.iter().zip(join_all(slaves.iter().map(|slave| ask(shard, slave))).await) {
+    for (slave, fetched) in slaves.iter().zip(join_all(slaves.iter().map(|slave| fetch(shard, slave))).await) {
         let addr = &slave.broker;
-        match async { take(shard, offer?).await }.await {
+        match async { take(shard, fetched?).await }.await {
             Ok(taken) => info!(addr, taken, "took consumer offsets from a slave"),
             Err(why) => warn!(addr, %why, "failed to take a slave's consumer offsets; messages may be consumed again"),
         }
@@ -97,14 +97,14 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
     }
 }
 
-async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, SlaveOffsetsError> {
+async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, SlaveOffsetsError> {
     let reached = async {
         let slave = Asked::connect(shard, at).await?;
         let log = slave.bounds().await?;
-        Ok((log, slave, shard.get::<Control>().peers.connect("slave", &at.broker, ASK_MAX).await?))
+        Ok((log, slave, shard.get::<Control>().peers.connect("slave", &at.broker, REPLY_WAIT).await?))
     };
     let late = async {
-        shard.sleep(ASK_MAX).await;
+        shard.sleep(REPLY_WAIT).await;
         Err(SlaveOffsetsError::Silent)
     };
     let (log, slave, conn) = future::or(reached, late).await?;
@@ -113,7 +113,7 @@ async fn ask<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Offer<'a>, Slav
     let answer = calls::call(&conn, code, &ext).await?;
     let stored = stored_offsets_version(shard);
     let commits = aside(usize::MAX, move || commits_of(answer, stored)).await;
-    Ok(Offer { slave, conn, log, commits: Arc::new(commits?) })
+    Ok(Fetched { slave, conn, log, commits: Arc::new(commits?) })
 }
 
 /// Extracts the consumer offsets from a slave's response. A UringMQ slave returns only the offsets that were committed
@@ -136,7 +136,8 @@ fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, 
 }
 
 /// Validates and applies one slave's offsets. Returns the number of changed offsets.
-async fn take(shard: &Rc<Shard>, Offer { slave, conn, log, commits }: Offer<'_>) -> Result<usize, SlaveOffsetsError> {
+async fn take(shard: &Rc<Shard>, fetched: Fetched<'_>) -> Result<usize, SlaveOffsetsError> {
+    let Fetched { slave, conn, log, commits } = fetched;
     let resets = shard.get::<Control>().resets.recent();
     let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
     let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());

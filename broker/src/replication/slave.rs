@@ -73,15 +73,15 @@ enum Ended {
     #[error("commit log shares no epoch with the master's, so the point of divergence is unknown; {}", agree::CURE)]
     NoCommonEpoch,
     #[error("restarting to truncate the commit log at {0}")]
-    Cut(u64),
+    Truncate(u64),
     #[error("this commit log ends at {own}, but the master's now starts at {master}; restarting to set it aside")]
-    Afresh { own: u64, master: u64 },
+    FreshStart { own: u64, master: u64 },
     #[error("the controller reports a different master")]
     AnotherMaster,
     #[error("the master was silent for {0:?} (haHousekeepingInterval)")]
     Silent(Duration),
     #[error("the master sent data from offset {got}, but this commit log ends at {wanted}")]
-    Elsewhere { got: u64, wanted: u64 },
+    WrongOffset { got: u64, wanted: u64 },
     #[error("{0}")]
     Disagreement(#[from] Disagreement),
     #[error("{0}")]
@@ -94,7 +94,7 @@ enum Ended {
 
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
-    let (mut told, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
+    let (mut last_error, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
     while !shard.doors.is_closed() {
         if let Some(master) = master_name(&shard).await {
             let ended = future::or(follow_master(&shard, &master), async {
@@ -104,15 +104,15 @@ pub async fn follow(shard: Rc<Shard>) {
             let ended = ended.await.err().map(|e| e.to_string()).unwrap_or_default();
             *following(&shard).master.borrow_mut() = None;
             let has_followed = shard.marks.following.swap(0, Ordering::Relaxed) != 0;
-            if master != last_master || (has_followed && ended != told) {
+            if master != last_master || (has_followed && ended != last_error) {
                 (last_master, changed) = (master.clone(), Instant::now());
             }
             // Log repeats of the same error only at debug level.
-            match ended == told {
+            match ended == last_error {
                 true => debug!(master, error = ended, "not replicating from master"),
                 false => warn!(master, error = ended, "not replicating from master; retrying"),
             }
-            told = ended;
+            last_error = ended;
         }
         if shard.try_get::<Replication>().is_some_and(|replication| replication.stop.requested()) {
             return; // the log must not change once a shutdown or a truncation is scheduled
@@ -196,7 +196,7 @@ impl Intake {
 
 /// The outcome of a handshake.
 #[derive(Default)]
-struct Greeted {
+struct HandshakeOutcome {
     /// Whether the handshake showed that the logs match. False if this log has no epochs to compare.
     logs_agree: bool,
     master_end: u64,
@@ -204,8 +204,8 @@ struct Greeted {
 
 /// Exchanges handshakes in controller mode. If the tail of this log has diverged from the master's, the broker restarts
 /// to truncate it.
-async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool) -> Result<Greeted, Ended> {
-    let Some(switch) = switch(shard) else { return Ok(Greeted::default()) };
+async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool) -> Result<HandshakeOutcome, Ended> {
+    let Some(switch) = switch(shard) else { return Ok(HandshakeOutcome::default()) };
     // Persist that this replica started empty before any data arrives. Otherwise, after a restart, it would not know
     // that it still lacks the data that predates its log.
     if end == 0 {
@@ -223,12 +223,12 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
         broker_id: if is_anonymous { -id } else { id },
     };
     link.write_all(&own.encode()).await?;
-    let patience = Duration::from_millis(config.ha_housekeeping_ms);
+    let timeout = Duration::from_millis(config.ha_housekeeping_ms);
     let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
     let reply: Reply = loop {
         let silent = async {
-            sleep(patience).await;
-            Err(Ended::Silent(patience))
+            sleep(timeout).await;
+            Err(Ended::Silent(timeout))
         };
         let got = future::or(async { Ok(link.read(&mut piece).await?) }, silent).await?;
         bytes.extend_from_slice(&piece[..got]);
@@ -244,15 +244,15 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
         start_afresh_if_behind(shard, end).await?;
     }
     if end == 0 || epochs.entries().is_empty() {
-        return Ok(Greeted { logs_agree: end == 0, master_end: reply.end });
+        return Ok(HandshakeOutcome { logs_agree: end == 0, master_end: reply.end });
     }
     let point = epochs.agree(end, &reply.epochs, reply.end).ok_or(Ended::NoCommonEpoch)?;
     if point < end {
         let why = format!("the master's epochs match this commit log only up to {point}, not {end}");
         let at = truncate::cut_at(shard, end, point, &why).await?;
-        return Err(if at < end { Ended::Cut(at) } else { Ended::NoCommonEpoch });
+        return Err(if at < end { Ended::Truncate(at) } else { Ended::NoCommonEpoch });
     }
-    Ok(Greeted { logs_agree: true, master_end: reply.end })
+    Ok(HandshakeOutcome { logs_agree: true, master_end: reply.end })
 }
 
 async fn start_afresh_if_behind(shard: &Rc<Shard>, own: u64) -> Result<(), Ended> {
@@ -261,7 +261,7 @@ async fn start_afresh_if_behind(shard: &Rc<Shard>, own: u64) -> Result<(), Ended
     let master = bounds.await.map_err(Disagreement::from)?.min;
     if own < master {
         fresh_start::order(shard, own).await?;
-        return Err(Ended::Afresh { own, master });
+        return Err(Ended::FreshStart { own, master });
     }
     Ok(())
 }
@@ -341,20 +341,20 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
     let mut link = connect(shard, master).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();
-        let end = writer.copier.as_ref().expect("a slave's writer has one").end().await;
+        let end = writer.copier.as_ref().expect("a slave has a copier").end().await;
         // Write the in-memory records first, because the comparison with the master's log reads the files. If that
         // write fails, the first append reports the error.
         let _ = writer.drain_ring(&s).await;
         end
     });
     let end = end.await.flatten().ok_or(Ended::Stopping)?.0;
-    let greeted = shake_hands(shard, &link, end, qualifying).await?;
+    let handshake = shake_hands(shard, &link, end, qualifying).await?;
     // Without a NameServer the master's broker port is unknown, so the logs cannot be compared.
     let broker = master_broker(shard).await;
-    if let Some(broker) = broker.filter(|_| !greeted.logs_agree) {
+    if let Some(broker) = broker.filter(|_| !handshake.logs_agree) {
         let begun = Instant::now();
-        if let Err(apart) = agree::check(shard, &broker, end).await {
-            return Err(truncate::settle(shard, &broker, end, apart).await.into());
+        if let Err(mismatch) = agree::check(shard, &broker, end).await {
+            return Err(truncate::settle(shard, &broker, end, mismatch).await.into());
         }
         if begun.elapsed() > SILENCE_MAX {
             link = connect(shard, master).await?;
@@ -368,7 +368,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
     shard.marks.following.store(1, Ordering::Relaxed);
     let qualified = async {
         if qualifying {
-            qualify::until_able_to_lead(shard, greeted.master_end).await;
+            qualify::until_able_to_lead(shard, handshake.master_end).await;
             intake.has_qualified.set(true);
             intake.filled.set();
         }
@@ -396,7 +396,7 @@ async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Result<(), Ended
 
 /// Reads frames from the socket into `intake`, and validates their records.
 async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
-    let patience = Duration::from_millis(shard.config().ha_housekeeping_ms);
+    let timeout = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
     let mut frames = Frames { last: switch(shard).map(|switch| switch.epochs.borrow().last()), ..Frames::default() };
     let batch_bytes = shard.config().batch_bytes_max;
@@ -412,8 +412,8 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
             continue;
         };
         let silent = async {
-            sleep(patience).await;
-            Err(Ended::Silent(patience))
+            sleep(timeout).await;
+            Err(Ended::Silent(timeout))
         };
         let got = future::or(async { Ok(link.read(&mut buffer[..room]).await?) }, silent).await?;
         following(shard).last_read_ms.set(shard.now_ms());
@@ -498,7 +498,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
             .await;
             continue;
         }
-        let next = intake.next.get().expect("bytes came with an offset");
+        let next = intake.next.get().expect("received bytes have a log offset");
         let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
         let piece = intake.received.borrow_mut().take(next, spare);
         let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
@@ -547,7 +547,7 @@ impl Frames {
             let Some(head) = self.head(intake)? else { continue };
             self.head.clear();
             match intake.next.get() {
-                Some(wanted) if wanted != head.at => return Err(Ended::Elsewhere { got: head.at, wanted }),
+                Some(wanted) if wanted != head.at => return Err(Ended::WrongOffset { got: head.at, wanted }),
                 None if head.body_bytes > 0 => intake.next.set(Some(head.at)),
                 _ => {}
             }
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_cut_anywhere_gives_the_same_log() {
+    fn a_stream_split_anywhere_gives_the_same_log() {
         let sent = stream(&[(100, b""), (100, b"abc"), (103, b"defgh"), (108, b"")]);
         for cut in 1..sent.len() {
             let (intake, mut frames) = (intake(None), Frames::default());
@@ -629,10 +629,10 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_for_elsewhere_ends_the_connection_even_a_heartbeat() {
+    fn a_frame_or_heartbeat_with_the_wrong_offset_ends_the_connection() {
         for (next, frames) in [(Some(5), stream(&[(6, b"")])), (Some(5), stream(&[(5, b"ab"), (8, b"c")]))] {
             let taken = Frames::default().take(&frames, &intake(next));
-            assert!(matches!(taken, Err(Ended::Elsewhere { .. })), "{taken:?}");
+            assert!(matches!(taken, Err(Ended::WrongOffset { .. })), "{taken:?}");
         }
         let bad = Frames::default().take(&[0xFF; ha::HEAD_BYTES], &intake(None));
         assert!(matches!(bad, Err(Ended::Protocol(_))));

@@ -1,5 +1,5 @@
-//! Controller mode: what a replica knows about its own copy, kept in `config/replicaState.json`. It decides whether the
-//! replica may be elected, and how far its log may be truncated.
+//! Controller mode: what a replica knows about its own copy of the commit log, kept in `config/replicaState.json`. It
+//! decides whether the replica may be elected, and how far its log may be truncated.
 use crate::control::table_file;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -65,15 +65,15 @@ fn epoch_before(epochs: &Epochs, end: u64) -> i32 {
 
 /// The current and the last saved replica state, kept on the replication shard.
 #[derive(Default)]
-pub(super) struct StandingFile {
+pub(super) struct ReplicaStateFile {
     current: Cell<ReplicaState>,
     saved: Cell<Option<ReplicaState>>,
     saving: Turn,
 }
 
-impl StandingFile {
+impl ReplicaStateFile {
     pub(super) fn new(standing: ReplicaState) -> Self {
-        StandingFile { current: Cell::new(standing), ..StandingFile::default() }
+        ReplicaStateFile { current: Cell::new(standing), ..ReplicaStateFile::default() }
     }
 
     pub(super) fn get(&self) -> ReplicaState {
@@ -91,7 +91,7 @@ impl StandingFile {
         let _turn = self.saving.take().await;
         let standing = self.get();
         if self.saved.get() != Some(standing) {
-            let text = serde_json::to_vec(&standing).expect("numbers and flags");
+            let text = serde_json::to_vec(&standing).expect("serializable");
             json_table::save_alone(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text).await?;
             self.saved.set(Some(standing));
         }

@@ -12,7 +12,7 @@
 use crate::base::poll;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
-use crate::replication::standing::StandingFile;
+use crate::replication::standing::ReplicaStateFile;
 use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use crate::writer::unconfirmed;
@@ -33,11 +33,11 @@ use uringmq_runtime::{sleep, spawn_local};
 const JOIN_WAIT: Duration = Duration::from_secs(3);
 /// A replica may start to join the SyncStateSet if it was caught up at most this long ago. The tolerance is needed
 /// because, under load, replicas always trail the end of the log.
-const NEAR: Duration = Duration::from_secs(1);
+const JOIN_LAG_MAX: Duration = Duration::from_secs(1);
 /// How often the log offsets that heartbeats report are refreshed.
-const TELL: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the replica state is saved, if it has changed.
-const SAVE: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a master must have too few in-sync replicas before it resigns. Also the time between its attempts.
 const CUT_OFF_SECONDS: u32 = 3;
@@ -56,7 +56,7 @@ pub struct Switch {
     caught_up: RefCell<HashMap<i64, Instant>>,
     started: Instant,
     /// When each connected replica last reported.
-    heard: RefCell<HashMap<i64, Instant>>,
+    last_report: RefCell<HashMap<i64, Instant>>,
     /// Replicas that have disconnected since their last report.
     left: RefCell<BTreeSet<i64>>,
     /// On a slave: set when the controller names a different master.
@@ -65,7 +65,7 @@ pub struct Switch {
     reported: Event,
     /// Set when a replica disconnects, to shrink the SyncStateSet without waiting for the periodic check.
     pub(super) departed: Event,
-    pub(super) standing: StandingFile,
+    pub(super) standing: ReplicaStateFile,
     /// On a slave: the number of full metadata syncs requested. `copies_saved` tracks the completed ones.
     pub(super) copies_wanted: Cell<u64>,
     pub(super) copies_saved: Progress,
@@ -77,7 +77,7 @@ impl Switch {
     pub fn new(replicas: Replicas, epochs: Epochs) -> Self {
         Switch {
             view: RefCell::new(replicas.first.clone()),
-            standing: StandingFile::new(replicas.standing),
+            standing: ReplicaStateFile::new(replicas.standing),
             copies_wanted: Cell::default(),
             copies_saved: Progress::default(),
             has_qualified: Cell::default(),
@@ -87,7 +87,7 @@ impl Switch {
             altering: Cell::default(),
             caught_up: RefCell::default(),
             started: Instant::now(),
-            heard: RefCell::default(),
+            last_report: RefCell::default(),
             left: RefCell::default(),
             master_changed: Event::default(),
             reported: Event::default(),
@@ -140,7 +140,7 @@ impl Switch {
 
     /// Polls the controller while this slave waits to join the SyncStateSet. A slave is not notified when it joins, and
     /// its readiness check fails until it knows that it is a member.
-    fn ask_if_joined(&self, shard: &Shard) {
+    fn poll_membership(&self, shard: &Shard) {
         if self.has_qualified.get() && shard.master_is_there() && !self.replicas.is_in_sync.load(Ordering::Relaxed) {
             self.replicas.look();
         }
@@ -156,22 +156,22 @@ impl Switch {
             self.caught_up.borrow_mut().insert(id, at);
         }
         self.left.borrow_mut().remove(&id);
-        self.heard.borrow_mut().insert(id, Instant::now());
+        self.last_report.borrow_mut().insert(id, Instant::now());
         self.reported.set();
     }
 
     pub fn note_gone(&self, id: i64) {
         self.left.borrow_mut().insert(id);
-        self.heard.borrow_mut().remove(&id);
+        self.last_report.borrow_mut().remove(&id);
     }
 
     /// Renews the lease that this master needs to acknowledge writes, based on when the other SyncStateSet members last
     /// reported their offsets. A member that still reports to this master has not been elected to replace it.
     pub(super) fn renew_lease(&self, shard: &Shard) {
-        let (config, heard) = (shard.config.borrow(), self.heard.borrow());
+        let (config, last_report) = (shard.config.borrow(), self.last_report.borrow());
         let term = Duration::from_millis(config.controller_heartbeat_timeout_ms.max(2 * config.ha_heartbeat_ms));
         let others = self.joining.borrow().counted(&self.view.borrow().set, self.replicas.id);
-        self.replicas.lease.renew_by_members(others.into_iter().map(|id| heard.get(&id).map(|at| *at + term)));
+        self.replicas.lease.renew_by_members(others.into_iter().map(|id| last_report.get(&id).map(|at| *at + term)));
     }
 
     /// Members that are disconnected, or have lagged for too long.
@@ -199,7 +199,7 @@ impl Switch {
         shard.marks.in_sync.store((self.view.borrow().set.len() - stuck) as u64, Ordering::Relaxed);
     }
 
-    fn take_view(&self, shard: &Shard, told: View) {
+    fn apply_view(&self, shard: &Shard, told: View) {
         let before = self.view.borrow().master.clone();
         if !self.view.borrow_mut().renew(told) {
             return;
@@ -222,14 +222,14 @@ pub async fn tell(shard: Rc<Shard>) {
     while !shard.gate.is_closed() {
         switch(&shard).observe_log(&shard);
         switch(&shard).renew_lease(&shard);
-        switch(&shard).ask_if_joined(&shard);
+        switch(&shard).poll_membership(&shard);
         switch(&shard).replicas.replicas_min.store(shard.config.borrow().min_in_sync_replicas, Ordering::Relaxed);
         match (std::mem::replace(&mut held_lease, shard.holds_lease()), held_lease) {
             (true, false) => warn!("this master's lease has ended; it acknowledges nothing"),
             (false, true) => info!("this master's lease was renewed"),
             _ => {}
         }
-        sleep(TELL).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 
@@ -247,7 +247,7 @@ async fn save_standing(shard: Rc<Shard>) {
         if is_last {
             return;
         }
-        shard.sleep(SAVE).await;
+        shard.sleep(SAVE_INTERVAL).await;
     }
 }
 
@@ -261,7 +261,7 @@ pub async fn watch(shard: Rc<Shard>) {
             None
         });
         let Some(view) = view.await else { return };
-        switch(&shard).take_view(&shard, view);
+        switch(&shard).apply_view(&shard, view);
         replication(&shard).settle(&shard);
     }
 }
@@ -316,7 +316,7 @@ async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
             if view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late) {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
-            switch.take_view(shard, view);
+            switch.apply_view(shard, view);
             replication(shard).settle(shard);
         }
         Err(e) => warn!(?late, error = %e, "failed to remove lagging replicas from the SyncStateSet"),
@@ -334,7 +334,7 @@ pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
         return;
     }
     let begun = switch.epochs.borrow().last().map_or(0, |last| last.start);
-    let near = switch.caught_up.borrow().get(&id).is_some_and(|at| at.elapsed() < NEAR);
+    let near = switch.caught_up.borrow().get(&id).is_some_and(|at| at.elapsed() < JOIN_LAG_MAX);
     if !near || slave.next.get().is_none() || slave.confirmed(shard) < begun {
         return;
     }
@@ -382,7 +382,7 @@ async fn join(shard: &Rc<Shard>, id: i64) {
                 info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
             }
             switch.joining.borrow_mut().answered(id);
-            switch.take_view(shard, view);
+            switch.apply_view(shard, view);
         }
         Err(AlterError::NotMade(e)) => {
             warn!(id, error = e, "failed to add a caught-up replica to the SyncStateSet");

@@ -16,9 +16,9 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_runtime::{sleep, spawn_local};
 
 /// The pause between two rounds of metadata sync.
-const GLANCE: Duration = Duration::from_millis(500);
+const SYNC_PAUSE: Duration = Duration::from_millis(500);
 /// How often a slave without a master looks for one.
-const LOOK: Duration = Duration::from_millis(50);
+const MASTER_POLL: Duration = Duration::from_millis(50);
 
 /// A connection to a master.
 struct Source {
@@ -51,7 +51,7 @@ pub async fn follow(shard: Rc<Shard>) {
         // Sync only while the log is replicating: the metadata of a master with an incompatible log would delete topics
         // here.
         let master = followed_master(&shard);
-        let pause = if master.is_some() { GLANCE } else { LOOK };
+        let pause = if master.is_some() { SYNC_PAUSE } else { MASTER_POLL };
         if let Some(master) = master {
             if source.take_if(|source| source.address != master.broker || !source.conn.is_open()).is_some() {
                 conns.close_all("the master has changed");
@@ -61,7 +61,7 @@ pub async fn follow(shard: Rc<Shard>) {
                     let (address, conn) = (master.broker.clone(), connect(&shard, &conns, &master.broker).await?);
                     source = Some(Source { address, conn, session: Session::default(), polled: None });
                 }
-                source.as_mut().expect("made just now").round(&shard, ticket).await
+                source.as_mut().expect("set above").round(&shard, ticket).await
             };
             let outcome = while_followed(&shard, &master, &conns, round).await;
             let polled = source.as_ref().and_then(|source| source.polled.as_ref());
@@ -79,14 +79,14 @@ pub async fn follow(shard: Rc<Shard>) {
                 Err(e) => warn!(master = master.broker, error = %e, "failed to sync metadata from master; retrying"),
             }
         }
-        let rung = async {
+        let woken = async {
             // Wake early if the log names a topic that the master is just creating, or if a full sync is requested.
             shard.get::<Control>().new_topic.wait().await;
             if qualify::wanted_copy(&shard).await.is_none_or(|wanted| Some(wanted) == ticket) {
-                sleep(LOOK).await;
+                sleep(MASTER_POLL).await;
             }
         };
-        future::or(shard.sleep(pause), rung).await;
+        future::or(shard.sleep(pause), woken).await;
     }
     conns.close_all("the broker is stopping");
 }

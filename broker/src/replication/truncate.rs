@@ -26,7 +26,7 @@ const READ_CACHE_BYTES: usize = 4 << 20;
 /// The first search within a segment samples one record per this many bytes.
 const STEP_BYTES: u64 = 64 << 10;
 /// How long the result of a search for the divergence point is reused.
-const AGAIN: Duration = Duration::from_secs(60);
+const SEARCH_TTL: Duration = Duration::from_secs(60);
 
 /// The cached result of the last search for the divergence point: the kind of mismatch, this log's end offset,
 /// `slaveTruncateBytesMax`, the time of the search, and the error text to report.
@@ -34,7 +34,7 @@ type CachedSearch = (Discriminant<Disagreement>, u64, u64, Instant, String);
 
 #[derive(Default)]
 pub struct Truncation {
-    sought: RefCell<Option<CachedSearch>>,
+    last_search: RefCell<Option<CachedSearch>>,
     /// The log's end offset, the divergence point and the limit of the last refused truncation, so that a retry does
     /// not read the log again.
     refused: Cell<Option<(u64, u64, u64)>>,
@@ -54,15 +54,15 @@ struct Divergence {
 /// Handles a mismatch between the master's log and this one, which ends at offset `own`. If truncation resolves it and
 /// is allowed, schedules the truncation and requests a restart. Always returns the error to report.
 pub async fn settle(shard: &Rc<Shard>, master: &Master, own: u64, found: Disagreement) -> Disagreement {
-    if !parted(&found) {
+    if !diverges(&found) {
         return found;
     }
     let limit = shard.config().slave_truncate_bytes_max;
     let truncation = &shard.get::<Replication>().truncation;
     let kind = std::mem::discriminant(&found);
-    if let Some((of, end, with, at, text)) = &*truncation.sought.borrow()
+    if let Some((of, end, with, at, text)) = &*truncation.last_search.borrow()
         && (*of, *end, *with) == (kind, own, limit)
-        && at.elapsed() < AGAIN
+        && at.elapsed() < SEARCH_TTL
     {
         return Disagreement::Settled(text.clone());
     }
@@ -70,11 +70,11 @@ pub async fn settle(shard: &Rc<Shard>, master: &Master, own: u64, found: Disagre
         Ok(text) => text,
         Err(e) => return Disagreement::Settled(format!("{found}; failed to find where the logs diverge: {e}")),
     };
-    truncation.sought.replace(Some((kind, own, limit, Instant::now(), text.clone())));
+    truncation.last_search.replace(Some((kind, own, limit, Instant::now(), text.clone())));
     Disagreement::Settled(text)
 }
 
-fn parted(found: &Disagreement) -> bool {
+fn diverges(found: &Disagreement) -> bool {
     matches!(found, Disagreement::Ahead { .. } | Disagreement::Diverged(_))
 }
 
@@ -85,10 +85,10 @@ async fn decide(
     limit: u64,
     found: &Disagreement,
 ) -> Result<String, Disagreement> {
-    let Some(parting) = Logs::new(shard, own).part(&Asked::connect(shard, master).await?).await? else {
+    let Some(divergence) = LocalLog::new(shard, own).compare(&Asked::connect(shard, master).await?).await? else {
         return Ok(format!("{found}; no record in this log matches the master's; {CURE}"));
     };
-    let (at, bytes, records) = (parting.at, own - parting.at, parting.records);
+    let (at, bytes, records) = (divergence.at, own - divergence.at, divergence.records);
     if bytes == 0 {
         return Ok(format!("{found}; but all records up to {at} match the master's; the logs will be compared again"));
     }
@@ -98,7 +98,7 @@ async fn decide(
              slaveTruncateBytesMax={limit} does not allow truncating them. Set it to {bytes} or more, or {CURE}"
         ));
     }
-    let order = order(shard, own, parting, found).await?;
+    let order = order(shard, own, divergence, found).await?;
     let kept = order.kept.as_deref().unwrap_or("no file");
     warn!(at, bytes, records, kept, why = order.why, "truncating this slave's commit log; restarting the broker");
     shard.get::<Replication>().stop.request_again();
@@ -123,13 +123,13 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
     if replication.truncation.refused.get() == Some((own, point, limit)) {
         return Err(refusal());
     }
-    let Some(parting) = Logs::new(shard, own).parting_at(point).await? else { return Ok(own) };
+    let Some(divergence) = LocalLog::new(shard, own).divergence_at(point).await? else { return Ok(own) };
     let confirmed = replication.switch.as_ref().map_or(0, |switch| switch.standing.get().confirmed);
-    if parting.first.is_some_and(|first| first < confirmed) && own.saturating_sub(point) > limit {
+    if divergence.first.is_some_and(|first| first < confirmed) && own.saturating_sub(point) > limit {
         replication.truncation.refused.set(Some((own, point, limit)));
         return Err(refusal());
     }
-    let order = order(shard, own, parting, &Disagreement::Settled(why.to_owned())).await?;
+    let order = order(shard, own, divergence, &Disagreement::Settled(why.to_owned())).await?;
     let kept = order.kept.as_deref().unwrap_or("no file");
     let (at, bytes, records) = (order.at, own - order.at, order.records);
     warn!(at, bytes, records, kept, why, "truncating this slave's commit log; restarting the broker");
@@ -141,22 +141,22 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
 async fn order(
     shard: &Rc<Shard>,
     own: u64,
-    parting: Divergence,
+    divergence: Divergence,
     found: &Disagreement,
 ) -> Result<CutOrder, Disagreement> {
     let root = shard.config().store_root.clone();
-    let logs = Logs::new(shard, own);
-    let kept = cut::keep(&shard.io, &root, &logs.reader, parting.at, own).await?;
+    let log = LocalLog::new(shard, own);
+    let kept = cut::keep(&shard.io, &root, &log.reader, divergence.at, own).await?;
     let mut first = Vec::new();
-    if let Some(at) = parting.first {
-        logs.reader.read_record(PhyOffset(at), 0, PhyOffset(own), &mut first).await?;
+    if let Some(at) = divergence.first {
+        log.reader.read_record(PhyOffset(at), 0, PhyOffset(own), &mut first).await?;
     }
     let order = CutOrder {
-        last: parting.last,
-        at: parting.at,
+        last: divergence.last,
+        at: divergence.at,
         end: own,
-        records: parting.records,
-        first_crc: parting.first.map(|_| cut::crc_of(&first)),
+        records: divergence.records,
+        first_crc: divergence.first.map(|_| cut::crc_of(&first)),
         why: found.to_string(),
         kept: Some(kept.display().to_string()),
     };
@@ -166,21 +166,21 @@ async fn order(
 }
 
 /// The slave's own log.
-struct Logs {
+struct LocalLog {
     reader: Rc<LogReader>,
     levels: Vec<u64>,
     segment_bytes: u64,
     own: Bounds,
 }
 
-impl Logs {
+impl LocalLog {
     fn new(shard: &Shard, own: u64) -> Self {
         let mut store = shard.config().to_store_config();
         store.read_cache_bytes = READ_CACHE_BYTES;
         let reader = LogReader::new(shard.io.clone(), &store);
         let min = shard.marks.min();
         reader.trim(min);
-        Logs {
+        LocalLog {
             reader: Rc::new(reader),
             levels: store.delay_levels_ms,
             segment_bytes: store.segment_bytes,
@@ -189,7 +189,7 @@ impl Logs {
     }
 
     /// Finds where this log diverges from the master's. Returns `None` if they share no record.
-    async fn part(&self, master: &Asked<'_>) -> Result<Option<Divergence>, Disagreement> {
+    async fn compare(&self, master: &Asked<'_>) -> Result<Option<Divergence>, Disagreement> {
         let there = master.bounds().await?;
         let (low, top) = (self.own.min.max(there.min), self.own.max.min(there.max));
         let starts: Vec<u64> = (low..top).step_by(self.segment_bytes as usize).collect();
@@ -208,27 +208,27 @@ impl Logs {
         let to = coarse.iter().copied().find(|at| *at > from).unwrap_or(end);
         self.walk(from, to, |at, _| fine.push(at)).await?;
         let Some(last) = self.last_common(master, &fine).await? else { return Ok(None) };
-        let mut parting = Divergence { last, at: 0, records: 0, first: None };
+        let mut divergence = Divergence { last, at: 0, records: 0, first: None };
         let mut segment = last;
         while segment < self.own.max {
             let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
             self.walk(segment, end, |at, bytes| match at == last {
-                true => parting.at = at + u64::from(bytes),
+                true => divergence.at = at + u64::from(bytes),
                 false => {
-                    parting.records += 1;
-                    parting.first.get_or_insert(at);
+                    divergence.records += 1;
+                    divergence.first.get_or_insert(at);
                 }
             })
             .await?;
             segment = end;
         }
-        Ok(Some(parting))
+        Ok(Some(divergence))
     }
 
     /// Finds the record boundary to truncate at, so that nothing after `point` remains. Returns `None` if no record
     /// would remain.
-    async fn parting_at(&self, point: u64) -> Result<Option<Divergence>, StoreError> {
-        let mut parting = Divergence { last: 0, at: 0, records: 0, first: None };
+    async fn divergence_at(&self, point: u64) -> Result<Option<Divergence>, StoreError> {
+        let mut divergence = Divergence { last: 0, at: 0, records: 0, first: None };
         let before = point.min(self.own.max).saturating_sub(1);
         let mut segment = self.own.min.max(before - before % self.segment_bytes);
         loop {
@@ -236,24 +236,24 @@ impl Logs {
             while segment < self.own.max {
                 let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
                 self.walk(segment, end, |at, bytes| match at + u64::from(bytes) <= point {
-                    true => (parting.last, parting.at) = (at, at + u64::from(bytes)),
+                    true => (divergence.last, divergence.at) = (at, at + u64::from(bytes)),
                     false => {
-                        parting.records += 1;
-                        parting.first.get_or_insert(at);
+                        divergence.records += 1;
+                        divergence.first.get_or_insert(at);
                     }
                 })
                 .await?;
                 segment = end;
             }
-            if parting.at > 0 {
-                return Ok(Some(parting));
+            if divergence.at > 0 {
+                return Ok(Some(divergence));
             }
             if begin <= self.own.min {
                 return Ok(None);
             }
             // No record of this segment ends by `point`, so search the previous segment.
             segment = self.own.min.max(begin - self.segment_bytes);
-            (parting.records, parting.first) = (0, None);
+            (divergence.records, divergence.first) = (0, None);
         }
     }
 
@@ -301,9 +301,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_master_cannot_bring_back_is_looked_into() {
+    fn only_a_log_that_is_ahead_or_diverged_is_considered_for_truncation() {
         let apart = [Disagreement::Ahead { own: 2, master: 1 }, Disagreement::Diverged(PhyOffset(7))];
-        assert!(apart.iter().all(parted));
-        assert!(!parted(&Disagreement::Behind { own: 1, master: 2 }) && !parted(&Disagreement::Settled(String::new())));
+        assert!(apart.iter().all(diverges));
+        assert!(!diverges(&Disagreement::Behind { own: 1, master: 2 }));
+        assert!(!diverges(&Disagreement::Settled(String::new())));
     }
 }

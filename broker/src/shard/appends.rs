@@ -414,8 +414,8 @@ impl Shard {
     pub fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
         // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.
-        let told = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
-        let stripped = told.then(|| message::without(m.properties, &[prop::INNER_MULTI_QUEUE_OFFSET]));
+        let has_offsets = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
+        let stripped = has_offsets.then(|| message::without(m.properties, &[prop::INNER_MULTI_QUEUE_OFFSET]));
         let properties = stripped.as_deref().unwrap_or(m.properties);
         let keys = KeyProps::of(properties, true);
         let record = NewRecord {
@@ -445,14 +445,14 @@ impl Shard {
         Ok(Gathered(rx))
     }
 
-    /// Responds to the sends that have waited longer than `patience`, and returns their count. Their appends are not
+    /// Responds to the sends that have waited longer than `timeout`, and returns their count. Their appends are not
     /// cancelled.
-    pub(crate) fn answer_overdue(&self, patience: Duration, answer: impl Fn(&PendingSend)) -> usize {
+    pub(crate) fn answer_overdue(&self, timeout: Duration, answer: impl Fn(&PendingSend)) -> usize {
         let (now, mut count) = (Instant::now(), 0);
         for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
             if let Pending::Send(send) = pending
                 && !send.oneway
-                && now - *since > patience
+                && now - *since > timeout
             {
                 answer(send);
                 send.oneway = true; // prevents a second response

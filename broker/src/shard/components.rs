@@ -35,7 +35,7 @@ pub(crate) trait ComponentSet: Any {
     /// Returns the component in `slot`, or `None` if it exists only on other shards or in other modes.
     fn slot(&self, slot: Slot) -> Option<&dyn Any>;
 
-    /// Finds a component that has no [`Slot`]. That enum is released API, so it cannot get new variants.
+    /// Finds a component that has no [`Slot`]. `Slot` is published API, so it cannot get new variants.
     fn private(&self, _: TypeId) -> Option<&dyn Any> {
         None
     }

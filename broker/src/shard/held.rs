@@ -29,8 +29,8 @@ impl Shard {
         // the master instead. In controller mode the slave still holds the pull, because the client may believe that
         // this broker is the master.
         let knows_master = self.follows() && self.master_is_there() && !self.config.borrow().controller_mode;
-        let elsewhere = self.doors.is_closed() || knows_master;
-        if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !elsewhere) {
+        let must_not_hold = self.doors.is_closed() || knows_master;
+        if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !must_not_hold) {
             ask.commit = None;
             let now = self.now_ms();
             self.offsets.asked(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));

@@ -35,7 +35,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Returns whether the entries are the tier's.
+    /// Appends entries from the consume queue or, below its first offset, from the tier. Returns true if they came from
+    /// the tier.
     async fn logged_or_tiered_entries(
         &self,
         queue: &Queue,

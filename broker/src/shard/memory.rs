@@ -1,4 +1,5 @@
-//! A shard's view of the memory ceiling: whether there is room for a send, another request, a held pull or a response.
+//! Enforces `memoryLimitBytes` on a shard: decides whether there is memory for a send, another request, a held pull or
+//! a response.
 use crate::base::descriptors::COLD_READS_MAX;
 use crate::base::error::BrokerError;
 use crate::config::memory::MemoryPlan;
@@ -21,7 +22,7 @@ pub(crate) const TASK_BYTES: usize = 2048;
 /// The per-connection limit on the memory of long-polling requests on one shard. It applies only once their memory pool
 /// is half full.
 const HELD_SHARE_BYTES: usize = 256 * 1024;
-const ROOM_POLL: Duration = Duration::from_millis(5);
+const MEMORY_POLL: Duration = Duration::from_millis(5);
 
 /// The process's memory pools, which all shards share.
 #[derive(Clone)]
@@ -145,7 +146,7 @@ impl Shard {
     /// refused.
     pub(crate) async fn await_append_room(&self) {
         while !self.appends.memory.is_below(5) && !self.doors.is_closed() {
-            sleep(ROOM_POLL).await;
+            sleep(MEMORY_POLL).await;
         }
     }
 }

@@ -26,7 +26,7 @@ const JAM_MESSAGES: usize = 4 * CHANNEL_MESSAGES;
 /// The most batch announcements queued for a sleeping shard. The writer wakes the shard before this limit is reached.
 pub(crate) const QUIET_HINTS_MAX: usize = 2048;
 /// The most messages handled before yielding to the core's other tasks.
-const TURN_MESSAGES: usize = 256;
+const BATCH_MESSAGES: usize = 256;
 
 /// A piece of work for another shard (slow paths only).
 pub type Job = Box<dyn FnOnce(Rc<Shard>) + Send>;
@@ -64,7 +64,7 @@ pub enum Msg {
 const _: () = assert!(std::mem::size_of::<Msg>() <= 24); // kept small, because thousands are queued
 
 impl Msg {
-    /// Has the receiver run `job` as a task.
+    /// Builds a message that runs `job` as a task on the receiving shard.
     pub(crate) fn task<Fut: Future<Output = ()> + 'static>(
         job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
     ) -> Self {
@@ -238,7 +238,7 @@ impl Mesh {
         }
     }
 
-    /// Passes up to `TURN_MESSAGES` messages to `on`, or waits if there are none. `on` is synchronous, so no receive
+    /// Passes up to `BATCH_MESSAGES` messages to `on`, or waits if there are none. `on` is synchronous, so no receive
     /// loop waits for another. The shard's own messages go first, so that a peer's pull cannot overtake the writer's
     /// batch announcement to its own shard.
     pub async fn receive(&self, mut on: impl FnMut(Msg)) {
@@ -249,14 +249,14 @@ impl Mesh {
             on(msg);
         };
         let mut taken = 0;
-        while taken < TURN_MESSAGES {
+        while taken < BATCH_MESSAGES {
             let next = self.local.borrow_mut().pop_front();
             let Some(msg) = next.or_else(|| self.receiver.try_recv().ok()) else { break };
             on(msg);
             taken += 1;
         }
         if taken > 0 {
-            if taken == TURN_MESSAGES {
+            if taken == BATCH_MESSAGES {
                 yield_to_io().await;
             }
             return;

@@ -67,8 +67,8 @@ use uringmq_store::turn::Turn;
 /// says otherwise. The watermarks only grow, except that `replicated` falls back from `u64::MAX` when a lone master
 /// gains a replica.
 ///
-/// The first eight fields share a cache line, which changes with every write. Requests read the other five without
-/// touching that line.
+/// The first eight fields share a cache line, which changes with every write. The other five fields are in the next
+/// cache line, so that requests can read them without touching the first.
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
 pub struct Marks {

@@ -38,11 +38,11 @@ struct Progress {
     last_pull: (i64, u64),
     /// The queue offset and store time (ms) of the group's oldest unconsumed message. Cached so that a metrics scrape
     /// need not read the log for a group that has not advanced.
-    dated: (u64, i64),
+    oldest: (u64, i64),
 }
 
 const NO_PROGRESS: Progress =
-    Progress { committed: NONE, reset: NONE, pulled: NONE, last_pull: (NONE, 0), dated: (u64::MAX, NONE) };
+    Progress { committed: NONE, reset: NONE, pulled: NONE, last_pull: (NONE, 0), oldest: (u64::MAX, NONE) };
 
 #[derive(Default)]
 struct Tables {
@@ -53,7 +53,7 @@ struct Tables {
     /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
     rows: HashMap<TopicId, usize>,
     /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
-    ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
+    unknown: BTreeMap<String, BTreeMap<u32, i64>>,
     /// On a slave: the queues and groups whose offsets clients committed here, and that may not have reached the master
     /// yet. Each value is the master's last known offset.
     own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
@@ -61,14 +61,14 @@ struct Tables {
 }
 
 impl Tables {
-    fn note_unlogged(&mut self, key: QueueKey, group: &str) {
+    fn mark_unlogged(&mut self, key: QueueKey, group: &str) {
         self.unlogged.add(|| (key, self.numbers[group]));
     }
 
     /// Records that a client has changed an offset from `before`, for the state log and, on a slave, for forwarding to
     /// the master.
-    fn note_own(&mut self, key: QueueKey, group: &str, before: i64) {
-        self.note_unlogged(key, group);
+    fn track_commit(&mut self, key: QueueKey, group: &str, before: i64) {
+        self.mark_unlogged(key, group);
         if let Some(own) = &mut self.own {
             own.entry((key, self.numbers[group])).or_insert(before);
         }
@@ -138,12 +138,12 @@ pub(crate) struct Rows {
     rows: Vec<(QueueKey, GroupNo, i64)>,
     topics: Vec<(TopicId, Arc<str>)>,
     groups: Vec<Arc<str>>,
-    ghosts: BTreeMap<String, BTreeMap<u32, i64>>,
+    unknown: BTreeMap<String, BTreeMap<u32, i64>>,
 }
 
 impl Rows {
     pub(crate) fn count(&self) -> usize {
-        self.rows.len() + self.ghosts.len()
+        self.rows.len() + self.unknown.len()
     }
 
     /// Yields each row as (`topic@group`, queue id, offset).
@@ -152,9 +152,9 @@ impl Rows {
         let known = self.rows.into_iter().filter_map(move |(key, no, offset)| {
             Some((format!("{}{AT}{}", topics.get(&key.topic)?, groups[no as usize]), key.queue, offset))
         });
-        let ghosts = self.ghosts.into_iter();
+        let unknown = self.unknown.into_iter();
         known.chain(
-            ghosts.flat_map(|(name, queues)| queues.into_iter().map(move |(queue, at)| (name.clone(), queue, at))),
+            unknown.flat_map(|(name, queues)| queues.into_iter().map(move |(queue, at)| (name.clone(), queue, at))),
         )
     }
 }
@@ -175,7 +175,7 @@ impl Offsets {
         self.tables.borrow().find(key, group).map(|row| row.committed).filter(|offset| *offset >= 0)
     }
 
-    /// Whether the group has an offset on this queue, or has read it since the start.
+    /// Whether the group has an offset on this queue, or has read the queue since startup.
     pub(crate) fn knows(&self, key: QueueKey, group: &str) -> bool {
         self.tables.borrow().find(key, group).is_some()
     }
@@ -195,15 +195,15 @@ impl Offsets {
             }
             if is_possible && row.committed != offset {
                 let before = std::mem::replace(&mut row.committed, offset);
-                tables.note_own(key, group, before);
-                self.note();
+                tables.track_commit(key, group, before);
+                self.mark_changed();
             }
             return true;
         }
         if is_possible {
             tables.row(key, group).committed = offset;
-            tables.note_own(key, group, NONE);
-            self.note();
+            tables.track_commit(key, group, NONE);
+            self.mark_changed();
         }
         true
     }
@@ -214,8 +214,8 @@ impl Offsets {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
         (row.committed, row.reset) = (offset.max(0), NONE);
-        tables.note_unlogged(key, group);
-        self.note();
+        tables.mark_unlogged(key, group);
+        self.mark_changed();
     }
 
     /// Resets the group to `offset`, and redirects its next pull of this queue there. Commits are ignored until that
@@ -226,8 +226,8 @@ impl Offsets {
         let row = tables.row(key, group);
         let before = row.committed;
         (row.committed, row.reset, row.pulled) = (offset, offset, row.pulled.min(offset));
-        tables.note_own(key, group, before);
-        self.note();
+        tables.track_commit(key, group, before);
+        self.mark_changed();
     }
 
     /// Starts recording which offsets clients change at this slave. `known` lists the changes from the previous run,
@@ -237,7 +237,7 @@ impl Offsets {
         tables.own = Some(IndexMap::default());
         for (key, group, copied) in known {
             if tables.find(key, group).is_some() {
-                tables.note_own(key, group, copied);
+                tables.track_commit(key, group, copied);
             }
         }
     }
@@ -269,7 +269,7 @@ impl Offsets {
         let row = tables.find_mut(key, group)?;
         let target = std::mem::replace(&mut row.reset, NONE);
         (target != NONE).then(|| {
-            tables.note_unlogged(key, group);
+            tables.mark_unlogged(key, group);
             self.changed.set();
             self.mark_dirty();
             target
@@ -305,14 +305,14 @@ impl Offsets {
             committed: u64::try_from(row.committed).ok(),
             pulled: row.pulled.max(0) as u64,
             last_pull: Some(row.last_pull).filter(|pull| pull.0 != NONE),
-            oldest_ms: Some(row.dated.1),
+            oldest_ms: Some(row.oldest.1),
         };
-        Some((offset, row.dated.0))
+        Some((offset, row.oldest.0))
     }
 
     pub(crate) fn date(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
         if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
-            row.dated = (offset, stored_ms);
+            row.oldest = (offset, stored_ms);
         }
     }
 
@@ -321,7 +321,7 @@ impl Offsets {
         self.tables.borrow().find(key, group).map(|row| row.pulled).filter(|offset| *offset >= 0)
     }
 
-    fn note(&self) {
+    fn mark_changed(&self) {
         self.changed.set();
         self.dirty.set(true);
         self.commits.set(self.commits.get() + 1);
@@ -367,7 +367,7 @@ impl Offsets {
             rows,
             topics: tables.rows.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
             groups: tables.names.clone(),
-            ghosts: tables.ghosts.clone(),
+            unknown: tables.unknown.clone(),
         }
     }
 
@@ -393,7 +393,7 @@ impl Offsets {
                         tables.row(key, group).committed = offset;
                     }
                 }
-                None if me == 0 => drop(tables.ghosts.entry(name.to_owned()).or_default().insert(queue, offset)),
+                None if me == 0 => drop(tables.unknown.entry(name.to_owned()).or_default().insert(queue, offset)),
                 None => {}
             }
         }
@@ -416,7 +416,7 @@ impl Offsets {
         };
         if rows.clone().any(differs) {
             self.import(me, shards, topics, rows);
-            self.note();
+            self.mark_changed();
         }
     }
 
@@ -432,7 +432,7 @@ impl Offsets {
             }
         }
         if lowered > 0 {
-            self.note();
+            self.mark_changed();
         }
         lowered
     }
@@ -441,46 +441,46 @@ impl Offsets {
     /// again, so that a recreated topic does not inherit stale offsets.
     pub fn drop_deleted(&self, topics: &TopicTable) {
         let mut tables = self.tables.borrow_mut();
-        let ghosts = tables.ghosts.len();
-        tables.ghosts.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
-        let mut changed = tables.ghosts.len() < ghosts;
+        let unknown = tables.unknown.len();
+        tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
+        let mut changed = tables.unknown.len() < unknown;
         if tables.rows.keys().any(|topic| topics.by_id(*topic).is_none()) {
             changed |= tables.remove(|key, _| topics.by_id(key.topic).is_none());
         }
         if changed {
-            self.note();
+            self.mark_changed();
         }
     }
 
     /// Removes the offsets that were loaded for `topic` while it was unknown.
     pub(crate) fn drop_unknown(&self, topic: &str) {
-        let (ghosts, prefix) = (&mut self.tables.borrow_mut().ghosts, format!("{topic}{AT}"));
-        let names = ghosts.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
+        let (unknown, prefix) = (&mut self.tables.borrow_mut().unknown, format!("{topic}{AT}"));
+        let names = unknown.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
         let names = names.filter(|name| split_topic_group(name).is_some_and(|(of, _)| of == topic));
         for name in names.cloned().collect::<Vec<_>>() {
-            ghosts.remove(&name);
-            self.note();
+            unknown.remove(&name);
+            self.mark_changed();
         }
     }
 
     /// Removes all groups' offsets for a queue whose offsets restart at 0.
     pub fn remove_queue(&self, queue: QueueKey) {
         if self.tables.borrow_mut().remove(|key, _| key == queue) {
-            self.note();
+            self.mark_changed();
         }
     }
 
     /// Removes all offsets of a group, as for `DELETE_SUBSCRIPTIONGROUP` with `cleanOffset`.
     pub fn remove_group(&self, group: &str) {
         let mut tables = self.tables.borrow_mut();
-        let ghosts = tables.ghosts.len();
-        tables.ghosts.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
-        let mut changed = tables.ghosts.len() < ghosts;
+        let unknown = tables.unknown.len();
+        tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
+        let mut changed = tables.unknown.len() < unknown;
         if let Some(gone) = tables.numbers.get(group).copied() {
             changed |= tables.remove(|_, no| no == gone);
         }
         if changed {
-            self.note();
+            self.mark_changed();
         }
     }
 
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_found_and_may_go_back() {
+    fn a_committed_offset_is_stored_and_may_decrease() {
         let offsets = Offsets::default();
         assert_eq!((offsets.get(key(0, 0), "g"), offsets.dirty()), (None, false));
         assert!(offsets.commit(key(0, 0), "g", 7));
@@ -560,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_swallows_commits_until_a_pull_takes_it() {
+    fn commits_are_ignored_until_a_pull_takes_the_reset() {
         let offsets = Offsets::default();
         offsets.commit(key(0, 0), "g", 100);
         offsets.reset(key(0, 0), "g", 40);
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_offsets_go_to_their_owners_and_come_back_whole() {
+    fn offsets_are_imported_by_their_owners_and_exported_unchanged() {
         let topics = topic_table(&[Some("T"), Some("%RETRY%g")]);
         let stored =
             [("T@g", 0, 1), ("T@g", 1, 2), ("T@h", 0, 3), ("%RETRY%g@g", 0, 4), ("gone@g", 0, 5), ("odd", 2, 6)];
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_behind_the_end_go_to_it() {
+    fn offsets_past_the_queue_end_are_lowered_to_it() {
         let offsets = Offsets::default();
         offsets.commit(key(0, 0), "g", 10);
         offsets.commit(key(0, 0), "h", 4);
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_of_a_deleted_topic_do_not_reach_the_next_one_of_that_name() {
+    fn a_recreated_topic_does_not_inherit_offsets() {
         let before = topic_table(&[Some("T"), Some("U")]);
         let offsets = Offsets::default();
         offsets.import(0, 1, &before, [("T@g", 0, 1000), ("U@g", 0, 5), ("ghost@g", 0, 9), ("other@g", 0, 9)]);
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_topics_find_each_other_and_a_group_can_go() {
+    fn offsets_are_listed_by_topic_or_group_and_removed_with_their_group() {
         let topics = topic_table(&[Some("T"), Some("U")]);
         let offsets = Offsets::default();
         offsets.import(0, 1, &topics, [("T@g", 0, 1), ("T@g", 3, 1), ("T@h", 0, 2), ("U@g", 0, 3), ("ghost@g", 0, 9)]);

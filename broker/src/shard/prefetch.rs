@@ -34,7 +34,7 @@ const LOOKUP_STEPS_MAX: u64 = 4;
 const LOOKUPS_MAX: u64 = 32;
 const WAITING_MAX: usize = 16_384;
 /// The delay before each prefetch pass, in which other consumers can add their records.
-const GATHERING: Duration = Duration::from_micros(500);
+const BATCH_DELAY: Duration = Duration::from_micros(500);
 /// How long a consumer waits for a prefetch before it reads the records itself.
 const AWAIT_MAX: Duration = Duration::from_millis(100);
 /// The most reads that a shard submits together. The limit is lower while producers send, because their writes wait
@@ -96,19 +96,19 @@ fn offsets_after(read: Range<u64>, record_bytes: u64) -> Range<u64> {
     from * step..(from + (last - first).min(LOOKUP_STEPS_MAX)) * step
 }
 
-/// Takes the next reads to submit together: at most `width`, with buffers of at most `room` bytes in total. Each of
+/// Takes the next reads to submit together: at most `width`, with buffers of at most `budget` bytes in total. Each of
 /// `groups` is a set of nearby records that one read covers. Also returns the total buffer size.
 fn next_round<'a>(
     groups: &mut Peekable<impl Iterator<Item = &'a [Extent]>>,
     width: usize,
-    room: usize,
+    budget: usize,
 ) -> (Vec<&'a [Extent]>, usize) {
     let buffer_bytes = |group: &[Extent]| {
         let (last, bytes) = group[group.len() - 1];
         ((last.0 - group[0].0.0) as usize + bytes as usize).next_multiple_of(ALIGN)
     };
     let (mut round, mut bytes) = (Vec::new(), 0);
-    while let Some(group) = groups.next_if(|group| round.len() < width && bytes + buffer_bytes(group) <= room) {
+    while let Some(group) = groups.next_if(|group| round.len() < width && bytes + buffer_bytes(group) <= budget) {
         bytes += buffer_bytes(group);
         round.push(group);
     }
@@ -164,8 +164,8 @@ impl Shard {
             return;
         }
         let (was_idle, mut waiting) = (self.prefetch.is_idle(), self.prefetch.waiting.borrow_mut());
-        let room = (WAITING_MAX - waiting.len()).min(self.prefetch_room() / 2 / LISTED_BYTES);
-        let added = records.into_iter().take(room).filter(|record| waiting.insert(*record)).count();
+        let budget = (WAITING_MAX - waiting.len()).min(self.prefetch_budget() / 2 / LISTED_BYTES);
+        let added = records.into_iter().take(budget).filter(|record| waiting.insert(*record)).count();
         drop(waiting);
         self.memory.work.add(added * LISTED_BYTES);
         if was_idle {
@@ -175,20 +175,20 @@ impl Shard {
 
     /// Returns the bytes of memory available for prefetching. It may fill the pool for requests in progress only to a
     /// quarter, so that prefetching alone never causes a request to be refused.
-    fn prefetch_room(&self) -> usize {
+    fn prefetch_budget(&self) -> usize {
         (self.memory.work.limit() / 4).saturating_sub(self.memory.work.used())
     }
 
     async fn run_prefetch(self: Rc<Self>) {
         let Prefetch { waiting, reading, progress, .. } = &self.prefetch;
         while !self.prefetch.is_idle() {
-            sleep(GATHERING).await;
+            sleep(BATCH_DELAY).await;
             let records = Vec::from_iter(waiting.take());
             reading.replace(records.clone().into());
             let mut groups = self.reader.merged(&records).peekable();
             loop {
                 let width = if self.is_log_growing() { READS_BESIDE_WRITES } else { READS_MAX };
-                let (round, bytes) = next_round(&mut groups, width, self.prefetch_room());
+                let (round, bytes) = next_round(&mut groups, width, self.prefetch_budget());
                 if round.is_empty() {
                     break;
                 }
@@ -214,7 +214,7 @@ mod tests {
         let records = Vec::from_iter((0..40).map(|n| (PhyOffset(n * 5000), 100)));
         let mut groups = records.chunks(2).peekable();
         let rounds = [(3, 1 << 20), (8, 20_000), (8, 8191), (64, 1 << 20)]
-            .map(|(width, room)| next_round(&mut groups, width, room));
+            .map(|(width, budget)| next_round(&mut groups, width, budget));
         assert_eq!(rounds.map(|(round, bytes)| (round.len(), bytes >> 10)), [(3, 24), (2, 16), (0, 0), (15, 120)]);
     }
 

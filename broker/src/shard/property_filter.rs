@@ -61,7 +61,7 @@ impl Excluded {
     pub fn has(&self, index: usize) -> bool {
         self.0.get(index).copied().unwrap_or(false)
     }
-    fn note(&mut self, filter: &GroupFilter, index: usize, (stored_ms, map): (i64, &[u8])) {
+    fn check(&mut self, filter: &GroupFilter, index: usize, (stored_ms, map): (i64, &[u8])) {
         if filter.excludes(stored_ms, map) {
             self.0.resize(index + 1, false);
             self.0[index] = true;
@@ -72,7 +72,7 @@ impl Excluded {
 impl Shard {
     /// Returns the group's registered SQL92 filter if its precomputed bitmaps are valid for this pull. The expressions
     /// must be equal, and every shard must already have the filter, which is when `born_time` is set.
-    fn filter_of_bits(&self, ask: &PullAsk) -> Option<Arc<GroupFilter>> {
+    fn bitmap_filter(&self, ask: &PullAsk) -> Option<Arc<GroupFilter>> {
         if !matches!(ask.by_properties, PropertyFilter::Sql(_)) {
             return None;
         }
@@ -86,8 +86,8 @@ impl Shard {
     /// Finds the entries that the filter bitmaps rule out. Returns `None` if a bitmap would have to be read from disk.
     pub(super) fn excluded_hot(&self, ask: &PullAsk, queue: &Queue, entries: &[Entry]) -> Option<Excluded> {
         let mut excluded = Excluded::default();
-        let Some(filter) = self.filter_of_bits(ask) else { return Some(excluded) };
-        let all = queue.cq.units_hot(entries, |index, stored_ms, map| excluded.note(&filter, index, (stored_ms, map)));
+        let Some(filter) = self.bitmap_filter(ask) else { return Some(excluded) };
+        let all = queue.cq.units_hot(entries, |index, stored_ms, map| excluded.check(&filter, index, (stored_ms, map)));
         all.then_some(excluded)
     }
 
@@ -98,9 +98,9 @@ impl Shard {
         entries: &[Entry],
     ) -> Result<Excluded, StoreError> {
         let mut excluded = Excluded::default();
-        if let Some(filter) = self.filter_of_bits(ask) {
-            let note = |index, stored_ms, map: &[u8]| excluded.note(&filter, index, (stored_ms, map));
-            queue.cq.units(entries, note).await?;
+        if let Some(filter) = self.bitmap_filter(ask) {
+            let check = |index, stored_ms, map: &[u8]| excluded.check(&filter, index, (stored_ms, map));
+            queue.cq.units(entries, check).await?;
         }
         Ok(excluded)
     }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_records_properties_decide() {
+    fn an_sql_filter_tests_the_records_properties() {
         let filter = PropertyFilter::Sql(sql("a > 5 AND TAGS = 'x'"));
         assert!(filter.matches(&with(&[("a", "6"), ("TAGS", "x")])));
         assert!(!filter.matches(&with(&[("a", "5"), ("TAGS", "x")])) && !filter.matches(&with(&[])));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retried_message_is_asked_what_its_first_topic_was() {
+    fn a_retried_message_is_tested_with_the_filter_of_its_original_topic() {
         let filtered =
             Subscription { sql: Some(Sql { expression: sql("a > 5"), version: 1 }), ..Subscription::everything() };
         let subscriptions = [("T", filtered), ("U", Subscription::everything())];

@@ -66,14 +66,15 @@ impl Queue {
         QueueId { topic: self.topic.name.clone(), queue: self.key.queue }
     }
 
-    /// What the tier knows of this queue. A row of a deleted topic is hidden at once, although the tier drops it later.
+    /// Returns this queue's row in the tier's manifest. A row of a deleted topic is hidden at once, although the tier
+    /// drops it later.
     pub(crate) fn tier_row(&self) -> Option<Row> {
         let tiering = self.tiering.as_ref().filter(|_| self.compacted().is_none())?;
         let row = tiering.tier.row(&self.topic.name, self.key.queue)?;
         (row.begins >= tiering.generations.borrow().topic(&self.topic.name).phy).then_some(row)
     }
 
-    /// The first offset in the tier, if the tier has messages that the commit log has lost.
+    /// The first offset in the tier, if the tier has messages that have expired from the commit log.
     pub(crate) fn tier_min(&self) -> Option<u64> {
         let local_min = Some(self.cq.min().0).filter(|min| *min > 0)?;
         self.tier_row().filter(|row| !row.is_empty() && row.min < local_min).map(|row| row.min)

@@ -26,7 +26,7 @@ const WRITE_POLL: Duration = Duration::from_millis(1);
 /// The bytes that a log scan reads at once.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// How far the log's files reach, readable on every core. Written by the writer core alone.
+/// How far the commit log is written to its files. Readable on every core. Written by the writer core alone.
 #[derive(Debug)]
 pub(crate) struct OnDisk {
     /// The end offset of the last record on disk. `u64::MAX` without the in-memory ring, where nothing is readable

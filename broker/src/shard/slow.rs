@@ -14,7 +14,7 @@ const REMEMBERED_MIN: Duration = Duration::from_millis(1);
 const WAITS_MAX: usize = 256;
 /// The shortest time between two warnings about slow sends. A stall makes thousands of sends slow at once, all for the
 /// same reason.
-const SENDS_APART: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The kinds of wait that can delay the writer's acknowledgement.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ impl Shard {
     #[cold]
     pub(super) fn log_slow_send(self: &Rc<Self>, peer: SocketAddr, topic: TopicId, since: Instant, acked: Instant) {
         let now = Instant::now();
-        if self.slow.last_send.get().is_some_and(|last| now - last < SENDS_APART) {
+        if self.slow.last_send.get().is_some_and(|last| now - last < WARNING_INTERVAL) {
             return;
         }
         self.slow.last_send.set(Some(now));

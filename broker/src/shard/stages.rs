@@ -46,7 +46,7 @@ impl Default for Stages {
 }
 
 fn empty() -> Vec<Histogram<u32>> {
-    let one = || Histogram::new_with_bounds(100, LONGEST_NS, 2).expect("constant bounds that are right");
+    let one = || Histogram::new_with_bounds(100, LONGEST_NS, 2).expect("the bounds are valid");
     NAMES.iter().map(|_| one()).collect()
 }
 
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_is_told_in_microseconds_and_begun_anew() {
+    fn a_stage_is_formatted_in_microseconds_and_can_be_reset() {
         let stages = Stages::default();
         (1..=1000).for_each(|us| stages.took(Stage::Write, Duration::from_micros(us)));
         stages.took(Stage::Sync, Duration::MAX);

@@ -12,7 +12,7 @@ use uringmq_proto::types::QueueKey;
 pub(crate) struct TopicChangeEffects {
     deleted: bool,
     /// A topic's consume queue type has changed between plain and batch.
-    reformed: bool,
+    type_changed: bool,
 }
 
 fn is_draining(topics: &TopicTable) -> bool {
@@ -28,26 +28,26 @@ impl Shard {
     /// Applies topic changes to this shard's table, where requests see them at once. Pass the result to
     /// [`Shard::follow_topics`] to update the queues.
     pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> TopicChangeEffects {
-        let (mut topics, mut aftermath) = (self.topics.borrow_mut(), TopicChangeEffects::default());
+        let (mut topics, mut effects) = (self.topics.borrow_mut(), TopicChangeEffects::default());
         let topics = Arc::make_mut(&mut topics);
         for change in changes {
             match (topics.change(change), &change.topic) {
-                (_, None) => aftermath.deleted = true,
-                (Some(old), Some(new)) => aftermath.reformed |= old.form() != new.form(),
+                (_, None) => effects.deleted = true,
+                (Some(old), Some(new)) => effects.type_changed |= old.form() != new.form(),
                 (None, Some(_)) => {}
             }
         }
         self.is_draining.set(is_draining(topics));
-        aftermath
+        effects
     }
 
-    pub(crate) fn follow_topics(self: &Rc<Self>, changes: &[TopicChange], aftermath: TopicChangeEffects) {
+    pub(crate) fn follow_topics(self: &Rc<Self>, changes: &[TopicChange], effects: TopicChangeEffects) {
         let topics = self.topics.borrow().clone();
-        let gone = if aftermath.deleted { self.queues.drop_deleted(&topics) } else { Vec::new() };
-        if aftermath.deleted {
+        let gone = if effects.deleted { self.queues.drop_deleted(&topics) } else { Vec::new() };
+        if effects.deleted {
             self.offsets.drop_deleted(&topics);
         }
-        if aftermath.reformed && self.follows() {
+        if effects.type_changed && self.follows() {
             let holding = self.queues.all_holding();
             if self.queues.drop_changed(&topics) {
                 self.dispatch_again();

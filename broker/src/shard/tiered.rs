@@ -8,7 +8,8 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 use uringmq_tier::{Batch, Tier, TierError};
 
-/// A queue remembers this many reads, so that several groups can each continue without a search.
+/// A queue remembers the positions of this many reads from the tier, so that several groups can each continue without a
+/// search.
 const CURSORS_MAX: usize = 8;
 
 impl Shard {
@@ -45,7 +46,8 @@ impl Shard {
         count: usize,
         out: &mut Vec<Entry>,
     ) -> Result<(), StoreError> {
-        // Look before the read: a commit that arrives during it may have the offset.
+        // Read the tier's end first. An upload that is committed during the read may hold the offset `from`, and a
+        // later value would then hide that the read missed it.
         let tier_end = self.tier().map_or(u64::MAX, Tier::committed_end);
         match self.read_tiered(queue, from, count).await? {
             Some(batch) => out.extend(batch.entries.iter().take_while(|entry| entry.base < queue.cq.min().0)),

@@ -164,7 +164,7 @@ impl Counted {
 }
 
 pub(crate) fn no_times() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST_US, 2).expect("constant bounds that are right")
+    Histogram::new_with_bounds(1, LONGEST_US, 2).expect("the bounds are valid")
 }
 
 fn increase(total: &Cell<u64>, by: u64) {

@@ -1,5 +1,5 @@
-//! Charges the consume queue entries and key index items that wait for a flush to the memory for sends. A checkpoint
-//! blocks flushes for as long as its syncs take, so on a saturated disk they would otherwise grow without a limit.
+//! Counts unflushed consume queue entries and key index items against the memory pool for sends. A checkpoint blocks
+//! flushes for as long as its syncs take, so on a saturated disk they would otherwise grow without a limit.
 use crate::shard::Shard;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use uringmq_store::consume_queue::Entry;
 
 /// A queue's buffer doubles as it grows, so up to half of it is empty.
 const ENTRY_BYTES: usize = 2 * size_of::<Entry>();
-/// A flush is due early when this fraction of the memory for sends waits for it.
+/// A flush is due early once unflushed data takes `1 / EARLY_SHARE` of the memory pool for sends.
 const EARLY_SHARE: usize = 16;
 
 pub(crate) struct Unflushed {
@@ -36,7 +36,8 @@ impl Shard {
         self.index.as_ref().map_or(0, |index| index.unwritten_bytes())
     }
 
-    /// Updates the charge. Call after a dispatch or a flush.
+    /// Updates the memory that is charged for unflushed queue entries and index items. Call after a dispatch or a
+    /// flush.
     pub(crate) fn charge_unflushed(&self) {
         let Unflushed { account, entries } = &self.memory.unflushed;
         let (before, now) = (account.own(), entries.get() * ENTRY_BYTES + self.unwritten_index_bytes());
@@ -48,7 +49,8 @@ impl Shard {
         unflushed.is_large(unflushed.entries.get() * ENTRY_BYTES * usize::from(self.shards))
     }
 
-    /// Whether many items wait for the first checkpoint of a new index file, before which they cannot be written.
+    /// Whether so many key index items are unwritten that a checkpoint is due early. Items cannot be written to a new
+    /// index file before that file's first checkpoint.
     pub(crate) fn index_needs_checkpoint(&self) -> bool {
         self.index.as_ref().is_some_and(|index| !index.has_header())
             && self.memory.unflushed.is_large(self.unwritten_index_bytes())

@@ -25,7 +25,7 @@ const FLUSH_ENTRIES: u64 = 200;
 /// All queues are flushed after this long without a checkpoint.
 const FLUSH_ALL_MS: i64 = 60_000;
 /// A queue that is idle for this long releases its file descriptors and memory.
-const REST_MS: i64 = 10_000;
+const IDLE_RELEASE_MS: i64 = 10_000;
 
 /// Runs the shard's periodic work until the broker stops.
 pub async fn tick(shard: Rc<Shard>) {
@@ -54,7 +54,7 @@ pub async fn tick(shard: Rc<Shard>) {
             }
             shard.release_after(flush(&shard, if all { 1 } else { FLUSH_ENTRIES })).await;
         }
-        if now - rested_ms >= REST_MS {
+        if now - rested_ms >= IDLE_RELEASE_MS {
             rested_ms = now;
             shard.queues.all().iter().for_each(|queue| queue.rest());
             reads = shard.reader.rest(reads);

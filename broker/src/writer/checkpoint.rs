@@ -20,7 +20,7 @@ const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Log growth of `CHECKPOINT_BYTES` triggers a checkpoint only if it also amounts to this many bytes per unsynced
 /// consume queue, because writing and syncing one queue file costs as much as a dozen sends.
-const CHECKPOINT_BYTES_A_QUEUE: u64 = 64 * 1024;
+const CHECKPOINT_QUEUE_BYTES: u64 = 64 * 1024;
 
 const CHECKPOINT_MS: i64 = 10_000;
 
@@ -54,7 +54,7 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
         }
         let grown = at.0.saturating_sub(done.0.0);
         let is_urgent = shard.run_on(placement::indexer(shard.shards), flush_index).await == Some(true);
-        if at == done.0 || !(is_urgent || now - done.1 >= CHECKPOINT_MS || checkpoint_pays(&shard, grown).await) {
+        if at == done.0 || !(is_urgent || now - done.1 >= CHECKPOINT_MS || is_due_by_size(&shard, grown).await) {
             continue;
         }
         done = (at, now);
@@ -76,13 +76,13 @@ async fn flush_index(shard: Rc<Shard>) -> bool {
 }
 
 /// Whether a checkpoint is due for a log that has grown by `grown` bytes since the last one.
-async fn checkpoint_pays(shard: &Rc<Shard>, grown: u64) -> bool {
+async fn is_due_by_size(shard: &Rc<Shard>, grown: u64) -> bool {
     // Estimate the number of dirty queues by sampling one shard.
     let serving = placement::serving(shard.shards);
     let count = |sample: Rc<Shard>| async move { sample.queues.all().iter().filter(|queue| queue.cq.dirty()).count() };
     let queues = async { (shard.run_on(serving.start, count).await.unwrap_or(0) * serving.len()) as u64 };
     grown >= shard.config().segment_bytes
-        || (grown >= CHECKPOINT_BYTES && grown >= queues.await * CHECKPOINT_BYTES_A_QUEUE)
+        || (grown >= CHECKPOINT_BYTES && grown >= queues.await * CHECKPOINT_QUEUE_BYTES)
 }
 
 /// Writes a checkpoint that covers what all shards have synced, and never more than the durable part of the commit log.

@@ -1,7 +1,7 @@
 //! Completes a batch once it would survive a crash of the process: passes it to replication, makes it visible to
 //! consumers, and acknowledges it.
 use super::marks;
-use super::{PendingBatch, Writer, tell_all};
+use super::{PendingBatch, Writer, notify_all};
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::Msg;
@@ -30,7 +30,7 @@ pub(super) fn announce(shard: &Shard, mut waiting: PendingBatch, written: Writte
     // needs the batch's buffers, since the record may not be in the log files yet.
     marks::advance_written(&shard.marks, written.to);
     marks::advance_readable(&shard.marks, written.to);
-    tell_all(shard, waiting.committed(shard, written.from, written.to));
+    notify_all(shard, waiting.committed(shard, written.from, written.to));
     waiting.acknowledge(shard, OpKind::Acked, None, |run| slaves.is_none() || !run.wait_durable);
     if slaves.is_some() {
         waiting.acknowledge(shard, OpKind::Acked, slaves, |run| run.wait_durable);
@@ -67,7 +67,7 @@ impl Unsynced {
         }
         marks::advance_readable(&shard.marks, to);
         let slaves = shard.config.borrow().awaits_slaves(shard.marks.in_sync()).then_some(to);
-        tell_all(shard, committed);
+        notify_all(shard, committed);
         waiting.acknowledge(shard, kind, slaves, |run| run.wait_durable);
     }
 }

@@ -9,7 +9,7 @@ use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::mesh::Msg;
 use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
-use crate::writer::{Writer, await_checkpoint, sync, tell_all};
+use crate::writer::{Writer, await_checkpoint, sync, notify_all};
 use smallvec::smallvec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -72,7 +72,7 @@ impl Copier {
         let to = match self.keep_in_ring(shard, &piece).await? {
             Some(to) => to,
             None => {
-                let mut log = self.log.take().expect("it was there, and this task has the turn");
+                let mut log = self.log.take().expect("the log is open and this task has the lock");
                 let written = write(shard, &mut log, &piece).await;
                 self.log.replace(Some(log));
                 written?
@@ -90,7 +90,7 @@ impl Copier {
             return Ok(None);
         }
         let mut log = self.log.borrow_mut();
-        let log = log.as_mut().expect("it was there, and this task has the turn");
+        let log = log.as_mut().expect("the log is open and this task has the lock");
         log.place_copy(piece.at, &piece.bytes)?;
         Ok(Some(behind.keep(log).map_or(piece.at, |kept| kept.to)))
     }
@@ -127,7 +127,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
         writer.unconfirmed.release(shard, bound(shard));
     } else {
         marks::advance_readable(marks, to);
-        tell_all(shard, committed);
+        notify_all(shard, committed);
     }
     await_checkpoint(shard, writer).await;
     Ok(())
@@ -140,7 +140,7 @@ pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffs
     let job = move |shard: Rc<Shard>| {
         spawn_local(async move {
             let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
-            let copier = copier.expect("pieces go to a slave's writer");
+            let copier = copier.expect("chunks are sent only to a slave's writer");
             // Sending fails only if the replication connection has already closed.
             let _ = done.send(copier.append(&shard, piece).await);
         })

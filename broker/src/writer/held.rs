@@ -19,7 +19,7 @@ use uringmq_runtime::sleep;
 
 /// The longest sleep of the timeout task. The first deadline can become earlier meanwhile, if `slaveTimeout` is
 /// lowered.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The `(token, result)` pairs of appends, indexed by the requesting shard.
 pub type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
@@ -40,10 +40,10 @@ pub struct HeldAcks {
 }
 
 impl HeldAcks {
-    /// Holds `acks` until the log is replicated up to the offset `end`, or at most for `patience`.
-    pub fn hold(&self, end: u64, acks: Acks, patience: Duration) {
+    /// Holds `acks` until the log is replicated up to the offset `end`, or at most for `timeout`.
+    pub fn hold(&self, end: u64, acks: Acks, timeout: Duration) {
         let (mut batches, since) = (self.batches.borrow_mut(), Instant::now());
-        let until = since + patience;
+        let until = since + timeout;
         // Batches are released in order, so a lowered `slaveTimeout` must also apply to batches that are already
         // waiting.
         batches.iter_mut().rev().take_while(|batch| batch.until > until).for_each(|batch| batch.until = until);
@@ -57,7 +57,7 @@ impl HeldAcks {
         let (mut due, mut late): (Acks, _) = (vec![Vec::new(); shards], 0);
         let mut batches = self.batches.borrow_mut();
         while batches.front().is_some_and(|b| b.end <= mark || b.until <= now) {
-            let batch = batches.pop_front().expect("looked at just now");
+            let batch = batches.pop_front().expect("checked above");
             let in_time = batch.end <= mark;
             for (all, acks) in due.iter_mut().zip(batch.acks) {
                 late += if in_time { 0 } else { acks.len() };
@@ -113,7 +113,7 @@ pub async fn expire(shard: Rc<Shard>) {
     while !shard.gate.is_closed() {
         match held.next_deadline() {
             Some(until) => {
-                sleep(until.saturating_duration_since(Instant::now()).min(LOOK_AGAIN)).await;
+                sleep(until.saturating_duration_since(Instant::now()).min(SLEEP_MAX)).await;
                 held.release(&shard);
             }
             None => future::or(held.filled.wait(), shard.gate.closed()).await,
@@ -132,16 +132,16 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_leaves_when_slaves_have_it_or_when_it_waited_too_long() {
+    fn a_batch_is_released_once_replicated_or_timed_out() {
         let held = HeldAcks::default();
-        let patience = Duration::from_secs(3);
-        held.hold(100, vec![vec![ack(1)], vec![]], patience);
-        held.hold(200, vec![vec![ack(2)], vec![ack(3)]], patience);
-        held.hold(300, vec![vec![], vec![(4, Err(Refusal::DiskFull)), ack(5)]], patience);
+        let timeout = Duration::from_secs(3);
+        held.hold(100, vec![vec![ack(1)], vec![]], timeout);
+        held.hold(200, vec![vec![ack(2)], vec![ack(3)]], timeout);
+        held.hold(300, vec![vec![], vec![(4, Err(Refusal::DiskFull)), ack(5)]], timeout);
         let now = Instant::now();
         assert_eq!(held.take_due(99, now, 2), (vec![vec![], vec![]], 0));
         assert_eq!(held.take_due(250, now, 2), (vec![vec![ack(1), ack(2)], vec![ack(3)]], 0));
-        let (due, late) = held.take_due(250, now + 2 * patience, 2);
+        let (due, late) = held.take_due(250, now + 2 * timeout, 2);
         assert_eq!(late, 2);
         assert!(matches!(due[1][..], [(4, Err(Refusal::DiskFull)), (5, Ok(Receipt { replicated: false, .. }))]));
         assert_eq!(held.next_deadline(), None);

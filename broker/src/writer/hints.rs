@@ -26,13 +26,13 @@ struct Unseen {
 pub(super) struct Hints {
     shards: RefCell<Vec<Unseen>>,
     /// The commit log offset at which the last announced batch ended.
-    told_to: Cell<u64>,
+    announced_to: Cell<u64>,
     /// The record bytes announced since the last charge.
     uncharged_bytes: Cell<usize>,
 }
 
 impl Hints {
-    pub(super) fn tell_all(&self, shard: &Shard, mut committed: Committed) {
+    pub(super) fn notify_all(&self, shard: &Shard, mut committed: Committed) {
         committed.group_by_owner(shard.shards);
         let to = committed.to;
         self.push(shard, Arc::new(committed));
@@ -47,7 +47,7 @@ impl Hints {
         shards.resize(shard.shards.into(), Unseen::default());
         // If this batch does not start where the previous one ended, wake every shard, because each must read the
         // missing range from the commit log.
-        let follows = self.told_to.replace(hint.to.0) == hint.from.0;
+        let follows = self.announced_to.replace(hint.to.0) == hint.from.0;
         let is_short = is_memory_short(&shard.appends.memory);
         let charge = self.charge(&shard.appends.memory, &hint);
         for (owner, unseen) in (0..).zip(shards.iter_mut()) {
@@ -90,13 +90,15 @@ fn wake(mesh: &Mesh, is_short: bool, to: ShardId, hint: &Arc<Committed>, charge:
     }
 }
 
-/// Whether refusing sends has failed to limit their memory. A slave's copies and the broker's own appends are never
-/// refused. Ask before a batch is charged, so that the shard that is behind keeps the charge that crosses the limit.
+/// Whether the memory pool for sends is at 150% of its limit or more. Refusing sends cannot prevent that, because
+/// replicated data and the broker's own appends are never refused. Call this before a batch is charged, so that the
+/// shard that is behind keeps the charge that crosses the limit.
 fn is_memory_short(sends: &Account) -> bool {
     !sends.is_below(6)
 }
 
-/// Whether shard `to` may be sent another hint. If memory `is_short`, its channel counts as backlog too.
+/// Whether shard `to` may be sent another hint. If memory is short (`is_short`), the messages in that shard's inbox
+/// count as backlog, in addition to the writer's outbox.
 fn takes_hints(mesh: &Mesh, is_short: bool, to: ShardId) -> bool {
     let backlog = if is_short { mesh.unread(to) } else { mesh.backlog(to) };
     backlog < BACKLOG_MAX

@@ -33,7 +33,7 @@ pub(super) struct WriteBehind {
     since: Cell<Option<Instant>>,
     /// A task is waiting for the next disk write, so that write starts at once instead of waiting for more records.
     awaited: Cell<bool>,
-    bell: Event,
+    wake: Event,
     /// Counts completed writes, including failed ones.
     writes: Progress,
 }
@@ -41,7 +41,7 @@ pub(super) struct WriteBehind {
 impl WriteBehind {
     pub(super) fn start(shard: &Rc<Shard>, log: SharedLog) -> &WriteBehind {
         let (since, awaited) = Default::default();
-        let new = WriteBehind { log, since, awaited, bell: Event::default(), writes: Progress::default() };
+        let new = WriteBehind { log, since, awaited, wake: Event::default(), writes: Progress::default() };
         let behind = shard.get::<Writer>().behind.get_or_init(|| new);
         let shard = shard.clone();
         spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await }).detach();
@@ -49,7 +49,7 @@ impl WriteBehind {
     }
 
     fn with_log<T>(&self, job: impl FnOnce(&mut Log) -> T) -> T {
-        job(self.log.borrow_mut().as_mut().expect("only taken out while the ring has nothing"))
+        job(self.log.borrow_mut().as_mut().expect("the log is taken only while the ring is empty"))
     }
 
     fn unwritten(&self) -> u64 {
@@ -64,7 +64,7 @@ impl WriteBehind {
             self.since.set(Some(Instant::now()));
         }
         if is_first || log.unwritten() >= PIECE_BYTES {
-            self.bell.set();
+            self.wake.set();
         }
         Some(kept)
     }
@@ -89,12 +89,12 @@ impl WriteBehind {
         let since = loop {
             match self.since.get() {
                 Some(since) => break since,
-                None => self.bell.wait().await,
+                None => self.wake.wait().await,
             }
         };
         let enough = async {
             while !self.awaited.get() && self.unwritten() < PIECE_BYTES {
-                self.bell.wait().await;
+                self.wake.wait().await;
             }
         };
         future::or(enough, sleep(LINGER.saturating_sub(since.elapsed()))).await;
@@ -123,7 +123,7 @@ impl WriteBehind {
             return Err(StoreError::Poisoned { op, at });
         }
         self.awaited.set(true);
-        self.bell.set();
+        self.wake.set();
         self.writes.changed().await;
         Ok(())
     }
@@ -153,7 +153,7 @@ impl WriteBehind {
     pub(super) async fn close(&self, shard: &Rc<Shard>) {
         let removed = async {
             sync(shard).await?;
-            let ring = self.with_log(Log::detach_ring).expect("all of it was synced");
+            let ring = self.with_log(Log::detach_ring).expect("the ring was synced");
             ring.remove(&shard.io, &shard.config().store_root).await
         };
         if let Err(e) = removed.await {

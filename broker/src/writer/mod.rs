@@ -51,7 +51,7 @@ use uringmq_store::io::glommio::{OpKind, OpLog};
 /// searches back only 10 segments and then starts there, which would leave gaps in the consume queues.
 const UNCOVERED_SEGMENTS_MAX: u64 = 5;
 /// The longest time that a batch waits for a lagging checkpoint.
-const UNCOVERED_HOLD: Duration = Duration::from_secs(1);
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 
 /// The task that prepares segments is woken each time the log grows by this many bytes.
 const KEEPER_STEP_BYTES: u64 = 64 * 1024;
@@ -125,10 +125,10 @@ impl Writer {
     /// Queues a group of records that one shard submitted for writing. Returns the time since the submission.
     pub fn take(&self, mut group: Box<AppendGroup>) -> Duration {
         group.stamps.taken = Instant::now();
-        let way = group.stamps.taken - group.stamps.pushed;
+        let transit = group.stamps.taken - group.stamps.pushed;
         self.inbox.borrow_mut().push_back(group);
         self.ready.set();
-        way
+        transit
     }
     /// Wakes the segment preparation and sync tasks as needed, after the log has grown from `from` to `to`.
     fn grown(&self, shard: &Shard, from: PhyOffset, to: PhyOffset) {
@@ -250,7 +250,7 @@ impl PendingBatch {
             match outcome {
                 Ok(p) => {
                     for (key, at) in &group.lights[late.first_light as usize..][..late.light_count as usize] {
-                        assert_eq!(log.take_offsets(*key, 1), at.0, "as its record says");
+                        assert_eq!(log.take_offsets(*key, 1), at.0, "light queue offset differs from the record");
                     }
                     let receipt = Receipt {
                         phy: p.phy,
@@ -444,7 +444,7 @@ pub async fn refuse_appends(shard: Rc<Shard>) {
         waiting.answer(&shard, None, |_| false);
         writer.ready.wait().await;
     }
-    writer.copier.as_ref().expect("a slave's writer has one").finish(&shard).await;
+    writer.copier.as_ref().expect("a slave has a copier").finish(&shard).await;
     writer.stopped.set();
 }
 
@@ -455,7 +455,7 @@ fn checkpoint_lags(shard: &Shard) -> bool {
     segments(&shard.marks.written) > segments(&shard.marks.checkpointed) + UNCOVERED_SEGMENTS_MAX
 }
 
-/// Waits for a lagging checkpoint to catch up, at most for `UNCOVERED_HOLD`. A checkpoint that fails, or that a slow
+/// Waits for a lagging checkpoint to catch up, at most for `CHECKPOINT_WAIT`. A checkpoint that fails, or that a slow
 /// shard holds back, must not stop writes.
 async fn await_checkpoint(shard: &Shard, writer: &Writer) {
     if !checkpoint_lags(shard) {
@@ -466,12 +466,12 @@ async fn await_checkpoint(shard: &Shard, writer: &Writer) {
             writer.checkpoint_tried.wait().await;
         }
     };
-    future::or(covered, sleep(UNCOVERED_HOLD)).await;
+    future::or(covered, sleep(CHECKPOINT_WAIT)).await;
 }
 
 /// Announces a batch to all shards. A shard that misses the announcement reads the batch from the log.
-fn tell_all(shard: &Shard, committed: Committed) {
-    shard.get::<Writer>().hints.tell_all(shard, committed);
+fn notify_all(shard: &Shard, committed: Committed) {
+    shard.get::<Writer>().hints.notify_all(shard, committed);
 }
 
 /// Syncs everything that was acknowledged before the call. May be called on any shard.
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_whole_at_a_place_is_told() {
+    fn end_of_run_finds_the_last_complete_append_before_an_offset() {
         let waiting = waiting();
         assert_eq!(waiting.bytes(), 60);
         let ends = [1019, 1020, 1059, 1060, 2000].map(|to| waiting.end_of_run(PhyOffset(to)).map(|end| end.0));
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_behind_a_place_leave_with_all_that_is_theirs() {
+    fn split_off_moves_later_appends_with_their_records_hashes_and_light_queues() {
         let mut kept = waiting();
         let rest = kept.split_off(PhyOffset(1020));
         let tokens = |waiting: &PendingBatch| -> Vec<(u32, u64)> {

@@ -27,16 +27,16 @@ use uringmq_store::io::glommio::OpKind;
 
 /// The maximum number of concurrent writes. With two, the disk stays busy while this core handles the completion of the
 /// first.
-const FLIGHTS_MAX: usize = 2;
+const WRITES_MAX: usize = 2;
 /// The maximum number of concurrent writes when batches are full and so gain nothing by waiting. A disk with 2 ms
 /// latency needs this many to reach 4 GB/s.
-const FULL_FLIGHTS_MAX: usize = 16;
+const FULL_WRITES_MAX: usize = 16;
 /// The smallest batch that is written while another write or sync is in flight. A smaller batch waits and merges with
 /// later arrivals, because each write costs about 40 us of CPU time.
 const CONCURRENT_WRITE_BYTES_MIN: usize = 192 * 1024;
 /// Replaces `CONCURRENT_WRITE_BYTES_MIN` under `SYNC_FLUSH`. It is lower because the I/O in flight includes a sync, so
 /// a batch that is held back waits longer.
-const BESIDE_SYNCED_BYTES_MIN: usize = 64 * 1024;
+const SYNC_FLUSH_BYTES_MIN: usize = 64 * 1024;
 
 type Running<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -144,11 +144,11 @@ impl Pipeline {
             return false;
         }
         let is_large =
-            self.filling.bytes() >= if self.sync_flush { BESIDE_SYNCED_BYTES_MIN } else { CONCURRENT_WRITE_BYTES_MIN };
+            self.filling.bytes() >= if self.sync_flush { SYNC_FLUSH_BYTES_MIN } else { CONCURRENT_WRITE_BYTES_MIN };
         let under_way = self.flights.len();
         let beside = under_way > 0 || self.sync.is_some();
         let is_full = !writer.inbox.borrow().is_empty();
-        if under_way >= if is_full { FULL_FLIGHTS_MAX } else { FLIGHTS_MAX } || (beside && !is_large && !is_full) {
+        if under_way >= if is_full { FULL_WRITES_MAX } else { WRITES_MAX } || (beside && !is_large && !is_full) {
             return false;
         }
         // Under load, write only whole disk blocks. The next write then shares no block with this one, and can run
@@ -212,7 +212,7 @@ impl Pipeline {
             settled = true;
         }
         while let Some(landed) = self.flights.front_mut().and_then(|flight| flight.landed.take()) {
-            let mut flight = self.flights.pop_front().expect("looked at just now");
+            let mut flight = self.flights.pop_front().expect("checked above");
             match self.log.land(landed) {
                 Ok(written) => {
                     let stage = if flight.synced { Stage::Sync } else { Stage::Write };
@@ -285,7 +285,7 @@ impl Pipeline {
             }
         };
         while self.unsynced.front().is_some_and(|unsynced| unsynced.written.to <= durable) {
-            let unsynced = self.unsynced.pop_front().expect("looked at just now");
+            let unsynced = self.unsynced.pop_front().expect("checked above");
             shard.waited_for_disk(Stage::Sync, unsynced.since);
             unsynced.commit(&shard, OpKind::AckedDurable);
         }

@@ -9,7 +9,7 @@ use super::marks;
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::Msg;
-use crate::writer::tell_all;
+use crate::writer::notify_all;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use uringmq_proto::types::PhyOffset;
 /// The maximum total size of the held batches whose contents stay in memory.
 const BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of batch boundaries that are remembered. Further batches are merged.
-const BORDERS_MAX: usize = 4096;
+const BATCHES_MAX: usize = 4096;
 
 struct Held {
     to: u64,
@@ -58,31 +58,31 @@ impl Unconfirmed {
         let (to, bytes) = (committed.to.0, committed.to.0 - committed.from.0);
         let mut held = self.held.borrow_mut();
         assert!(held.back().is_none_or(|last| last.to <= committed.from.0), "batches are held in log order");
-        let room = self.bytes.get() + bytes <= BYTES_MAX && held.len() < BORDERS_MAX;
-        if held.len() >= BORDERS_MAX
+        let fits = self.bytes.get() + bytes <= BYTES_MAX && held.len() < BATCHES_MAX;
+        if held.len() >= BATCHES_MAX
             && let Some(last) = held.back_mut().filter(|last| last.committed.is_none())
         {
             last.to = to;
             return;
         }
-        if room {
+        if fits {
             self.bytes.set(self.bytes.get() + bytes);
         }
-        held.push_back(Held { to, committed: room.then_some(committed) });
+        held.push_back(Held { to, committed: fits.then_some(committed) });
     }
 
     /// Makes the batches that end at or before the log offset `bound` visible to consumers.
     pub fn release(&self, shard: &Shard, bound: u64) {
-        let mut is_told = true;
+        let mut is_announced = true;
         while let Some(next) = self.take(bound) {
             marks::advance_readable(&shard.marks, PhyOffset(next.to));
-            is_told = next.committed.is_some();
+            is_announced = next.committed.is_some();
             if let Some(mut committed) = next.committed {
                 committed.since = Instant::now();
-                tell_all(shard, committed);
+                notify_all(shard, committed);
             }
         }
-        if !is_told {
+        if !is_announced {
             shard.mesh.push_all(|| Msg::Run(Box::new(|shard| shard.start_catch_up())));
             shard.mesh.announce(shard.marks.readable().0);
         }
@@ -109,25 +109,25 @@ mod tests {
     }
 
     #[test]
-    fn whole_batches_leave_in_order() {
+    fn whole_batches_are_released_in_order() {
         let held = Unconfirmed::default();
         held.hold(batch(0, 100));
         held.hold(batch(100, 250));
         assert!(held.take(99).is_none());
         assert_eq!(held.take(249).map(|next| next.to), Some(100));
-        assert!(held.take(249).is_none(), "the mark stands inside the second one");
+        assert!(held.take(249).is_none(), "the bound is inside the second batch");
         assert_eq!((held.take(u64::MAX).map(|next| next.to), held.bytes.get()), (Some(250), 0));
     }
 
     #[test]
-    fn what_waits_is_bounded() {
+    fn held_batches_use_bounded_memory() {
         let (held, one) = (Unconfirmed::default(), BYTES_MAX / 8);
         let mut at = 0;
-        for _ in 0..2 * BORDERS_MAX {
+        for _ in 0..2 * BATCHES_MAX {
             held.hold(batch(at, at + one));
             at += one;
         }
-        assert!(held.held.borrow().len() <= BORDERS_MAX + 1 && held.bytes.get() <= BYTES_MAX);
+        assert!(held.held.borrow().len() <= BATCHES_MAX + 1 && held.bytes.get() <= BYTES_MAX);
         let mut last = (0, 0);
         while let Some(next) = held.take(u64::MAX) {
             assert!(next.to > last.0);

@@ -168,13 +168,13 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
         writer(shard).tail_moved.set(); // retry creating the next segment, which may fit now
     }
     let forced = decision.forced && removed > 0;
-    note_space(shard, &policy, space, decision.over && !forced, decision.early);
+    publish_space(shard, &policy, space, decision.over && !forced, decision.early);
     Ok(forced && decision.over)
 }
 
 /// Publishes whether all writes (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any
 /// change.
-fn note_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, early: bool) {
+fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, early: bool) {
     let (used, free, marks) = (space.used_percent(), space.free_bytes, &shard.marks);
     let was_full = marks.disk_full.swap(full as u64, Ordering::Relaxed) != 0;
     if full != was_full {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_whose_flush_is_slow_spends_little_of_its_time_on_that() {
+    fn slow_syncs_take_a_small_share_of_the_disks_time() {
         let all_ms: f64 = under_load(8.0).iter().map(|(took_ms, rest_ms)| took_ms + rest_ms).sum();
         assert!(100.0 * 8.0 / all_ms < 0.3, "{all_ms}");
     }

@@ -33,7 +33,7 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     }
     let next = || service.halves.borrow().next();
     if segment.mode == Mode::Copy && count(next()).await? > 0 {
-        let _turn = service.passing.take().await;
+        let _turn = service.scan_lock.take().await;
         while copy_batch(shard, key, segment.end, tally).await? {}
         // If a transaction ended while its half message was being copied, an op message must list the copy too.
         // Otherwise a restart would take the copy for a pending transaction.

@@ -204,7 +204,7 @@ impl Halves {
     /// Advances the check scan past `offset` and drops its state. That half message and all earlier ones must have been
     /// committed, rolled back, requeued or discarded.
     pub fn pass(&mut self, offset: u64) {
-        debug_assert_ne!(self.state(offset), State::Claimed, "it may be given back");
+        debug_assert_ne!(self.state(offset), State::Claimed, "the scan must not pass a claimed half message");
         self.next = self.next.max(offset + 1);
         if let Some(EndState::Written(op)) = self.ended.remove(&offset)
             && let Some(named) = self.ops.get_mut(&op)
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_is_ended_once() {
+    fn a_half_message_is_ended_once() {
         let mut halves = Halves::starting_at(10, 0);
         assert_eq!(
             (ended(&mut halves, 12), ended(&mut halves, 12), ended(&mut halves, 9)),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn op_messages_are_kept_until_all_they_name_is_passed() {
+    fn op_progress_waits_until_all_listed_half_messages_are_passed() {
         let mut halves = Halves::starting_at(0, 5);
         for offset in [2, 0, 1] {
             ended(&mut halves, offset);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_op_text_is_cut_by_its_length() {
+    fn op_message_bodies_are_split_at_the_size_limit() {
         let mut halves = Halves::default();
         (0..1000).for_each(|offset| assert_eq!(ended(&mut halves, offset), Claim::Open));
         let mut all = Vec::new();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knows_an_older_copy_ends_the_newest() {
+    fn ending_by_an_older_offset_ends_the_newest_copy() {
         let mut halves = Halves::default();
         halves.moved(0, 10);
         halves.pass(0);
@@ -312,12 +312,12 @@ mod tests {
         );
         assert_eq!(halves.take_unwritten(100), [20]);
         halves.pass(20);
-        assert!(halves.newest.is_empty() && halves.older.is_empty(), "nothing is kept of what is over");
+        assert!(halves.newest.is_empty() && halves.older.is_empty(), "a passed half message leaves no state");
         assert_eq!(halves.claim(0), Claim::Past);
     }
 
     #[test]
-    fn an_end_while_it_is_copied_ends_the_copy() {
+    fn ending_during_a_requeue_ends_the_copy() {
         let mut halves = Halves::default();
         halves.claim(0);
         halves.moved(0, 10); // the commit began while the half message was being requeued
@@ -330,18 +330,18 @@ mod tests {
         ended(&mut halves, 0);
         halves.moved(0, 10);
         assert_eq!(halves.state(10), State::Settled);
-        assert_eq!(halves.take_unwritten(100), [0, 10], "an end may stand in the log under either");
+        assert_eq!(halves.take_unwritten(100), [0, 10], "op messages list the original and its copy");
 
         let mut halves = Halves::default();
         halves.claim(0);
         halves.moved(0, 10);
         halves.give_back(0);
         halves.pass(0);
-        assert_eq!((halves.state(10), halves.claim(0)), (State::Open, Claim::Open), "it could not be ended");
+        assert_eq!((halves.state(10), halves.claim(0)), (State::Open, Claim::Open), "the commit or rollback failed");
     }
 
     #[test]
-    fn copies_that_a_crash_left_are_one_half() {
+    fn copies_left_by_a_crash_count_as_one_half_message() {
         let mut halves = Halves::starting_at(3, 0);
         for (first, offset) in [(3, 7), (3, 9), (4, 8)] {
             halves.found_copy(first, offset);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_that_is_put_back_for_ever_costs_no_more_and_more() {
+    fn endless_requeuing_uses_bounded_memory() {
         let mut halves = Halves::default();
         for at in 0..1000 {
             halves.moved(at, at + 1);

@@ -11,9 +11,9 @@ const RESERVED_HOURS_MIN: u32 = 72;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CheckAction {
     /// Stop the scan: this message, and therefore every later one, is too recent to check.
-    Nothing,
+    Wait,
     /// Requeue the message without a check, because the immunity time that its producer set has not elapsed.
-    Time,
+    Immune,
     Check,
     /// Discard the message for the given reason: it is malformed, too old, or has reached the check limit.
     Discard(&'static str),
@@ -38,7 +38,7 @@ impl Policy {
     }
 }
 
-pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> CheckAction {
+pub(super) fn action_for(half: &Record<'_>, now_ms: i64, policy: &Policy) -> CheckAction {
     let property = |name| message::property(half.properties, name);
     if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
         return CheckAction::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
@@ -53,8 +53,8 @@ pub(super) fn need_of(half: &Record<'_>, now_ms: i64, policy: &Policy) -> CheckA
     // A negative age, as after the clock was set back, does not count as young: the message may be older than it seems.
     let young = |limit_ms: i64| (0..=limit_ms).contains(&age_ms);
     match property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => CheckAction::Time,
-        None if young(policy.timeout_ms) => CheckAction::Nothing,
+        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => CheckAction::Immune,
+        None if young(policy.timeout_ms) => CheckAction::Wait,
         _ => CheckAction::Check,
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     const POLICY: Policy = Policy { timeout_ms: 6000, checks_max: 3, reserved_ms: 3_600_000 };
 
     /// The decision at `now_ms` for a half message with these properties and a born time of 1 ms.
-    fn need(now_ms: i64, properties: &[(&str, &str)]) -> CheckAction {
+    fn action(now_ms: i64, properties: &[(&str, &str)]) -> CheckAction {
         let mut text = String::new();
         let given = |name| properties.iter().any(|(known, _)| *known == name);
         let usual = [("REAL_TOPIC", "T"), ("REAL_QID", "0")].into_iter().filter(|(name, _)| !given(*name));
@@ -85,36 +85,36 @@ mod tests {
             message::push_property(&mut text, name, value);
         }
         let bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
-        need_of(&half_in(&bytes).expect("a half"), now_ms, &POLICY)
+        action_for(&half_in(&bytes).expect("a half message"), now_ms, &POLICY)
     }
 
     #[test]
-    fn a_half_is_checked_when_it_is_old_enough() {
+    fn a_half_message_is_checked_when_it_is_old_enough() {
         for (now, want) in [
-            (1, CheckAction::Nothing),
-            (6001, CheckAction::Nothing),
+            (1, CheckAction::Wait),
+            (6001, CheckAction::Wait),
             (6002, CheckAction::Check),
             (0, CheckAction::Check),
         ] {
-            assert_eq!(need(now, &[]), want, "{now}");
+            assert_eq!(action(now, &[]), want, "{now}");
         }
-        assert!(matches!(need(3_600_002, &[]), CheckAction::Discard(_)));
+        assert!(matches!(action(3_600_002, &[]), CheckAction::Discard(_)));
     }
 
     #[test]
     fn immunity_is_counted_in_seconds_and_costs_no_check() {
-        let immune = |seconds, now| need(now, &[(prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]);
+        let immune = |seconds, now| action(now, &[(prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]);
         for (seconds, now, want) in [
-            ("30", 1, CheckAction::Time),
-            ("30", 30_001, CheckAction::Time),
+            ("30", 1, CheckAction::Immune),
+            ("30", 30_001, CheckAction::Immune),
             ("30", 30_002, CheckAction::Check),
             ("0", 2, CheckAction::Check),
-            ("-1", 6001, CheckAction::Time),
+            ("-1", 6001, CheckAction::Immune),
             ("-1", 6002, CheckAction::Check),
-            ("abc", 6001, CheckAction::Time),
+            ("abc", 6001, CheckAction::Immune),
             ("abc", 6002, CheckAction::Check),
             ("-5", 2, CheckAction::Check),
-            ("9223372036854775807", 1_000_000, CheckAction::Time),
+            ("9223372036854775807", 1_000_000, CheckAction::Immune),
         ] {
             assert_eq!(immune(seconds, now), want, "{seconds} s, {now}");
         }
@@ -122,16 +122,16 @@ mod tests {
 
     /// A malformed half message must be discarded, so that it does not block the checks of later ones.
     #[test]
-    fn what_can_never_be_ended_is_set_aside() {
+    fn malformed_or_too_often_checked_half_messages_are_discarded() {
         for odd in [
             [("REAL_TOPIC", ""), ("REAL_QID", "0")],
             [("REAL_TOPIC", "T"), ("REAL_QID", "-1")],
             [("REAL_TOPIC", "T"), ("REAL_QID", "abc")],
         ] {
-            assert!(matches!(need(7000, &odd), CheckAction::Discard(_)), "{odd:?}");
+            assert!(matches!(action(7000, &odd), CheckAction::Discard(_)), "{odd:?}");
         }
         for (times, want) in [("2", true), ("3", false), ("999", false), ("x", true)] {
-            let checked = need(7000, &[(prop::TRANSACTION_CHECK_TIMES, times)]) == CheckAction::Check;
+            let checked = action(7000, &[(prop::TRANSACTION_CHECK_TIMES, times)]) == CheckAction::Check;
             assert_eq!(checked, want, "{times}");
         }
         assert!(half_in(b"").is_none() && half_in(&testing::record("T", "")).is_none());

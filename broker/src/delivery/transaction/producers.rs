@@ -31,13 +31,13 @@ pub(super) fn lacks_producer(shard: &Shard, half: &Record<'_>) -> bool {
 
 /// Sends `CHECK_TRANSACTION_STATE` to one producer of the message's group. The producer replies with an
 /// `END_TRANSACTION` request that names the copy's offsets.
-pub(super) fn ask_producer(shard: &Rc<Shard>, half: &Record<'_>, properties: &str, copy: &Receipt) {
+pub(super) fn send_check(shard: &Rc<Shard>, half: &Record<'_>, properties: &str, copy: &Receipt) {
     let property = |name| message::property(properties, name);
     let service = shard.get::<HalfMessages>();
     let producers = producers_of(shard, half);
-    let turn = service.turn.get();
-    service.turn.set(turn.wrapping_add(1));
-    let Some(conn) = producers.get(turn % producers.len().max(1)) else { return };
+    let round_robin = service.round_robin.get();
+    service.round_robin.set(round_robin.wrapping_add(1));
+    let Some(conn) = producers.get(round_robin % producers.len().max(1)) else { return };
     let Some(body) = check_request_body(shard, half, properties, copy) else { return };
     service.checks.set(service.checks.get() + 1);
     let mut offset_id = String::new();

@@ -27,10 +27,10 @@ use uringmq_store::consume_queue::Entry;
 /// return.
 const JOBS_MAX: usize = 1 << 20;
 /// How often to check for due jobs, and whether this slave is acting as master.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before a failed job or scan is retried.
 const RETRY: Duration = Duration::from_secs(2);
-const SAVE: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One item of the master's pending work. Each `u64` is the message's offset in the timer or half message queue.
 enum Job {
@@ -78,19 +78,19 @@ impl Agenda {
 /// Processes the master's pending work whenever this slave acts as master, until shutdown begins.
 pub(super) async fn run(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
-        shard.sleep(LOOK).await;
+        shard.sleep(POLL_INTERVAL).await;
         let end = shard.marks.readable();
         // The list of pending jobs is valid only while the log is unchanged: new records from a master may end a
         // transaction or acknowledge a message.
-        let lasts = || {
+        let is_valid = || {
             acting(&shard) && shard.config().remote_escape && shard.marks.readable() == end && !shard.doors.is_closed()
         };
-        if !lasts() || shard.run_on_all(move |s| async move { s.dispatch.at() < end }).await.contains(&true) {
+        if !is_valid() || shard.run_on_all(move |s| async move { s.dispatch.at() < end }).await.contains(&true) {
             continue;
         }
         match plan(&shard).await {
-            Ok(agenda) => Term::new(&shard).work(agenda, lasts).await,
-            Err(e) if lasts() => {
+            Ok(agenda) => ActingPeriod::new(&shard).work(agenda, is_valid).await,
+            Err(e) if is_valid() => {
                 warn!(error = %e, "failed to read the master's pending work; retrying");
                 shard.sleep(RETRY).await;
             }
@@ -131,21 +131,21 @@ async fn plan(shard: &Rc<Shard>) -> Result<Agenda, StoreError> {
 }
 
 /// One uninterrupted period in which this slave acts as master.
-struct Term<'s> {
+struct ActingPeriod<'s> {
     shard: &'s Rc<Shard>,
     recalls: RefCell<Recalls>,
     failures: Quiet,
 }
 
-impl<'s> Term<'s> {
+impl<'s> ActingPeriod<'s> {
     fn new(shard: &'s Rc<Shard>) -> Self {
         let recalls = RefCell::new(Recalls::new(shard.config().timer_precision_ms));
-        Term { shard, recalls, failures: Quiet::default() }
+        ActingPeriod { shard, recalls, failures: Quiet::default() }
     }
 
-    async fn work(&self, mut agenda: Agenda, lasts: impl Fn() -> bool) {
+    async fn work(&self, mut agenda: Agenda, is_valid: impl Fn() -> bool) {
         let mut saved = Instant::now();
-        while lasts() {
+        while is_valid() {
             if !agenda.jobs.is_empty() && self.shard.get::<Escape>().done.borrow().is_full() {
                 let (left, limit_bytes) = (agenda.jobs.len(), done::BYTES_MAX);
                 warn!(left, limit_bytes, "hand-over record is full; leaving the remaining work for the master");
@@ -153,9 +153,9 @@ impl<'s> Term<'s> {
             }
             match self.round(&mut agenda).await {
                 true => yield_if_needed().await,
-                false => self.shard.sleep(LOOK).await,
+                false => self.shard.sleep(POLL_INTERVAL).await,
             }
-            if saved.elapsed() >= SAVE {
+            if saved.elapsed() >= SAVE_INTERVAL {
                 hand_over::save(self.shard).await;
                 saved = Instant::now();
             }
@@ -193,7 +193,7 @@ impl<'s> Term<'s> {
 
     /// Runs the job once. Returns false if it must be retried.
     async fn attempt(&self, job: &mut Job) -> bool {
-        let Err(e) = self.carry_out(job).await else {
+        let Err(e) = self.execute(job).await else {
             if let Some(item) = job.item() {
                 self.shard.get::<Escape>().done.borrow_mut().add(item);
                 self.shard.get::<Escape>().file.mark_changed();
@@ -209,7 +209,7 @@ impl<'s> Term<'s> {
         !matches!(job, Job::Recall(_)) && matches!(e, EscapeError::Odd(_) | EscapeError::Store(_))
     }
 
-    async fn carry_out(&self, job: &mut Job) -> Result<(), EscapeError> {
+    async fn execute(&self, job: &mut Job) -> Result<(), EscapeError> {
         let (entry, waits_in, form) = match job {
             Job::Pop(open) => return open.escape(self.shard).await,
             Job::Timer(_, entry) | Job::Recall(entry) => (*entry, names::WHEEL_TIMER_TOPIC, Form::Due),

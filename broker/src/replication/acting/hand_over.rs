@@ -29,10 +29,10 @@ use uringmq_store::StoreError;
 pub const FIELD: &str = "handOver";
 const FILE: &str = "escaped.json";
 /// How long a starting master waits for a NameServer, and then for each slave's report.
-const ASK_MAX: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest wait for in-flight sends to finish, or for written records to become readable.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
-const GLANCE: Duration = Duration::from_millis(10);
+const POLL: Duration = Duration::from_millis(10);
 
 /// Why a hand-over report is not available.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ enum ReportError {
     Connect(#[from] PeerError),
     #[error(transparent)]
     Request(#[from] SyncError),
-    #[error("no response within {ASK_MAX:?}")]
+    #[error("no response within {REPORT_TIMEOUT:?}")]
     Timeout,
     #[error("hand-over report does not identify its commit log: {0}")]
     Malformed(#[source] serde_json::Error),
@@ -98,7 +98,7 @@ impl Report {
             levels.insert(level, offset.min(delay::bounds_of(shard, level as usize).await?.1));
         }
         let report = Report { last: last_anchor(shard).await?, levels, done };
-        Ok(serde_json::to_vec(&report).expect("numbers and texts"))
+        Ok(serde_json::to_vec(&report).expect("serializable"))
     }
 
     /// Whether the log that the report describes equals this broker's log or is a prefix of it.
@@ -115,7 +115,7 @@ impl Report {
 async fn wait_while(most: Duration, waits: impl Fn() -> bool) {
     let begun = Instant::now();
     while waits() && begun.elapsed() < most {
-        sleep(GLANCE).await;
+        sleep(POLL).await;
     }
 }
 
@@ -155,7 +155,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
         done.merge(own.done);
     }
     let slaves = if shard.follows() { BTreeSet::new() } else { slaves(shard).await };
-    let reports = join_all(slaves.iter().map(|addr| ask(shard, addr))).await;
+    let reports = join_all(slaves.iter().map(|addr| fetch_report(shard, addr))).await;
     for (addr, report) in slaves.iter().zip(reports) {
         match report {
             Ok(report) if report.last.is_none() => {}
@@ -183,7 +183,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
 /// Returns the addresses of this master's slaves, merged from all NameServers that respond.
 async fn slaves(shard: &Shard) -> BTreeSet<String> {
     let (config, registration) = (shard.config(), &shard.get::<Control>().registration);
-    wait_while(ASK_MAX, || matches!(registration.up(), (0, 1..))).await;
+    wait_while(REPORT_TIMEOUT, || matches!(registration.up(), (0, 1..))).await;
     let groups = registration.groups(&config.cluster_name, &config.broker_name).await;
     if groups.is_empty() {
         warn!("no NameServer returned the slave list; messages that slaves delivered may be redelivered");
@@ -191,14 +191,14 @@ async fn slaves(shard: &Shard) -> BTreeSet<String> {
     groups.into_iter().flat_map(|group| group.broker_addrs.0).filter(|(id, _)| *id > 0).map(|(_, addr)| addr).collect()
 }
 
-async fn ask(shard: &Shard, addr: &str) -> Result<Report, ReportError> {
+async fn fetch_report(shard: &Shard, addr: &str) -> Result<Report, ReportError> {
     let asked = async {
         let conn = shard.get::<Control>().peers.connect("slave", addr, TIMEOUT).await?;
         let answer = calls::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
         Report::parse(&answer?.body)
     };
     let late = async {
-        shard.sleep(ASK_MAX).await;
+        shard.sleep(REPORT_TIMEOUT).await;
         Err(ReportError::Timeout)
     };
     future::or(asked, late).await

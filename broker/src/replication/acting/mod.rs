@@ -60,11 +60,11 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_acts_when_every_name_server_misses_the_master() {
+    fn the_smallest_broker_id_acts_as_master_if_no_name_server_lists_a_master() {
         assert!(is_smallest(&[group(&[1, 2])], 1));
         assert!(!is_smallest(&[group(&[1, 2])], 2));
         assert!(!is_smallest(&[group(&[0, 1])], 1), "the master is alive");
-        assert!(!is_smallest(&[group(&[1]), group(&[0, 1])], 1), "by one of them it is");
-        assert!(!is_smallest(&[group(&[])], 1) && !is_smallest(&[], 1), "nobody knows");
+        assert!(!is_smallest(&[group(&[1]), group(&[0, 1])], 1), "one NameServer lists the master");
+        assert!(!is_smallest(&[group(&[])], 1) && !is_smallest(&[], 1), "no broker is listed");
     }
 }

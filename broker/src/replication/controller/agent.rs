@@ -29,7 +29,7 @@ use uringmq_proto::headers::controller::*;
 use uringmq_proto::in_sync::{self, Change, Stamp};
 
 /// How often to poll the controller while this broker has no role or its group has no master.
-const LOOK_SOON: Duration = Duration::from_secs(1);
+const FAST_POLL: Duration = Duration::from_secs(1);
 /// How many broker ids to apply for in one poll, when other brokers keep taking them first.
 const ID_TRIES: usize = 5;
 /// How many times a master polls the controller within one lease term.
@@ -51,14 +51,14 @@ enum AskError {
         "the controllers do not know broker id {id}: it was removed, or other controllers assigned it; to join with a new id, stop this \
          broker and delete {path}"
     )]
-    Stranger { id: i64, path: String },
+    UnknownId { id: i64, path: String },
     #[error("{0} broker ids in a row were taken by other brokers")]
     Taken(usize),
     #[error(
         "this broker has just restarted and is still listed as master of its previous epoch {0}; waiting for the controller to time it \
          out and elect a master"
     )]
-    LiesLow(i32),
+    AwaitsNewEpoch(i32),
     #[error("an earlier change got no response and may still be applied as long as the SyncStateSet is unchanged")]
     Unanswered,
 }
@@ -75,8 +75,8 @@ pub enum AgentError {
 }
 
 /// The configured intervals for polling the group and finding the controller leader again, and the master's lease term.
-struct Times {
-    look: Duration,
+struct Intervals {
+    poll: Duration,
     leader: Duration,
     lease: Duration,
 }
@@ -86,7 +86,7 @@ pub struct Agent {
     controllers: Roster,
     transport: Arc<uringmq_security::Transport>,
     files: Files,
-    times: Times,
+    times: Intervals,
     lease: Arc<MasterLease>,
     master: Arc<ArcSwapOption<Master>>,
     resignation: Resignation,
@@ -100,7 +100,7 @@ pub struct Agent {
     /// Set when a SyncStateSet change got no conclusive response: the master epoch and set epoch that the request
     /// carried. The controller may still apply the change until it has newer epochs.
     unanswered: Option<Stamp>,
-    complaint: String,
+    last_error: String,
     orders: flume::Receiver<Order>,
     to_shards: flume::Sender<View>,
 }
@@ -130,19 +130,19 @@ impl Agent {
             if stop.requested() {
                 return Ok(None);
             }
-            match agent.look() {
-                Ok(()) => agent.complaint.clear(),
+            match agent.poll() {
+                Ok(()) => agent.last_error.clear(),
                 Err(AskError::Identity(e)) => return Err(AgentError::Identity(e)),
-                Err(e) => agent.complain(&e),
+                Err(e) => agent.log_failure(&e),
             }
             agent.beat();
             if let Some(role) = agent.id.and_then(|id| agent.view.role_of(id)).filter(|_| !agent.awaits_new_epoch()) {
                 break role;
             }
-            std::thread::sleep(LOOK_SOON.min(agent.times.look));
+            std::thread::sleep(FAST_POLL.min(agent.times.poll));
         };
         agent.own = None;
-        let id = agent.id.expect("who has a role has a number");
+        let id = agent.id.expect("a broker with a role has an id");
         info!(id, ?role, view = ?agent.view, "controller assigned a role");
         let replicas = Replicas {
             id,
@@ -181,8 +181,8 @@ impl Agent {
             controllers,
             transport: config.transport.clone(),
             files: Files::of(&config.store_root),
-            times: Times {
-                look: ms(config.sync_broker_metadata_ms),
+            times: Intervals {
+                poll: ms(config.sync_broker_metadata_ms),
                 leader: ms(config.sync_controller_metadata_ms),
                 lease: ms(config.controller_heartbeat_timeout_ms),
             },
@@ -196,54 +196,54 @@ impl Agent {
             view: View::default(),
             own: None,
             unanswered: None,
-            complaint: String::new(),
+            last_error: String::new(),
             orders,
             to_shards,
         })
     }
 
     /// Logs a failed request. Consecutive repeats of the same error are logged only at debug level.
-    fn complain(&mut self, e: &AskError) {
+    fn log_failure(&mut self, e: &AskError) {
         let text = e.to_string();
-        match text == self.complaint {
+        match text == self.last_error {
             true => debug!(error = text, "controller request failed"),
             false => warn!(error = text, "controller request failed; retrying"),
         }
-        self.complaint = text;
+        self.last_error = text;
     }
 
     fn run(mut self, running: Role, stop: &StopHandle) {
-        self.beats.keep_on(self.id.expect("who runs has a number"));
+        self.beats.start_periodic(self.id.expect("a running agent has an id"));
         let now = Instant::now();
         if running != Role::Slave {
-            self.times.look = self.times.look.min(self.times.lease / RENEWALS);
+            self.times.poll = self.times.poll.min(self.times.lease / RENEWALS);
         }
-        let (mut look, mut leader) = (now + self.times.look, now + self.times.leader);
-        let mut was_unverified = self.beats.say_unverified();
+        let (mut poll, mut leader) = (now + self.times.poll, now + self.times.leader);
+        let mut was_unverified = self.beats.reports_unverified();
         loop {
             let now = Instant::now();
             if now >= leader {
                 self.leader = None;
                 leader = now + self.times.leader;
             }
-            if now >= look {
+            if now >= poll {
                 // Send a heartbeat as soon as this replica's log is verified, which means that it has caught up with a
                 // master after an empty or unclean start. The replica is about to join the SyncStateSet, and cannot
                 // replace its master until the controller knows this.
-                if was_unverified && !self.beats.say_unverified() {
+                if was_unverified && !self.beats.reports_unverified() {
                     was_unverified = false;
                     self.beat();
                 }
                 self.poll_and_publish(&running, stop);
-                look = Instant::now() + if self.view.master.is_none() { LOOK_SOON } else { self.times.look };
+                poll = Instant::now() + if self.view.master.is_none() { FAST_POLL } else { self.times.poll };
             }
-            let wait = look.saturating_duration_since(Instant::now());
+            let wait = poll.saturating_duration_since(Instant::now());
             match self.orders.recv_timeout(wait) {
-                Ok(Order::Look) => look = Instant::now(),
+                Ok(Order::Look) => poll = Instant::now(),
                 Ok(Order::Alter { change, done }) => {
-                    let altered = self.alter_or_look(change);
+                    let altered = self.alter_or_poll(change);
                     // A refusal may mean that another broker is the master, so poll soon.
-                    look = look.min(Instant::now() + LOOK_SOON);
+                    poll = poll.min(Instant::now() + FAST_POLL);
                     let _ = done.send(altered); // the caller may have stopped waiting
                 }
                 Ok(Order::End(done)) => {
@@ -279,11 +279,11 @@ impl Agent {
         if *running != Role::Slave {
             self.resign_if_due(!requests.is_empty());
         }
-        match self.look() {
-            Ok(()) => self.complaint.clear(),
-            Err(e) => return self.complain(&e),
+        match self.poll() {
+            Ok(()) => self.last_error.clear(),
+            Err(e) => return self.log_failure(&e),
         }
-        let id = self.id.expect("who runs has a number");
+        let id = self.id.expect("a running agent has an id");
         match self.view.role_of(id) {
             Some(role) if role != *running => {
                 if !stop.requested() {
@@ -301,24 +301,24 @@ impl Agent {
 
     /// Polls the controller for the group's state. Registers first if necessary, and requests an election if the group
     /// has no master.
-    fn look(&mut self) -> Result<(), AskError> {
+    fn poll(&mut self) -> Result<(), AskError> {
         let asked = Instant::now();
         self.controllers.take_lookup();
         self.beats.send_to(&self.controllers.all());
         let id = match self.id {
             Some(id) => id,
-            None => self.take_id()?,
+            None => self.obtain_id()?,
         };
         self.id = Some(id);
         if self.own.is_some() {
             // Query before registering: the response to a registration depends on whether the controller considers this
             // broker alive.
-            match self.ask_view() {
+            match self.fetch_view() {
                 Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
                 Err(e) => return Err(e),
             }
             if self.awaits_new_epoch() {
-                return Err(AskError::LiesLow(self.view.epoch));
+                return Err(AskError::AwaitsNewEpoch(self.view.epoch));
             }
         }
         if !self.registered {
@@ -326,7 +326,7 @@ impl Agent {
             self.registered = true;
             self.beat(); // the controller elects only live brokers
         } else {
-            self.ask_view()?;
+            self.fetch_view()?;
         }
         if self.view.master.is_none() {
             self.elect(id)?;
@@ -337,7 +337,7 @@ impl Agent {
         Ok(())
     }
 
-    fn take_view(
+    fn apply_view(
         &mut self,
         answer: &OwnedCommand,
         code: i32,
@@ -361,7 +361,7 @@ impl Agent {
         Ok(())
     }
 
-    fn take_id(&mut self) -> Result<i64, AskError> {
+    fn obtain_id(&mut self) -> Result<i64, AskError> {
         let who = self.who.clone();
         if let Some(known) = identity::read(&self.files.kept, &who.cluster, &who.broker)? {
             return Ok(known.id);
@@ -379,7 +379,7 @@ impl Agent {
                 cluster_name: &who.cluster,
                 broker_name: &who.broker,
                 applied_broker_id: asking.id,
-                register_check_code: asking.check_code.as_deref().expect("looked at just now"),
+                register_check_code: asking.check_code.as_deref().expect("checked or set above"),
             };
             let answer = self.ask(request::CONTROLLER_APPLY_BROKER_ID, &header.ext(), &[])?;
             match answer.code {
@@ -422,14 +422,14 @@ impl Agent {
         let code = request::CONTROLLER_REGISTER_BROKER;
         let answer = self.ask(code, &header.ext(), &[])?;
         if answer.code == response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED {
-            return Err(AskError::Stranger { id, path: self.files.kept.display().to_string() });
+            return Err(AskError::UnknownId { id, path: self.files.kept.display().to_string() });
         }
         let answer = expect_ok(code, answer)?;
         let set = set_of(code, &answer)?;
-        self.take_view(&answer, code, set.sync_state_set, None)
+        self.apply_view(&answer, code, set.sync_state_set, None)
     }
 
-    fn ask_view(&mut self) -> Result<(), AskError> {
+    fn fetch_view(&mut self) -> Result<(), AskError> {
         let broker = self.who.broker.clone();
         let code = request::CONTROLLER_GET_REPLICA_INFO;
         let answer = self.ask(code, &GetReplicaInfo { broker_name: &broker }.ext(), &[])?;
@@ -440,7 +440,7 @@ impl Agent {
         }
         let answer = expect_ok(code, answer)?;
         let set = set_of(code, &answer)?;
-        self.take_view(&answer, code, set.sync_state_set, Some(set.sync_state_set_epoch))
+        self.apply_view(&answer, code, set.sync_state_set, Some(set.sync_state_set_epoch))
     }
 
     /// Asks the controller to elect this broker. If another master is alive, adopts the state in the response instead.
@@ -462,7 +462,7 @@ impl Agent {
                     true => Elected::default(),
                     false => fastjson::from_slice(&answer.body).map_err(|e| why(&e))?,
                 };
-                self.take_view(&answer, code, elected.sync_state_set, None)
+                self.apply_view(&answer, code, elected.sync_state_set, None)
             }
             _ => Err(refused(code, answer)),
         }
@@ -471,11 +471,11 @@ impl Agent {
     /// Requests a SyncStateSet change, and returns the group's resulting state. If the request fails, polls the
     /// controller for that state. The controller may still apply a change whose response was lost, so the outcome stays
     /// unknown unless the change was refused or the set that it was based on has been replaced.
-    fn alter_or_look(&mut self, change: Change) -> Result<View, AlterError> {
+    fn alter_or_poll(&mut self, change: Change) -> Result<View, AlterError> {
         let of = change.of;
         if let Err(e) = self.alter(change) {
             info!(error = %e, "failed to alter the SyncStateSet");
-            self.look().map_err(|e| match in_sync::is_settled(self.unanswered, of) {
+            self.poll().map_err(|e| match in_sync::is_settled(self.unanswered, of) {
                 true => AlterError::NotMade(e.to_string()), // the change was refused or never sent
                 false => AlterError::Unknown(e.to_string()),
             })?;
@@ -491,7 +491,7 @@ impl Agent {
     /// stale change.
     fn alter(&mut self, change: Change) -> Result<(), AskError> {
         let broker = self.who.broker.clone();
-        let id = self.id.expect("who runs has a number");
+        let id = self.id.expect("a running agent has an id");
         let header = AlterSyncStateSet {
             broker_name: &broker,
             master_broker_id: id,
@@ -500,17 +500,17 @@ impl Agent {
         };
         let wanted = SyncStateSet { sync_state_set: change.set, sync_state_set_epoch: change.of.set_epoch };
         let code = request::CONTROLLER_ALTER_SYNC_STATE_SET;
-        let mut line = match self.leader.take() {
-            Some(line) => line,
+        let mut conn = match self.leader.take() {
+            Some(conn) => conn,
             None => self.find_leader()?,
         };
-        let answer = line.call(code, &header.ext(), &fastjson::to_vec(&wanted));
-        if !answer.as_ref().is_ok_and(|answer| says_outcome(answer.code)) {
+        let answer = conn.call(code, &header.ext(), &fastjson::to_vec(&wanted));
+        if !answer.as_ref().is_ok_and(|answer| is_conclusive(answer.code)) {
             self.unanswered = self.unanswered.max(Some(change.of));
         }
         let answer = answer?;
         if answer.code != response::CONTROLLER_NOT_LEADER {
-            self.leader = Some(line);
+            self.leader = Some(conn);
         }
         let now = set_of(code, &expect_ok(code, answer)?)?;
         let (set, set_epoch) = (now.sync_state_set, now.sync_state_set_epoch);
@@ -522,15 +522,15 @@ impl Agent {
     /// changed or is unreachable.
     fn ask(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, AskError> {
         for last in [false, true] {
-            let mut line = match self.leader.take() {
-                Some(line) => line,
+            let mut conn = match self.leader.take() {
+                Some(conn) => conn,
                 None => self.find_leader()?,
             };
-            match line.call(code, ext, body) {
+            match conn.call(code, ext, body) {
                 Ok(answer) if answer.code == response::CONTROLLER_NOT_LEADER && !last => {}
                 Ok(answer) => {
                     if answer.code != response::CONTROLLER_NOT_LEADER {
-                        self.leader = Some(line);
+                        self.leader = Some(conn);
                     }
                     if let Some(members) = answer.get(CONTROLLER_MEMBERS) {
                         self.controllers.take_members(members);
@@ -549,11 +549,11 @@ impl Agent {
         let mut why = "controllerAddr has no address".to_owned();
         for at in self.controllers.all() {
             let asked =
-                ControllerConnection::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut line| {
-                    let answer = line.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
-                    Ok((answer, line))
+                ControllerConnection::connect(&self.transport, &at).map_err(CallError::from).and_then(|mut conn| {
+                    let answer = conn.call(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
+                    Ok((answer, conn))
                 });
-            let (answer, line) = match asked {
+            let (answer, conn) = match asked {
                 Ok(asked) => asked,
                 Err(e) => {
                     why = format!("{at}: {e}");
@@ -565,14 +565,14 @@ impl Agent {
                 continue;
             };
             if answer.get("isLeader") == Some("true") {
-                return Ok(line);
+                return Ok(conn);
             }
             match leader
                 .parse::<HostPort>()
                 .map_err(io::Error::other)
                 .and_then(|at| ControllerConnection::connect(&self.transport, &at))
             {
-                Ok(line) => return Ok(line),
+                Ok(conn) => return Ok(conn),
                 Err(e) => why = format!("{leader}: {e}"),
             }
         }
@@ -582,7 +582,7 @@ impl Agent {
 
 /// Whether this response code proves that a SyncStateSet change was applied or finally refused. After any other code
 /// the change may still be applied, for example if the controller lost leadership while processing it.
-fn says_outcome(code: i32) -> bool {
+fn is_conclusive(code: i32) -> bool {
     matches!(
         code,
         response::SUCCESS

@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// connection.
 const OVERLAP: Duration = Duration::from_secs(5);
 /// How long the agent waits for the heartbeat threads to send or to exit.
-const PATIENCE: Duration = Duration::from_secs(1);
+const THREAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The most heartbeat threads kept for addresses that have left the controller list but are still connected.
 const UNLISTED_MAX: usize = 32;
@@ -37,16 +37,16 @@ struct Content {
     priority: i32,
     period: Duration,
     /// This broker's id. Once it is set, the threads send heartbeats periodically.
-    steady: OnceLock<i64>,
+    periodic_id: OnceLock<i64>,
 }
 
 /// A request for one heartbeat with this broker id. Dropping the sender signals that the attempt is over.
-type Ask = (i64, flume::Sender<()>);
+type BeatRequest = (i64, flume::Sender<()>);
 
 /// A handle to one controller's heartbeat thread. Dropping it ends the thread.
 struct Thread {
     at: HostPort,
-    asks: flume::Sender<Ask>,
+    asks: flume::Sender<BeatRequest>,
     /// Whether this address is still in the controller list. If not, the thread keeps its connection but does not
     /// reconnect. The address may be an alias of a current controller, which would treat a closed connection as this
     /// broker's death.
@@ -57,14 +57,14 @@ struct Thread {
 pub struct Heartbeats {
     content: Arc<Content>,
     threads: Vec<Thread>,
-    leave: flume::Sender<(HostPort, TcpStream)>,
+    socket_sender: flume::Sender<(HostPort, TcpStream)>,
     /// Receives each thread's open socket when the thread exits.
     sockets: flume::Receiver<(HostPort, TcpStream)>,
 }
 
 impl Heartbeats {
     /// Starts the heartbeat threads, reusing any sockets inherited across a restart. They send nothing until `once` or
-    /// `keep_on` is called.
+    /// `start_periodic` is called.
     pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>, controllers: &[HostPort]) -> io::Result<Self> {
         let content = Arc::new(Content {
             who,
@@ -73,10 +73,10 @@ impl Heartbeats {
             alive_ms: config.controller_heartbeat_timeout_ms as i64,
             priority: config.election_priority,
             period: Duration::from_millis(config.broker_heartbeat_ms),
-            steady: OnceLock::new(),
+            periodic_id: OnceLock::new(),
         });
-        let (leave, sockets) = flume::unbounded(); // holds at most one socket per thread
-        let mut beats = Heartbeats { content, threads: Vec::new(), leave, sockets };
+        let (socket_sender, sockets) = flume::unbounded(); // holds at most one socket per thread
+        let mut beats = Heartbeats { content, threads: Vec::new(), socket_sender, sockets };
         let mut kept = Kept::take_over().0;
         for at in controllers {
             let stream = kept.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);
@@ -91,10 +91,10 @@ impl Heartbeats {
     fn spawn(&mut self, at: HostPort, stream: Option<TcpStream>, is_listed: bool) -> io::Result<()> {
         let ((asks, asked), is_listed) = (flume::bounded(1), Arc::new(AtomicBool::new(is_listed)));
         let thread = Thread { at: at.clone(), asks, is_listed: is_listed.clone() };
-        let (content, leave) = (self.content.clone(), self.leave.clone());
+        let (content, socket_sender) = (self.content.clone(), self.socket_sender.clone());
         std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
             if let Some(stream) = content.run(&at, stream, &asked, &is_listed) {
-                let _ = leave.send((at, stream)); // fails if the sockets are not wanted for a restart
+                let _ = socket_sender.send((at, stream)); // fails if the sockets are not wanted for a restart
             }
         })?;
         self.threads.push(thread);
@@ -120,29 +120,29 @@ impl Heartbeats {
         }
     }
 
-    /// Sends one heartbeat to each controller. Returns when all attempts are over, or after [`PATIENCE`].
+    /// Sends one heartbeat to each controller. Returns when all attempts are over, or after [`THREAD_WAIT`].
     pub fn once(&self, id: i64) {
         let (tried, all_tried) = flume::bounded(0);
         for thread in &self.threads {
             let _ = thread.asks.try_send((id, tried.clone())); // skips a thread that is busy with earlier heartbeats
         }
         drop(tried);
-        let _ = all_tried.recv_timeout(PATIENCE);
+        let _ = all_tried.recv_timeout(THREAD_WAIT);
     }
 
-    pub(super) fn say_unverified(&self) -> bool {
+    pub(super) fn reports_unverified(&self) -> bool {
         self.content.told.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG
     }
 
     /// Starts sending a heartbeat every `brokerHeartbeatInterval`.
-    pub fn keep_on(&self, id: i64) {
-        self.content.steady.get_or_init(|| id);
+    pub fn start_periodic(&self, id: i64) {
+        self.content.periodic_id.get_or_init(|| id);
     }
 
     /// Stops the threads, and returns the open sockets of those that exit in time.
     pub fn end(self) -> Kept {
-        drop((self.threads, self.leave));
-        let until = Instant::now() + PATIENCE;
+        drop((self.threads, self.socket_sender));
+        let until = Instant::now() + THREAD_WAIT;
         Kept(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())
     }
 }
@@ -153,7 +153,7 @@ impl Content {
         &self,
         at: &HostPort,
         kept: Option<TcpStream>,
-        asks: &flume::Receiver<Ask>,
+        asks: &flume::Receiver<BeatRequest>,
         is_listed: &AtomicBool,
     ) -> Option<TcpStream> {
         // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller
@@ -162,14 +162,14 @@ impl Content {
             None => (kept.map(Stream::plain), None),
             Some(_) => (None, kept),
         };
-        let (mut again, mut first_sent, mut is_first) = (Instant::now(), None, former.is_some());
+        let (mut retry_at, mut first_sent, mut is_first) = (Instant::now(), None, former.is_some());
         loop {
             let (id, _tried) = match asks.recv_timeout(self.period) {
                 Ok((id, tried)) => (Some(id), Some(tried)),
-                Err(RecvTimeoutError::Timeout) => (self.steady.get().copied(), None),
+                Err(RecvTimeoutError::Timeout) => (self.periodic_id.get().copied(), None),
                 Err(RecvTimeoutError::Disconnected) => return stream.map(Stream::into_socket).or(former),
             };
-            let Some(id) = id.filter(|_| Instant::now() >= again) else { continue };
+            let Some(id) = id.filter(|_| Instant::now() >= retry_at) else { continue };
             // The first write to a connection that the controller has closed still succeeds, so check for the close
             // beforehand.
             let open = match stream.take().take_if(Stream::is_open) {
@@ -179,20 +179,20 @@ impl Content {
                 }
                 None => return None,
             };
-            match open.and_then(|open| self.tell(id, open)) {
+            match open.and_then(|open| self.send(id, open)) {
                 Ok(open) => {
                     stream = Some(open);
                     former.take_if(|_| first_sent.get_or_insert_with(Instant::now).elapsed() > OVERLAP);
                 }
                 Err(e) => {
                     debug!(controller = %at, error = %e, "failed to send a heartbeat to the controller");
-                    again = Instant::now() + RETRY;
+                    retry_at = Instant::now() + RETRY;
                 }
             }
         }
     }
 
-    fn tell(&self, id: i64, mut stream: Stream) -> io::Result<Stream> {
+    fn send(&self, id: i64, mut stream: Stream) -> io::Result<Stream> {
         let address = self.who.address.to_string();
         let header = BrokerHeartbeat {
             cluster_name: &self.who.cluster,
@@ -205,6 +205,6 @@ impl Content {
             heartbeat_timeout_ms: Some(self.alive_ms),
             election_priority: Some(self.priority),
         };
-        call::tell(&self.transport, &mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
+        call::oneway(&self.transport, &mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
     }
 }

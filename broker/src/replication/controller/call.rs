@@ -21,7 +21,7 @@ pub fn connect(transport: &Transport, at: &HostPort) -> io::Result<Stream> {
 }
 
 /// Sends a one-way request.
-pub fn tell(transport: &Transport, stream: &mut Stream, code: i32, ext: &[(&str, Value<'_>)]) -> io::Result<()> {
+pub fn oneway(transport: &Transport, stream: &mut Stream, code: i32, ext: &[(&str, Value<'_>)]) -> io::Result<()> {
     let mut frame = Vec::new();
     transport.write_request(&mut frame, (code, 0, true), ext, &[]);
     stream.write_all(&frame)

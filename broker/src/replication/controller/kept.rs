@@ -71,7 +71,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn a_socket_goes_on_under_its_number() {
+    fn a_kept_socket_is_adopted_by_its_descriptor() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let mut ours = TcpStream::connect(("127.0.0.1", port)).unwrap();

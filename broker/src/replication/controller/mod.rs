@@ -69,14 +69,14 @@ impl View {
         Stamp { epoch: self.epoch, set_epoch: self.set_epoch }
     }
 
-    /// Replaces this view with `told` unless that is older, and returns whether it did. Updates take several paths, so
-    /// they can arrive out of order.
+    /// Replaces this view with `told` unless that is older, and returns whether it did. A view can come from a poll or
+    /// from the response to a change, so views can arrive out of order.
     pub fn renew(&mut self, told: View) -> bool {
-        let news = told.stamp() >= self.stamp();
-        if news {
+        let is_current = told.stamp() >= self.stamp();
+        if is_current {
             *self = told;
         }
-        news
+        is_current
     }
 }
 
@@ -172,7 +172,8 @@ impl Replicas {
         }
     }
 
-    /// Asks the agent to poll the controller. A full queue is harmless, because it already holds such requests.
+    /// Asks the agent to poll the controller. If its command queue is full, the request is dropped, which is harmless
+    /// because the queue already holds poll requests.
     pub fn look(&self) {
         let _ = self.orders.try_send(Order::Look);
     }
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_role_is_the_views() {
+    fn the_view_determines_the_role() {
         let master = |id| Some(Master { id, address: "h:1".into() });
         let view = |master| View { master, epoch: 7, ..View::default() };
         assert_eq!(view(None).role_of(1), None);
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_word_of_the_controller_is_passed_over() {
+    fn a_stale_view_from_the_controller_is_ignored() {
         let view = |epoch, set_epoch, set: &[i64]| View {
             master: Some(Master { id: 1, address: "h:1".into() }),
             epoch,

@@ -16,7 +16,7 @@ use uringmq_store::io::Io as _;
 use uringmq_store::{EXTENSION_DIR, StoreError, derived, json_table};
 
 /// The marker file that requests a fresh start. It holds the end offset of the old log.
-const ORDER: &str = "freshStart.json";
+const MARKER: &str = "freshStart.json";
 /// The name prefix of the subdirectory that receives the old segments in each commit log directory. It sorts before
 /// every segment, as Apache's broker requires.
 const PREFIX: &str = "0-set-aside-";
@@ -27,7 +27,7 @@ const DERIVED_FILES: [&str; 5] =
 
 /// Writes the marker file for a log that ends at `end`, and requests a restart. Runs on the replication shard.
 pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
-    let path = table_file::path(&shard.config().store_root, ORDER);
+    let path = table_file::path(&shard.config().store_root, MARKER);
     json_table::save_alone(&shard.io, &path, end.to_string().as_bytes()).await?;
     shard.get::<Replication>().stop.request_again();
     Ok(())
@@ -43,7 +43,7 @@ pub(super) async fn count(shard: &Shard) -> u64 {
 /// metadata stays until the master's replaces it, so access control has no gap.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
-    let (root, order) = (&config.store_root, table_file::path(&config.store_root, ORDER));
+    let (root, order) = (&config.store_root, table_file::path(&config.store_root, MARKER));
     let Some(end) = fs::read_to_string(&order).ok().and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
     let name = format!("{PREFIX}{end}");
     let done = (|| {

@@ -1,4 +1,4 @@
-//! Decides what a part of the log should hold, from its copies. Does no I/O.
+//! Computes the correct contents of a commit log range from the replicas' copies of it. Does no I/O.
 //!
 //! A record's CRC covers only its body. Other damage shows only as a difference between the copies, and the majority
 //! decides it.
@@ -73,8 +73,8 @@ impl Window {
     }
 
     /// Repairs the local copy, starting with the record at log offset `start`.
-    pub fn mend(&mut self, start: u64) -> RepairResult {
-        let ((voted, ties), mut mended) = (self.vote(), RepairResult::default());
+    pub fn repair(&mut self, start: u64) -> RepairResult {
+        let ((voted, ties), mut findings) = (self.vote(), RepairResult::default());
         let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
         let copies = Vec::from_iter([&voted, &self.own].into_iter().chain(&self.others));
         while at < self.own.len() {
@@ -86,13 +86,13 @@ impl Window {
             if record.is_none()
                 && let Some(wants) = copies.iter().filter_map(|copy| self.overhang(copy, at)).min()
             {
-                mended.wants = wants;
+                findings.wants = wants;
                 break;
             }
             let blank =
                 || Some((*copies.iter().find(|copy| self.is_blank(copy, at))?, (self.segment_end - offset) as usize));
             let Some((best, bytes)) = record.or_else(blank) else {
-                mended.unrepaired.push(offset);
+                findings.unrepaired.push(offset);
                 let has_record = |at: &usize| copies.iter().any(|copy| self.record(copy, *at).is_some());
                 at = (at + 1..self.own.len()).find(has_record).unwrap_or(self.own.len());
                 continue;
@@ -104,14 +104,14 @@ impl Window {
             };
             if best[range.clone()] != self.own[range.clone()] {
                 result[range.clone()].copy_from_slice(&best[range]);
-                mended.repaired.push(offset);
+                findings.repaired.push(offset);
             } else if has_tie && self.others.iter().any(disputes) {
-                mended.unrepaired.push(offset);
+                findings.unrepaired.push(offset);
             }
             at += bytes;
         }
         self.own = result;
-        RepairResult { next: self.from + at as u64, ..mended }
+        RepairResult { next: self.from + at as u64, ..findings }
     }
 }
 
@@ -157,11 +157,11 @@ mod tests {
         log
     }
 
-    fn mend(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, RepairResult) {
+    fn repair(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, RepairResult) {
         let mut window =
             Window { from: 0, segment_end: SEGMENT as u64, limit: SEGMENT as u64, own, others: others.to_vec() };
-        let mended = window.mend(0);
-        (window.own, mended)
+        let findings = window.repair(0);
+        (window.own, findings)
     }
 
     #[test]
@@ -173,30 +173,31 @@ mod tests {
                 next: SEGMENT as u64,
                 ..RepairResult::default()
             };
-            assert_eq!(mend(damaged(&[at]), &[damaged(&[(at + 7) % SEGMENT]), damaged(&[])]), (damaged(&[]), repaired));
-            assert_eq!(mend(damaged(&[]), &[damaged(&[at]), damaged(&[])]), (damaged(&[]), untouched));
+            let peers = [damaged(&[(at + 7) % SEGMENT]), damaged(&[])];
+            assert_eq!(repair(damaged(&[at]), &peers), (damaged(&[]), repaired));
+            assert_eq!(repair(damaged(&[]), &[damaged(&[at]), damaged(&[])]), (damaged(&[]), untouched));
         }
     }
 
     #[test]
     fn a_crc_outweighs_the_majority() {
-        assert_eq!(mend(damaged(&[BODY]), &[damaged(&[BODY]), damaged(&[])]).0, damaged(&[]));
-        assert_eq!(mend(damaged(&[]), &[damaged(&[BODY]), damaged(&[BODY])]).0, damaged(&[]));
-        assert_eq!(mend(damaged(&[]), &[segment(b"else"), segment(b"else")]).0, damaged(&[]));
+        assert_eq!(repair(damaged(&[BODY]), &[damaged(&[BODY]), damaged(&[])]).0, damaged(&[]));
+        assert_eq!(repair(damaged(&[]), &[damaged(&[BODY]), damaged(&[BODY])]).0, damaged(&[]));
+        assert_eq!(repair(damaged(&[]), &[segment(b"else"), segment(b"else")]).0, damaged(&[]));
     }
 
     #[test]
-    fn a_tie_and_damage_in_all_copies_are_reported_and_passed() {
-        let (own, mended) = mend(damaged(&[FLAG, RECORD + BODY, 2 * RECORD + BODY]), &[damaged(&[RECORD + BODY])]);
+    fn a_tie_and_damage_in_all_copies_are_reported_and_skipped() {
+        let (own, findings) = repair(damaged(&[FLAG, RECORD + BODY, 2 * RECORD + BODY]), &[damaged(&[RECORD + BODY])]);
         assert_eq!(
-            (own, mended.unrepaired, mended.repaired),
+            (own, findings.unrepaired, findings.repaired),
             (damaged(&[FLAG, RECORD + BODY]), vec![0, 100], vec![200])
         );
     }
 
     #[test]
     fn a_record_beyond_the_window_is_left_for_the_next() {
-        let (_, mended) = mend(damaged(&[])[..150].to_vec(), &[]);
-        assert_eq!(mended, RepairResult { next: 100, wants: RECORD, ..RepairResult::default() });
+        let (_, findings) = repair(damaged(&[])[..150].to_vec(), &[]);
+        assert_eq!(findings, RepairResult { next: 100, wants: RECORD, ..RepairResult::default() });
     }
 }

@@ -19,7 +19,7 @@ use uringmq_store::io::ALIGN;
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
 /// How many bytes of its log a master checks and repairs when replication to a slave hits a damaged record. This is
 /// more than can be in flight between master and slave.
-const FEED_BYTES: u64 = 16 << 20;
+const REPAIR_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) struct Outcome {
     window: Window,
@@ -56,10 +56,10 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
             Window { from, segment_end, limit, own: stored.clone(), others: fetched.into_iter().flatten().collect() };
         let replaced = Vec::from_iter(unreadable.into_iter().filter(|block| replace_block(&mut window, *block)));
         let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));
-        let (mut mended, window) =
-            aside(if is_quick { 0 } else { usize::MAX }, move || (window.mend(at), window)).await;
-        if mended.next == at {
-            bytes = mended.wants;
+        let (mut findings, window) =
+            aside(if is_quick { 0 } else { usize::MAX }, move || (window.repair(at), window)).await;
+        if findings.next == at {
+            bytes = findings.wants;
             continue;
         }
         // Skip a partial last block: the writer owns it, and rewrites it from memory.
@@ -68,13 +68,13 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
             Vec::from_iter(blocks.filter(|((at, new), old)| new != old || replaced.contains(at)).map(|(new, _)| new));
         patcher.write(&changed).await?;
         if changed.is_empty() {
-            mended.repaired.clear();
+            findings.repaired.clear();
         } else {
             shard.run_on_all(|each| async move { each.reader.clear() }).await;
         }
-        mended.repaired.extend(replaced);
-        report(shard, &mended);
-        return Ok(Outcome { window, next: mended.next, is_complete });
+        findings.repaired.extend(replaced);
+        report(shard, &findings);
+        return Ok(Outcome { window, next: findings.next, is_complete });
     }
 }
 
@@ -94,8 +94,8 @@ fn replace_block(window: &mut Window, block: u64) -> bool {
     copy.map(|copy| window.own[range].copy_from_slice(copy)).is_some()
 }
 
-fn report(shard: &Shard, mended: &RepairResult) {
-    let (healing, RepairResult { repaired, unrepaired, .. }) = (Healing::of(shard), mended);
+fn report(shard: &Shard, findings: &RepairResult) {
+    let (healing, RepairResult { repaired, unrepaired, .. }) = (Healing::of(shard), findings);
     healing.repaired.update(|count| count + repaired.len() as u64);
     healing.unrepaired.update(|count| count + unrepaired.len() as u64);
     if let Some(first) = repaired.first() {
@@ -105,7 +105,7 @@ fn report(shard: &Shard, mended: &RepairResult) {
         error!(
             first,
             places = unrepaired.len(),
-            "the commit log is damaged, and the replicas' copies do not settle it"
+            "the commit log is damaged, and the replicas' copies cannot repair it"
         );
     }
 }
@@ -129,10 +129,10 @@ pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Resu
     }
 }
 
-/// Repairs up to `FEED_BYTES` of the master's log, when a slave cannot get past the record at offset `start`.
+/// Repairs up to `REPAIR_BYTES_MAX` of the master's log, when a slave cannot get past the record at offset `start`.
 pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
     let mut at = start;
-    while at < start.saturating_add(FEED_BYTES).min(shard.settled_end().0) {
+    while at < start.saturating_add(REPAIR_BYTES_MAX).min(shard.settled_end().0) {
         match window(&shard, at, WINDOW_BYTES).await {
             Ok(outcome) if outcome.has_copy() => at = outcome.next,
             Ok(_) => return,

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// The longest sleep, which bounds how late a configuration change or a new peer is noticed.
-const LOOK: Duration = Duration::from_secs(10);
+const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// Scrubs the log periodically until shutdown begins.
 pub(crate) async fn run(shard: Rc<Shard>) {
@@ -18,7 +18,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
     while !shard.doors.is_closed() {
         let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
-        shard.sleep(pause.min(LOOK)).await;
+        shard.sleep(pause.min(SLEEP_MAX)).await;
         let is_replicated =
             shard.master_is_there() || shard.marks.slaves.load(std::sync::atomic::Ordering::Relaxed) > 0;
         if since.elapsed() >= pause && is_replicated && pass(&shard).await.is_some() {
@@ -56,7 +56,7 @@ async fn scrub(shard: &Rc<Shard>, range: Range<u64>) -> Option<()> {
             }
         }
         Healing::of(shard).scrubbed_bytes.update(|bytes| bytes + next - at);
-        shard.sleep(Duration::from_secs_f64((next - at) as f64 / rate as f64).min(LOOK)).await;
+        shard.sleep(Duration::from_secs_f64((next - at) as f64 / rate as f64).min(SLEEP_MAX)).await;
     }
     Some(())
 }

@@ -50,27 +50,27 @@ pub(super) struct Polled {
     users: users::Copied,
     /// When all tables were last copied.
     all: Option<Instant>,
-    patience: Patience,
+    backoff: Backoff,
     deletions: Deletions,
 }
 
 /// The timeout for fetching a metadata table, which doubles each time it expires on a connection. With a fixed timeout,
 /// a slow table would never arrive: the master keeps working on the abandoned request, and the retry waits behind it.
 #[derive(Clone, Copy, Default)]
-struct Patience {
+struct Backoff {
     doublings: u32,
 }
 
-impl Patience {
+impl Backoff {
     const DOUBLINGS_MAX: u32 = 3;
 
-    fn note(&mut self, error: &SyncError) {
+    fn record(&mut self, error: &SyncError) {
         if matches!(error, SyncError::Call(CallError::Timeout { .. })) {
             self.doublings = (self.doublings + 1).min(Self::DOUBLINGS_MAX);
         }
     }
 
-    fn stretch(self, timeout: Duration) -> Duration {
+    fn scale(self, timeout: Duration) -> Duration {
         timeout * (1 << self.doublings)
     }
 }
@@ -82,7 +82,7 @@ impl Polled {
     pub(super) async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<(), CopyError> {
         let outcome = copy(shard, conn, self, ticket).await;
         if let Err(CopyError::Master(error)) = &outcome {
-            self.patience.note(error);
+            self.backoff.record(error);
         }
         outcome
     }
@@ -100,14 +100,14 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
     // Record the log's end and the next topic id before querying the master. Its response may not reflect later
     // messages and topics, so deletions must not affect them.
     let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
-    let met = shard.get::<Control>().topics.borrow().next_id();
+    let new_ids = shard.get::<Control>().topics.borrow().next_id();
     seen.users.renew(shard, conn, due).await;
     if due || !seen.unpaged {
         copy_versioned(shard, conn, seen, stored).await?;
     }
     if due {
-        end_orphans(shard, met, stored).await;
-        let timeout = seen.patience.stretch(TIMEOUT);
+        delete_orphans(shard, new_ids, stored).await;
+        let timeout = seen.backoff.scale(TIMEOUT);
         let (mut offsets, mut header) = calls::offsets(conn, timeout).await?;
         if let Some(version) = header.get(generations::FIELD).and_then(|text| text.parse().ok())
             && seen.deletions.copy_generations(shard, conn, version, timeout).await?
@@ -140,7 +140,7 @@ async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
 }
 
 async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, stored: PhyOffset) -> Result<(), SyncError> {
-    let timeout = seen.patience.stretch(TIMEOUT);
+    let timeout = seen.backoff.scale(TIMEOUT);
     if let Some(mut table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged, timeout).await?
     {
         seen.topics = Some(table.versions());
@@ -345,10 +345,10 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
 }
 
 /// Deletes the lite topics whose parent topic appeared in the log but is missing from the master's topic table. This
-/// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `met` and `stored` are
-/// the next topic id and the log's end from before the table was fetched; newer topics and messages are kept.
-async fn end_orphans(shard: &Rc<Shard>, met: TopicId, stored: PhyOffset) {
-    let orphans = shard.get::<Control>().topics.borrow().orphans(met);
+/// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `new_ids` and `stored`
+/// are the next topic id and the log's end from before the table was fetched; newer topics and messages are kept.
+async fn delete_orphans(shard: &Rc<Shard>, new_ids: TopicId, stored: PhyOffset) {
+    let orphans = shard.get::<Control>().topics.borrow().orphans(new_ids);
     if !orphans.is_empty() {
         expiry::end_at_slave(shard, &orphans, |_| Some(stored)).await;
     }
@@ -381,10 +381,10 @@ mod tests {
     #[test]
     fn only_timeouts_lengthen_the_wait_and_at_most_eightfold() {
         let peer = ([127, 0, 0, 1], 1).into();
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         let mut after = |error: SyncError| {
-            patience.note(&error);
-            patience.stretch(TIMEOUT).as_secs()
+            backoff.record(&error);
+            backoff.scale(TIMEOUT).as_secs()
         };
         assert_eq!([CallError::Closed(peer).into(), SyncError::Unsteady(21)].map(&mut after), [30, 30]);
         assert_eq!([(); 4].map(|()| after(CallError::Timeout { peer, ms: 1 }.into())), [60, 120, 240, 240]);

@@ -111,7 +111,7 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
     control::adopt_topics(shard, restored.clone()).await;
     let (generations, names) = (shard.generations.borrow().clone(), restored.keys().map(String::as_str));
-    outdated::note(shard, names.clone(), |name| generations.queue_begins(name)).await?;
+    outdated::save_deletions(shard, names.clone(), |name| generations.queue_begins(name)).await?;
     let ids = ids_of(shard, names);
     let rebuild = move |owner: Rc<Shard>| {
         for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {

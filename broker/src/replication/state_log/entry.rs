@@ -24,7 +24,7 @@ use uringmq_store::dispatch::Dispatch;
 
 /// The value of `prepared_transaction_offset` in every genuine state log record. A client of an Apache master could
 /// send to the state log's topic, but cannot set this field.
-const SEAL: i64 = i64::MIN;
+const AUTHENTIC_MARK: i64 = i64::MIN;
 /// The message flag of a record whose body continues a JSON line from the previous record.
 const CONTINUES: i32 = 1;
 /// The properties of a record that announces a change of users or policies. Their secrets stay out of the log, so a
@@ -153,7 +153,7 @@ impl Lines {
             born_timestamp_ms: shard.now_ms(),
             born_host: shard.store_host,
             reconsume_times: 0,
-            prepared_transaction_offset: SEAL,
+            prepared_transaction_offset: AUTHENTIC_MARK,
             body,
             properties: if self.names_users { USERS_CHANGED } else { "" },
             wait_durable: false,
@@ -183,7 +183,7 @@ impl Decoder {
 
     /// Decodes one state log record, and returns the entries that it completes. An entry can span several records.
     pub async fn decode(&mut self, record: &Record<'_>) -> Vec<Entry> {
-        if record.prepared_transaction_offset != SEAL {
+        if record.prepared_transaction_offset != AUTHENTIC_MARK {
             return Vec::new();
         }
         let text = self.whole_lines(record.flag == CONTINUES, record.body);

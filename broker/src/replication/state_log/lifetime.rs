@@ -82,12 +82,12 @@ async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreErro
         generations::change(shard, move |table| topics.into_iter().for_each(|name| table.end_topic(name, next))).await;
     }
     // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
-    let reform = |owner: Rc<Shard>| async move {
+    let rebuild = |owner: Rc<Shard>| async move {
         if owner.queues.drop_changed(&owner.topics.borrow()) {
             owner.dispatch_again();
         }
     };
-    shard.run_on_all(reform).await;
+    shard.run_on_all(rebuild).await;
     outdated::await_dispatch(shard).await?;
     generations::follow_clock(shard).await;
     if let Some(progress) = progress {

@@ -100,7 +100,7 @@ pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result
 
 async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
     let (file, copy) = (&StateLog::of(shard).file, stored.clone());
-    let text = aside(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("numbers and texts")));
+    let text = aside(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
     file.table.mark_changed();
     file.table.save(shard, FILE, text).await?;
     file.saved.replace(stored);

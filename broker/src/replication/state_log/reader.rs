@@ -76,11 +76,11 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
             }
             _ => break,
         };
-        for (behind, place) in (next + 1..).zip(places) {
+        for (after, place) in (next + 1..).zip(places) {
             let bytes = if place.is_hole() { None } else { shard.stored_record(place.phy, place.bytes).await? };
             match record::parse(&bytes.unwrap_or_default(), false) {
-                Ok(Found::Record(record)) => apply_record(shard, state, &record, behind).await?,
-                _ => skip_to(state, behind),
+                Ok(Found::Record(record)) => apply_record(shard, state, &record, after).await?,
+                _ => skip_to(state, after),
             }
             yield_to_io().await;
         }
@@ -134,7 +134,7 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
         }
         Entry::Progress(progress) => {
             if shard.follows() {
-                show_progress(shard, &progress).await?;
+                copy_progress(shard, &progress).await?;
             }
             state.position.borrow_mut().progress = Some(progress);
         }
@@ -145,7 +145,7 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
 
 /// Copies the master's delay and timer progress into this slave's services. Operators, a slave acting as master and the
 /// Apache-compatible files need it.
-async fn show_progress(shard: &Shard, progress: &Progress) -> Result<(), StoreError> {
+async fn copy_progress(shard: &Shard, progress: &Progress) -> Result<(), StoreError> {
     shard.get::<Delay>().copy_levels(&progress.delays);
     match progress.timers {
         Some(timers) => timer::copy_unsaved(shard, &timers.check()).await,

@@ -33,9 +33,9 @@ pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), S
 /// all the broker's unlogged changes.
 pub(super) async fn end(shard: &Rc<Shard>, is_current: bool) -> Result<(), StoreError> {
     let position = &StateLog::of(shard).position;
-    let undoes = is_current && position.borrow().has_own_changes;
-    remove_unnamed(shard, undoes).await;
-    if undoes {
+    let must_undo = is_current && position.borrow().has_own_changes;
+    remove_missing(shard, must_undo).await;
+    if must_undo {
         deletion::undo(shard).await?;
     }
     let mut position = position.borrow_mut();
@@ -47,24 +47,24 @@ pub(super) async fn end(shard: &Rc<Shard>, is_current: bool) -> Result<(), Store
     Ok(())
 }
 
-async fn remove_unnamed(shard: &Rc<Shard>, undoes: bool) {
+async fn remove_missing(shard: &Rc<Shard>, must_undo: bool) {
     let (control, table) = (shard.get::<Control>(), shard.generations.borrow().clone());
     let was_deleted = |generation| generation != Generation::default();
 
     let mut topics = control.topics.borrow_mut().unlogged.finish();
     topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
     let in_use = with_messages(shard, &topics).await;
-    let gone = topics.extract_if(|name| !in_use.contains(name) && (undoes || was_deleted(table.topic(name))));
+    let gone = topics.extract_if(|name| !in_use.contains(name) && (must_undo || was_deleted(table.topic(name))));
     deletion::unlist(shard, &gone.collect::<Vec<_>>()).await;
 
     let mut groups = control.groups.borrow_mut().unlogged.finish();
-    let gone = groups.extract_if(|name| undoes || was_deleted(table.group(name)));
+    let gone = groups.extract_if(|name| must_undo || was_deleted(table.group(name)));
     control_rows::apply_groups(shard, gone.map(|name| (name, None, Vec::new())));
     outdated::warn_of_kept(topics.iter().chain(&groups));
 
     let kept = Arc::new(topics);
     let is_gone = move |topic: &str, group: &str| {
-        !kept.contains(topic) && (undoes || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
+        !kept.contains(topic) && (must_undo || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
     };
     let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
     control_rows::apply_modes(shard, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));

@@ -48,14 +48,14 @@ impl Offsets {
             tables.progress.swap_remove(&index);
             tables.rows.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
         }
-        self.note();
+        self.mark_changed();
     }
 
     pub(crate) fn remove_topics(&self, topics: &HashSet<TopicId>) {
         let mut tables = self.tables.borrow_mut();
         let has_rows = topics.iter().any(|topic| tables.rows.contains_key(topic));
         if has_rows && tables.remove(|key, _| topics.contains(&key.topic)) {
-            self.note();
+            self.mark_changed();
         }
     }
 }

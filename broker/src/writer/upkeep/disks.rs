@@ -39,7 +39,7 @@ impl Disks {
         }
         let writable = || spaces[..dirs.writable().len()].iter().flatten().copied();
         let Some(roomiest) = policy.roomiest(writable()) else {
-            let source = spaces.swap_remove(0).expect_err("no writable directory has a space");
+            let source = spaces.swap_remove(0).expect_err("statfs failed for every writable directory");
             return Err(StoreError::File { op: "statfs", path: dirs.first().to_owned(), source });
         };
         let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes);

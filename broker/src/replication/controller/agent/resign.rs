@@ -12,7 +12,7 @@ use uringmq_proto::headers::controller::{ElectMaster, RESIGN_IF_ALIVE};
 
 /// How long a disk stall must persist after it is first seen before the master resigns. This avoids a false alarm after
 /// a pause of the whole process, when the disk seems stalled until the writer runs again.
-const SECOND_LOOK: Duration = Duration::from_millis(200);
+const STALL_MIN: Duration = Duration::from_millis(200);
 
 pub(super) struct Resignation {
     /// Requests to resign. The agent drops each inner sender after its attempt, which wakes the requester.
@@ -38,7 +38,7 @@ impl Resignation {
     fn is_disk_stalled(&mut self) -> bool {
         self.stall_seen =
             self.disk.is_stalled(self.stall_limit_ms).then(|| self.stall_seen.unwrap_or_else(Instant::now));
-        self.stall_seen.is_some_and(|first| first.elapsed() >= SECOND_LOOK)
+        self.stall_seen.is_some_and(|first| first.elapsed() >= STALL_MIN)
     }
 }
 
@@ -61,7 +61,7 @@ impl Agent {
         let mut outcome = self.ask_election(own, false);
         // Apache's controller ignores the resignation, but accepts an election that designates another member.
         if matches!(outcome, Err(AskError::Refused { answered: response::CONTROLLER_MASTER_STILL_EXIST, .. })) {
-            self.ask_view()?;
+            self.fetch_view()?;
             let others = Vec::from_iter(self.view.set.iter().copied().filter(|id| *id != own));
             let may_name =
                 self.leads() && others.len() >= self.resignation.replicas_min.load(Ordering::Relaxed) as usize;

@@ -73,7 +73,7 @@ fn agent(at: &impl std::fmt::Display) -> Agent {
 }
 
 /// Builds a controller response that names broker 1 as master, with the given SyncStateSet and epochs.
-fn told(epoch: i32, set: &[i64], set_epoch: i32) -> Response {
+fn replica_info(epoch: i32, set: &[i64], set_epoch: i32) -> Response {
     let set = SyncStateSet { sync_state_set: set.iter().copied().collect(), sync_state_set_epoch: set_epoch };
     let response = Response::ok().with("masterBrokerId", 1).with("masterAddress", "127.0.0.1:1".to_owned());
     response.with("masterEpoch", epoch).body(fastjson::to_vec(&set))
@@ -87,7 +87,7 @@ fn change(set: &[i64], epoch: i32, set_epoch: i32) -> Change {
 fn a_change_is_sent_with_the_epochs_of_the_set_that_it_was_made_from() {
     let (asked, changes) = flume::unbounded();
     let at = controller(Box::new(move |command| match command.code {
-        request::CONTROLLER_GET_REPLICA_INFO => Some(told(7, &[1, 3], 9)),
+        request::CONTROLLER_GET_REPLICA_INFO => Some(replica_info(7, &[1, 3], 9)),
         _ => {
             let set: SyncStateSet = fastjson::from_slice(&command.body).unwrap();
             asked.send((command.get("masterEpoch").map(str::to_owned), set.sync_state_set_epoch)).unwrap();
@@ -95,20 +95,20 @@ fn a_change_is_sent_with_the_epochs_of_the_set_that_it_was_made_from() {
         }
     }));
     let mut agent = agent(&at);
-    agent.look().unwrap();
+    agent.poll().unwrap();
     assert_eq!(agent.view.stamp(), Stamp { epoch: 7, set_epoch: 9 });
-    let now = agent.alter_or_look(change(&[1, 2], 6, 8)).unwrap();
+    let now = agent.alter_or_poll(change(&[1, 2], 6, 8)).unwrap();
     assert_eq!(changes.try_recv().unwrap(), (Some("6".to_owned()), 8));
     assert_eq!((now.set, now.set_epoch), ([1, 3].into(), 9), "as the controller has it");
 }
 
 /// The first change gets no response and is applied only when the second arrives, whose response is lost too.
 #[test]
-fn a_change_without_an_answer_is_open_until_a_newer_set_is_seen() {
+fn an_unanswered_change_has_an_unknown_outcome_until_a_newer_set_is_seen() {
     let (mut changes, mut made) = (0, false);
     let at = controller(Box::new(move |command| match command.code {
-        request::CONTROLLER_GET_REPLICA_INFO if made => Some(told(7, &[1, 2], 10)),
-        request::CONTROLLER_GET_REPLICA_INFO => Some(told(7, &[1], 9)),
+        request::CONTROLLER_GET_REPLICA_INFO if made => Some(replica_info(7, &[1, 2], 10)),
+        request::CONTROLLER_GET_REPLICA_INFO => Some(replica_info(7, &[1], 9)),
         _ => {
             changes += 1;
             made = changes == 2;
@@ -116,16 +116,16 @@ fn a_change_without_an_answer_is_open_until_a_newer_set_is_seen() {
         }
     }));
     let mut agent = agent(&at);
-    agent.look().unwrap();
+    agent.poll().unwrap();
     let wanted = change(&[1, 2], 7, 9);
-    assert!(matches!(agent.alter_or_look(wanted.clone()), Err(AlterError::Unknown(_))), "the look shows the old set");
-    let now = agent.alter_or_look(wanted).unwrap();
+    assert!(matches!(agent.alter_or_poll(wanted.clone()), Err(AlterError::Unknown(_))), "the poll shows the old set");
+    let now = agent.alter_or_poll(wanted).unwrap();
     assert_eq!((now.set, now.set_epoch), ([1, 2].into(), 10));
 }
 
 /// A refused retry does not reveal the outcome of the first attempt.
 #[test]
-fn a_refusal_answers_only_the_change_that_it_answers() {
+fn a_refused_retry_leaves_the_earlier_outcome_unknown() {
     let mut answers = [
         None,
         Some(response::CONTROLLER_BROKER_NOT_ALIVE),
@@ -135,7 +135,7 @@ fn a_refusal_answers_only_the_change_that_it_answers() {
     .into_iter();
     let mut set_epoch = 9;
     let at = controller(Box::new(move |command| match command.code {
-        request::CONTROLLER_GET_REPLICA_INFO => Some(told(7, &[1], set_epoch)),
+        request::CONTROLLER_GET_REPLICA_INFO => Some(replica_info(7, &[1], set_epoch)),
         _ => {
             let answer = answers.next().unwrap().map(|code| Response::err(code, "no"));
             set_epoch = if answers.len() == 2 { 10 } else { set_epoch };
@@ -143,12 +143,12 @@ fn a_refusal_answers_only_the_change_that_it_answers() {
         }
     }));
     let mut agent = agent(&at);
-    agent.look().unwrap();
-    let open = |of: &mut Agent, set_epoch| of.alter_or_look(change(&[1, 2], 7, set_epoch)).is_err();
+    agent.poll().unwrap();
+    let open = |of: &mut Agent, set_epoch| of.alter_or_poll(change(&[1, 2], 7, set_epoch)).is_err();
     assert!(open(&mut agent, 9));
-    assert!(!open(&mut agent, 9), "refused, and by then another set stands");
-    assert!(open(&mut agent, 10), "an answer that says nothing");
-    assert!(open(&mut agent, 10), "the try before may still be made");
+    assert!(!open(&mut agent, 9), "refused, and the set has been replaced");
+    assert!(open(&mut agent, 10), "an inconclusive response");
+    assert!(open(&mut agent, 10), "the previous attempt may still be applied");
 }
 
 #[test]
@@ -158,16 +158,16 @@ fn a_change_that_was_not_sent_is_not_made() {
     let reserved = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let nobody = reserved.local_addr().unwrap().port();
     let mut agent = agent(&HostPort { host: "127.0.0.1".into(), port: nobody });
-    assert!(matches!(agent.alter_or_look(change(&[1, 2], 7, 9)), Err(AlterError::NotMade(_))));
+    assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 9)), Err(AlterError::NotMade(_))));
     agent.unanswered = Some(Stamp { epoch: 7, set_epoch: 9 });
-    assert!(matches!(agent.alter_or_look(change(&[1, 2], 7, 9)), Err(AlterError::Unknown(_))), "one before it was");
-    assert!(matches!(agent.alter_or_look(change(&[1, 2], 7, 10)), Err(AlterError::NotMade(_))));
+    assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 9)), Err(AlterError::Unknown(_))), "an earlier one was");
+    assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 10)), Err(AlterError::NotMade(_))));
 }
 
 /// The controller first lists the restarted broker as master of its old epoch 7. The group then loses its master, and
 /// the broker is elected in a new epoch.
 #[test]
-fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begun() {
+fn a_restarted_master_sends_no_heartbeat_until_a_new_epoch_begins() {
     let (signs, codes) = flume::unbounded();
     let mut looks = 0;
     let at = controller(Box::new(move |command| {
@@ -176,22 +176,22 @@ fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begu
             request::CONTROLLER_GET_REPLICA_INFO => {
                 looks += 1;
                 let nobody = || Response::ok().with("masterEpoch", 8).body(fastjson::to_vec(&SyncStateSet::default()));
-                Some(if looks <= 2 { told(7, &[1, 2], 9) } else { nobody() })
+                Some(if looks <= 2 { replica_info(7, &[1, 2], 9) } else { nobody() })
             }
             request::CONTROLLER_REGISTER_BROKER => Some(Response::ok()),
-            request::CONTROLLER_ELECT_MASTER => Some(told(9, &[1], 10)),
+            request::CONTROLLER_ELECT_MASTER => Some(replica_info(9, &[1], 10)),
             _ => None,
         }
     }));
     let mut agent = agent(&at);
     (agent.own, agent.registered) = (Some(7), false);
     for _ in 0..2 {
-        assert!(matches!(agent.look(), Err(AskError::LiesLow(7))));
+        assert!(matches!(agent.poll(), Err(AskError::AwaitsNewEpoch(7))));
         agent.beat();
         let beats = std::mem::replace(&mut agent.beats, self::agent(&at).beats);
         assert!(beats.end().0.is_empty(), "no heartbeat");
     }
-    agent.look().unwrap();
+    agent.poll().unwrap();
     assert_eq!(agent.view.role_of(1), Some(Role::Master { epoch: 9 }));
     let asked: Vec<i32> = codes.drain().filter(|code| *code != request::BROKER_HEARTBEAT).collect();
     assert_eq!(asked, [1004, 1004, 1004, 1003, 1002]);
@@ -199,7 +199,7 @@ fn who_has_just_started_gives_no_sign_before_another_epoch_than_its_own_has_begu
 
 /// The agent thread does not run in this test, as if it were blocked on an unresponsive controller.
 #[test]
-fn heartbeats_go_on_without_the_agent_and_their_sockets_are_handed_on() {
+fn heartbeats_continue_without_the_agent_and_their_sockets_survive_its_end() {
     let [silent, hearing] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let agent = agent(&format!("{};{}", silent.local_addr().unwrap(), hearing.local_addr().unwrap()));
     agent.beat();
