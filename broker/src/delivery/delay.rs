@@ -50,10 +50,10 @@ const CLOCK_CHECK_MS: i64 = 100;
 /// An empty delay queue is polled at half the level's delay, clamped to this range.
 const IDLE_MS: std::ops::RangeInclusive<i64> = 100..=1000;
 /// How often a slave checks whether it has started acting as master.
-const OFF_DUTY_MS: i64 = 200;
+const ACTING_CHECK_MS: i64 = 200;
 /// Retention turns the delayed messages of an expiring segment into timer messages. To keep the order, their delay
 /// level pauses until these are delivered, and rechecks at this interval.
-const CARRIED_MS: i64 = 5;
+const CARRIED_RECHECK_MS: i64 = 5;
 /// The retry backoff. It doubles from the start of this range to its end.
 const RETRY_MS: std::ops::RangeInclusive<u64> = 100..=10_000;
 
@@ -315,11 +315,11 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
         }
         if !escape::on_duty(&level.shard) {
             ahead.clear(); // the master may advance the level's offset meanwhile
-            level.sleep(OFF_DUTY_MS).await;
+            level.sleep(ACTING_CHECK_MS).await;
             continue;
         }
         if ahead.is_empty() {
-            match level.look().await {
+            match level.read_entries().await {
                 Ok(entries) => {
                     retry_ms = *RETRY_MS.start();
                     ahead.extend(entries);
@@ -344,7 +344,7 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
             _ if delay.carrying.get() == Some(number)
                 || (follows_timers && timer::carry::may_be_overtaken(&level.shard, ahead[0].tags_code.min(now_ms))) =>
             {
-                level.sleep(CARRIED_MS).await;
+                level.sleep(CARRIED_RECHECK_MS).await;
             }
             due => {
                 let batch: Vec<Entry> = ahead.drain(..due).collect();
@@ -389,7 +389,7 @@ impl Level {
     /// Reads the level's next entries, whether due or not. If the level's offset is outside its queue (after retention
     /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
     /// would make its master skip messages that only the master has.
-    async fn look(&self) -> Result<Vec<Entry>, StoreError> {
+    async fn read_entries(&self) -> Result<Vec<Entry>, StoreError> {
         let Some((_, key)) = queue_of(&self.shard, self.number) else { return Ok(Vec::new()) };
         let from = self.shard.get::<Delay>().offset(self.number);
         let step = system_queue::step(&self.shard, key, from).await?;
@@ -418,8 +418,8 @@ impl Level {
         let mut retry_ms = *RETRY_MS.start();
         loop {
             let failed = match self.shard.follows() {
-                true => self.escape_open(batch, &mut done).await,
-                false => self.deliver_open(first, batch, &mut done).await,
+                true => self.try_escape(batch, &mut done).await,
+                false => self.try_deliver(first, batch, &mut done).await,
             };
             let finished = done.iter().take_while(|done| **done).count() as u64;
             if first + finished > self.shard.get::<Delay>().offset(self.number) {
@@ -437,13 +437,13 @@ impl Level {
 
     /// Makes one attempt at the entries not yet marked in `done`: reads their records, submits the copies to the writer
     /// in order, and waits for the results. Returns the first error, if any.
-    async fn deliver_open(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
-        let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
+    async fn try_deliver(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
+        let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads =
-            system_queue::records_of(&self.shard, &Vec::from_iter(open.iter().map(|index| batch[*index]))).await;
+            system_queue::records_of(&self.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index]))).await;
         let _delivery = Delivery::begin(&self.shard);
-        let (mut failed, mut due) = (None, Vec::with_capacity(open.len()));
-        for (index, read) in open.into_iter().zip(reads) {
+        let (mut failed, mut due) = (None, Vec::with_capacity(pending.len()));
+        for (index, read) in pending.into_iter().zip(reads) {
             match read {
                 Ok(stored) => due.push((index, stored)),
                 Err(e) => failed = failed.or(Some(e)),
@@ -475,12 +475,12 @@ impl Level {
 
     /// On an acting slave, makes one attempt to send the entries not yet marked in `done` to another master,
     /// [`escape::AT_ONCE`] at a time. Returns the first error, if any.
-    async fn escape_open(&self, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
-        let open: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
+    async fn try_escape(&self, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
+        let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let mut failed = None;
-        for some in open.chunks(escape::AT_ONCE) {
-            let sent = join_all(some.iter().map(|index| self.escape(batch[*index]))).await;
-            for (index, sent) in some.iter().zip(sent) {
+        for chunk in pending.chunks(escape::AT_ONCE) {
+            let sent = join_all(chunk.iter().map(|index| self.escape(batch[*index]))).await;
+            for (index, sent) in chunk.iter().zip(sent) {
                 match sent {
                     Ok(()) => {
                         self.shard.get::<Delay>().delivered.set(self.shard.get::<Delay>().delivered.get() + 1);
@@ -539,7 +539,7 @@ pub fn divert(properties: &str, level: i32, top: usize, topic: &str, queue: u32)
     (text, level as u32 - 1)
 }
 
-/// Logs the delivered and skipped totals. Called once at shutdown.
+/// Logs how many delayed messages were delivered and skipped. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let delay = shard.get::<Delay>();
     if delay.delivered() + delay.skipped() > 0 {
@@ -578,7 +578,7 @@ mod tests {
 
     /// A saved offset outside its queue must not stall the level.
     #[test]
-    fn stored_offsets_are_brought_into_the_queue() {
+    fn saved_offsets_are_clamped_to_the_queue() {
         for (stored, want) in [
             (None, 3),
             (Some(-5), 3),
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_due_at_its_time_or_beyond_its_level() {
+    fn an_entry_is_due_at_its_time_or_if_further_ahead_than_its_delay() {
         let (now, delay) = (1_000_000, 5_000);
         for (deliver, want) in [
             (now - 1, true),
@@ -613,12 +613,12 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_ends_at_what_waits_at_its_bytes_and_at_its_count() {
+    fn a_batch_ends_at_an_entry_not_yet_due_or_at_its_limits() {
         let small = vec![entry(100, 5); 1000];
         assert_eq!(due_count(&small, 10, 1000), BATCH_ENTRIES);
         assert_eq!(due_count(&[entry(100, 5), entry(100, 10), entry(100, 11), entry(100, 5)], 10, 1000), 2);
         let large = [entry(4 << 20, 5), entry(1, 5)];
-        assert_eq!(due_count(&large, 10, 1000), 1, "the first goes whatever its size");
+        assert_eq!(due_count(&large, 10, 1000), 1, "the first entry is included whatever its size");
         let halves = [entry(BATCH_BYTES as u32 / 2, 5); 3];
         assert_eq!(due_count(&halves, 10, 1000), 2);
         assert_eq!(due_count(&[], 10, 1000), 0);
@@ -629,7 +629,7 @@ mod tests {
         Arc::new(Topic { id: TopicId(1), name: "T".into(), config })
     }
 
-    fn fate(stored_under: &str, properties: &str) -> Result<u32, &'static str> {
+    fn real_queue(stored_under: &str, properties: &str) -> Result<u32, &'static str> {
         let bytes = testing::record(stored_under, properties);
         let Ok(Found::Record(record)) = record::parse(&bytes, true) else { panic!("just encoded") };
         destination(&record, names::SCHEDULE_TOPIC, |name| (name != "gone").then(|| topic(4, 4)))
@@ -639,17 +639,17 @@ mod tests {
     /// A malformed record in the schedule topic must be recognized as undeliverable, so that it does not stall its
     /// level.
     #[test]
-    fn what_cannot_be_delivered_is_told_from_what_can() {
+    fn records_without_a_valid_destination_are_undeliverable() {
         let text = |pairs: &[(&str, &str)]| {
             let mut text = String::new();
             pairs.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
             text
         };
         let schedule = names::SCHEDULE_TOPIC;
-        assert_eq!(fate(schedule, &text(&[("DELAY", "1"), ("REAL_TOPIC", "T"), ("REAL_QID", "3")])), Ok(3));
+        assert_eq!(real_queue(schedule, &text(&[("DELAY", "1"), ("REAL_TOPIC", "T"), ("REAL_QID", "3")])), Ok(3));
         let forged = text(&[("REAL_TOPIC", "U"), ("REAL_TOPIC", "T"), ("REAL_QID", "x"), ("REAL_QID", "2")]);
-        assert_eq!(fate(schedule, &forged), Ok(2), "the broker's own stand last");
-        assert_eq!(fate(schedule, &text(&[("REAL_TOPIC", "T"), ("REAL_QID", "9")])), Ok(1), "the topic shrank");
+        assert_eq!(real_queue(schedule, &forged), Ok(2), "the last values, the broker's, win");
+        assert_eq!(real_queue(schedule, &text(&[("REAL_TOPIC", "T"), ("REAL_QID", "9")])), Ok(1), "the topic shrank");
         for bad in [
             text(&[]),
             text(&[("REAL_TOPIC", "T")]),
@@ -661,13 +661,13 @@ mod tests {
             text(&[("REAL_TOPIC", names::TRANS_HALF_TOPIC), ("REAL_QID", "0")]),
             text(&[("REAL_TOPIC", schedule), ("REAL_QID", "0")]),
         ] {
-            assert!(fate(schedule, &bad).is_err(), "{bad:?}");
+            assert!(real_queue(schedule, &bad).is_err(), "{bad:?}");
         }
-        assert!(fate("T", &text(&[("REAL_TOPIC", "T"), ("REAL_QID", "0")])).is_err());
+        assert!(real_queue("T", &text(&[("REAL_TOPIC", "T"), ("REAL_QID", "0")])).is_err());
     }
 
     #[test]
-    fn a_diverted_message_says_where_it_goes() {
+    fn divert_sets_the_level_and_the_real_destination() {
         let before = "TAGS\u{1}a\u{2}DELAY\u{1}99\u{2}REAL_TOPIC\u{1}old\u{2}TIMER_DELAY_SEC\u{1}5\u{2}";
         let (text, queue) = divert(before, 99, 18, "%RETRY%g", 2);
         assert_eq!(queue, 17);
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_shows_used_levels_and_steps_its_version() {
+    fn progress_lists_used_levels_and_advances_the_data_version() {
         let delay = Delay::default();
         *delay.levels.borrow_mut() = vec![Progress::default(); 3];
         delay.advance(2, 7, 2, 1000);
@@ -685,7 +685,7 @@ mod tests {
         delay.advance(2, 8, 2, 1001);
         assert_eq!((delay.version.get().counter, delay.version.get().timestamp), (1, 1001));
         let text = table_text(&delay);
-        let back: DelayOffsetTable = fastjson::from_slice(&text).expect("our own text");
+        let back: DelayOffsetTable = fastjson::from_slice(&text).expect("table_text writes valid JSON");
         assert_eq!(back, delay.table());
         assert_eq!(back.offset_table.get(&2), Some(&8));
     }

@@ -19,7 +19,7 @@ use uringmq_proto::types::PhyOffset;
 const SOURCE_BIT: i64 = 1 << 62;
 /// The maximum number of delivered messages, or of ended transactions, that are remembered in one list. Deliveries that
 /// do not fit may be repeated after a failover.
-const LISTED_MAX: usize = 1 << 21;
+const FINISHED_MAX: usize = 1 << 21;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -88,8 +88,8 @@ impl Delivered {
     /// not processed again. Call before the delivery services start.
     pub fn inherit(&self, finished: &Finished) {
         let mut records = self.inherited_records.borrow_mut();
-        let room = LISTED_MAX.saturating_sub(records.len());
-        records.extend(finished.records.iter().take(room));
+        let capacity = FINISHED_MAX.saturating_sub(records.len());
+        records.extend(finished.records.iter().take(capacity));
         self.inherited_halves.borrow_mut().extend(&finished.halves);
     }
 
@@ -113,7 +113,7 @@ fn list(shard: &Shard, of: fn(&mut Finished) -> &mut Vec<u64>, offset: u64) {
     if shard.logs_state() {
         let mut unlogged = Delivered::of(shard).unlogged.borrow_mut();
         let list = of(&mut unlogged);
-        if list.len() < LISTED_MAX {
+        if list.len() < FINISHED_MAX {
             list.push(offset);
         }
     }

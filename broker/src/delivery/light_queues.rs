@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_keeps_its_queue_or_waits() {
+    fn a_recent_send_prevents_expiry_and_a_closed_queue_blocks_sends() {
         let (sends, [old, fresh, other]) = (Sends::default(), [1, 2, 3].map(TopicId));
         assert!(sends.admit(old, 0) && sends.admit(fresh, 1) && sends.admit(other, 1));
         assert_eq!(sends.close(Arc::new([old, fresh].into()), MINUTE_MS), [fresh]);

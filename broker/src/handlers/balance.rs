@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_gets_its_share_and_a_stranger_nothing() {
+    fn members_get_their_queues_and_non_members_get_none() {
         let members = || Some(vec!["a".to_owned(), "b".to_owned()]);
         let pull = (MessageRequestMode::Pull, -1);
         assert_eq!(ids(share(&ask("a"), Some(queues(3)), members(), pull)), Some(vec![0, 1]));

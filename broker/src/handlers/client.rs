@@ -67,9 +67,9 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     shard.get::<Access>().note_client(req.origin.conn, &data.client_id, || req.sender());
     let reject_pulling = shard.config.borrow().reject_pull_consumer;
     let mut changes = Changes::default();
-    for said in &data.consumer_data_set {
-        if !(reject_pulling && said.consume_type == ConsumeType::Actively) {
-            hear_consumer(shard, &beat, said, &mut changes);
+    for consumer in &data.consumer_data_set {
+        if !(reject_pulling && consumer.consume_type == ConsumeType::Actively) {
+            register_consumer(shard, &beat, consumer, &mut changes);
         }
     }
     let control = shard.get::<Control>();
@@ -77,8 +77,8 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
         let (mut clients, name) = (control.clients.borrow_mut(), &producer.group_name);
         let is_new = clients.producers(name).is_none();
-        let room = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
-        match room.and_then(|()| ranges::check_length("groupName", name)) {
+        let allowed = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
+        match allowed.and_then(|()| ranges::check_length("groupName", name)) {
             Ok(()) => clients.hear_producer(&beat, name, now_ms),
             Err(e) => changes.refused = Some(e),
         }
@@ -96,37 +96,37 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
 }
 
 /// Registers one consumer of a heartbeat. An unknown group that cannot be auto-created is skipped.
-fn hear_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, said: &ConsumerData, changes: &mut Changes) {
+fn register_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, consumer: &ConsumerData, changes: &mut Changes) {
     let control = shard.get::<Control>();
-    let found = control::try_ensure_group(shard, &said.group_name).map_err(|e| changes.refused = Some(e));
+    let found = control::try_ensure_group(shard, &consumer.group_name).map_err(|e| changes.refused = Some(e));
     let Ok(Some(config)) = found else { return };
     let now_ms = shard.now_ms();
     let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
     // A heartbeat without subscriptions names no topics, so it leaves the retry topic's order flag unchanged.
-    let order = (!beat.without_sub).then(|| said.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
-    let flag = if said.unit_mode { topics::UNIT_SUB } else { 0 };
-    let retry_topic = names::retry_topic(&said.group_name);
+    let order = (!beat.without_sub).then(|| consumer.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
+    let flag = if consumer.unit_mode { topics::UNIT_SUB } else { 0 };
+    let retry_topic = names::retry_topic(&consumer.group_name);
     let mut topics = control.topics.borrow_mut();
     let new =
         topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), config.retry_queue_nums.max(1) as u64));
-    let room = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
-    match room.map(|()| topics.ensure(&retry_topic, config.retry_queue_nums, flag, order, now_ms)) {
+    let allowed = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
+    match allowed.map(|()| topics.ensure(&retry_topic, config.retry_queue_nums, flag, order, now_ms)) {
         Ok(Ok((topic, true))) => changes.topics.push(topic.name.clone()),
         Ok(Ok((_, false))) => {}
-        Ok(Err(e)) => warn!(group = said.group_name, error = %e, "failed to create retry topic"),
+        Ok(Err(e)) => warn!(group = consumer.group_name, error = %e, "failed to create retry topic"),
         Err(e) => changes.refused = Some(e),
     }
     drop(topics);
-    let heard = control.clients.borrow_mut().hear_consumer(beat, said, now_ms);
+    let heard = control.clients.borrow_mut().hear_consumer(beat, consumer, now_ms);
     if !beat.without_sub {
-        control.filters_heard(said, now_ms);
+        control.filters_heard(consumer, now_ms);
     }
     changes.send_all |= heard.send_all;
     if heard.visible {
-        changes.groups.push(said.group_name.as_str().into());
+        changes.groups.push(consumer.group_name.as_str().into());
     }
     if heard.notify {
-        changes.notify.push(said.group_name.as_str().into());
+        changes.notify.push(consumer.group_name.as_str().into());
     }
 }
 

@@ -33,19 +33,19 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
         Some(topic) => groups_of_topic(shard, topic.id).await,
         None => Vec::new(),
     };
-    let (mut doomed, mut shared) = (vec![Arc::<str>::from(name)], Vec::new());
+    let (mut to_delete, mut shared) = (vec![Arc::<str>::from(name)], Vec::new());
     for group in consumers.iter().filter(|_| shard.config().clear_retry_topic_with_topic) {
         for retry in pop_retry_topics(shard, name, group) {
             match is_shared(shard, &retry.name, group) {
                 true => shared.push((retry, group)),
-                false => doomed.push(retry.name.clone()),
+                false => to_delete.push(retry.name.clone()),
             }
         }
     }
-    doomed.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
+    to_delete.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
     shard.get::<Lite>().registry.borrow_mut().retain(|parent, _| parent != name);
-    let heirs = consumers.iter().map(|group| (doomed[0].clone(), group.clone())).collect();
-    let removed = remove_topics(shard, &deleting, &doomed, heirs).await;
+    let heirs = consumers.iter().map(|group| (to_delete[0].clone(), group.clone())).collect();
+    let removed = remove_topics(shard, &deleting, &to_delete, heirs).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         return removed;
     }

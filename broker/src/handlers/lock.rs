@@ -24,7 +24,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// lock needs a majority of `totalReplicas`. Without a majority, the local lock still stays until it expires, as in the
 /// Apache broker.
 pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let ask = asked(shard, req)?;
+    let ask = parse_request(shard, req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
     let names = mq_set.iter().flat_map(|queue| [("topic", &queue.topic), ("brokerName", &queue.broker_name)]);
     for (field, name) in names.chain([("clientId", client_id), ("consumerGroup", consumer_group)]) {
@@ -37,7 +37,7 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
     }
     let quorum = shard.config().total_replicas / 2 + 1;
     if is_strict(shard, &ask) && quorum > 1 {
-        let answers = of_replicas(shard, request::LOCK_BATCH_MQ, ask).await;
+        let answers = call_replicas(shard, request::LOCK_BATCH_MQ, ask).await;
         let theirs: Vec<HashSet<_>> = answers.iter().map(|answer| locked_of(answer).into_iter().collect()).collect();
         locked.retain(|queue| 1 + theirs.iter().filter(|set| set.contains(queue)).count() >= quorum);
     }
@@ -57,15 +57,15 @@ async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut 
 
 /// Handles `UNLOCK_BATCH_MQ` on shard 0. In strict mode, it also unlocks on the other replicas.
 pub async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let ask = asked(shard, req)?;
+    let ask = parse_request(shard, req)?;
     shard.get::<Control>().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
     if is_strict(shard, &ask) {
-        of_replicas(shard, request::UNLOCK_BATCH_MQ, ask).await;
+        call_replicas(shard, request::UNLOCK_BATCH_MQ, ask).await;
     }
     confirm::confirm(shard).await.map(|()| Response::ok())
 }
 
-fn asked(shard: &Shard, req: &Request<'_>) -> Result<LockBatchRequest, BrokerError> {
+fn parse_request(shard: &Shard, req: &Request<'_>) -> Result<LockBatchRequest, BrokerError> {
     let request: LockBatchRequest = body(req)?;
     not_blank("clientId", &request.client_id)?;
     not_blank("consumerGroup", &request.consumer_group)?;
@@ -80,7 +80,7 @@ fn is_strict(shard: &Shard, ask: &LockBatchRequest) -> bool {
 }
 
 /// Sends the request to the other replicas of this broker name, and returns the responses that arrive in time.
-async fn of_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
+async fn call_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
     ask.only_this_broker = true;
     let (control, config, body) = (shard.get::<Control>(), shard.config(), fastjson::to_vec(&ask));
     let replicas = control.registration.replicas_of(&config.broker_name).await.unwrap_or_default();

@@ -62,13 +62,14 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     }
 }
 
-/// As [`read_for`], but also looks in the tier, and returns `None` for a message that has expired or whose topic was
-/// deleted.
+/// Reads the record at a commit log offset like [`read_for`], but also looks in tiered storage, and returns `None` for
+/// a message that has expired or whose topic was deleted.
 pub(super) async fn look_up(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let is_expired = || (0..shard.marks.min().0 as i64).contains(&offset);
     let mut found = if is_expired() { None } else { read_for(shard, sender, offset).await? };
-    // A cache may still hold an expired record. The tier needs no check for forgery, because it knows where records
-    // begin.
+    // Check the expiry again after the read, because a cache may still hold an expired record. A record from tiered
+    // storage needs no forgery check: the tier knows where records begin, so the offset cannot point into a message
+    // body.
     if is_expired() {
         found = shard.tiered_at(PhyOffset(offset as u64)).await?;
     }
@@ -82,7 +83,8 @@ fn is_deleted(shard: &Shard, record: &Record<'_>) -> bool {
     (record.phy_offset as u64) < shard.generations.borrow().topic(real.unwrap_or(record.topic)).phy
 }
 
-/// As [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged.
+/// Like [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged, that is,
+/// embedded in the body of another message.
 pub(super) async fn read_for(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let Some(bytes) = read_at(shard, offset).await? else { return Ok(None) };
     Ok(sender.may_trust(shard, &bytes).await?.then_some(bytes))
@@ -180,8 +182,9 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(answer.with("indexLastUpdateTimestamp", last_ms).with("indexLastUpdatePhyoffset", last_phy.0))
 }
 
-/// Completes the local matches `found` with older ones from the tier, up to `most` in all. The topic's records begin at
-/// the log offset `begins`. Fails only if the search was cut short and there is no match at all.
+/// Adds older matches from tiered storage to the local matches in `found`, up to `most` in total. Records before the
+/// commit log offset `begins` belong to a deleted topic of the same name, and are ignored. Fails only if the search of
+/// the tier ended early and there is no match at all.
 async fn add_tiered(
     shard: &Shard,
     h: &QueryMessage<'_>,
@@ -191,7 +194,8 @@ async fn add_tiered(
 ) -> Result<(), BrokerError> {
     let offset_of = |bytes: &Vec<u8>| source::log_offset(bytes).unwrap_or(0);
     let log = begins..found.first().map_or(u64::MAX, offset_of).min(shard.marks.min().0);
-    // A unique key names one message, so the first match ends a search that could cover a year.
+    // A unique key identifies one message, so stop at the first match. Otherwise the search could go on through a year
+    // of tiered messages.
     let count_max = if kind == KeyKind::Unique { most.min(1) } else { most }.saturating_sub(found.len());
     let bytes_max = (ANSWER_BYTES_MAX / 2).saturating_sub(found.iter().map(Vec::len).sum());
     let is_wanted = |tier: &&Tier| count_max > 0 && bytes_max > 0 && !log.is_empty() && tier.hours(h.topic).is_some();
@@ -306,13 +310,13 @@ pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     let subscription = online.and_then(|online| online.subscriptions.get(h.topic));
     let filters = shard.group_filters.borrow().clone();
     let filter = h.consumer_group.and_then(|group| filters.get(h.topic, group));
-    let mut queue_data: Vec<ConsumeQueueData> = entries.iter().map(|entry| shown(entry, subscription)).collect();
+    let mut queue_data: Vec<ConsumeQueueData> = entries.iter().map(|entry| entry_data(entry, subscription)).collect();
     queue
         .cq
         .units(&entries, |index, stored_ms, map| {
             let data = &mut queue_data[index];
             data.eval &= !filter.is_some_and(|filter| filter.excludes(stored_ms, map));
-            show_unit(data, stored_ms, map);
+            add_extension_data(data, stored_ms, map);
         })
         .await?;
     let body = QueryConsumeQueueBody {
@@ -330,7 +334,7 @@ pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 
-fn shown(entry: &Entry, subscription: Option<&Arc<Subscription>>) -> ConsumeQueueData {
+fn entry_data(entry: &Entry, subscription: Option<&Arc<Subscription>>) -> ConsumeQueueData {
     ConsumeQueueData {
         physic_offset: entry.phy.0 as i64,
         physic_size: entry.bytes as i32,
@@ -343,7 +347,7 @@ fn shown(entry: &Entry, subscription: Option<&Arc<Subscription>>) -> ConsumeQueu
 
 /// Adds an entry's consume queue extension data in Apache's format. The bitmap appears both as signed bytes and as
 /// bits, highest first, eight bytes per line (checked against `BitsArray.toString` of 5.5.0).
-fn show_unit(data: &mut ConsumeQueueData, stored_ms: i64, map: &[u8]) {
+fn add_extension_data(data: &mut ConsumeQueueData, stored_ms: i64, map: &[u8]) {
     let signed: Vec<String> = map.iter().map(|byte| (*byte as i8).to_string()).collect();
     let bytes = if map.is_empty() { String::new() } else { format!("\"filterBitMap\":[{}],", signed.join(",")) };
     let (size, tags_code) = (map.len() + 20, data.tags_code);
@@ -362,14 +366,14 @@ mod tests {
     use crate::base::testing::record;
 
     #[test]
-    fn a_unit_is_shown_as_apaches() {
+    fn extension_data_has_apaches_format() {
         let mut data = ConsumeQueueData { tags_code: 97, ..ConsumeQueueData::default() };
-        show_unit(&mut data, 1234, &[1, 2, 255, 0]);
+        add_extension_data(&mut data, 1234, &[1, 2, 255, 0]);
         let text = r#"{"filterBitMap":[1,2,-1,0],"msgStoreTime":1234,"size":24,"tagsCode":97}"#;
         assert_eq!(data.extend_data_json.as_deref(), Some(text));
         assert_eq!(data.bit_map.as_deref(), Some("00000000111111110000001000000001\n"));
         let mut data = ConsumeQueueData { tags_code: 97, ..ConsumeQueueData::default() };
-        show_unit(&mut data, 1234, &[]);
+        add_extension_data(&mut data, 1234, &[]);
         let text = r#"{"msgStoreTime":1234,"size":20,"tagsCode":97}"#;
         assert_eq!((data.extend_data_json.as_deref(), data.bit_map), (Some(text), None));
     }
@@ -394,7 +398,7 @@ mod tests {
 
     /// Each space-separated word of `KEYS` is a key, even with extra spaces or repeats.
     #[test]
-    fn keys_are_words_and_kinds_are_apart() {
+    fn each_index_type_matches_its_own_properties() {
         let bytes = record("T", "KEYS\u{1} k1  k2 k1 \u{2}UNIQ_KEY\u{1}u1\u{2}TAGS\u{1}a || b\u{2}");
         for (kind, key, want) in [
             (KeyKind::Key, "k1", true),
@@ -414,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_type_decides_unless_the_old_switch_does() {
+    fn the_unique_key_flag_overrides_the_index_type() {
         for (index_type, unique, want) in [
             (None, false, KeyKind::Key),
             (None, true, KeyKind::Unique),
@@ -430,7 +434,7 @@ mod tests {
 
     /// An extreme `maxNum` is clamped instead of failing the query.
     #[test]
-    fn counts_stay_between_nothing_and_the_cap() {
+    fn the_result_limit_is_clamped_between_zero_and_the_cap() {
         for (asked, want) in [(-1, 0), (i32::MIN, 0), (0, 0), (1, 1), (64, 64), (65, 64), (i32::MAX, 64)] {
             assert_eq!(wanted(asked, KeyKind::Key, 64, 32), want);
             assert_eq!(wanted(asked, KeyKind::Unique, 64, 32), 32);

@@ -165,7 +165,7 @@ fn too_old(member: &Member) -> BrokerError {
 
 /// Returns a queue's target offset for a client-side reset. Unless `force` is set, it never exceeds the committed
 /// offset.
-fn old_target(by_time: u64, committed: i64, force: bool) -> u64 {
+fn legacy_target(by_time: u64, committed: i64, force: bool) -> u64 {
     if force { by_time } else { by_time.min(committed.max(0) as u64) }
 }
 
@@ -189,7 +189,7 @@ pub async fn reset_by_clients(
         let committed = committed.ok_or_else(|| {
             BrokerError::refused(code::SYSTEM_ERROR, format!("The consumer group <{}> not exist", h.group))
         })?;
-        offsets.insert(queue, old_target(by_time, committed, h.is_force));
+        offsets.insert(queue, legacy_target(by_time, committed, h.is_force));
     }
     let members = members(shard, h.group);
     if members.is_empty() {
@@ -203,10 +203,10 @@ pub async fn reset_by_clients(
         return Err(too_old(member));
     }
     let answer = reset_body(shard, topic, &offsets);
-    let told = if language == LANGUAGE_CPP { list_body(shard, topic, &offsets) } else { answer.clone() };
+    let notice = if language == LANGUAGE_CPP { list_body(shard, topic, &offsets) } else { answer.clone() };
     let header = ResetConsumerOffset { queue_id: -1, offset: -1, ..*h };
     for member in &members {
-        shard.push_oneway(member.conn, request::RESET_CONSUMER_CLIENT_OFFSET, owned(header.ext()), told.clone());
+        shard.push_oneway(member.conn, request::RESET_CONSUMER_CLIENT_OFFSET, owned(header.ext()), notice.clone());
     }
     info!(topic = h.topic, group = h.group, members = members.len(), "notified clients to reset their offsets");
     Ok(Response::ok().body(answer))
@@ -240,14 +240,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_old_way_goes_forward_only_by_force() {
-        assert_eq!((old_target(5, 9, false), old_target(50, 9, false)), (5, 9));
-        assert_eq!(old_target(50, 9, true), 50);
-        assert_eq!(old_target(50, -1, false), 0);
+    fn a_client_side_reset_moves_forward_only_with_force() {
+        assert_eq!((legacy_target(5, 9, false), legacy_target(50, 9, false)), (5, 9));
+        assert_eq!(legacy_target(50, 9, true), 50);
+        assert_eq!(legacy_target(50, -1, false), 0);
     }
 
     #[test]
-    fn a_clients_answer_is_passed_on_whole() {
+    fn a_clients_response_is_relayed_unchanged() {
         let answer = OwnedCommand {
             code: 1,
             remark: Some("why".to_owned()),

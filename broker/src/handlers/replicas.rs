@@ -36,7 +36,8 @@ pub(crate) fn check_node(shard: &Shard, req: &Request<'_>) -> Result<(), BrokerE
     checked.map_err(|error| BrokerError::refused(code::NO_PERMISSION, error.to_string()))
 }
 
-/// Handles `ACT_FOR_ADDRESS`, with which a console makes the policies of its user apply to that user's own address.
+/// Handles `ACT_FOR_ADDRESS`, which replaces the peer address of this connection. A console sends it so that ACL
+/// policies are checked against the address of the console's user, instead of the console's own.
 pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
     let address = address.map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
@@ -130,9 +131,9 @@ pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer,
 /// NameServers until its slaves have reconnected.
 pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.follows() {
-        let told = ExchangeHaInfo::decode(req.cmd)?;
+        let header = ExchangeHaInfo::decode(req.cmd)?;
         if escape::may_act(shard) {
-            shard.get::<Control>().registration.take_master(told.master_ha_address, told.master_address);
+            shard.get::<Control>().registration.take_master(header.master_ha_address, header.master_address);
         }
         return Ok(Response::ok().into());
     }

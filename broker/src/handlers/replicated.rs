@@ -1,4 +1,5 @@
-//! Runs the requests that change replicated state, so that success gives the same guarantee as `SEND_OK`.
+//! Wraps the handlers that change replicated state, such as topics and groups. The response waits for replication, so
+//! that a successful change survives a failover as a message with `SEND_OK` does.
 use crate::base::error::BrokerError;
 use crate::control::{Control, confirm};
 use crate::replication::state_log::StateLog;

@@ -39,10 +39,14 @@ impl From<Response> for Answer {
     }
 }
 
+/// The shard on which a request's handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Home {
+    /// The shard of the request's connection.
     Local,
+    /// Shard 0, which keeps the metadata.
     Control,
+    /// The shard that owns the queue named in the request.
     Owner,
 }
 
@@ -67,6 +71,7 @@ pub enum Handler {
     Task(TaskHandler),
 }
 
+/// One entry of the request table: a request code, its handler, and where the handler runs.
 pub struct Row {
     pub code: i32,
     pub name: &'static str,

@@ -111,7 +111,7 @@ enum RetryDecision {
     Retry(i32),
 }
 
-fn fate(reconsume_times: i32, level: i32, limit: i32) -> RetryDecision {
+fn decide_retry(reconsume_times: i32, level: i32, limit: i32) -> RetryDecision {
     match level {
         _ if level < 0 || reconsume_times >= limit => RetryDecision::Dead,
         0 => RetryDecision::Retry(reconsume_times.saturating_add(FIRST_LEVEL)),
@@ -166,7 +166,7 @@ impl SendBack {
             return Ok(()); // the message's topic was deleted
         }
         let text = properties_of(&record);
-        match fate(record.reconsume_times, self.level, self.limit) {
+        match decide_retry(record.reconsume_times, self.level, self.limit) {
             RetryDecision::Dead => {
                 let topic = retry::dead_letter_topic(shard, &self.group.name).await?;
                 let mut text = text;
@@ -239,7 +239,7 @@ mod tests {
 
     /// After its last failure, a message is dead-lettered without another delay.
     #[test]
-    fn the_last_failure_is_dead_at_once() {
+    fn the_last_failure_is_dead_lettered_without_delay() {
         for (times, level, limit, want) in [
             (0, 0, 16, RetryDecision::Retry(3)),
             (5, 0, 16, RetryDecision::Retry(8)),
@@ -253,12 +253,12 @@ mod tests {
             (i32::MAX, 0, i32::MAX, RetryDecision::Dead),
             (i32::MAX - 1, 0, i32::MAX, RetryDecision::Retry(i32::MAX)),
         ] {
-            assert_eq!(fate(times, level, limit), want, "{times} {level} {limit}");
+            assert_eq!(decide_retry(times, level, limit), want, "{times} {level} {limit}");
         }
     }
 
     #[test]
-    fn the_clients_limit_counts_from_its_version_on() {
+    fn the_clients_retry_limit_applies_from_version_3_4_9() {
         let config = SubscriptionGroupConfig { retry_max_times: 16, ..SubscriptionGroupConfig::default() };
         let group = Group { name: "g".into(), config, online: None, forbidden: Vec::new() };
         assert_eq!((limit(Some(3), &group, 121), limit(Some(3), &group, 120)), (3, 16));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_says_where_it_came_from_and_keeps_its_first_id() {
+    fn a_retry_keeps_its_original_topic_and_message_id() {
         let mut bytes = Vec::new();
         let new = |properties| NewRecord {
             topic: "T",

@@ -321,7 +321,7 @@ pub(crate) async fn traffic_history(shard: &Rc<Shard>, req: &Request<'_>) -> Res
     let (h, history) = (ViewBrokerStats::decode(req.cmd)?, shard.get::<History>());
     history.collect(shard).await;
     let chart = series_named(shard, h.stats_name, h.stats_key).map(|series| history.chart(&series, shard.now_ms()));
-    Ok(Response::ok().body(serde_json::to_vec(&chart.unwrap_or_default()).expect("numbers")))
+    Ok(Response::ok().body(serde_json::to_vec(&chart.unwrap_or_default()).expect("numbers serialize to JSON")))
 }
 
 fn series_named(shard: &Shard, name: &str, key: &str) -> Option<Series> {
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_span_knows_what_is_unknown() {
+    fn a_time_span_reports_store_times_or_minus_one_if_unknown() {
         let queue = MessageQueue::default();
         let empty = time_span(queue.clone(), &Facts::default(), 100);
         assert_eq!((empty.min_time_stamp, empty.max_time_stamp, empty.consume_time_stamp), (-1, -1, -1));
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn subscriptions_are_shown_as_heartbeats_brought_them() {
+    fn subscriptions_are_reported_in_heartbeat_format() {
         let all = subscription_data("T", &Subscription::everything());
         assert_eq!((all.sub_string.as_str(), all.tags_set.len(), all.topic.as_str()), ("*", 0, "T"));
         let tags = Subscription {
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_subscribe_other_topics_hide_a_topic() {
+    fn a_group_online_with_only_other_topics_counts_as_unsubscribed() {
         let group = |topics: &[&str]| Group {
             name: "g".into(),
             config: Default::default(),

@@ -52,7 +52,8 @@ pub async fn offset_by_time(
     Ok(entry_from(shard, queue, found.min(max - 1)).await?.map_or(found, |entry| entry.base))
 }
 
-/// Continues a search that has ended at `local_min`, the first local offset. Returns `None` if that is the answer.
+/// Continues a search by timestamp in tiered storage, after the local search has returned `local_min`, the first local
+/// offset. Returns `None` if `local_min` is already the correct result.
 async fn tiered_offset(
     shard: &Shard,
     queue: &Queue,
@@ -128,7 +129,7 @@ mod tests {
     /// Compares the binary search with a linear scan. A time after the last message must give the queue's end for
     /// `Lower`.
     #[test]
-    fn search_by_time_agrees_with_a_walk() {
+    fn search_by_time_agrees_with_a_linear_scan() {
         let tables: [&[i64]; 5] = [&[], &[100], &[100, 200, 300], &[100, 100, 200, 200, 200, 300], &[5; 7]];
         for times in tables {
             let some: Vec<Option<i64>> = times.iter().copied().map(Some).collect();
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_are_gone_are_skipped() {
+    fn expired_messages_are_skipped() {
         let times = [None, None, None, Some(300), Some(400)];
         for timestamp_ms in [-1, 0, 300] {
             assert_eq!(found(&times, timestamp_ms, Boundary::Lower), 13);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn boundaries_come_in_any_case() {
+    fn the_boundary_type_is_case_insensitive() {
         for (text, want) in
             [(None, Boundary::Lower), (Some("LOWER"), Boundary::Lower), (Some("Upper"), Boundary::Upper)]
         {

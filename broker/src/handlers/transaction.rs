@@ -242,13 +242,13 @@ pub async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     let offset = message::parse_offset_id(id).and_then(|(_, offset)| i64::try_from(offset).ok());
     let offset = offset.ok_or_else(|| failed(format!("header field msgId is not an offset id: '{id}'")))?;
     let bytes = read_for(shard, &req.sender(), offset).await?;
-    let aside = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
+    let discarded = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
         Some(Ok(Found::Record(record))) if record.topic == names::TRANS_CHECK_MAX_TIME_TOPIC => record,
         _ => return Err(failed(format!("no message of {} has the id {id}", names::TRANS_CHECK_MAX_TIME_TOPIC))),
     };
-    req.sender().check(shard, |judge| judge.topic(real_topic(&aside), Actions::UPDATE))?;
-    refuse_orphan(shard, &aside)?;
-    transaction::resume(shard, &aside).await?;
+    req.sender().check(shard, |judge| judge.topic(real_topic(&discarded), Actions::UPDATE))?;
+    refuse_orphan(shard, &discarded)?;
+    transaction::resume(shard, &discarded).await?;
     Ok(Response::ok())
 }
 
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_must_name_its_half_exactly() {
+    fn end_transaction_must_match_the_half_messages_group_and_offsets() {
         let named = HalfMessageRef { half_offset: 5, phy: 700, from_check: false };
         let of_group = [(prop::PGROUP, "p")];
         assert_eq!(outcome(&of_group, "p", named, 1).0, code::SUCCESS);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn after_its_immunity_only_a_check_ends_a_half() {
+    fn after_the_immunity_time_only_a_check_response_ends_a_transaction() {
         let immune = |seconds, from_check, now_ms| {
             let named = HalfMessageRef { half_offset: 5, phy: 700, from_check };
             outcome(&[(prop::PGROUP, "p"), (prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)], "p", named, now_ms).0

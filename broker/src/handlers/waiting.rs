@@ -1,5 +1,5 @@
 //! `GET_WAITING_MESSAGES` (UringMQ only): lists the timer, delayed and half messages of one real topic. They wait in
-//! system queues that all topics share, so each request scans a bounded part of one such queue.
+//! system queues that all topics share, so each request scans only a bounded part of those queues.
 use crate::base::error::{BrokerError, stopping};
 use crate::delivery::delay::Delay;
 use crate::delivery::system_queue::{self, Step};
@@ -19,14 +19,15 @@ use uringmq_proto::{names, recall};
 use uringmq_runtime::yield_to_io;
 use uringmq_store::consume_queue::Entry;
 
-/// A request ends after it has scanned this many entries, or read this many bytes.
+/// One request stops scanning after `SCANNED_MAX` queue entries or `READ_BYTES_MAX` bytes, and returns a cursor.
 const SCANNED_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 16 << 20;
 const RESPONSE_BYTES: usize = 4 << 20;
-/// Longer ids, keys and tags are cut, so that a page fits into `RESPONSE_BYTES`.
+/// Longer ids, keys and tags are truncated, so that a page fits into `RESPONSE_BYTES`.
 const TEXT_BYTES_MAX: usize = 128;
 
-/// A system queue. Cursors number them in this order, the delay levels last.
+/// A system queue in which messages wait. A cursor identifies the queue by number: 0 to 2 for the first three variants,
+/// and `level + 2` for a delay level.
 #[derive(Clone, Copy)]
 enum Source {
     Halves,
@@ -45,7 +46,7 @@ impl Source {
         })
     }
 
-    /// The queue, and the offset before which nothing waits.
+    /// Returns the key of this system queue, and the first offset at which a message may still be waiting.
     fn start(self, shard: &Shard) -> Option<(QueueKey, u64)> {
         let (topic, queue, first) = match self {
             Source::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(shard)),
@@ -58,10 +59,10 @@ impl Source {
         Some((QueueKey { topic: shard.topic(topic)?.id, queue }, first))
     }
 
-    /// Describes `record`, unless it waits no longer.
+    /// Builds the response row for `record`. Returns `None` if the message is no longer waiting.
     fn describe(self, shard: &Shard, entry: &Entry, record: &Record<'_>) -> Option<WaitingMessage> {
         let property = |name| message::property(record.properties, name);
-        let text = |name| property(name).map(cut);
+        let text = |name| property(name).map(clip);
         let mut row = WaitingMessage::default();
         message::write_offset_id(&mut row.offset_id, record.store_host, record.phy_offset as u64);
         row.id = text(prop::UNIQ_KEY).unwrap_or_else(|| row.offset_id.clone());
@@ -77,7 +78,7 @@ impl Source {
             Source::Timers => {
                 let (out_ms, due_ms) = timer::pending::times(shard, record)?;
                 if let Some(key) = property(prop::TIMER_DEL_UNIQKEY) {
-                    (row.kind, row.id) = (WaitingKind::Recall, cut(key.split_once('+').map_or(key, |(_, id)| id)));
+                    (row.kind, row.id) = (WaitingKind::Recall, clip(key.split_once('+').map_or(key, |(_, id)| id)));
                     return Some(row);
                 }
                 let (topic, broker) = (property(prop::REAL_TOPIC)?, &shard.config().broker_name);
@@ -90,7 +91,7 @@ impl Source {
     }
 }
 
-fn cut(text: &str) -> String {
+fn clip(text: &str) -> String {
     text.char_indices().take_while(|(at, _)| *at < TEXT_BYTES_MAX).map(|(_, character)| character).collect()
 }
 
@@ -125,7 +126,7 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
         }
         yield_to_io().await;
     }
-    Ok(Response::ok().body(serde_json::to_vec(&page).expect("numbers and texts")))
+    Ok(Response::ok().body(serde_json::to_vec(&page).expect("a page serializes to JSON")))
 }
 
 fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
@@ -133,7 +134,8 @@ fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
     parsed.ok_or_else(|| HeaderError::Bad { field: "cursor", want: "the `next` of a response", value: text.to_owned() })
 }
 
-/// Returns one batch of the entries that may still wait at or after `offset`, and the offset of the first.
+/// Reads the next batch of entries at or after `offset` whose messages may still be waiting. Returns the queue offset
+/// of the first entry, and the entries.
 async fn next_entries(shard: &Rc<Shard>, source: Source, offset: u64) -> Result<(u64, Vec<Entry>), BrokerError> {
     let Some((key, first)) = source.start(shard) else { return Ok((0, Vec::new())) };
     let mut from = offset.max(first);

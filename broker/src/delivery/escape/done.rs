@@ -1,12 +1,12 @@
-//! Records, item by item, what an acting slave has forwarded to other masters. A single queue offset would not be
-//! enough: items that the slave cannot send, or does not have, must be left for its master without blocking the rest.
-//! In-memory state with no file I/O.
+//! Records each timer message, half message and POP checkpoint that an acting slave has forwarded to other masters. A
+//! single queue offset would not be enough: items that the slave cannot send, or does not have, must be left for its
+//! master without blocking the rest. In-memory state with no file I/O.
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate limit on the JSON size of a `Done` set, so that it fits into one remoting frame.
 pub const BYTES_MAX: usize = 4 << 20;
-/// The maximum JSON size of one word of [`Offsets`]: two numbers and their punctuation.
+/// The maximum JSON size of one 64-bit word of the [`Offsets`] bitmap: two numbers and their punctuation.
 const WORD_BYTES: usize = 42;
 
 /// Identifies a pending item that either the acting slave or its master should process, but not both.
@@ -38,7 +38,7 @@ impl Offsets {
     }
 }
 
-/// The set of items that an acting slave has processed for its master.
+/// The timer messages, half messages and POP checkpoints that an acting slave has processed for its master.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Done {
     timers: Offsets,
@@ -86,12 +86,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_lists_together_have_what_each_had_and_no_neighbour() {
+    fn merged_sets_contain_exactly_the_items_of_both() {
         let items = [Item::Timer(0), Item::Timer(63), Item::Timer(64), Item::Half(1), Item::Pop("k".into())];
-        let (mut own, mut told) = (Done::default(), Done::default());
+        let (mut own, mut received) = (Done::default(), Done::default());
         own.add(items[0].clone());
-        items[1..].iter().for_each(|item| told.add(item.clone()));
-        own.merge(serde_json::from_slice(&serde_json::to_vec(&told).unwrap()).unwrap());
+        items[1..].iter().for_each(|item| received.add(item.clone()));
+        own.merge(serde_json::from_slice(&serde_json::to_vec(&received).unwrap()).unwrap());
         assert!(items.iter().all(|item| own.has(item)));
         for item in [Item::Timer(1), Item::Timer(127), Item::Half(0), Item::Pop("l".into())] {
             assert!(!own.has(&item), "{item:?}");
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_is_no_longer_than_its_limit() {
+    fn json_of_a_full_set_stays_within_the_size_limit() {
         let (mut done, mut offset) = (Done::default(), u64::MAX);
         while !done.is_full() {
             done.add(Item::Timer(offset));

@@ -31,7 +31,7 @@ use uringmq_store::turn::Turn;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum age of a cached topic route. It is shorter than for clients, because the escape bridge runs while
 /// masters are failing, when routes go stale quickly.
-const ROUTE_LIFE: Duration = Duration::from_secs(2);
+const ROUTE_AGE_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent sends to other masters, per background task or delay level.
 pub const AT_ONCE: usize = 16;
 /// The producer group of escaped messages.
@@ -52,7 +52,7 @@ const DROPPED: &[&str] = &[
 
 /// Properties removed from an escaped half message. Delay properties stay, because the delay starts at the commit. The
 /// receiver counts transaction checks from zero.
-const DROPPED_OF_HALF: &[&str] = &[
+const DROPPED_FROM_HALF: &[&str] = &[
     prop::REAL_TOPIC,
     prop::REAL_QID,
     prop::TRAN_MSG,
@@ -197,7 +197,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         Form::Retry(popped) => (popped, Some(0)),
         Form::Due | Form::Half => (topic, None),
     };
-    let route = shard.get::<Control>().registration.route_within(routed, ROUTE_LIFE).await;
+    let route = shard.get::<Control>().registration.route_within(routed, ROUTE_AGE_MAX).await;
     let all = route.map(|route| targets(&route, &config.cluster_name, &config.broker_name)).unwrap_or_default();
     let store_host = shard.store_host.to_string();
     let target = pick(&all, topic, &store_host, shard.get::<Escape>().failures.get());
@@ -212,7 +212,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         connected.map_err(|e| EscapeError::Peer(broker.to_string(), e.to_string()))?
     };
     let half = form == Form::Half;
-    let mut properties = message::without(record.properties, if half { DROPPED_OF_HALF } else { DROPPED });
+    let mut properties = message::without(record.properties, if half { DROPPED_FROM_HALF } else { DROPPED });
     if half {
         message::push_property(&mut properties, prop::TRAN_MSG, "true");
     }
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(all, [("b".into(), "b:1".into(), 0), ("b".into(), "b:1".into(), 1)]);
         let of = |failures| pick(&all, "T", "127.0.0.1:1", failures).map(|target| target.2);
         assert_eq!(of(0), of(2));
-        assert_ne!(of(0), of(1), "a failure is followed by another one");
+        assert_ne!(of(0), of(1), "a failure selects another target");
         assert_eq!(pick::<i32>(&[], "T", "h", 0), None);
     }
 }

@@ -48,7 +48,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_queue_comes_once_at_its_earliest_moment() {
+    fn a_queue_is_returned_once_at_its_earliest_scheduled_time() {
         let (mut agenda, start) = (Agenda::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for (queue, seconds) in [("a", 5), ("b", 1), ("a", 2), ("b", 3), ("c", 9), ("d", 0)] {

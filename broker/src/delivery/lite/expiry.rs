@@ -24,14 +24,14 @@ use uringmq_runtime::spawn_local;
 /// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
 /// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
 pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
-    let told = lives.clone();
-    let note = move |s: Rc<Shard>| {
+    let next_starts = lives.clone();
+    let record = move |s: Rc<Shard>| {
         let mut lives = LiteGenerations::of_this_shard().lives.borrow_mut();
         lives.retain(|_, begins| *begins > s.marks.min());
-        lives.extend(told.clone());
+        lives.extend(next_starts.clone());
         std::future::ready(())
     };
-    shard.run_on_all(note).await;
+    shard.run_on_all(record).await;
     shard.get::<Control>().deletions.over().await;
     let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
     end_at_slave(shard, &gone, |queue| lives.get(queue).copied()).await;
@@ -45,20 +45,20 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
     control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
     control.publish_topics(shard);
     if let Err(e) = making::bury(shard, deleting, gone, None, next_life).await {
-        warn!(error = %e, "failed to delete a lite topic that ended on the master");
+        warn!(error = %e, "failed to delete a lite topic that the master has deleted");
     }
 }
 
 /// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
 pub fn start(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
-    spawn_local(drop_silent_clients(shard.clone())).detach();
+    spawn_local(drop_inactive_clients(shard.clone())).detach();
     if shard.config().light_queues() {
         spawn_local(expire_periodically(shard.clone())).detach();
     }
 }
 
-async fn drop_silent_clients(shard: Rc<Shard>) {
+async fn drop_inactive_clients(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
         let config = shard.config();
         shard
@@ -124,22 +124,22 @@ async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> 
 
 /// Finds the lite topics to expire: those whose last message is too old, and empty ones without subscribers.
 async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerError> {
-    let mut mortal = HashMap::new();
+    let mut expirable = HashMap::new();
     {
-        let (topics, least_ms) = (shard.get::<Control>().topics.borrow(), shard.config().lite_life_ms_min);
+        let (topics, ttl_min_ms) = (shard.get::<Control>().topics.borrow(), shard.config().lite_life_ms_min);
         for parent in topics.all().filter(|topic| attributes::is_lite(&topic.config)) {
-            let life_ms = i64::from(attributes::lite_minutes(&parent.config)) * MINUTE_MS;
-            if life_ms > 0 {
-                mortal.extend(topics.lites_of(&parent.name).map(|q| (q.id, (q.clone(), life_ms.max(least_ms)))));
+            let ttl_ms = i64::from(attributes::lite_minutes(&parent.config)) * MINUTE_MS;
+            if ttl_ms > 0 {
+                expirable.extend(topics.lites_of(&parent.name).map(|q| (q.id, (q.clone(), ttl_ms.max(ttl_min_ms)))));
             }
         }
     }
-    let keys = mortal.keys().map(|id| QueueKey { topic: *id, queue: 0 }).collect();
+    let keys = expirable.keys().map(|id| QueueKey { topic: *id, queue: 0 }).collect();
     let all = facts_of(shard, keys, None, Wanted { last: true, ..Wanted::default() }).await?;
     let idle = all.into_iter().filter_map(|(key, facts)| {
-        let (queue, life_ms) = mortal.remove(&key.topic)?;
+        let (queue, ttl_ms) = expirable.remove(&key.topic)?;
         let idle = match facts.last_ms {
-            Some(last_ms) => now_ms - last_ms > life_ms,
+            Some(last_ms) => now_ms - last_ms > ttl_ms,
             None => facts.min == facts.max && shard.get::<Lite>().registry.borrow().subscribers(&queue.name).is_empty(),
         };
         idle.then_some(queue)

@@ -49,21 +49,21 @@ impl Component for Lite {
 /// If `queue` is a lite topic, notifies shard 0 that its subscribers should check it for messages. At most one
 /// notification per queue is in flight. Call on the queue's owner.
 pub fn announce(owner: &Shard, queue: &Queue) {
-    let Some(under_way) = &queue.lite_notice else { return };
+    let Some(in_flight) = &queue.lite_notice else { return };
     if owner.id == 0 {
-        return take_notice(owner, &queue.topic.name);
+        return notify_subscribers(owner, &queue.topic.name);
     }
-    if !under_way.swap(true, Ordering::AcqRel) {
-        let (under_way, name) = (under_way.clone(), queue.topic.name.clone());
+    if !in_flight.swap(true, Ordering::AcqRel) {
+        let (in_flight, name) = (in_flight.clone(), queue.topic.name.clone());
         let notice = move |shard: Rc<Shard>| {
-            under_way.store(false, Ordering::Release);
-            take_notice(&shard, &name);
+            in_flight.store(false, Ordering::Release);
+            notify_subscribers(&shard, &name);
         };
         owner.mesh.push(0, Msg::Run(Box::new(notice)));
     }
 }
 
-fn take_notice(shard: &Shard, queue: &Arc<str>) {
+fn notify_subscribers(shard: &Shard, queue: &Arc<str>) {
     shard.assert_shard_zero();
     shard
         .get::<Lite>()

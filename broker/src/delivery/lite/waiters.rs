@@ -13,43 +13,43 @@ type ByClient = HashMap<String, Vec<Rc<Event>>>;
 /// The wake-up events of long-polling lite pops, by group and client.
 #[derive(Default)]
 pub struct Waiters {
-    bells: RefCell<HashMap<String, ByClient>>,
+    events: RefCell<HashMap<String, ByClient>>,
     count: Cell<usize>,
 }
 
 impl Waiters {
     /// Wakes the waiting pops of `client`, or of the whole group if `None`.
     pub fn wake(&self, group: &str, client: Option<&str>) {
-        let bells = self.bells.borrow();
-        let Some(clients) = bells.get(group) else { return };
+        let events = self.events.borrow();
+        let Some(clients) = events.get(group) else { return };
         match client {
-            Some(client) => clients.get(client).into_iter().flatten().for_each(|bell| bell.set()),
-            None => clients.values().flatten().for_each(|bell| bell.set()),
+            Some(client) => clients.get(client).into_iter().flatten().for_each(|event| event.set()),
+            None => clients.values().flatten().for_each(|event| event.set()),
         }
     }
 
     pub(crate) fn are_too_many(&self, shard: &Shard, h: &PopLiteMessage<'_>) -> bool {
-        let (config, bells) = (shard.config.borrow(), self.bells.borrow());
-        let own = bells.get(h.consumer_group).and_then(|clients| clients.get(h.client_id)).map_or(0, Vec::len);
+        let (config, events) = (shard.config.borrow(), self.events.borrow());
+        let own = events.get(h.consumer_group).and_then(|clients| clients.get(h.client_id)).map_or(0, Vec::len);
         self.count.get() >= config.pop_parked_max || own > config.pop_parked_per_line_max
     }
 
     /// Waits until the client is woken, or at most for `time`.
     pub(crate) async fn wait(&self, shard: &Shard, h: &PopLiteMessage<'_>, time: Duration) {
-        let (bell, group, client) = (Rc::new(Event::default()), h.consumer_group, h.client_id);
-        self.bells.borrow_mut().entry_ref(group).or_default().entry_ref(client).or_default().push(bell.clone());
+        let (event, group, client) = (Rc::new(Event::default()), h.consumer_group, h.client_id);
+        self.events.borrow_mut().entry_ref(group).or_default().entry_ref(client).or_default().push(event.clone());
         self.count.set(self.count.get() + 1);
-        future::or(bell.wait(), shard.sleep(time)).await;
+        future::or(event.wait(), shard.sleep(time)).await;
         self.count.set(self.count.get() - 1);
-        let mut bells = self.bells.borrow_mut();
-        let clients = bells.get_mut(group).expect("put there above");
-        let own = clients.get_mut(client).expect("put there above");
-        own.retain(|known| !Rc::ptr_eq(known, &bell));
+        let mut events = self.events.borrow_mut();
+        let clients = events.get_mut(group).expect("this waiter is registered");
+        let own = clients.get_mut(client).expect("this waiter is registered");
+        own.retain(|known| !Rc::ptr_eq(known, &event));
         if own.is_empty() {
             clients.remove(client);
         }
         if clients.is_empty() {
-            bells.remove(group);
+            events.remove(group);
         }
     }
 }

@@ -137,13 +137,13 @@ impl Job {
         let count = topic.config.read_queue_nums.max(0) as u32;
         // The requested queue id does not apply to a retry topic, which has its own queues.
         let one = (self.queue_id >= 0 && source == Source::Topic).then_some(self.queue_id as u32);
-        let ring = (0..count).map(move |nth| match ranked {
+        let ordered = (0..count).map(move |nth| match ranked {
             Some(true) => count - 1 - nth,
             Some(false) => nth,
             None => (turn % count.max(1) + nth) % count,
         });
         let topic = topic.clone();
-        ring.filter(move |queue| one.is_none_or(|one| one == *queue)).map(move |queue| Target {
+        ordered.filter(move |queue| one.is_none_or(|one| one == *queue)).map(move |queue| Target {
             source,
             topic: topic.clone(),
             queue,
@@ -210,7 +210,7 @@ impl Job {
         if self.mode != Mode::Peek {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
-        let groups = if ranked { in_their_order(shard, targets) } else { by_owner(shard, targets) };
+        let groups = if ranked { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
         let taken = take_all(shard, &ask, groups, self.max).await;
         match taken.failed {
             Some(e) if taken.parts.is_empty() => Err(e),
@@ -232,8 +232,8 @@ impl Job {
         Ok(Outcome { response: self.response(ask, infos, &taken, found).body(body), found })
     }
 
-    /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out, and are
-    /// dealt with when their checkpoint is revived.
+    /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out. They
+    /// stay unacknowledged, so reviving their checkpoint tries to read them again.
     async fn write_part(
         &self,
         shard: &Rc<Shard>,
@@ -248,15 +248,15 @@ impl Job {
             Mode::Pop => part.source == Source::Topic || shard.config.borrow().pop_gives_retry_topic,
         };
         let mut stored = Vec::new();
-        let mut given = read_part(shard, part, if as_stored { body } else { &mut stored }).await?;
+        let mut appended = read_part(shard, part, if as_stored { body } else { &mut stored }).await?;
         if !as_stored {
             let mut rest = stored.as_slice();
-            given.retain(|&(offset, bytes)| {
+            appended.retain(|&(offset, bytes)| {
                 rest.split_off(..bytes).is_some_and(|record| self.write_retried(shard, ask, part, offset, record, body))
             });
         }
-        if !given.is_empty() {
-            infos.push(part.source, part.queue, part.start, given.into_iter().map(|(offset, _)| offset));
+        if !appended.is_empty() {
+            infos.push(part.source, part.queue, part.start, appended.into_iter().map(|(offset, _)| offset));
             if let Some((counts, least)) = part.counts.as_ref().filter(|_| as_stored) {
                 infos.push_counts(part.queue, counts.iter().map(|(offset, count)| (*offset, *count)), *least);
             }
@@ -303,17 +303,17 @@ pub(crate) async fn read_part(
 ) -> Result<Vec<(i64, usize)>, StoreError> {
     shard.admit_consumer(&part.positions).await;
     let records = extents_of(&part.positions);
-    let (sparse, mut given) = (shard.read_sparse(&records, out).await, Vec::with_capacity(records.len()));
+    let (sparse, mut appended) = (shard.read_sparse(&records, out).await, Vec::with_capacity(records.len()));
     for (index, (&(phy, bytes), offset)) in records.iter().zip(part.offsets()).enumerate() {
         let before = out.len();
         if index < sparse {
-            given.push((offset, bytes as usize));
+            appended.push((offset, bytes as usize));
         } else if read_popped(shard, phy, bytes, out).await? {
-            given.push((offset, out.len() - before));
+            appended.push((offset, out.len() - before));
         }
     }
     records.first().inspect(|first| shard.read_ahead_if_dense(first.0));
-    Ok(given)
+    Ok(appended)
 }
 
 /// Appends a record to `out`. Returns false if the record has expired or is corrupt.
@@ -406,7 +406,7 @@ pub fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target
 }
 
 /// Groups only adjacent targets with the same owning shard, which preserves their exact order.
-fn in_their_order(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
+fn by_adjacent_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
     let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
     for target in targets {
         let owner = shard.owner(target.key());
@@ -429,7 +429,7 @@ mod tests {
     use crate::base::testing;
 
     #[test]
-    fn a_retried_message_has_its_first_topic_and_a_handle() {
+    fn a_retried_message_has_its_original_topic_and_a_receipt_handle() {
         let mut stored = testing::record("%RETRY%g_T", "TAGS\u{1}a\u{2}POP_CK\u{1}old\u{2}");
         record::patch(&mut stored, 7, 1000, 5);
         let Ok(Found::Record(before)) = record::parse(&stored, true) else { panic!("just encoded") };

@@ -55,7 +55,7 @@ async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -
                     Ok(true) if !owner.doors.is_closed() => continue,
                     Ok(_) => {}
                     Err(BrokerError::Store(e)) => return Err(e),
-                    Err(e) => warn!(error = %e, group, "failed to carry retries forward; their segment is kept"),
+                    Err(e) => warn!(error = %e, group, "failed to copy retries; keeping their expiring segment"),
                 }
                 break;
             }
@@ -147,7 +147,7 @@ async fn await_copies(owner: &Shard, copies: Vec<Pending>, tally: &mut Tally) ->
     for Pending { key, lease, from, bytes, gathered } in copies {
         let to = match gathered.stored().await {
             Err(StoreError::TooLarge { .. }) => {
-                warn!(topic = %lease.grant.topic, bytes, "a popped message is too large to be carried");
+                warn!(topic = %lease.grant.topic, bytes, "popped message too large to copy from expiring segment");
                 continue;
             }
             stored => stored?.phy.0,

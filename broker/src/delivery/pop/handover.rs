@@ -25,9 +25,9 @@ use uringmq_proto::types::QueueKey;
 const ROUND: Duration = Duration::from_secs(1);
 /// A group that has not pulled (or popped) for this long counts as having stopped doing so, and its retries may be
 /// moved. This exceeds the 2 s between the reads of a long-polling pop.
-const QUIET: Duration = Duration::from_secs(5);
+const INACTIVE_AFTER: Duration = Duration::from_secs(5);
 /// How long a group's last pull or pop is remembered. This exceeds the 30 s for which a pull can be long polling.
-const WATCHED: Duration = Duration::from_secs(60);
+const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of batches moved out of one queue per round.
 const STEPS_MAX: usize = 64;
 
@@ -84,23 +84,23 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
 /// Periodically moves each active group's retries to the topic that it reads. Runs on shard 0 until shutdown begins.
 pub(crate) async fn run(shard: Rc<Shard>) {
     let groups = &shard.get::<Pop>().readers.groups;
-    shard.sleep(QUIET).await; // give consumers time to reconnect after startup
+    shard.sleep(INACTIVE_AFTER).await; // give consumers time to reconnect after startup
     while !shard.doors.is_closed() {
         let count = groups.borrow().len();
         for index in (0..count).rev() {
             let (group, reads) = {
                 let mut groups = groups.borrow_mut();
                 let (group, reads) = groups.get_index_mut(index).expect("only this task removes groups");
-                reads.popped.retain(|_, at| at.elapsed() < WATCHED);
-                reads.pulled.take_if(|at| at.elapsed() >= WATCHED);
+                reads.popped.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
+                reads.pulled.take_if(|at| at.elapsed() >= REMEMBERED_FOR);
                 (group.clone(), reads.clone())
             };
             if reads.pulled.is_none() && reads.popped.is_empty() {
                 groups.borrow_mut().swap_remove_index(index);
-            } else if let Err(e) = follow(&shard, &group, &reads).await
+            } else if let Err(e) = move_retries(&shard, &group, &reads).await
                 && let Some(times) = shard.get::<Pop>().failures.note(shard.now_ms())
             {
-                warn!(error = %e, %group, times, "failed to move retries to where their group reads; retrying");
+                warn!(error = %e, %group, times, "failed to move retries to the retry topic in use; retrying");
             }
             pace(index, STATISTICS_ROWS).await;
         }
@@ -108,26 +108,26 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     }
 }
 
-async fn follow(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), BrokerError> {
+async fn move_retries(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), BrokerError> {
     let group = shard.groups.borrow().get(name).cloned();
     let (Some(group), Some(pull_retries)) = (group, shard.topic(&names::retry_topic(name))) else { return Ok(()) };
     let subscribed = || group.online.iter().flat_map(|online| online.subscriptions.keys());
-    let is_recent = |at: &Instant| at.elapsed() < QUIET;
+    let is_recent = |at: &Instant| at.elapsed() < INACTIVE_AFTER;
     let pulls = reads.pulled.as_ref().is_some_and(is_recent) || subscribed().any(|topic| *topic == pull_retries.name);
     if !pulls && reads.popped.values().any(is_recent) {
-        return empty(shard, &pull_retries, name, Move::ToPop).await;
+        return drain(shard, &pull_retries, name, Move::ToPop).await;
     }
     if reads.pulled.is_none() {
         return Ok(());
     }
     let started = shard.get::<Pop>().readers.started;
     for topic in subscribed().filter(|topic| !reads.popped.contains_key(*topic)).chain(reads.popped.keys()) {
-        // Move the POP retries to `%RETRY%group` once the topic has not been popped for `quiet`. A group set to POP
-        // mode gets a longer wait but is not exempt, because a client that rebalances by itself pulls even in that
-        // mode.
+        // Move the POP retries to `%RETRY%group` once the topic has not been popped for `quiet`. A group whose request
+        // mode is POP gets a longer wait, but its retries are moved too, because a client that rebalances by itself
+        // pulls even in that mode.
         let quiet = match shard.get::<Control>().modes.borrow().get(topic, name).0 {
-            MessageRequestMode::Pop => WATCHED,
-            MessageRequestMode::Pull => QUIET,
+            MessageRequestMode::Pop => REMEMBERED_FOR,
+            MessageRequestMode::Pull => INACTIVE_AFTER,
         };
         if reads.popped.get(topic).unwrap_or(&started).elapsed() < quiet {
             continue;
@@ -136,7 +136,7 @@ async fn follow(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), Bro
             if let Some(retries) = shard.topic(&names::pop_retry_topic(name, topic, v2))
                 && has_pulled(shard, topic, name).await
             {
-                empty(shard, &retries, name, Move::ToPull).await?;
+                drain(shard, &retries, name, Move::ToPull).await?;
             }
         }
     }
@@ -147,7 +147,7 @@ fn queues(topic: &Topic) -> impl Iterator<Item = QueueKey> {
     (0..topic.config.read_queue_nums.max(0) as u32).map(|queue| QueueKey { topic: topic.id, queue })
 }
 
-fn holds_pull(owner: &Shard, key: QueueKey, group: &Name) -> bool {
+fn has_held_pull(owner: &Shard, key: QueueKey, group: &Name) -> bool {
     owner.queues.get(key).is_some_and(|queue| queue.held.borrow().iter().any(|held| held.ask.group.name == *group))
 }
 
@@ -155,19 +155,19 @@ fn holds_pull(owner: &Shard, key: QueueKey, group: &Name) -> bool {
 async fn has_pulled(shard: &Rc<Shard>, topic: &str, group: &Name) -> bool {
     let (Some(topic), group) = (shard.topic(topic), group.clone()) else { return false };
     let on_owner = move |owner: Rc<Shard>| {
-        let is_pulled = |key| owner.offsets.pull_offset(key, &group).is_some() || holds_pull(&owner, key, &group);
+        let is_pulled = |key| owner.offsets.pull_offset(key, &group).is_some() || has_held_pull(&owner, key, &group);
         std::future::ready(queues(&topic).any(is_pulled))
     };
     shard.run_on_all(on_owner).await.contains(&true)
 }
 
-async fn empty(shard: &Rc<Shard>, retries: &Topic, group: &Name, how: Move) -> Result<(), BrokerError> {
+async fn drain(shard: &Rc<Shard>, retries: &Topic, group: &Name, how: Move) -> Result<(), BrokerError> {
     for key in queues(retries) {
         let group = group.clone();
         let moved = shard.run_on(shard.owner(key), move |owner| async move {
             for _ in 0..STEPS_MAX {
                 let is_locked = owner.get::<Pop>().orders.blocked_to_ms(key, &group, None, owner.now_ms()).is_some();
-                let is_read = is_locked || holds_pull(&owner, key, &group) || owner.doors.is_closed();
+                let is_read = is_locked || has_held_pull(&owner, key, &group) || owner.doors.is_closed();
                 if is_read || !relocate::step(&owner, (key, &group), how, &mut Tally::default()).await? {
                     break;
                 }

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_limit_is_too_many() {
+    fn a_queue_is_blocked_only_above_the_in_flight_limit() {
         let (in_flight, group) = (InFlight::default(), "g".into());
         assert_eq!(full(&in_flight, 0, 0), None);
         in_flight.note(KEY, &group, 100, [5, 6].into_iter());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_visible_again_is_not_in_hand() {
+    fn messages_that_are_visible_again_are_not_in_flight() {
         let (in_flight, group) = (InFlight::default(), "g".into());
         in_flight.note(KEY, &group, 100, 0..3);
         in_flight.prolong(KEY, &group, 150, 1);

@@ -156,7 +156,7 @@ impl Leases {
 
     /// Whether the leases of a pop at `pop_ms` were all tracked from the start: the pop came after startup, and after
     /// the table was last full. Only then does a missing lease prove that the message need not be revived.
-    pub fn has_followed(&self, pop_ms: i64) -> bool {
+    pub fn has_tracked(&self, pop_ms: i64) -> bool {
         pop_ms > self.complete_after_ms.get().max(self.started_ms.get())
     }
 
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_table_does_not_overrule_the_log() {
+    fn a_pop_whose_lease_did_not_fit_is_reported_as_untracked() {
         let lease = |offset, pop_ms| {
             Lease::new(&Arc::new(Grant::of(&CheckPoint { pop_ms, ..CheckPoint::default() }, 0)), offset)
         };
@@ -273,8 +273,8 @@ mod tests {
         leases.start(1, 0, 5);
         leases.put(key, lease(0, 10));
         leases.put(key, Lease { first_ms: 10, ..lease(0, 15) });
-        assert!(leases.has_followed(15) && !leases.has_followed(5));
+        assert!(leases.has_tracked(15) && !leases.has_tracked(5));
         leases.put(key, lease(1, 20));
-        assert_eq!((leases.count(key, &"".into()), leases.has_followed(20), leases.has_followed(21)), (1, false, true));
+        assert_eq!((leases.count(key, &"".into()), leases.has_tracked(20), leases.has_tracked(21)), (1, false, true));
     }
 }

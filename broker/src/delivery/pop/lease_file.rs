@@ -182,7 +182,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
             let mut pages = leases.pages();
             while let Some(page) = pages.next_page().await {
                 for (_, lease) in page {
-                    serde_json::to_writer(&mut text, &lease).expect("texts and numbers");
+                    serde_json::to_writer(&mut text, &lease).expect("a lease serializes to JSON");
                     text.push(b',');
                 }
             }

@@ -31,7 +31,7 @@ pub(super) const LEASE_PROPERTY: &str = "POP_LEASE";
 /// The timer service delivers a checkpoint to the revive topic this long before its messages become visible again.
 const LEAD_MS: i64 = 1000;
 /// The value of the `ao` (ack offset) field in a batch acknowledgement.
-const OF_SEVERAL: i64 = -1;
+const BATCH_ACK_OFFSET: i64 = -1;
 
 /// The longest invisible time for which a checkpoint is written straight to the revive topic instead of waiting as a
 /// timer message. A checkpoint that stays there for long has two costs: a restart rereads the revive queue from the
@@ -175,7 +175,7 @@ impl Key {
         };
         match offsets {
             [offset] => (one(*offset, Vec::new()), ACK_TAG),
-            several => (one(OF_SEVERAL, several.to_vec()), BATCH_ACK_TAG),
+            several => (one(BATCH_ACK_OFFSET, several.to_vec()), BATCH_ACK_TAG),
         }
     }
 }
@@ -209,7 +209,7 @@ pub(super) fn gather_carried(shard: &Shard, lease: &impl Serialize, stored: &[u8
 
 pub(super) fn lease_property(lease: &impl Serialize) -> String {
     let mut text = String::new();
-    message::push_property(&mut text, LEASE_PROPERTY, &serde_json::to_string(lease).expect("texts and numbers"));
+    message::push_property(&mut text, LEASE_PROPERTY, &serde_json::to_string(lease).expect("a lease serializes"));
     text
 }
 
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_are_named_as_apaches() {
+    fn acknowledgements_have_apaches_tags_and_unique_keys() {
         let (one, tag) = key().ack(&[6]);
         assert_eq!((one.offset, tag, key().id(one.offset, ACK_TAG)), (6, "ack", "T@1@6@g@7@b@ack".to_owned()));
         let (several, tag) = key().ack(&[6, 8]);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_told_apart_by_their_tag() {
+    fn records_are_decoded_according_to_their_tag() {
         let properties = |tag: &str| format!("TAGS\u{1}{tag}\u{2}");
         let ack = fastjson::to_vec(&key().ack(&[6, 8]).0);
         assert_eq!(Entry::read(&properties("bAck"), &ack), Some(Entry::Ack(key().ack(&[6, 8]).0)));

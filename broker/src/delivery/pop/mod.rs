@@ -156,7 +156,8 @@ pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked
     }
 }
 
-/// Whether a popped message is acknowledged. `None` if the group's offset tells that. Call on the queue's owner.
+/// Whether a popped message is acknowledged. Returns `None` if no lease or ordered pop tracks the message; the caller
+/// must then compare `offset` with the group's consumer offset. Call on the queue's owner.
 pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> Option<bool> {
     let pop = shard.get::<Pop>();
     if pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset) {

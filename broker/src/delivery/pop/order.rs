@@ -141,7 +141,7 @@ pub enum Acked {
 
 #[derive(Default)]
 pub struct Orders {
-    given: RefCell<HashMap<(QueueKey, Arc<str>), OrderedBatch>>,
+    batches: RefCell<HashMap<(QueueKey, Arc<str>), OrderedBatch>>,
     dirty: Cell<bool>,
     pub(crate) unlogged: RefCell<Unlogged<(QueueKey, Arc<str>)>>,
 }
@@ -149,8 +149,8 @@ pub struct Orders {
 impl Orders {
     /// The time until which the queue is blocked for a pop with this attempt id, or `None` if it is not blocked.
     pub fn blocked_to_ms(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, now_ms: i64) -> Option<i64> {
-        let given = self.given.borrow();
-        let last = given.get(&(key, group.clone()))?;
+        let batches = self.batches.borrow();
+        let last = batches.get(&(key, group.clone()))?;
         if attempt.is_some_and(|attempt| !attempt.is_empty() && attempt == last.attempt) {
             return None;
         }
@@ -166,8 +166,8 @@ impl Orders {
         (pop_ms, invisible_ms): (i64, i64),
         offsets: Vec<i64>,
     ) -> (BTreeMap<i64, i32>, i32) {
-        let mut given = self.given.borrow_mut();
-        let last = given.entry((key, group.clone())).or_default();
+        let mut batches = self.batches.borrow_mut();
+        let last = batches.entry((key, group.clone())).or_default();
         let attempt = attempt.unwrap_or_default().to_owned();
         let before = |offset: i64| match !attempt.is_empty() && attempt == last.attempt {
             true => last.counts.get(&offset).copied().unwrap_or(0),
@@ -188,8 +188,8 @@ impl Orders {
     }
 
     pub fn ack(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Acked {
-        let mut given = self.given.borrow_mut();
-        let Some(last) = given.get_mut(&(key, group.clone())) else {
+        let mut batches = self.batches.borrow_mut();
+        let Some(last) = batches.get_mut(&(key, group.clone())) else {
             return Acked::Next { offset: offset.saturating_add(1), all: true };
         };
         if last.pop_ms != pop_ms {
@@ -207,8 +207,8 @@ impl Orders {
     /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the
     /// last pop.
     pub fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
-        let mut given = self.given.borrow_mut();
-        let last = given.get_mut(&(key, group.clone()));
+        let mut batches = self.batches.borrow_mut();
+        let last = batches.get_mut(&(key, group.clone()));
         let Some(last) = last.filter(|last| last.pop_ms == pop_ms && last.offsets.contains(&offset)) else {
             return false;
         };
@@ -220,7 +220,7 @@ impl Orders {
     /// Stops the gRPC gateway's automatic extension of a message's invisible time, because the consumer has set that
     /// time itself. With `suspend`, the last pop does not count as a delivery attempt of the message.
     pub(super) fn end_renewals(&self, key: QueueKey, group: &Arc<str>, offset: i64, suspend: bool) {
-        if let Some(last) = self.given.borrow_mut().get_mut(&(key, group.clone())) {
+        if let Some(last) = self.batches.borrow_mut().get_mut(&(key, group.clone())) {
             last.unrenewable.insert(offset);
             last.uncounted.extend(suspend.then_some(offset));
         }
@@ -229,8 +229,8 @@ impl Orders {
     /// When a message of the pop at `pop_ms` becomes visible again. Returns `None` if that is not the last pop, or the
     /// message is acknowledged or may no longer be renewed.
     pub(super) fn renewed_to_ms(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<i64> {
-        let given = self.given.borrow();
-        let last = given.get(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms)?;
+        let batches = self.batches.borrow();
+        let last = batches.get(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms)?;
         let is_renewed = !last.unrenewable.contains(&offset) && last.rest().any(|one| one == (offset, false));
         is_renewed.then(|| last.visible_ms.get(&offset).copied().unwrap_or(pop_ms.saturating_add(last.invisible_ms)))
     }
@@ -245,18 +245,18 @@ impl Orders {
     }
 
     fn rest(&self, key: QueueKey, group: &Arc<str>, acked: bool) -> Vec<i64> {
-        let given = self.given.borrow();
-        if given.is_empty() {
+        let batches = self.batches.borrow();
+        if batches.is_empty() {
             return Vec::new();
         }
-        let rest = given.get(&(key, group.clone())).into_iter().flat_map(OrderedBatch::rest);
+        let rest = batches.get(&(key, group.clone())).into_iter().flat_map(OrderedBatch::rest);
         rest.filter(|one| one.1 == acked).map(|one| one.0).collect()
     }
 
     /// Keeps only the batches for which `keeps(queue, group, pop_ms)` is true.
     pub(crate) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
         for ((key, group), _) in
-            self.given.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms))
+            self.batches.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms))
         {
             self.changed(key, &group);
         }
@@ -264,8 +264,8 @@ impl Orders {
 
     /// Makes the whole batch popped at `pop_ms` visible again at `visible_ms`, without counting a delivery attempt.
     pub fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
-        let mut given = self.given.borrow_mut();
-        if let Some(last) = given.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
+        let mut batches = self.batches.borrow_mut();
+        if let Some(last) = batches.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
             last.uncounted.extend(&last.offsets);
             last.unrenewable.extend(&last.offsets);
             last.visible_ms.clear();
@@ -276,17 +276,17 @@ impl Orders {
 
     /// Whether the group's last ordered pop of this queue is still tracked.
     pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
-        self.given.borrow().contains_key(&(key, group.clone()))
+        self.batches.borrow().contains_key(&(key, group.clone()))
     }
 
     /// The number of `(queue, group)` pairs with a tracked ordered pop, among the queues for which `counts` is true.
     pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
-        self.given.borrow().keys().filter(|(key, _)| counts(*key)).count()
+        self.batches.borrow().keys().filter(|(key, _)| counts(*key)).count()
     }
 
     /// Drops the group's batch and so unblocks the queue, for example after an offset reset.
     pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
-        if self.given.borrow_mut().remove(&(key, group.clone())).is_some() {
+        if self.batches.borrow_mut().remove(&(key, group.clone())).is_some() {
             self.changed(key, group);
         }
     }
@@ -297,19 +297,19 @@ impl Orders {
     }
 
     pub(crate) fn track_all(&self) {
-        self.unlogged.borrow_mut().track(self.given.borrow().keys().cloned());
+        self.unlogged.borrow_mut().track(self.batches.borrow().keys().cloned());
     }
 
     pub(crate) fn logged(&self, key: QueueKey, group: &Arc<str>) -> Option<OrderInfo> {
-        self.given.borrow().get(&(key, group.clone())).map(OrderedBatch::stored)
+        self.batches.borrow().get(&(key, group.clone())).map(OrderedBatch::stored)
     }
 
     /// Applies a row of the state log: replaces the group's batch, or removes it if `info` is `None`.
     pub(crate) fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
-        let (mut given, row) = (self.given.borrow_mut(), (key, group.clone()));
+        let (mut batches, row) = (self.batches.borrow_mut(), (key, group.clone()));
         self.unlogged.borrow_mut().remove(&row);
-        given.remove(&row);
-        given.extend(info.map(|info| (row, OrderedBatch::of(&info))));
+        batches.remove(&row);
+        batches.extend(info.map(|info| (row, OrderedBatch::of(&info))));
         self.dirty.set(true);
     }
 
@@ -324,21 +324,21 @@ impl Orders {
     /// batches and those of deleted topics.
     pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
-        let mut given = self.given.borrow_mut();
+        let mut batches = self.batches.borrow_mut();
         let is_needed = |last: &OrderedBatch| now_ms - last.pop_ms < KEPT_MS || last.has_acked_ahead();
-        given.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
+        batches.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
         let row = |((key, group), last): (&(QueueKey, Arc<str>), &OrderedBatch)| {
             let name = &topics.by_id(key.topic)?.name;
             // Lite topics can be very numerous, so their fully acknowledged batches are not saved.
             let is_saved = names::lite_parts(name).is_none() || last.blocked_to_ms().is_some();
             is_saved.then(|| (format!("{name}@{group}"), key.queue, last.stored()))
         };
-        given.iter().filter_map(row).collect()
+        batches.iter().filter_map(row).collect()
     }
 
     /// Loads the saved rows whose queues the shard `me` owns.
     pub fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
-        let mut given = self.given.borrow_mut();
+        let mut batches = self.batches.borrow_mut();
         for (name, queues) in &table.table {
             let Some((topic, group)) = names::split_topic_group(name) else { continue };
             let Some(topic) = topics.get(topic) else { continue };
@@ -348,7 +348,7 @@ impl Orders {
                 if placement::owner(key, shards) != me {
                     continue;
                 }
-                given.insert((key, group.into()), OrderedBatch::of(info));
+                batches.insert((key, group.into()), OrderedBatch::of(info));
             }
         }
     }
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_gives_nothing_until_all_is_settled_but_to_the_same_attempt() {
+    fn an_unacknowledged_batch_blocks_the_queue_for_other_attempt_ids() {
         let orders = Orders::default();
         let blocked = |attempt: &str, now| orders.blocked_to_ms(KEY, &group(), Some(attempt), now);
         assert_eq!(blocked("a", 0), None);
@@ -388,18 +388,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_again_is_counted_but_not_for_the_same_attempt() {
+    fn redeliveries_are_counted_unless_the_attempt_id_repeats() {
         let orders = Orders::default();
         give(&orders, "a", 100, &[0, 1]);
         assert_eq!(give(&orders, "a", 101, &[0, 1]), (vec![], 0));
         assert_eq!(give(&orders, "b", 120, &[0, 1]), (vec![(0, 1), (1, 1)], 1));
         assert_eq!(give(&orders, "c", 140, &[1, 2]), (vec![(1, 2)], 0));
         assert_eq!(give(&orders, "", 160, &[1]), (vec![(1, 3)], 3));
-        assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 4)], 4), "no attempt is no attempt again");
+        assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 4)], 4), "an empty attempt id never matches");
     }
 
     #[test]
-    fn a_change_moves_the_time_of_one_message() {
+    fn a_change_of_invisible_time_applies_to_one_message() {
         let orders = Orders::default();
         give(&orders, "a", 100, &[0, 1]);
         assert!(orders.change(KEY, &group(), 1, 100, 150));
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_knows_what_was_given() {
+    fn batches_survive_export_and_import() {
         let mut topics = TopicTable::default();
         let topic = Arc::new(Topic { id: TopicId(0), name: "T".into(), config: Default::default() });
         topics.by_name.insert(topic.name.clone(), topic.clone());
@@ -428,7 +428,7 @@ mod tests {
         });
         let after = Orders::default();
         after.import(0, 1, &topics, &table);
-        assert_eq!(*after.given.borrow(), *before.given.borrow());
+        assert_eq!(*after.batches.borrow(), *before.batches.borrow());
         assert!(after.export(&topics, 100 + KEPT_MS).is_empty());
     }
 }

@@ -74,17 +74,17 @@ fn refused(e: &BrokerError) -> Response {
 }
 
 /// Identifies a wait list by topic, group and queue id (-1 for any queue).
-type LineKey = (Arc<str>, Arc<str>, i32);
+type WaitListKey = (Arc<str>, Arc<str>, i32);
 
 struct WaitList {
-    key: LineKey,
+    key: WaitListKey,
     waiting: RefCell<VecDeque<Rc<Waiter>>>,
-    rung: Event,
+    woken: Event,
 }
 
 #[derive(Default)]
 pub struct Parked {
-    lines: RefCell<HashMap<LineKey, Rc<WaitList>>>,
+    lists: RefCell<HashMap<WaitListKey, Rc<WaitList>>>,
     /// The wait lists to wake when a topic gets messages.
     by_topic: RefCell<HashMap<TopicId, Vec<Rc<WaitList>>>>,
     total: Cell<usize>,
@@ -92,7 +92,7 @@ pub struct Parked {
 
 /// The combined state of a wait list's queues, as reported by their owning shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Watched {
+struct QueueState {
     /// At least one queue has messages to pop.
     available: bool,
     /// The earliest time at which a queue that is blocked, by an ordered pop or the in-flight threshold, may be popped
@@ -100,52 +100,52 @@ struct Watched {
     again_ms: Option<i64>,
 }
 
-impl Watched {
-    fn add(&mut self, other: Watched) {
+impl QueueState {
+    fn add(&mut self, other: QueueState) {
         self.available |= other.available;
         self.again_ms = self.again_ms.into_iter().chain(other.again_ms).min();
     }
 }
 
 /// Serves the requests of a wait list until it is empty, and then removes the list.
-async fn serve(shard: Rc<Shard>, line: Rc<WaitList>) {
+async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
     let mut watching = Vec::new();
-    let (mut try_first, mut vain) = (false, 0);
+    let (mut try_first, mut empty_attempts) = (false, 0);
     loop {
-        answer_overdue(&shard, &line).await;
-        if line.waiting.borrow().is_empty() {
+        answer_overdue(&shard, &list).await;
+        if list.waiting.borrow().is_empty() {
             break;
         }
         if try_first {
-            try_first = try_one(&shard, &line).await;
-            vain = if try_first { 0 } else { vain + 1 };
+            try_first = try_one(&shard, &list).await;
+            empty_attempts = if try_first { 0 } else { empty_attempts + 1 };
             continue;
         }
-        let watched = watch(&shard, &line, &mut watching).await;
-        if watched.available && vain < EMPTY_ATTEMPTS_MAX {
+        let state = watch(&shard, &list, &mut watching).await;
+        if state.available && empty_attempts < EMPTY_ATTEMPTS_MAX {
             try_first = true;
             continue;
         }
-        let pause_ms = if watched.available { PAUSE_MS } else { RECHECK_MS };
-        let first_ms = line.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
-        let next_ms = first_ms.into_iter().chain(watched.again_ms).min();
+        let pause_ms = if state.available { PAUSE_MS } else { RECHECK_MS };
+        let first_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
+        let next_ms = first_ms.into_iter().chain(state.again_ms).min();
         let wait_ms = next_ms.map_or(0, |until| until - shard.now_ms()).clamp(1, pause_ms);
         let timer = async {
             Timer::new(Duration::from_millis(wait_ms as u64)).await;
         };
-        future::or(future::or(line.rung.wait(), timer), shard.doors.closed()).await;
-        (try_first, vain) = (true, 0);
+        future::or(future::or(list.woken.wait(), timer), shard.doors.closed()).await;
+        (try_first, empty_attempts) = (true, 0);
     }
-    shard.get::<Pop>().parked.lines.borrow_mut().remove(&line.key);
-    unwatch(&shard, &line, &watching);
+    shard.get::<Pop>().parked.lists.borrow_mut().remove(&list.key);
+    unwatch(&shard, &list, &watching);
 }
 
 /// Responds to the waiters whose deadline has passed, or to all at shutdown. Drops waiters whose connection has closed.
-async fn answer_overdue(shard: &Rc<Shard>, line: &WaitList) {
+async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
     let (now_ms, stops) = (shard.now_ms(), shard.doors.is_closed());
     let mut overdue = Vec::new();
     {
-        let mut waiting = line.waiting.borrow_mut();
+        let mut waiting = list.waiting.borrow_mut();
         for _ in 0..waiting.len() {
             let Some(waiter) = waiting.pop_front() else { break };
             match stops || waiter.job().until_ms <= now_ms {
@@ -163,8 +163,8 @@ async fn answer_overdue(shard: &Rc<Shard>, line: &WaitList) {
 
 /// Tries to serve the first waiter, and returns whether it got a response. Only the list's own task removes waiters, so
 /// the first one stays the same across awaits.
-async fn try_one(shard: &Rc<Shard>, line: &WaitList) -> bool {
-    let Some(waiter) = line.waiting.borrow().front().cloned() else { return false };
+async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
+    let Some(waiter) = list.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
         Waiter::Pop(job) => match job.refresh(shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
@@ -179,24 +179,24 @@ async fn try_one(shard: &Rc<Shard>, line: &WaitList) -> bool {
         },
     };
     let Some(reply) = answer else { return false };
-    line.waiting.borrow_mut().pop_front();
+    list.waiting.borrow_mut().pop_front();
     answer_waiter(shard, waiter, reply);
     true
 }
 
 /// Checks the wait list's queues, and registers with their owning shards to be woken when they change.
-async fn watch(shard: &Rc<Shard>, line: &Rc<WaitList>, watching: &mut Vec<TopicId>) -> Watched {
-    let Some(first) = line.waiting.borrow().front().cloned() else { return Watched::default() };
+async fn watch(shard: &Rc<Shard>, list: &Rc<WaitList>, watching: &mut Vec<TopicId>) -> QueueState {
+    let Some(first) = list.waiting.borrow().front().cloned() else { return QueueState::default() };
     let pops = matches!(*first, Waiter::Pop(_));
-    look_all(shard, first.job(), pops, Some((line, watching))).await.unwrap_or_default()
+    check_all_queues(shard, first.job(), pops, Some((list, watching))).await.unwrap_or_default()
 }
 
-fn unwatch(shard: &Shard, line: &Rc<WaitList>, watching: &[TopicId]) {
+fn unwatch(shard: &Shard, list: &Rc<WaitList>, watching: &[TopicId]) {
     let mut by_topic = shard.get::<Pop>().parked.by_topic.borrow_mut();
     for topic in watching {
-        if let Some(lines) = by_topic.get_mut(topic) {
-            lines.retain(|known| !Rc::ptr_eq(known, line));
-            if lines.is_empty() {
+        if let Some(lists) = by_topic.get_mut(topic) {
+            lists.retain(|known| !Rc::ptr_eq(known, list));
+            if lists.is_empty() {
                 by_topic.remove(topic);
             }
         }
@@ -205,28 +205,28 @@ fn unwatch(shard: &Shard, line: &Rc<WaitList>, watching: &[TopicId]) {
 
 /// Whether this request's queues have messages to pop. Returns `None` during shutdown.
 pub async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
-    look_all(shard, job, false, None).await.map(|watched| watched.available)
+    check_all_queues(shard, job, false, None).await.map(|state| state.available)
 }
 
 /// Asks the owners of the request's queues whether they have messages to pop. With `pops`, a queue over the in-flight
-/// threshold counts as blocked. With `ring`, that wait list is registered to be woken when a queue changes.
-async fn look_all(
+/// threshold counts as blocked. With `register`, that wait list is registered to be woken when a queue changes.
+async fn check_all_queues(
     shard: &Rc<Shard>,
     job: &Job,
     pops: bool,
-    ring: Option<(&Rc<WaitList>, &mut Vec<TopicId>)>,
-) -> Option<Watched> {
+    register: Option<(&Rc<WaitList>, &mut Vec<TopicId>)>,
+) -> Option<QueueState> {
     let targets = job.targets(shard, 0, false);
-    let from = ring.is_some().then_some(shard.id);
-    if let Some((line, watching)) = ring {
+    let from = register.is_some().then_some(shard.id);
+    if let Some((list, watching)) = register {
         for topic in targets.iter().map(|target| target.topic.id) {
             if !watching.contains(&topic) {
                 watching.push(topic);
-                shard.get::<Pop>().parked.by_topic.borrow_mut().entry(topic).or_default().push(line.clone());
+                shard.get::<Pop>().parked.by_topic.borrow_mut().entry(topic).or_default().push(list.clone());
             }
         }
     }
-    let mut all = Watched::default();
+    let mut all = QueueState::default();
     for (owner, targets) in by_owner(shard, targets) {
         let (group, mode, attempt) = (job.group.name.clone(), job.mode, job.attempt.clone());
         let blocked_to = move |owner: &Shard, key| match mode {
@@ -236,26 +236,26 @@ async fn look_all(
             Mode::Pop | Mode::Peek => None,
         };
         let group = job.group.name.clone();
-        let looked = shard.run_on(owner, move |owner| async move {
+        let checked = shard.run_on(owner, move |owner| async move {
             owner.caught_up().await;
-            look(&owner, &group, &targets, from, blocked_to)
+            check_queues(&owner, &group, &targets, from, blocked_to)
         });
-        all.add(looked.await?);
+        all.add(checked.await?);
     }
     Some(all)
 }
 
 /// Checks whether any target queue has messages for the group, and registers the shard `from` to be woken on new
 /// messages. `blocked_to` returns the time until which a queue is blocked. Runs on the queues' owner.
-fn look(
+fn check_queues(
     shard: &Rc<Shard>,
     group: &Arc<str>,
     targets: &[Target],
     from: Option<ShardId>,
     blocked_to: impl Fn(&Shard, QueueKey) -> Option<i64>,
-) -> Watched {
+) -> QueueState {
     let topics = shard.topics.borrow().clone();
-    let mut all = Watched::default();
+    let mut all = QueueState::default();
     for target in targets {
         let key = target.key();
         shard.assert_owns(key);
@@ -277,7 +277,7 @@ fn look(
             continue;
         }
         match blocked_to(shard, key).filter(|_| !reset) {
-            Some(again_ms) => all.add(Watched { available: false, again_ms: Some(again_ms) }),
+            Some(again_ms) => all.add(QueueState { available: false, again_ms: Some(again_ms) }),
             None => all.available = true,
         }
     }
@@ -288,36 +288,36 @@ fn look(
 /// `popPollingSize`. The two settings apply per shard.
 pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     let parked = &shard.get::<Pop>().parked;
-    let key: LineKey = {
+    let key: WaitListKey = {
         let job = waiter.job();
         (job.topic().name.clone(), job.group.name.clone(), job.queue_id.max(-1))
     };
-    let (total_max, line_max) = {
+    let (total_max, list_max) = {
         let config = shard.config.borrow();
         (config.pop_parked_max, config.pop_parked_per_line_max)
     };
-    let known = parked.lines.borrow().get(&key).cloned();
-    let full = known.as_ref().is_some_and(|line| line.waiting.borrow().len() > line_max);
+    let known = parked.lists.borrow().get(&key).cloned();
+    let full = known.as_ref().is_some_and(|list| list.waiting.borrow().len() > list_max);
     let job = waiter.job();
     if full || parked.total.get() >= total_max || shard.memory.hold(job.origin.conn, job.bytes()).is_err() {
         return false;
     }
     parked.total.set(parked.total.get() + 1);
-    if let Some(line) = known {
-        line.waiting.borrow_mut().push_back(waiter);
-        line.rung.set();
+    if let Some(list) = known {
+        list.waiting.borrow_mut().push_back(waiter);
+        list.woken.set();
         return true;
     }
-    let line = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), rung: Event::default() });
-    parked.lines.borrow_mut().insert(key, line.clone());
-    spawn_local(serve(shard.clone(), line)).detach();
+    let list = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), woken: Event::default() });
+    parked.lists.borrow_mut().insert(key, list.clone());
+    spawn_local(serve(shard.clone(), list)).detach();
     true
 }
 
 /// The number of requests that are long polling on this shard for a topic, group and queue id.
 pub fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
     let key = (topic.clone(), Arc::from(group), queue_id.max(-1));
-    shard.get::<Pop>().parked.lines.borrow().get(&key).map_or(0, |line| line.waiting.borrow().len())
+    shard.get::<Pop>().parked.lists.borrow().get(&key).map_or(0, |list| list.waiting.borrow().len())
 }
 
 /// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
@@ -343,11 +343,11 @@ pub fn wake_pollers(shard: &Shard, queue: &Queue) {
 pub fn rung(shard: &Shard, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
-            if let Some(lines) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {
-                lines.iter().for_each(|line| line.rung.set());
+            if let Some(lists) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {
+                lists.iter().for_each(|list| list.woken.set());
             }
         }
-        None => shard.get::<Pop>().parked.lines.borrow().values().for_each(|line| line.rung.set()),
+        None => shard.get::<Pop>().parked.lists.borrow().values().for_each(|list| list.woken.set()),
     }
 }
 

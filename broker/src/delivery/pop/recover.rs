@@ -86,7 +86,7 @@ async fn scan(
             before |= record.store_timestamp_ms < since_ms;
             let moved_ms = |c: &CheckPoint| shard.generations.borrow().moved_before_ms(&c.topic, &c.group);
             if let Some(check_point) = check_point_in(&record).filter(|c| c.pop_ms >= since_ms.max(moved_ms(c))) {
-                note(popped, &check_point);
+                add_popped(popped, &check_point);
             }
         }
         if before {
@@ -107,7 +107,7 @@ fn check_point_in(record: &Record<'_>) -> Option<CheckPoint> {
     }
 }
 
-fn note(popped: &mut Popped, c: &CheckPoint) {
+fn add_popped(popped: &mut Popped, c: &CheckPoint) {
     let (Some(last), Ok(queue)) = (c.offsets().max(), u32::try_from(c.queue_id)) else { return };
     let next = popped.entry((c.topic.clone(), c.group.clone(), queue)).or_default();
     *next = (*next).max(last + 1);
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_message_of_all_check_points_counts() {
+    fn the_restored_offset_follows_the_highest_popped_offset() {
         let mut popped = Popped::new();
         let c = |start_offset, diffs: &[i32]| CheckPoint {
             topic: "T".into(),
@@ -129,10 +129,10 @@ mod tests {
             queue_id: 1,
             ..CheckPoint::default()
         };
-        note(&mut popped, &c(10, &[0, 1, 5]));
-        note(&mut popped, &c(3, &[0]));
-        note(&mut popped, &CheckPoint { queue_id: -1, ..c(90, &[0]) });
-        note(&mut popped, &c(90, &[]));
+        add_popped(&mut popped, &c(10, &[0, 1, 5]));
+        add_popped(&mut popped, &c(3, &[0]));
+        add_popped(&mut popped, &CheckPoint { queue_id: -1, ..c(90, &[0]) });
+        add_popped(&mut popped, &c(90, &[]));
         assert_eq!(popped.into_iter().collect::<Vec<_>>(), [(("T".into(), "g".into(), 1), 16)]);
     }
 }

@@ -21,8 +21,8 @@ use uringmq_store::StoreError;
 
 /// Several groups can share a retry topic, because V1 names are ambiguous. At most this many messages, and about this
 /// many bytes, are read to exclude the other groups' messages from a group's lag.
-const SORTED_MESSAGES_MAX: u64 = 256;
-const SORTED_BYTES_ENOUGH: usize = 1 << 20;
+const SCANNED_MESSAGES_MAX: u64 = 256;
+const SCANNED_BYTES_ENOUGH: usize = 1 << 20;
 
 /// All `(group, topic)` pairs that could have produced this retry topic name.
 fn possible_pairs(retry: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -68,8 +68,9 @@ fn was_group(shard: &Shard, name: &str) -> bool {
 /// limited number, starting at `from`. Call on the queue's owner.
 pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, from: u64) -> Result<u64, StoreError> {
     let Some(queue) = owner.queues.get(key) else { return Ok(0) };
-    let from = from.max(queue.local_min()); // a scrape never reads the tier
-    let (topic, count) = (&*queue.topic.name, queue.cq.max().0.saturating_sub(from).min(SORTED_MESSAGES_MAX));
+    // Count only local messages, because a metrics scrape must not read tiered storage.
+    let from = from.max(queue.local_min());
+    let (topic, count) = (&*queue.topic.name, queue.cq.max().0.saturating_sub(from).min(SCANNED_MESSAGES_MAX));
     let is_pulled = names::is_retry_topic_of(group, topic);
     let is_own = is_pulled || names::retried_topic(group, topic).is_some();
     if count == 0 || !is_own || !may_hold_foreign(owner, topic, group) {
@@ -83,7 +84,7 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
         foreign +=
             u64::from(if is_pulled { is_foreign_pop_retry(&record, group) } else { !is_for(owner, &record, group) });
         read += bytes.len();
-        if read >= SORTED_BYTES_ENOUGH {
+        if read >= SCANNED_BYTES_ENOUGH {
             break;
         }
     }

@@ -46,7 +46,7 @@ const ROUND: Duration = Duration::from_millis(100);
 /// redeliver them after a crash, and they must not be revived again.
 const LOOK_BACK_MS: i64 = 30_000;
 const LOOK_BACK_ENTRIES: u64 = 256;
-/// How long a checkpoint steps aside when the tier has not delivered its messages.
+/// How long the revival of a checkpoint is postponed when its messages cannot be read from tiered storage yet.
 const TIER_RETRY_MS: i64 = 1000;
 
 /// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
@@ -97,47 +97,47 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let mut followers: Vec<ReviveReader> = Vec::new();
+    let mut readers: Vec<ReviveReader> = Vec::new();
     let mut unstarted = Vec::from_iter(queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
     while !shard.doors.is_closed() {
         for key in std::mem::take(&mut unstarted) {
             match ReviveReader::start(&shard, key).await {
-                Ok(follower) => followers.push(follower),
+                Ok(reader) => readers.push(reader),
                 Err(e) => {
-                    note_failure(&shard, Some(key.queue), &e.into());
+                    log_failure(&shard, Some(key.queue), &e.into());
                     unstarted.push(key);
                 }
             }
         }
         let seen = shard.dispatch.batches.at();
-        match round(&shard, &mut followers).await {
-            Ok(()) if followers.iter().all(|follower| follower.table.is_idle()) => {
+        match round(&shard, &mut readers).await {
+            Ok(()) if readers.iter().all(|reader| reader.table.is_idle()) => {
                 shard.await_entries(seen, system_queue::IDLE_MAX).await;
             }
             Ok(()) => {}
-            Err(e) => note_failure(&shard, None, &e),
+            Err(e) => log_failure(&shard, None, &e),
         }
         shard.sleep(ROUND).await;
     }
 }
 
-/// `queue` is the revive queue that failed, if the failure belongs to one.
-fn note_failure(shard: &Shard, queue: Option<u32>, e: &BrokerError) {
+/// Logs a failure to revive messages, with rate limiting. `queue` is the revive queue that failed, if known.
+fn log_failure(shard: &Shard, queue: Option<u32>, e: &BrokerError) {
     if let Some(times) = shard.get::<Pop>().failures.note(shard.now_ms()) {
         error!(error = %e, queue, times, "failed to revive popped messages; retrying");
     }
 }
 
 /// Reads each revive queue to its end, and revives the checkpoints that are due.
-async fn round(shard: &Rc<Shard>, followers: &mut [ReviveReader]) -> Result<(), BrokerError> {
-    for follower in followers.iter_mut() {
-        follower.read().await?;
-        follower.carry().await?;
-        follower.note_progress();
+async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), BrokerError> {
+    for reader in readers.iter_mut() {
+        reader.read().await?;
+        reader.carry().await?;
+        reader.commit_progress();
     }
     let now_ms = shard.now_ms();
-    let starting = followers.iter().any(|follower| follower.table.settled.is_some());
-    if !starting && followers.iter().all(|follower| follower.table.due(now_ms).is_empty()) {
+    let starting = readers.iter().any(|reader| reader.table.settled.is_some());
+    if !starting && readers.iter().all(|reader| reader.table.due(now_ms).is_empty()) {
         return Ok(());
     }
     let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
@@ -152,11 +152,11 @@ async fn round(shard: &Rc<Shard>, followers: &mut [ReviveReader]) -> Result<(), 
     if !wait_until(shard, is_dispatched).await {
         return Ok(());
     }
-    for follower in followers {
-        follower.read().await?;
-        follower.table.settled = None;
-        follower.revive(delivered_to).await?;
-        follower.note_progress();
+    for reader in readers {
+        reader.read().await?;
+        reader.table.settled = None;
+        reader.revive(delivered_to).await?;
+        reader.commit_progress();
     }
     Ok(())
 }
@@ -168,12 +168,12 @@ impl ReviveReader {
         let (min, max) = shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
         let next = progress::next(shard, key);
         let table = Table::default();
-        let mut follower = ReviveReader { shard: shard.clone(), key, queue: key.queue as i32, next, table };
-        let known = follower.look_back(min).await?;
+        let mut reader = ReviveReader { shard: shard.clone(), key, queue: key.queue as i32, next, table };
+        let known = reader.look_back(min).await?;
         if max > next || known > 0 {
             info!(queue = key.queue, from = next, to = max, known, "resuming revive queue");
         }
-        Ok(follower)
+        Ok(reader)
     }
 
     /// Collects the keys of the already processed checkpoints shortly before `self.next`, so that they are ignored if
@@ -258,7 +258,7 @@ impl ReviveReader {
                 let at = Position { queue_offset: self.next, log_offset: entry.phy.0, route };
                 self.table.take(at, read, self.shard.now_ms());
             }
-            None => warn!(queue = self.queue, offset = self.next, "skipped revive queue entry"),
+            None => warn!(queue = self.queue, offset = self.next, "skipped unreadable revive queue entry"),
         }
         Ok(())
     }
@@ -285,7 +285,7 @@ impl ReviveReader {
     }
 
     /// Commits the revive queue's offset, up to the first checkpoint that still has unacknowledged messages.
-    fn note_progress(&self) {
+    fn commit_progress(&self) {
         let at = self.table.open.first_key_value().map_or(self.next, |(at, _)| *at);
         progress::commit(&self.shard, self.key, at);
     }
@@ -311,7 +311,7 @@ impl ReviveReader {
                     Err(e) if tier_cause(&e).is_some() => {
                         tier_cause(&e)
                             .filter(|cause| !cause.is_transient())
-                            .inspect(|_| note_failure(shard, Some(self.key.queue), &e));
+                            .inspect(|_| log_failure(shard, Some(self.key.queue), &e));
                         self.table.postpone(at, shard.now_ms().max(now_ms) + TIER_RETRY_MS);
                     }
                     Err(e) => outcome = Err(e),
@@ -322,12 +322,12 @@ impl ReviveReader {
     }
 }
 
-fn retried_times(record: &Record<'_>, c: &CheckPoint) -> i32 {
+fn retry_count(record: &Record<'_>, c: &CheckPoint) -> i32 {
     record.reconsume_times.saturating_add(i32::from(!c.suspended))
 }
 
 /// The properties of a retry: those of the original message, plus the consumer group and the time of the first pop.
-fn retried_text(record: &Record<'_>, c: &CheckPoint) -> String {
+fn retry_properties(record: &Record<'_>, c: &CheckPoint) -> String {
     let first = message::property(record.properties, prop::FIRST_POP_TIME).filter(|_| record.reconsume_times > 0);
     let first = first.map_or_else(|| c.pop_ms.to_string(), str::to_owned);
     let mut text =
@@ -343,12 +343,12 @@ mod tests {
     use crate::base::testing;
 
     #[test]
-    fn a_retry_says_for_whom_it_is_and_when_it_was_popped_first() {
+    fn a_retry_carries_its_group_and_first_pop_time() {
         let c = CheckPoint { group: "g".into(), pop_ms: 100, ..CheckPoint::default() };
         let text = |times, properties: &str| {
             let bytes = testing::record("T", properties);
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
-            retried_text(&Record { reconsume_times: times, ..record }, &c)
+            retry_properties(&Record { reconsume_times: times, ..record }, &c)
         };
         let once = text(0, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}7\u{2}");
         assert_eq!(once, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}100\u{2}ORIGIN_GROUP\u{1}g\u{2}");

@@ -1,5 +1,6 @@
-//! Applies acknowledgements and changes of the invisible time. Runs on the queue's owner, which decides each without
-//! an await, so an acknowledgement, a renewal and a revival of one message never overlap.
+//! Applies acknowledgements and changes of the invisible time. Runs on the shard that owns the queue. Each operation
+//! checks and updates the message's lease without an await in between, so an acknowledgement, a renewal and a revival
+//! of one message never overlap.
 use crate::base::error::BrokerError;
 use crate::control::confirm::{check_receipt, confirm};
 use crate::delivery::pop::lease::{Grant, Lease};
@@ -52,7 +53,7 @@ pub(crate) fn is_delivered(owner: &Shard, key: QueueKey, group: &Arc<str>, offse
     pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset)
 }
 
-/// An acknowledgement on its way to the log, with the leases that it has ended.
+/// An acknowledgement that is not stored yet, with the leases that it removed. They are restored if the write fails.
 struct Pending {
     key: QueueKey,
     grant: Arc<Grant>,

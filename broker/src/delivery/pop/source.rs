@@ -19,7 +19,8 @@ pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<O
     Ok(entry_from(owner, &queue, offset).await?.filter(|entry| entry.base <= offset && !entry.is_hole()))
 }
 
-/// Whether only the tier can have the message. Call on the queue's owner.
+/// Whether the message is no longer stored locally, and can be read only from tiered storage. Call on the queue's
+/// owner.
 pub(super) fn is_tiered(owner: &Shard, key: QueueKey, offset: i64) -> bool {
     owner.queues.get(key).is_some_and(|queue| (queue.min()..queue.local_min()).contains(&(offset as u64)))
 }
@@ -38,7 +39,8 @@ pub(super) async fn read(
     read_from_queue(owner, key, offset).await
 }
 
-/// Reads the record at a queue offset, from the log, the compacted files or the tier. Call on the queue's owner.
+/// Reads the record at a queue offset, from the commit log, the compacted files or tiered storage. Call on the queue's
+/// owner.
 pub(crate) async fn read_from_queue(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     match entry(owner, key, offset).await? {
         Some(entry) => owner.stored_records([(entry.phy, entry.bytes)].into_iter()).await.remove(0),

@@ -125,8 +125,8 @@ pub(crate) async fn take_more(
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
         is_plain && shard.offsets.get(target.key(), &ask.group.name).is_none()
     };
-    let fixes_start = ask.mode != Mode::Peek && targets.iter().any(is_new);
-    let (mut taken, mut given) = (Taken::default(), Vec::new());
+    let sets_start = ask.mode != Mode::Peek && targets.iter().any(is_new);
+    let (mut taken, mut locked) = (Taken::default(), Vec::new());
     for target in targets {
         shard.assert_owns(target.key());
         let (left, parts) = (want - taken.count().min(want), taken.parts.len());
@@ -134,7 +134,7 @@ pub(crate) async fn take_more(
             0 => pop_rest(&shard, &ask, &target).await,
             left => take_one(&shard, &ask, &target, (left, bytes + taken.bytes()), &mut taken.parts).await,
         };
-        given.extend((ask.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
+        locked.extend((ask.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
         match outcome {
             Ok(rest) => taken.rest += rest,
             Err(e) => {
@@ -144,15 +144,15 @@ pub(crate) async fn take_more(
         }
     }
     // Replicate the order lock before responding. Otherwise a new master could deliver the batch to a second consumer.
-    if !given.is_empty()
+    if !locked.is_empty()
         && let Err(error) = confirm::confirm(&shard).await
     {
-        for key in given {
+        for key in locked {
             shard.get::<Pop>().orders.suspend(key, &ask.group.name, ask.pop_ms, ask.pop_ms);
         }
         (taken.parts, taken.failed) = (Vec::new(), Some(error));
     }
-    if fixes_start {
+    if sets_start {
         persist::save_start(&shard).await;
     }
     taken
@@ -247,11 +247,11 @@ async fn take_one(
         let mut look = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &look.positions, look.next);
         drop_foreign_retries(shard, ask, target, &mut look).await?;
-        let none_owed = look.status == PullStatus::NoMatchedMessage && ask.filter.all && ask.by_properties.is_none();
-        if is_overtaken(shard, ask, target) {
+        let only_skipped = look.status == PullStatus::NoMatchedMessage && ask.filter.all && ask.by_properties.is_none();
+        if is_outdated(shard, ask, target) {
             break;
         }
-        let outside = none_owed
+        let outside = only_skipped
             || matches!(
                 look.status,
                 PullStatus::OffsetTooSmall | PullStatus::OffsetOverflowBadly | PullStatus::OffsetFoundNull
@@ -261,7 +261,7 @@ async fn take_one(
             if bytes > 0 && bytes + bytes_of(&look.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            note_taken(shard, ask, target, start, look, parts).await?;
+            record_taken(shard, ask, target, start, look, parts).await?;
         }
         let moves = outside || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
         if moves || status == PullStatus::Found {
@@ -283,7 +283,7 @@ async fn take_one(
 
 /// Whether this pop is outdated, because the group's offset was reset, or the topic or group was deleted, since it
 /// began.
-fn is_overtaken(shard: &Shard, ask: &Ask, target: &Target) -> bool {
+fn is_outdated(shard: &Shard, ask: &Ask, target: &Target) -> bool {
     let group = &ask.group.name;
     let is_void = || ask.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
     (ask.mode != Mode::Peek && shard.offsets.reset_waits(target.key(), group)) || (ask.mode == Mode::Pop && is_void())
@@ -312,7 +312,7 @@ async fn drop_foreign_retries(shard: &Shard, ask: &Ask, target: &Target, look: &
 }
 
 /// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and adds them to `parts`.
-async fn note_taken(
+async fn record_taken(
     shard: &Shard,
     ask: &Ask,
     target: &Target,
@@ -395,7 +395,7 @@ async fn pop_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, Br
     Ok(stored.unwrap_or(start))
 }
 
-/// Where a group without an offset would start now.
+/// The queue offset at which a group that has no consumer offset would start now.
 async fn start_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
     let key = target.key();
     let Some(queue) = shard.queues.get(key) else { return Ok(0) };

@@ -3,7 +3,7 @@
 use super::carried::{self, LEVEL, ORDER};
 use super::fire::rolled_text;
 use super::follow::{master_delivered, times_of};
-use super::{Timers, copied_check, is_in_use, note_skip, put, queue_of, stops};
+use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
 use crate::base::error::stopping;
 use crate::delivery::append::{self, live_destination};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -149,7 +149,7 @@ impl<'r> Source<'r> {
             return Ok(None);
         }
         if let Err(why) = live_destination(shard, record, WHEEL_TIMER_TOPIC) {
-            note_skip(shard, self.unit.phy, why);
+            log_skip(shard, self.unit.phy, why);
             return Ok(None);
         }
         let mut text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
@@ -174,7 +174,7 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
     let records = system_queue::read_in_order(shard, units.iter().map(|(_, unit)| (unit.phy, unit.bytes))).await?;
     let mut sources = Vec::with_capacity(units.len());
     for (placed, bytes) in units.iter().zip(&records) {
-        sources.extend(Source::of(shard, *placed, bytes).inspect_err(|why| note_skip(shard, placed.1.phy, why)).ok());
+        sources.extend(Source::of(shard, *placed, bytes).inspect_err(|why| log_skip(shard, placed.1.phy, why)).ok());
     }
     let from_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
     let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));

@@ -1,8 +1,8 @@
 //! Counts pending timer messages per topic, for `config/timermetrics` and `GET_TIMER_METRICS`. Recalls must neither
 //! make a count negative nor leave it too high.
 //!
-//! A message is counted from when it is enqueued until its slot is complete. At startup the messages on the wheel are
-//! recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
+//! A message is counted from when it is enqueued until its whole wheel slot has been delivered. At startup the messages
+//! on the wheel are recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use uringmq_proto::body::timer::{TimerMetric, TimerMetrics};
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_during_a_count_counts() {
+    fn changes_during_a_recount_are_kept() {
         let counts = Counts::default();
         counts.add("T", 9, 1);
         counts.begin();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_apaches() {
+    fn the_json_matches_apaches() {
         let golden = b"{\"dataVersion\":{\"counter\":20,\"stateVersion\":0,\"timestamp\":1796044247098},\"timingCount\":{\"T\":{\"count\":2,\
                        \"timeStamp\":1796044247098}}}";
         let counts = Counts::default();

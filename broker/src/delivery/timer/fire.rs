@@ -1,7 +1,7 @@
 //! Delivers due timer messages: stores each one again under its real topic, or in the timer topic if it rolls over.
 use super::carried::{self, LEVEL, ORDER};
 use super::near::Waiting;
-use super::{count, follow, note_failure, note_skip, sleep, sleep_or, stops, sweep};
+use super::{count, follow, log_failure, log_skip, sleep, sleep_or, stops, sweep};
 use crate::base::error::stopping;
 use crate::delivery::append::{self, live_destination};
 use crate::delivery::delivered::{self, Delivery};
@@ -24,7 +24,7 @@ const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 /// How often the next due time is checked against the clock, in case the system time changes.
 const CLOCK_CHECK_MS: i64 = 100;
-/// How often a failed read is retried before its message is skipped. A corrupt record is not retried.
+/// How many times a failed read is retried before its message is skipped. A corrupt record is not retried.
 const READ_TRIES: u32 = 20;
 
 pub async fn run(shard: Rc<Shard>) {
@@ -60,28 +60,28 @@ pub async fn run(shard: Rc<Shard>) {
 
 /// Delivers a batch, retrying until every message is stored, recalled or skipped. Returns false if shutdown begins
 /// first.
-async fn deliver(shard: &Rc<Shard>, mut open: Vec<(PhyOffset, Waiting)>) -> bool {
+async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> bool {
     let mut tries = 0;
-    while !open.is_empty() {
-        let failed = deliver_open(shard, &mut open, tries).await;
+    while !batch.is_empty() {
+        let failed = try_deliver(shard, &mut batch, tries).await;
         let Some(e) = failed else { break };
         if shard.doors.is_closed() {
             return false;
         }
         tries += 1;
-        note_failure(shard, &e, "failed to store due timer messages");
+        log_failure(shard, &e, "failed to store due timer messages");
         sleep(shard, super::RETRY_MS).await;
     }
     true
 }
 
-/// Makes one attempt to deliver `open` in order: reads the records that are not in memory, submits the copies to the
-/// writer, and waits for the results. Removes finished messages from `open`, and returns the first error, if any.
-async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
-    let reads = records_of(shard, open).await;
+/// Makes one attempt to deliver `batch` in order: reads the records that are not in memory, submits the copies to the
+/// writer, and waits for the results. Removes finished messages from `batch`, and returns the first error, if any.
+async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
+    let reads = records_of(shard, batch).await;
     let _delivery = Delivery::begin(shard);
-    let (mut failed, mut due, mut left) = (None, Vec::with_capacity(open.len()), Vec::new());
-    for ((phy, waiting), read) in std::mem::take(open).into_iter().zip(reads) {
+    let (mut failed, mut due, mut left) = (None, Vec::with_capacity(batch.len()), Vec::new());
+    for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
             Err(e) if tries < READ_TRIES => {
@@ -134,21 +134,21 @@ async fn deliver_open(shard: &Rc<Shard>, open: &mut Vec<(PhyOffset, Waiting)>, t
             }
         }
     }
-    *open = left;
+    *batch = left;
     failed
 }
 
-async fn records_of(shard: &Shard, open: &mut [(PhyOffset, Waiting)]) -> Vec<Result<Option<Box<[u8]>>, StoreError>> {
+async fn records_of(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Result<Option<Box<[u8]>>, StoreError>> {
     let missing =
-        open.iter().filter(|(_, waiting)| waiting.record.is_none()).map(|(phy, waiting)| (*phy, waiting.bytes));
+        batch.iter().filter(|(_, waiting)| waiting.record.is_none()).map(|(phy, waiting)| (*phy, waiting.bytes));
     let mut reads = shard.stored_records(missing).await.into_iter().map(|read| Ok(read?.map(Into::into)));
-    open.iter_mut()
+    batch.iter_mut()
         .filter_map(|(_, waiting)| waiting.record.take().map(Some).map(Ok).or_else(|| reads.next()))
         .collect()
 }
 
 fn skip(shard: &Shard, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>, why: &'static str) {
-    note_skip(shard, phy, why);
+    log_skip(shard, phy, why);
     shard.get::<Timers>().near.borrow_mut().done(waiting.slot_ms, topic);
 }
 
@@ -170,7 +170,7 @@ fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting
     let Ok(Found::Record(record)) = record::parse(bytes, false) else {
         return give_up("entry does not point to a record");
     };
-    // Verify that this is a timer record: a different record may have taken its offset.
+    // Verify that this is a timer record: a different record may have been stored at the same commit log offset.
     let due_ms = match follow::times_of(&record, shard.get::<Timers>().store().wheel.precision_ms()) {
         Ok(_) if waiting.rolls => waiting.slot_ms,
         Ok(times) => times.due_ms,
@@ -268,7 +268,7 @@ mod tests {
     use crate::delivery::timer::put::Wish;
 
     #[test]
-    fn a_delivered_message_keeps_what_it_had() {
+    fn a_delivered_message_keeps_its_properties_and_gains_timestamps() {
         let before = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ENQUEUE_MS\u{1}7\u{2}REAL_TOPIC\u{1}T\u{2}";
         let after = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}REAL_TOPIC\u{1}T\u{2}TIMER_ENQUEUE_MS\u{1}1000\u{2}\
                      TIMER_DEQUEUE_MS\u{1}6001\u{2}";
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rolled_message_says_its_very_time() {
+    fn a_rolled_message_carries_its_exact_due_time() {
         let rolled = |properties: &str| {
             let mut bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
             record::patch(&mut bytes, 0, 0, 4250);

@@ -2,7 +2,7 @@
 //! in the timer log and on the wheel.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::put::Wish;
-use super::{carried, count, note_failure, note_skip, queue_of, recount, sleep, sleep_or};
+use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or};
 use crate::base::error::stopping;
 use crate::config::BrokerConfig;
 use crate::delivery::carry::batch_len;
@@ -42,7 +42,7 @@ pub async fn run(shard: Rc<Shard>) {
             Ok(false) => sleep_or(&shard, IDLE_MS, &shard.get::<Timers>().arrived).await,
             Err(_) if shard.doors.is_closed() => return,
             Err(e) => {
-                note_failure(&shard, &e, "failed to enqueue timer messages");
+                log_failure(&shard, &e, "failed to enqueue timer messages");
                 sleep(&shard, super::RETRY_MS).await;
             }
         }
@@ -77,7 +77,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         for (entry, bytes) in entries.iter().zip(reads) {
             match bytes? {
                 Some(bytes) => batch.take(entry, &bytes),
-                None => note_skip(shard, entry.phy, "record is missing or corrupt"),
+                None => log_skip(shard, entry.phy, "record is missing or corrupt"),
             }
         }
         batch.write().await?;
@@ -111,9 +111,9 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
     if record.topic != names::WHEEL_TIMER_TOPIC {
         return Err("record belongs to a different topic");
     }
-    let (mut wish, mut out_ms, mut rolled) = (Wish::default(), None, false);
+    let (mut requested, mut out_ms, mut rolled) = (Wish::default(), None, false);
     for (name, value) in message::properties(record.properties) {
-        wish.take(name, value);
+        requested.take(name, value);
         match name {
             prop::TIMER_OUT_MS => out_ms = value.parse().ok(),
             prop::TIMER_ROLL_TIMES => rolled = true,
@@ -122,7 +122,7 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
     }
     // The Apache broker stores a client batch with timer properties in the timer topic without `TIMER_OUT_MS`.
     let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
-    let due_ms = wish.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms);
+    let due_ms = requested.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms);
     Ok(Times { out_ms, due_ms })
 }
 
@@ -171,7 +171,7 @@ struct Batch<'s> {
     write_ms: i64,
     /// For each slot that the batch touches, the timer log offset of its newest unit.
     ends: HashMap<i64, u64>,
-    hung: Vec<PendingUnit>,
+    pending: Vec<PendingUnit>,
 }
 
 struct PendingUnit {
@@ -188,7 +188,7 @@ struct PendingUnit {
 impl<'s> Batch<'s> {
     fn new(shard: &'s Shard) -> Self {
         let write_ms = floor_ms(shard.now_ms(), shard.get::<Timers>().store().wheel.precision_ms());
-        Batch { shard, write_ms, ends: HashMap::new(), hung: Vec::new() }
+        Batch { shard, write_ms, ends: HashMap::new(), pending: Vec::new() }
     }
 
     fn take(&mut self, entry: &Entry, bytes: &[u8]) {
@@ -196,7 +196,7 @@ impl<'s> Batch<'s> {
         let store = timers.store();
         let precision_ms = store.wheel.precision_ms();
         let Ok(Found::Record(record)) = record::parse(bytes, false) else {
-            return note_skip(self.shard, entry.phy, "entry does not point to a record");
+            return log_skip(self.shard, entry.phy, "entry does not point to a record");
         };
         timers.carried.observe(&record);
         if timers.known.borrow_mut().remove(&entry.phy) {
@@ -204,7 +204,7 @@ impl<'s> Batch<'s> {
         }
         let times = match times_of(&record, precision_ms) {
             Ok(times) => times,
-            Err(why) => return note_skip(self.shard, entry.phy, why),
+            Err(why) => return log_skip(self.shard, entry.phy, why),
         };
         let window_ms = self.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
         let out_ms = floor_ms(times.out_ms, precision_ms);
@@ -223,7 +223,7 @@ impl<'s> Batch<'s> {
             _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms),
         };
         let Ok(delay_ms) = i32::try_from(slot_ms - self.write_ms) else {
-            return note_skip(self.shard, entry.phy, "delivery time is too far away");
+            return log_skip(self.shard, entry.phy, "delivery time is too far away");
         };
         let property = |name| message::property(record.properties, name);
         let (topic, delete_key) = (property(prop::REAL_TOPIC).unwrap_or_default(), property(prop::TIMER_DEL_UNIQKEY));
@@ -246,15 +246,15 @@ impl<'s> Batch<'s> {
         let due_ms = if rolls { slot_ms } else { times.due_ms };
         let (topic, delete_key) = (topic.to_owned(), delete_key.map(str::to_owned));
         let order = carried::order_of(&record);
-        self.hung.push(PendingUnit { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
+        self.pending.push(PendingUnit { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
     }
 
     /// Writes the units to the timer log, then adds them to the wheel.
     async fn write(self) -> Result<(), StoreError> {
         let timers = self.shard.get::<Timers>();
         let written = self.write_units().await;
-        for hung in self.hung {
-            add_to_wheel(self.shard, hung);
+        for pending in self.pending {
+            add_to_wheel(self.shard, pending);
         }
         timers.writing_from_ms.set(None);
         written
@@ -264,7 +264,7 @@ impl<'s> Batch<'s> {
     /// units.
     async fn write_units(&self) -> Result<(), StoreError> {
         while let Err(e) = self.shard.get::<Timers>().store().log.write().await {
-            note_failure(self.shard, &e, "failed to write the timer log");
+            log_failure(self.shard, &e, "failed to write the timer log");
             sleep(self.shard, super::RETRY_MS).await;
             if self.shard.doors.is_closed() {
                 return Err(e);
@@ -274,19 +274,19 @@ impl<'s> Batch<'s> {
     }
 }
 
-fn add_to_wheel(shard: &Shard, hung: PendingUnit) {
+fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
-    let unit = hung.unit;
-    let fresh = wheel.get(hung.slot_ms).is_none();
-    wheel.add(hung.slot_ms, hung.at, if unit.deletes() { -1 } else { 1 });
+    let unit = pending.unit;
+    let fresh = wheel.get(pending.slot_ms).is_none();
+    wheel.add(pending.slot_ms, pending.at, if unit.deletes() { -1 } else { 1 });
     count(&timers.enqueued);
     if !unit.deletes() {
-        timers.counts.add(&hung.topic, 1, shard.now_ms());
+        timers.counts.add(&pending.topic, 1, shard.now_ms());
     }
     let mut near = timers.near.borrow_mut();
-    if !near.has(hung.slot_ms) {
-        let ahead_ms = hung.slot_ms - shard.now_ms();
+    if !near.has(pending.slot_ms) {
+        let ahead_ms = pending.slot_ms - shard.now_ms();
         if !fresh || ahead_ms > LEAD_MS || timers.replay_to.get().is_some() {
             // Leave the timer to the loading task, and wake that task if the slot is due soon.
             if ahead_ms <= LEAD_MS_MAX {
@@ -294,20 +294,20 @@ fn add_to_wheel(shard: &Shard, hung: PendingUnit) {
             }
             return;
         }
-        near.begin(hung.slot_ms, false);
+        near.begin(pending.slot_ms, false);
     }
-    if let (Some(key), false) = (&hung.delete_key, unit.rolls()) {
-        return near.delete(hung.slot_ms, key);
+    if let (Some(key), false) = (&pending.delete_key, unit.rolls()) {
+        return near.delete(pending.slot_ms, key);
     }
-    let earlier = near.next_due().is_none_or(|due_ms| hung.due_ms < due_ms);
+    let earlier = near.next_due().is_none_or(|due_ms| pending.due_ms < due_ms);
     let waiting = Waiting {
-        slot_ms: hung.slot_ms,
+        slot_ms: pending.slot_ms,
         bytes: unit.bytes,
         write_ms: unit.write_ms,
         rolls: unit.rolls(),
-        record: Some(hung.record),
+        record: Some(pending.record),
     };
-    near.add_in_order(hung.due_ms, hung.order, unit.phy, waiting);
+    near.add_in_order(pending.due_ms, pending.order, unit.phy, waiting);
     if earlier {
         timers.due.set();
     }
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_timed_is_told_from_what_can() {
+    fn a_timer_record_needs_the_timer_topic_and_a_valid_slot_time() {
         let timer = names::WHEEL_TIMER_TOPIC;
         assert_eq!(times(timer, &[("TIMER_OUT_MS", "9000"), ("TIMER_DELAY_SEC", "5")]), Ok((9000, 9250)));
         assert_eq!(times(timer, &[("TIMER_OUT_MS", "9000"), ("TIMER_DELIVER_MS", "9001")]), Ok((9000, 9001)));
@@ -339,15 +339,15 @@ mod tests {
     }
 
     #[test]
-    fn where_a_master_hung_a_message_is_told_from_when_it_stored_it() {
+    fn the_masters_latest_slot_follows_from_the_store_time() {
         let window = 172_800_000;
         assert_eq!(latest_master_slot(90_000, 50_000, window), 90_000);
-        assert_eq!(latest_master_slot(52_000, 50_000, window), 50_000 + LATE_MS, "it may have come late");
+        assert_eq!(latest_master_slot(52_000, 50_000, window), 50_000 + LATE_MS, "it may have been enqueued late");
         assert_eq!(latest_master_slot(50_000 + 2 * window, 50_000, window), 50_000 + window, "it rolled");
     }
 
     #[test]
-    fn a_message_hangs_on_its_slot_or_rolls() {
+    fn a_timer_gets_its_own_slot_or_rolls_if_beyond_the_window() {
         let window = 172_800_000;
         assert_eq!(slot_for(9000, 5000, 5000, window), (9000, false));
         assert_eq!(slot_for(4000, 5000, 5000, window), (5000, false), "its slot was read");

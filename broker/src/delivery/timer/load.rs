@@ -1,7 +1,7 @@
 //! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine
 //! the delivery order.
 use super::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
-use super::{carried, follow, note_failure, note_skip, sleep, sleep_or};
+use super::{carried, follow, log_failure, log_skip, sleep, sleep_or};
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
 
 /// The assumed minimum loading rate, in messages per ms. It determines how early a large slot starts loading.
-const PACE: i64 = 10;
+const LOAD_RATE_PER_MS: i64 = 10;
 /// The number of records read per batch.
 const READS: usize = 64;
 const IDLE_MS: i64 = 500;
@@ -39,7 +39,7 @@ fn next(shard: &Shard) -> Option<(i64, Slot)> {
         if slot_ms > now_ms + LEAD_MS_MAX {
             return None;
         }
-        let lead_ms = LEAD_MS_MAX.min(LEAD_MS + IDLE_MS + i64::from(slot.num.max(0)) / PACE);
+        let lead_ms = LEAD_MS_MAX.min(LEAD_MS + IDLE_MS + i64::from(slot.num.max(0)) / LOAD_RATE_PER_MS);
         if slot_ms <= now_ms + lead_ms && !near.has(slot_ms) {
             return Some((slot_ms, slot));
         }
@@ -69,7 +69,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
             match bytes {
                 _ if carried::is_replaced(shard, unit.phy) => {}
                 Some(bytes) => add(shard, slot_ms, unit, bytes),
-                None => note_skip(shard, unit.phy, "record is missing or corrupt"),
+                None => log_skip(shard, unit.phy, "record is missing or corrupt"),
             }
         }
         timers.due.set();
@@ -120,7 +120,7 @@ async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
         match shard.stored_record(unit.phy, unit.bytes).await {
             Ok(bytes) => return bytes,
             Err(e) if tries < TRIES => {
-                note_failure(shard, &e, "failed to read a timer message");
+                log_failure(shard, &e, "failed to read a timer message");
                 sleep(shard, super::RETRY_MS).await;
             }
             Err(_) => return None,
@@ -131,11 +131,11 @@ async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
 fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
     let timers = shard.get::<Timers>();
     let Ok(Found::Record(record)) = record::parse(&bytes, false) else {
-        return note_skip(shard, unit.phy, "entry does not point to a record");
+        return log_skip(shard, unit.phy, "entry does not point to a record");
     };
     let times = match follow::times_of(&record, timers.store().wheel.precision_ms()) {
         Ok(times) => times,
-        Err(why) => return note_skip(shard, unit.phy, why),
+        Err(why) => return log_skip(shard, unit.phy, why),
     };
     let mut near = timers.near.borrow_mut();
     if unit.deletes() && !unit.rolls() {
@@ -186,12 +186,12 @@ where
                     self.next = unit.prev;
                 }
                 Ok(_) => {
-                    error!(at, slot_ms, "timer log entry for this slot is missing");
+                    error!(at, slot_ms, "timer log entry is missing; skipping the slot's remaining messages");
                     self.next = None;
                 }
                 Err(e) => {
                     tries += 1;
-                    note_failure(shard, &e, "failed to read the timer log");
+                    log_failure(shard, &e, "failed to read the timer log");
                     sleep(shard, super::RETRY_MS).await;
                     if tries == TRIES || shard.doors.is_closed() {
                         error!(at, slot_ms, error = %e, "failed to read the timer log; the slot's remaining messages will not be \

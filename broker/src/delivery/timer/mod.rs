@@ -7,8 +7,8 @@
 //! millisecond and never earlier. Long waits cost memory per wheel slot rather than per message: a record is not loaded
 //! until about one second before its slot, or earlier for a large slot.
 //!
-//! No message is lost. A message is on the synced wheel before the queue's progress is saved, and the read time is
-//! saved only once all copies up to it are durable. A restart redelivers at most the messages delivered since that
+//! A crash loses no message. A message is on the synced wheel before the queue's progress is saved, and the read time
+//! is saved only once all copies up to it are durable. A restart redelivers at most the messages delivered since that
 //! save.
 //!
 //! Differences from Apache's broker:
@@ -173,7 +173,8 @@ impl Timers {
         self.replay_to.get().map(|_| i64::MIN).or((self.queue_offset.get() < queue_end).then_some(from_ms))
     }
 
-    /// As [`Timers::held_from`], or the first slot that awaits a recall if that is earlier.
+    /// The due time from which deliveries are paused for any reason: the earlier of [`Timers::held_from`] and the first
+    /// slot with a recall that is not on the wheel yet.
     fn paused_from(&self) -> Option<i64> {
         self.held_from().into_iter().chain(self.recalls.first_slot(self.queue_offset.get())).min()
     }
@@ -407,18 +408,18 @@ async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), Store
 /// beyond the `master_queue_offset` saved in `timercheck`.
 async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
-    let mut behind_last = None;
+    let mut after_last = None;
     if let Some((_, unit)) = last {
         let mut bytes = Vec::new();
         if shard.read_record(unit.phy, unit.bytes, &mut bytes).await.is_ok()
             && let Ok(Found::Record(record)) = record::parse(&bytes, false)
             && record.topic == names::WHEEL_TIMER_TOPIC
         {
-            behind_last = u64::try_from(record.queue_offset).ok().map(|offset| offset + 1);
+            after_last = u64::try_from(record.queue_offset).ok().map(|offset| offset + 1);
         }
     }
     let noted = u64::try_from(check.queue_offset.min(check.master_queue_offset)).unwrap_or(0);
-    let wanted = match behind_last {
+    let wanted = match after_last {
         Some(offset) => offset.min(u64::try_from(check.master_queue_offset).unwrap_or(0)).max(noted),
         None => noted,
     };
@@ -465,13 +466,13 @@ async fn sleep_or(shard: &Shard, ms: i64, event: &Event) {
     future::or(sleep(shard, ms), event.wait()).await;
 }
 
-fn note_failure(shard: &Shard, e: &StoreError, what: &'static str) {
+fn log_failure(shard: &Shard, e: &StoreError, what: &'static str) {
     if let Some(times) = shard.get::<Timers>().failures.note(shard.now_ms()) {
         error!(error = %e, times, "{what}; retrying");
     }
 }
 
-fn note_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
+fn log_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
     count(&shard.get::<Timers>().skipped);
     if let Some(times) = shard.get::<Timers>().skips.note(shard.now_ms()) {
         warn!(%phy, times, why, "skipped timer message");
@@ -504,11 +505,11 @@ async fn save_periodically(shard: Rc<Shard>) {
         progress::advance(&shard);
         shard.get::<Timers>().sample(shard.now_ms());
         if let Err(e) = save(&shard, false).await {
-            note_failure(&shard, &e, "failed to save timer progress");
+            log_failure(&shard, &e, "failed to save timer progress");
         }
         let min = shard.marks.min();
         if let Err(e) = shard.get::<Timers>().store().log.retire(min).await {
-            note_failure(&shard, &e, "failed to remove old timer log files");
+            log_failure(&shard, &e, "failed to remove old timer log files");
         }
     }
 }

@@ -178,10 +178,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_comes_in_the_order_of_its_times() {
+    fn due_messages_are_returned_in_due_time_order() {
         let mut near = Near::default();
         near.add(1500, PhyOffset(9), waiting(1000, 10));
-        assert_eq!(near.count(), 0, "its slot is not near");
+        assert_eq!(near.count(), 0, "its slot is not tracked");
         near.begin(1000, false);
         near.begin(2000, false);
         for (due, phy, slot) in [(1500, 3, 1000), (1200, 4, 1000), (2100, 1, 2000), (1500, 2, 1000), (1500, 2, 1000)] {
@@ -191,12 +191,12 @@ mod tests {
         assert!(near.take_due(1199, 10, 1000).is_empty());
         assert_eq!(places(&near.take_due(1500, 2, 1000)), [4, 2]);
         assert_eq!(places(&near.take_due(9999, 10, 15)), [3]);
-        assert_eq!(places(&near.take_due(9999, 10, 5)), [1], "the first goes whatever its size");
+        assert_eq!(places(&near.take_due(9999, 10, 5)), [1], "the first is returned whatever its size");
         assert_eq!((near.next_due(), near.held_bytes), (None, 0));
     }
 
     #[test]
-    fn a_slot_is_done_when_all_of_it_is() {
+    fn a_slot_is_finished_once_it_is_loaded_and_all_its_messages_are_done() {
         let mut near = Near::default();
         near.begin(1000, true);
         near.add(1500, PhyOffset(1), waiting(1000, 10));
@@ -207,9 +207,9 @@ mod tests {
         assert!(!near.is_deleted(1000, "U", "K") && !near.is_deleted(2000, "T", "K"));
         near.take_due(1500, 10, 1000);
         near.done(1000, Some("T"));
-        assert!(near.sweep(2000).is_empty(), "it is being read");
+        assert!(near.sweep(2000).is_empty(), "the slot is still loading");
         near.loaded(1000);
-        assert!(near.sweep(2000).is_empty(), "one waits");
+        assert!(near.sweep(2000).is_empty(), "one message is still pending");
         assert_eq!(near.done_counts().collect::<Vec<_>>(), [("T", 1)]);
         near.take_due(1600, 10, 1000);
         near.done(1000, Some("T"));

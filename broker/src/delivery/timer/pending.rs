@@ -1,17 +1,18 @@
-//! Tells which records of the timer queue still wait, for operators' lists. A delivered timer can count as waiting
-//! until its slot is complete.
+//! Determines which records of the timer queue still await delivery, for `GET_WAITING_MESSAGES`. A delivered timer may
+//! be reported as waiting until its whole wheel slot has been delivered.
 use super::follow::{own_slot, times_of};
 use super::{Timers, carried, progress};
 use crate::shard::Shard;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 
-/// The timer queue offset before which nothing waits. `None` if the timer service is not running.
+/// The timer queue offset before which no timer awaits delivery. `None` if the timer service is not running.
 pub(crate) fn first_offset(shard: &Shard) -> Option<u64> {
     progress::current(shard).map(|progress| progress.check().queue_offset as u64)
 }
 
-/// Returns the slot time and the due time of a timer or a recall, unless it is finished or a later copy replaces it.
+/// Returns the slot time and the due time of a timer or a recall. Returns `None` if the record is invalid, its slot has
+/// been delivered, or retention has replaced it with a copy.
 pub(crate) fn times(shard: &Shard, record: &Record<'_>) -> Option<(i64, i64)> {
     let (timers, config) = (shard.get::<Timers>(), shard.config());
     let (precision_ms, window_slots) = (config.timer_precision_ms, config.timer_roll_window_slots);

@@ -30,9 +30,9 @@ pub enum Fate {
 
 impl<'a> Wish<'a> {
     pub fn of(properties: &'a str) -> Self {
-        let mut wish = Wish::default();
-        message::properties(properties).for_each(|(name, value)| wish.take(name, value));
-        wish
+        let mut requested = Wish::default();
+        message::properties(properties).for_each(|(name, value)| requested.take(name, value));
+        requested
     }
 
     /// Records one property if it is a timer property. An empty value counts as absent.
@@ -101,16 +101,16 @@ impl<'a> Wish<'a> {
             let remark = "accurate timer message is not enabled, timerWheelEnable is false";
             return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
         }
-        self.fate_within(config.timer_max_delay_sec, config, now_ms)
+        self.decide_within(config.timer_max_delay_sec, config, now_ms)
     }
 
     /// Like [`Wish::fate`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for transaction commits and POP
     /// acknowledgements, which must not fail because these settings changed after the send or pop was accepted.
     pub(crate) fn fate_of_admitted(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
-        if self.is_timer() { self.fate_within(i32::MAX.into(), config, now_ms) } else { Ok(Fate::Now) }
+        if self.is_timer() { self.decide_within(i32::MAX.into(), config, now_ms) } else { Ok(Fate::Now) }
     }
 
-    fn fate_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
+    fn decide_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
         let max_ms = max_sec.saturating_mul(1000);
         let illegal = || {
             let remark = format!(
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_the_three_counts() {
+    fn delay_sec_overrides_delay_ms_which_overrides_deliver_ms() {
         let three = [("TIMER_DELIVER_MS", "5"), ("TIMER_DELAY_MS", "100000"), ("TIMER_DELAY_SEC", "3")];
         let at = |out_ms| Ok(Fate::Waits { out_ms });
         assert_eq!(fate(&three), at(NOW - 250 + 3000));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn switched_off_means_refused() {
+    fn timers_are_refused_if_the_wheel_is_disabled() {
         let mut config = BrokerConfig::default();
         config.timer_wheel = false;
         let refused = Wish::of("TIMER_DELAY_SEC\u{1}5\u{2}").fate(&config, NOW).unwrap_err();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_asked_time_is_known_to_the_ms_and_never_early() {
+    fn the_due_time_is_exact_to_the_ms_and_never_early() {
         let due = |text: &str, out_ms, stored_ms, rolled| Wish::of(text).due_ms(out_ms, stored_ms, rolled, 1000);
         let (sec, at) = ("TIMER_DELAY_SEC\u{1}5\u{2}", "TIMER_DELIVER_MS\u{1}9300\u{2}");
         assert_eq!(due(at, 9000, 77, false), 9300);

@@ -1,5 +1,6 @@
-//! Keeps a timer from being delivered while its recall is on the way to the wheel. A recall is acknowledged once it is
-//! in the commit log, but takes effect only when the timer queue has been enqueued that far, which may be late.
+//! Keeps a timer from being delivered while its recall is being stored and added to the timer wheel. A recall is
+//! acknowledged once it is in the commit log, but takes effect only when the timer service has added it to the wheel,
+//! which may happen after the timer is due.
 use super::Timers;
 use crate::shard::Shard;
 use std::cell::RefCell;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 struct Pending {
-    /// The number of recalls whose append has not ended.
+    /// The number of recalls that are still being appended to the commit log.
     storing: usize,
     /// The timer queue offset after the newest stored recall.
     queue_end: u64,
@@ -18,7 +19,8 @@ struct Pending {
 pub(super) struct Recalls(RefCell<BTreeMap<i64, Pending>>);
 
 impl Recalls {
-    /// Returns the first slot that awaits a recall, given that the timer queue is on the wheel before `enqueued_to`.
+    /// Returns the time of the first slot with a recall that is not on the wheel yet. All records before the timer
+    /// queue offset `enqueued_to` are on the wheel.
     pub(super) fn first_slot(&self, enqueued_to: u64) -> Option<i64> {
         let mut slots = self.0.borrow_mut();
         loop {
@@ -31,8 +33,8 @@ impl Recalls {
     }
 }
 
-/// Pauses deliveries from `slot_ms` on, before a recall is stored. Returns false if that slot may have begun to
-/// deliver. Runs on shard 0.
+/// Pauses the delivery of timers from the slot `slot_ms` on. Call before storing a recall. Returns false, and pauses
+/// nothing, if delivery of that slot may already have begun. Runs on shard 0.
 pub(crate) fn begin(shard: &Shard, slot_ms: i64) -> bool {
     let is_in_time = shard.now_ms() <= slot_ms;
     if is_in_time {
@@ -41,7 +43,9 @@ pub(crate) fn begin(shard: &Shard, slot_ms: i64) -> bool {
     is_in_time
 }
 
-/// Follows each successful [`begin`]. `queue_offset` is the recall's place in the timer queue, if it was stored.
+/// Reports that the append of a recall has ended. Call once after each [`begin`] that returned true. `queue_offset` is
+/// the recall's offset in the timer queue, or `None` if the append failed. For a stored recall, deliveries stay paused
+/// until it is on the wheel.
 pub(crate) fn end(shard: &Shard, slot_ms: i64, queue_offset: Option<u64>) {
     let timers = shard.get::<Timers>();
     if let Some(pending) = timers.recalls.0.borrow_mut().get_mut(&slot_ms) {

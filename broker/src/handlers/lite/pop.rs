@@ -66,25 +66,25 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
     loop {
         let ask = Arc::new(check(shard, origin, h)?);
         let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
-        let (reserved, given) = match next.is_some_and(|at| at <= Instant::now()) {
+        let (reserved, popped) = match next.is_some_and(|at| at <= Instant::now()) {
             true => (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &ask).await?),
             false => (None, PoppedMessages::default()),
         };
         let left_ms = until_ms.saturating_sub(shard.now_ms());
-        if !given.body.is_empty() {
-            return Ok(answer(code::SUCCESS, &ask, given));
+        if !popped.body.is_empty() {
+            return Ok(answer(code::SUCCESS, &ask, popped));
         }
         if h.poll_ms <= 0 || left_ms <= 0 || shard.doors.is_closed() {
-            return Ok(answer(code::POLLING_TIMEOUT, &ask, given));
+            return Ok(answer(code::POLLING_TIMEOUT, &ask, popped));
         }
         if shard.get::<Lite>().waiters.are_too_many(shard, h) {
-            return Ok(answer(code::POLLING_FULL, &ask, given));
+            return Ok(answer(code::POLLING_FULL, &ask, popped));
         }
         drop(reserved);
         if !shard.memory.work.is_below(2) {
             // Refuse to long-poll when the memory budget for in-progress requests runs low, because a waiting lite pop
             // counts against it.
-            return Ok(answer(code::POLLING_FULL, &ask, given));
+            return Ok(answer(code::POLLING_FULL, &ask, popped));
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
@@ -94,7 +94,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         // their ordered queue for the invisible time.
         let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
         if open.await != Some(true) || shard.doors.is_closed() {
-            return Ok(answer(code::POLLING_TIMEOUT, &ask, given));
+            return Ok(answer(code::POLLING_TIMEOUT, &ask, popped));
         }
     }
 }
@@ -103,14 +103,14 @@ fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Me
     shard.get::<Lite>().registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
 }
 
-fn answer(code: i32, ask: &Ask, given: PoppedMessages) -> Response {
+fn answer(code: i32, ask: &Ask, popped: PoppedMessages) -> Response {
     let remark = if code == code::SUCCESS { FOUND } else { NOTHING };
     Response { code, remark: Some(remark.into()), ..Response::ok() }
         .with("popTime", ask.pop_ms)
         .with("invisibleTime", ask.invisible_ms)
         .with("reviveQid", ORDER_REVIVE_QUEUE)
-        .with("orderCountInfo", given.counts.join(";"))
-        .body(given.body)
+        .with("orderCountInfo", popped.counts.join(";"))
+        .body(popped.body)
 }
 
 /// Validates the request against the current topic and group, and returns the pop parameters for the queues' owner
@@ -160,16 +160,16 @@ async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> 
         let taken = shard.run_on(shard.owner(key), move |owner| async move {
             (take_one(&owner, &ask, target, left).await, take::pop_again_in_ms(&owner, key, &ask.group.name))
         });
-        let (given, again_in_ms) = taken.await.ok_or_else(stopping)?;
+        let (popped, again_in_ms) = taken.await.ok_or_else(stopping)?;
         if let Some(in_ms) = again_in_ms {
             let at = Instant::now() + Duration::from_millis(in_ms.clamp(PAUSE_MS, BLOCKED_MS_MAX) as u64);
             let wake = |client: Option<&str>| shard.get::<Lite>().waiters.wake(h.consumer_group, client);
             with_members(shard, h, |members| members.look_at(&queue, at, wake));
         }
-        match given {
-            Ok(given) => {
-                all.body.extend(given.body);
-                all.counts.extend(given.counts);
+        match popped {
+            Ok(popped) => {
+                all.body.extend(popped.body);
+                all.counts.extend(popped.counts);
             }
             Err(e) if all.body.is_empty() => return Err(e),
             Err(_) => break, // the queue is rescheduled, so a later pop reports the error
@@ -187,13 +187,13 @@ async fn take_one(
     (want, bytes): (usize, usize),
 ) -> Result<PoppedMessages, BrokerError> {
     let taken = take::take_more(owner.clone(), ask.clone(), vec![target], want, bytes).await;
-    let mut given = PoppedMessages::default();
+    let mut popped = PoppedMessages::default();
     for part in &taken.parts {
-        for (offset, _) in read_part(owner, part, &mut given.body).await? {
+        for (offset, _) in read_part(owner, part, &mut popped.body).await? {
             let before = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset));
-            given.counts.push(before.map_or_else(|| "0".to_owned(), |count| format!("0 qo0%{offset} {count}")));
+            popped.counts.push(before.map_or_else(|| "0".to_owned(), |count| format!("0 qo0%{offset} {count}")));
         }
     }
-    owner.count_response_bytes(given.body.len());
-    taken.failed.map_or(Ok(given), Err)
+    owner.count_response_bytes(popped.body.len());
+    taken.failed.map_or(Ok(popped), Err)
 }

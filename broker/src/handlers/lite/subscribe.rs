@@ -125,7 +125,7 @@ async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Re
             seek(shard, &change.group, queue, option).await?;
         }
     }
-    enter(shard, change, conn, &queues, rules);
+    register(shard, change, conn, &queues, rules);
     Ok(())
 }
 
@@ -139,21 +139,21 @@ fn replace(shard: &Shard, change: &SubscriptionChange, conn: ConnId) -> Result<(
         .borrow_mut()
         .members_or_new(&change.topic, &change.group)
         .keep_only(&change.client_id, &queues);
-    enter(shard, change, conn, &queues, rules);
+    register(shard, change, conn, &queues, rules);
     Ok(())
 }
 
 /// Registers the client and its subscriptions to `queues`, and wakes its waiting pops.
-fn enter(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
+fn register(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
     let id: Arc<str> = change.client_id.as_str().into();
-    let other_kind = {
+    let wildcard_changed = {
         let mut registry = shard.get::<Lite>().registry.borrow_mut();
         let members = registry.members_or_new(&change.topic, &change.group);
         members.join(&id, conn, shard.now_ms());
         queues.iter().for_each(|queue| members.add(&id, queue));
         members.set_wildcard(rules.wildcard)
     };
-    match other_kind {
+    match wildcard_changed {
         true => look_again(shard, &change.topic, &change.group, None),
         false => shard.get::<Lite>().waiters.wake(&change.group, Some(&id)),
     }

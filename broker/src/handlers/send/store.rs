@@ -126,7 +126,8 @@ fn encode_inner_batch(
     run.record_late(&record, &props.keys, messages, &[]).map_err(|e| encode_refusal(e, send.config.message_bytes_max))
 }
 
-/// Appends the records that `encode` adds, and keeps what the response needs. Does nothing if the client has gone.
+/// Appends the records that `encode` adds, and saves the data for the response in a `PendingSend`. Does nothing if the
+/// client's connection has closed.
 fn append(
     send: &AdmittedSend<'_>,
     target: TargetQueue<'_>,

@@ -69,7 +69,7 @@ pub(super) fn is_lite_parent(group: &Group, topic: &str) -> bool {
 
 /// Returns the topic's name if retention can make the group lose messages of this queue. `None` for deleted,
 /// broadcasting or unsubscribed groups, and for internal or compacted topics.
-pub(super) fn topic_at_stake(owner: &Shard, key: QueueKey, group: &str) -> Option<Arc<str>> {
+pub(super) fn topic_at_risk(owner: &Shard, key: QueueKey, group: &str) -> Option<Arc<str>> {
     let (topics, groups) = (owner.topics.borrow(), owner.groups.borrow());
     let topic = topics.by_id(key.topic)?;
     let has_left = match groups.get(group) {

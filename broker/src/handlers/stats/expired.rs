@@ -1,7 +1,7 @@
 //! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
 //! a slave's offsets lag and each replica would count the same loss.
 use super::Figures;
-use super::backlog::{first_from, topic_at_stake};
+use super::backlog::{first_from, topic_at_risk};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
 use std::cmp::Reverse;
@@ -25,8 +25,8 @@ pub(crate) struct Unconsumed(BTreeMap<(Arc<str>, Arc<str>), u64>);
 
 impl Unconsumed {
     fn add(&mut self, pair: (Arc<str>, Arc<str>), messages: u64) {
-        let has_room = self.0.len() < PAIRS_MAX || self.0.contains_key(&pair);
-        *self.0.entry(if has_room { pair } else { (OTHERS.into(), OTHERS.into()) }).or_default() += messages;
+        let fits = self.0.len() < PAIRS_MAX || self.0.contains_key(&pair);
+        *self.0.entry(if fits { pair } else { (OTHERS.into(), OTHERS.into()) }).or_default() += messages;
     }
 
     fn absorb(&mut self, more: Self) {
@@ -57,7 +57,7 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         pace(index, STATISTICS_ROWS).await;
         let Some((row, _)) = owner.offsets.surveyed(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
-        let Some(topic) = topic_at_stake(&owner, row.key, &row.group) else { continue };
+        let Some(topic) = topic_at_risk(&owner, row.key, &row.group) else { continue };
         // Skip queue entries that point into segments deleted earlier, so that their loss is not counted twice.
         let first = first_from(&queue, committed.max(queue.cq.min().0), log.start).await?;
         let first = queue

@@ -1,7 +1,7 @@
 //! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not
 //! consumed. Runs on shard 0 of a master, whether or not metrics are exported.
 use super::Figures;
-use super::backlog::{first_from, topic_at_stake};
+use super::backlog::{first_from, topic_at_risk};
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::shard::Shard;
@@ -30,7 +30,7 @@ const INTERVALS: u64 = 6;
 const CLOSED_MIN_MS: i64 = 30_000;
 /// The maximum number of topic and group pairs reported. Pairs that will lose messages soonest take priority.
 const PAIRS_MAX: usize = 500;
-const WARNINGS_A_CHECK: usize = 10;
+const WARNINGS_PER_CHECK: usize = 10;
 const WARN_AGAIN: Duration = Duration::from_secs(3600);
 
 /// A topic and a group.
@@ -101,9 +101,9 @@ pub(super) async fn watch(shard: Rc<Shard>) {
 
 fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, (Instant, Cause)>) {
     warned.retain(|_, (at, _)| at.elapsed() < WARN_AGAIN);
-    let is_news = |(pair, risk): &(Pair, Risk)| warned.get(pair).is_none_or(|(_, cause)| *cause < risk.removal.cause);
-    let new = Vec::from_iter(risks.first().into_iter().filter(is_news));
-    for ((topic, group), Risk { removal, messages }) in new.into_iter().take(WARNINGS_A_CHECK) {
+    let is_new = |(pair, risk): &(Pair, Risk)| warned.get(pair).is_none_or(|(_, cause)| *cause < risk.removal.cause);
+    let new = Vec::from_iter(risks.first().into_iter().filter(is_new));
+    for ((topic, group), Risk { removal, messages }) in new.into_iter().take(WARNINGS_PER_CHECK) {
         let (minutes, cause) = (removal.in_ms / 60_000, removal.cause.name());
         warn!(%group, %topic, messages, minutes, cause, "unconsumed messages are about to expire");
         warned.insert((topic, group), (Instant::now(), removal.cause));
@@ -127,9 +127,9 @@ fn rate_with(samples: &mut FillRate, now_ms: i64, bytes: u64) -> f64 {
 type ExpiringSegments = BTreeMap<u64, Removal>;
 
 async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
-    let (doomed, mut risks) = (Arc::new(doomed(shard, growth).await?), Risks::default());
-    if !doomed.is_empty() {
-        for part in shard.run_on_all(move |owner| risks_on(owner, doomed.clone())).await {
+    let (segments, mut risks) = (Arc::new(expiring_segments(shard, growth).await?), Risks::default());
+    if !segments.is_empty() {
+        for part in shard.run_on_all(move |owner| risks_on(owner, segments.clone())).await {
             part?.0.into_iter().for_each(|(pair, risk)| risks.add(pair, risk));
             yield_to_io().await;
         }
@@ -137,18 +137,18 @@ async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreErr
     Ok(risks)
 }
 
-async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<ExpiringSegments, StoreError> {
-    let (config, mut doomed) = (shard.config(), ExpiringSegments::new());
+async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<ExpiringSegments, StoreError> {
+    let (config, mut segments) = (shard.config(), ExpiringSegments::new());
     if config.expiry_warning_hours == 0 {
-        return Ok(doomed);
+        return Ok(segments);
     }
     // If no disk is available, retention logs that itself and removes nothing.
-    let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(doomed) };
+    let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(segments) };
     let closed = |writer: Rc<Shard>| async move { writer.get::<Writer>().keeper.closed_segments().await };
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
     let (now_ms, log) = (shard.now_ms(), (shard.marks.min().0, shard.marks.readable().0));
     let clock = Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.num_seconds_from_midnight());
-    let outlook = RetentionForecast {
+    let prediction = RetentionForecast {
         policy: config.retention_policy(),
         segment_bytes: config.segment_bytes,
         now_ms,
@@ -162,12 +162,12 @@ async fn doomed(shard: &Rc<Shard>, growth: &mut Growth) -> Result<ExpiringSegmen
     for (index, (start, modified_ms)) in closed.into_iter().enumerate() {
         pace(index, STATISTICS_ROWS).await;
         let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;
-        let Some(removal) = outlook.removal((start, modified_ms)).filter(is_near) else { break };
+        let Some(removal) = prediction.removal((start, modified_ms)).filter(is_near) else { break };
         // Segments are deleted in order, so none is removed before an older segment.
         earliest_ms = removal.in_ms.max(earliest_ms);
-        doomed.insert(start.0 + config.segment_bytes, Removal { in_ms: earliest_ms, ..removal });
+        segments.insert(start.0 + config.segment_bytes, Removal { in_ms: earliest_ms, ..removal });
     }
-    Ok(doomed)
+    Ok(segments)
 }
 
 /// Returns the combined space of all writable commit log directories, because new segments go wherever there is free
@@ -177,9 +177,9 @@ async fn writable_space(shard: &Shard, dirs: &LogDirs) -> Option<Space> {
     spaces.reduce(|a, b| Space { total_bytes: a.total_bytes + b.total_bytes, free_bytes: a.free_bytes + b.free_bytes })
 }
 
-async fn risks_on(owner: Rc<Shard>, doomed: Arc<ExpiringSegments>) -> Result<Risks, StoreError> {
+async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<Risks, StoreError> {
     let (mut risks, mut first_safe) = (Risks::default(), HashMap::<QueueKey, u64>::new());
-    let horizon = doomed.last_key_value().map_or(0, |(end, _)| *end);
+    let horizon = segments.last_key_value().map_or(0, |(end, _)| *end);
     for index in 0.. {
         pace(index, STATISTICS_ROWS).await;
         let Some((row, _)) = owner.offsets.surveyed(index) else { break };
@@ -188,9 +188,9 @@ async fn risks_on(owner: Rc<Shard>, doomed: Arc<ExpiringSegments>) -> Result<Ris
         let is_safe = first >= first_safe.get(&row.key).copied().unwrap_or(queue.cq.max().0);
         let is_safe = is_safe || queue.tier_row().is_some_and(|row| !row.is_empty() && row.min <= first);
         let is_watched = |topic: &Arc<str>| !is_safe && !names::is_light_queue(topic);
-        let Some(topic) = topic_at_stake(&owner, row.key, &row.group).filter(is_watched) else { continue };
+        let Some(topic) = topic_at_risk(&owner, row.key, &row.group).filter(is_watched) else { continue };
         let Some(entry) = entry_at(&queue, first).await? else { continue };
-        let Some((_, removal)) = doomed.range(entry.phy.0 + 1..).next() else { continue };
+        let Some((_, removal)) = segments.range(entry.phy.0 + 1..).next() else { continue };
         let safe = match first_safe.get(&row.key) {
             Some(safe) => *safe,
             None => first_from(&queue, first, horizon).await?,

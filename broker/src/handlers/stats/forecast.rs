@@ -106,7 +106,7 @@ mod tests {
     use uringmq_store::retention::{Situation, decide};
 
     /// A test fixture: local time 01:30, 20 closed segments of 10 bytes each, and a half-full disk of 1000 bytes.
-    fn outlook() -> RetentionForecast {
+    fn forecast() -> RetentionForecast {
         RetentionForecast {
             policy: crate::config::BrokerConfig::default().retention_policy(),
             segment_bytes: 10,
@@ -119,48 +119,48 @@ mod tests {
         }
     }
 
-    fn hours(outlook: &RetentionForecast, segment: u64, age_hours: i64) -> Option<(f64, Cause)> {
-        let removal = outlook.removal((PhyOffset(segment * 10), -age_hours * HOUR_MS))?;
+    fn hours(forecast: &RetentionForecast, segment: u64, age_hours: i64) -> Option<(f64, Cause)> {
+        let removal = forecast.removal((PhyOffset(segment * 10), -age_hours * HOUR_MS))?;
         Some((removal.in_ms as f64 / HOUR_MS as f64, removal.cause))
     }
 
     #[test]
-    fn an_expired_segment_waits_for_the_hour_or_the_disk() {
-        let mut outlook = outlook();
-        let by_age = [100, 69, 68].map(|age| hours(&outlook, 0, age).unwrap());
+    fn an_expired_segment_stays_until_delete_when_or_high_disk_usage() {
+        let mut forecast = forecast();
+        let by_age = [100, 69, 68].map(|age| hours(&forecast, 0, age).unwrap());
         assert_eq!(by_age, [2.5, 3.0, 26.5].map(|left| (left, Cause::Age)), "deleteWhen is 04");
-        outlook.policy.hours.clear();
-        assert_eq!(hours(&outlook, 0, 100), None);
-        outlook.space.free_bytes = 200;
-        assert_eq!(hours(&outlook, 0, 68), Some((4.0, Cause::Age)));
+        forecast.policy.hours.clear();
+        assert_eq!(hours(&forecast, 0, 100), None);
+        forecast.space.free_bytes = 200;
+        assert_eq!(hours(&forecast, 0, 68), Some((4.0, Cause::Age)));
     }
 
     #[test]
     fn growth_removes_young_segments() {
-        let mut outlook = RetentionForecast { log_rate: 50.0, ..outlook() };
+        let mut forecast = RetentionForecast { log_rate: 50.0, ..forecast() };
         assert_eq!(
-            [0, 9, 14].map(|at| hours(&outlook, at, 1).unwrap()),
+            [0, 9, 14].map(|at| hours(&forecast, at, 1).unwrap()),
             [7.0, 7.0, 8.0].map(|left| (left, Cause::Disk))
         );
-        outlook.disk_rate = 350.0;
-        assert_eq!(hours(&outlook, 0, 1), Some((1.0, Cause::Disk)));
-        outlook.policy.force_enabled = false;
-        assert_eq!(hours(&outlook, 0, 1), Some((71.0, Cause::Age)));
-        outlook.policy.log_bytes_max = 305;
-        assert_eq!(hours(&outlook, 3, 1), Some((2.5, Cause::Size)));
+        forecast.disk_rate = 350.0;
+        assert_eq!(hours(&forecast, 0, 1), Some((1.0, Cause::Disk)));
+        forecast.policy.force_enabled = false;
+        assert_eq!(hours(&forecast, 0, 1), Some((71.0, Cause::Age)));
+        forecast.policy.log_bytes_max = 305;
+        assert_eq!(hours(&forecast, 3, 1), Some((2.5, Cause::Size)));
     }
 
     #[test]
-    fn what_is_due_now_is_what_retention_removes() {
+    fn segments_forecast_as_due_now_are_those_that_retention_removes() {
         let closed = Vec::from_iter((0..20).map(|at| (PhyOffset(at * 10), (at as i64 - 75) * HOUR_MS)));
         for (free_bytes, log_bytes_max, removed) in [(500, 0, 0), (500, 155, 6), (200, 0, 4), (149, 0, 10)] {
-            let mut outlook = outlook();
-            (outlook.space.free_bytes, outlook.policy.log_bytes_max) = (free_bytes, log_bytes_max);
-            let (space, no_space, manual) = (outlook.space, false, false);
+            let mut forecast = forecast();
+            (forecast.space.free_bytes, forecast.policy.log_bytes_max) = (free_bytes, log_bytes_max);
+            let (space, no_space, manual) = (forecast.space, false, false);
             let now =
                 Situation { closed: &closed, segment_bytes: 10, now_ms: 0, local_hour: 1, space, no_space, manual };
-            let due = closed.iter().filter(|segment| outlook.removal(**segment).unwrap().in_ms == 0).count();
-            assert_eq!((due, decide(&outlook.policy, &now).remove), (removed, removed));
+            let due = closed.iter().filter(|segment| forecast.removal(**segment).unwrap().in_ms == 0).count();
+            assert_eq!((due, decide(&forecast.policy, &now).remove), (removed, removed));
         }
     }
 }

@@ -249,7 +249,7 @@ impl History {
                 .or_insert_with(|| SeriesHistory { since: tick, ..SeriesHistory::default() })
                 .add(tick, count);
         } else if !self.has_warned.replace(true) {
-            warn!("statistics are kept for {SERIES_MAX} topics and subscriptions; further ones show no rates");
+            warn!("statistics limit of {SERIES_MAX} topics and subscriptions reached; further ones show no rates");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread joins and encodes the data.
+//! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread combines the shards' data and
+//! encodes it.
 use super::history::History;
 use super::{Figures, broker_addr, report};
 use crate::access::Access;
@@ -52,19 +53,19 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
     if question.wants_metrics {
         let _turn = shard.get::<History>().surveying.take().await;
         seen.survey = Some(report::gather(&shard, &Scope::All).await);
-        add_figures(&shard, &mut seen.metrics).await;
+        add_broker_metrics(&shard, &mut seen.metrics).await;
         shard.get::<Figures>().expiring.borrow().add_metrics(&mut seen.metrics);
         shard.get::<Figures>().expired.borrow().add_metrics(&mut seen.metrics);
         Healing::of(&shard).add_metrics(&mut seen.metrics);
         carry::add_metrics(&shard, &mut seen.metrics);
         crate::tiering::status::add_metrics(&shard, &mut seen.metrics);
-        add_spreads(&shard, &mut seen.metrics).await;
+        add_histograms(&shard, &mut seen.metrics).await;
         add_producers(&shard, &mut seen.metrics).await;
     }
     question.answer(seen);
 }
 
-async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
+async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
     let (marks, timers) = (&shard.marks, shard.get::<Timers>());
     let undispatched =
         shard.run_on_all(|each| async move { each.marks.readable().0.saturating_sub(each.dispatch.at().0) }).await;
@@ -103,7 +104,7 @@ async fn add_figures(shard: &Rc<Shard>, out: &mut Metrics) {
     }
 }
 
-async fn add_spreads(shard: &Rc<Shard>, out: &mut Metrics) {
+async fn add_histograms(shard: &Rc<Shard>, out: &mut Metrics) {
     let spreads = shard.get::<History>().spreads.borrow().clone();
     out.add_histogram(m::MESSAGE_SIZE, &[], &spreads.sizes, 1.0);
     out.add_histogram(m::RPC_LATENCY, &["send_message", "remoting"], &spreads.sends, 1e3);

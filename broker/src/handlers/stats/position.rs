@@ -1,4 +1,5 @@
-//! `GET_GROUP_POSITION` (UringMQ only): the message that a group waits for in a queue, and the state of another one.
+//! `GET_GROUP_POSITION` (UringMQ only): reports a group's oldest unconsumed message in a queue, or the consumption
+//! state of the message at a given offset.
 use super::backlog;
 use crate::base::error::BrokerError;
 use crate::delivery::pop::{self, source};
@@ -38,7 +39,8 @@ pub(crate) async fn group_position(owner: &Rc<Shard>, req: &Request<'_>) -> Resu
     Ok(response)
 }
 
-/// `passed` means that the group will not get the message from this queue again; it may have become a retry.
+/// Returns the state of the message at `offset` for the group: `waiting`, `inFlight` or `passed`. `passed` means that
+/// the group will not get the message from this queue again; it may have become a retry.
 fn state_of(owner: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> &'static str {
     let is_before = |end: Option<i64>| end.is_some_and(|end| offset < end);
     match pop::is_acked(owner, key, group, offset) {

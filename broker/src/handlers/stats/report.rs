@@ -1,4 +1,5 @@
-//! `GET_BROKER_REPORT` (UringMQ only): what the console and `uringmq admin` show of this broker, in one response.
+//! `GET_BROKER_REPORT` (UringMQ only): returns in one response the data that the console and `uringmq admin` show about
+//! this broker.
 use super::history::History;
 use super::{Figures, broker_addr, survey};
 use crate::base::aside::aside_at;

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn mornings_move_with_the_day() {
+    fn start_of_day_totals_roll_over_when_the_day_changes() {
         let mut samples = Samples::default();
         for (day, total, expected) in [(10, 5, (0, 0)), (11, 50, (50, 0)), (11, 60, (50, 0)), (12, 70, (70, 50))] {
             samples.push(sample(day * 86_400_000, total));

@@ -1,4 +1,5 @@
-//! Copies the rows of a report from the tables of all shards, a few per event loop iteration.
+//! Collects the topic, group and offset rows of a broker report from all shards. It copies only a few rows per event
+//! loop iteration, so that the shards keep serving requests.
 use super::backlog;
 use super::history::History;
 use super::lite_lags::{self, LiteLags};
@@ -153,9 +154,9 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
         }
         // A group that consumed a deleted topic starts the recreated topic from the beginning. So report all its
         // messages as lag, even before the group has an offset there.
-        let heirs = generations.former_consumers_of(&topic.name).filter(|group| scope.has_group(group));
-        let owed = heirs.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
-        for ((key, group), step) in owed.zip(&mut steps) {
+        let former = generations.former_consumers_of(&topic.name).filter(|group| scope.has_group(group));
+        let unread = former.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
+        for ((key, group), step) in unread.zip(&mut steps) {
             pace(step, STATISTICS_ROWS).await;
             if let Some(queue) = owner.queues.get(key).filter(|_| !owner.offsets.knows(key, &group)) {
                 let committed = Some(queue.min());
@@ -163,17 +164,17 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
             }
         }
     }
-    let mut dating = Duration::ZERO;
+    let mut read_time = Duration::ZERO;
     for index in 0.. {
         pace(index, STATISTICS_ROWS).await;
-        let Some((mut row, dated)) = owner.offsets.surveyed(index) else { break };
+        let Some((mut row, cached)) = owner.offsets.surveyed(index) else { break };
         let has_topic = |topic: &Arc<Topic>| is_surveyed(&scope, &topic.name);
         let lite_parent = lite_lags::parent_of(&owner, &row, &scope);
         let is_wanted = lite_parent.is_some() || owner.topics.borrow().by_id(row.key.topic).is_some_and(has_topic);
         if is_wanted && scope.has_group(&row.group) {
             let at = backlog::position(&owner, row.key, &row.group).await;
             (row.committed, row.pulled) = (row.committed.map(|_| at.consumed), at.delivered);
-            row.oldest_ms = oldest_ms(&owner, &row, at.oldest, dated, &mut dating).await;
+            row.oldest_ms = oldest_ms(&owner, &row, at.oldest, cached, &mut read_time).await;
             match lite_parent {
                 Some(parent) => lites.add_queue(&owner, parent, row, &at),
                 None => share.offsets.push(row),
@@ -184,12 +185,13 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
 }
 
 /// Returns the store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
-/// that was cached for the same offset (`dated`). Otherwise reads the message, unless the read time `spent` has reached
-/// `LAG_AGE_BUDGET`. A scrape never reads the tier, so for older messages this gives the time of the oldest local one.
-async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, dated: u64, spent: &mut Duration) -> Option<i64> {
+/// that was cached for the same offset (`cached`). Otherwise reads the message, unless the read time `spent` has
+/// reached `LAG_AGE_BUDGET`. A metrics scrape must not read tiered storage, so if the message is only there, this
+/// returns the store time of the oldest local message.
+async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, cached: u64, spent: &mut Duration) -> Option<i64> {
     let queue = owner.queues.get(row.key)?;
     let first = Some(oldest.max(queue.local_min())).filter(|first| *first < queue.cq.max().0)?;
-    if first == dated {
+    if first == cached {
         return row.oldest_ms;
     }
     let since = (*spent < LAG_AGE_BUDGET).then(Instant::now)?;

@@ -2,7 +2,7 @@
 //! and acknowledgements to the revive topic, so it reads them from both the revive queues and the timer queue. It
 //! collects the checkpoints that the master is not known to have processed, and applies every acknowledgement in the
 //! log to them. Runs on shard 0.
-use super::{Open, Position, Table, queue_keys, retried_text, retried_times};
+use super::{Open, Position, Table, queue_keys, retry_count, retry_properties};
 use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::pop::log::{Entry, Route};
@@ -98,7 +98,7 @@ impl Open {
             let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
             let bytes = escape::read(shard, &entry).await?;
             let record = escape::parsed(&bytes)?;
-            let (properties, reconsume_times) = (&retried_text(&record, c), retried_times(&record, c));
+            let (properties, reconsume_times) = (&retry_properties(&record, c), retry_count(&record, c));
             escape::send(shard, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
             count(&shard.get::<Pop>().revived, 1);
             self.left.remove(0);
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retry_of_a_retry_goes_where_the_first_topic_is() {
+    fn pop_retry_topics_resolve_to_their_original_topic() {
         for topic in ["T_1", "%RETRY%g_a_T_1", "%RETRY%g_a+T_1"] {
             assert_eq!(first_topic(topic, "g_a"), "T_1");
         }

@@ -1,6 +1,6 @@
 //! Stores the unacknowledged messages of a checkpoint in the retry topic, and ends their leases. Runs on the owner of
 //! their queue.
-use super::{Open, note_failure, retried_text, retried_times};
+use super::{Open, log_failure, retry_count, retry_properties};
 use crate::base::error::{BrokerError, stopping, tier_failed};
 use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
@@ -20,8 +20,8 @@ use uringmq_store::StoreError;
 use uringmq_tier::TierError;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(20);
-/// Other checkpoints wait while one is revived, so it waits only this long for the tier. The fetch goes on, and the
-/// next attempt finds the message in the cache.
+/// How long the revival of a checkpoint waits for a message from tiered storage. The wait is short because it holds up
+/// other checkpoints. The fetch continues after the timeout, so the next attempt finds the message in the cache.
 const TIER_WAIT: Duration = Duration::from_millis(50);
 
 fn still_fetching() -> StoreError {
@@ -72,15 +72,15 @@ impl Revival {
         }
         // A message without a lease was acknowledged, or got a new invisible time, since the revive queue was read, so
         // skip it. That does not hold for a deleted group, whose leases were all dropped.
-        if pop.leases.has_followed(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
+        if pop.leases.has_tracked(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
         let mut gathered = Vec::with_capacity(messages.len() + 1);
         for (offset, bytes) in &messages {
             let (Some(retry), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else { continue };
-            let text = retried_text(&record, c);
+            let text = retry_properties(&record, c);
             let copy = NewMessage {
-                reconsume_times: retried_times(&record, c),
+                reconsume_times: retry_count(&record, c),
                 born_host: owner.store_host,
                 wait_durable: true,
                 ..NewMessage::copy_of(&record, retry, 0, &text)
@@ -119,7 +119,7 @@ pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
         if let Some(due_ms) = delivered_to_ms.take()
             && let Err(e) = sweep(&owner, due_ms).await
         {
-            note_failure(&owner, None, &e);
+            log_failure(&owner, None, &e);
         }
         if !owner.get::<Pop>().leases.is_empty() {
             let asked = owner.run_on(0, |s| async move { timer::delivered_to(&s).await.ok().flatten() });
@@ -142,7 +142,7 @@ async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
             // Revive the message here if its checkpoint could not do so once the lease is gone: the missing lease would
             // be taken for an acknowledgement, or only the lease locates the message's copy. Otherwise just drop the
             // lease.
-            let needs_lease = leases.has_followed(grant.pop_ms) || lease.carried.is_some();
+            let needs_lease = leases.has_tracked(grant.pop_ms) || lease.carried.is_some();
             if needs_lease && let Some(revival) = Revival::prepare(owner, open, grant.revive_queue).await? {
                 revival.run(owner).await?;
             } else {

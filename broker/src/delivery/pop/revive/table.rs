@@ -15,7 +15,8 @@ const COPIES_MAX: usize = 256;
 const ORPHAN_MS: i64 = 5000;
 const ORPHANS_MAX: usize = 10_000;
 
-/// The offsets of a revive record, and whether it came directly or through the timer service.
+/// The queue offset and commit log offset of a revive topic record, and whether it came directly or through the timer
+/// service.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
     pub queue_offset: u64,
@@ -65,7 +66,7 @@ pub(super) struct Table {
     by_key: HashMap<Key, Position>,
     /// `(due time in ms, revive queue offset)` of each open checkpoint.
     by_time: BTreeSet<(i64, u64)>,
-    /// The due times that are later than the end of the invisible time, by revive queue offset.
+    /// The new due time, in ms, of each checkpoint whose revival was postponed, by revive queue offset.
     postponed: HashMap<u64, i64>,
     /// The revive queue offsets of checkpoints copied out of an expiring segment. They entered the table when they were
     /// stored, so the reader skips them when it gets there.
@@ -131,7 +132,7 @@ impl Table {
         }
     }
 
-    /// Makes a checkpoint due again at `due_ms`, so that it does not hold up the ones behind it.
+    /// Makes a checkpoint due again at `due_ms`, so that it does not hold up the revival of later checkpoints.
     pub(super) fn postpone(&mut self, at: u64, due_ms: i64) {
         if let Some(open) = self.open.get(&at) {
             self.by_time.remove(&(self.postponed.insert(at, due_ms).unwrap_or(open.visible_ms()), at));
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_acknowledged_needs_nothing() {
+    fn acknowledged_messages_are_not_revived() {
         let mut table = Table::default();
         let (first, second) = (check_point(0, 3, 100), check_point(3, 1, 101));
         table.take(at(0), Entry::CheckPoint(first.clone()), 0);
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timers_may_bring_a_check_point_twice() {
+    fn a_checkpoint_redelivered_by_the_timer_service_is_ignored() {
         let mut table = Table { settled: Some(HashSet::new()), ..Table::default() };
         let c = check_point(0, 1, 100);
         table.take(at(0), Entry::CheckPoint(c.clone()), 0);
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_of_a_checkpoint_lists_only_what_is_open_and_takes_its_place() {
+    fn a_copied_checkpoint_lists_only_unacknowledged_messages_and_replaces_the_original() {
         let (mut table, c) = (Table::default(), check_point(10, 3, 100));
         table.take(at(0), Entry::CheckPoint(c.clone()), 0);
         table.take(at(1), ack(&c, &[11]), 0);
