@@ -39,7 +39,7 @@ use loads::{LoadGroup, Metric, Row, Schedule, Sends};
 use nix::sys::signal::Signal;
 use outcome::Outcome;
 use rounds::{Rounds, Ticks};
-use server::{ResourceUsage, answered_after, broker, log_end, memory_kb, stage, stages, stop};
+use server::{ResourceUsage, await_startup, broker, log_end, memory_kb, stage, stages, stop};
 use sides::{Flush, Side};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -230,7 +230,7 @@ struct ConfiguredSide {
 /// The results and disk helpers shared by all servers in a run.
 struct Comparison {
     fio: Option<Fio>,
-    rest: WriteRateLimiter,
+    limiter: WriteRateLimiter,
     measured: Measured,
     failures: Vec<String>,
 }
@@ -242,33 +242,33 @@ struct Bench<'a> {
     /// The loads of this round.
     due: &'a [&'static str],
     fio: Option<&'a Fio>,
-    rest: &'a WriteRateLimiter,
+    limiter: &'a WriteRateLimiter,
     measured: &'a mut Measured,
 }
 
 pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
     args.check()?;
-    let mut entrants = Vec::new();
+    let mut targets = Vec::new();
     for (at, name) in args.sides.iter().enumerate() {
         let step = if args.loads.schedule != Schedule::OneSideAtATime { manual::PORT_STEP } else { 0 };
         let args = CompareArgs { port: args.port + at as u16 * step, ..args.clone() };
-        entrants.push(ConfiguredSide { side: sides::named(&args, name)?, args });
+        targets.push(ConfiguredSide { side: sides::named(&args, name)?, args });
     }
-    let (rest, measured) = (WriteRateLimiter::new(args.disk_mbs), Measured::new(args.rounds()));
-    let mut lab = Comparison { fio: Fio::on(&args.dir)?, rest, measured, failures: Vec::new() };
-    if lab.fio.is_none() {
+    let (limiter, measured) = (WriteRateLimiter::new(args.disk_mbs), Measured::new(args.rounds()));
+    let mut suite = Comparison { fio: Fio::on(&args.dir)?, limiter, measured, failures: Vec::new() };
+    if suite.fio.is_none() {
         eprintln!("fio is not installed: no disk baseline for syncs, large writes and cold reads");
     }
     match args.loads.schedule {
-        Schedule::OneSideAtATime => lab.run(&entrants),
-        Schedule::Manual => manual::run(&mut lab, &entrants),
-        Schedule::Protocols => protocols::run(&mut lab, &entrants),
+        Schedule::OneSideAtATime => suite.run(&targets),
+        Schedule::Manual => manual::run(&mut suite, &targets),
+        Schedule::Protocols => protocols::run(&mut suite, &targets),
     }
-    let names = entrants.iter().map(|entrant| entrant.side.name()).chain(lab.fio.is_some().then_some(loads::FIO));
-    report(&args, &lab.measured, &names.collect::<Vec<_>>())?;
-    match lab.failures.is_empty() {
+    let names = targets.iter().map(|target| target.side.name()).chain(suite.fio.is_some().then_some(loads::FIO));
+    report(&args, &suite.measured, &names.collect::<Vec<_>>())?;
+    match suite.failures.is_empty() {
         true => Ok(()),
-        false => Err(BenchError::Process(format!("some measurements failed: {}", lab.failures.join("; ")))),
+        false => Err(BenchError::Process(format!("some measurements failed: {}", suite.failures.join("; ")))),
     }
 }
 
@@ -308,7 +308,7 @@ impl Comparison {
         work: impl FnOnce(&mut Bench<'_>) -> Result<T, BenchError>,
     ) -> Option<T> {
         let mut bench =
-            Bench { args, side, due, fio: self.fio.as_ref(), rest: &self.rest, measured: &mut self.measured };
+            Bench { args, side, due, fio: self.fio.as_ref(), limiter: &self.limiter, measured: &mut self.measured };
         let failed = |e: &BenchError| {
             eprintln!("FAILED, {}: {e}", side.name());
             self.failures.push(format!("{}: {e}", side.name()));
@@ -324,22 +324,22 @@ impl Comparison {
         names.filter(|load| is_due(load) || (*load == "closed" && is_due("drain"))).collect()
     }
 
-    fn run(&mut self, entrants: &[ConfiguredSide]) {
+    fn run(&mut self, targets: &[ConfiguredSide]) {
         // Finish all rounds of one `LoadGroup` before the next, so that the servers are measured close together in time
         // and the multi-gigabyte backlogs come last.
-        for work in loads::WORKS {
+        for work in loads::LOAD_GROUPS {
             for attempt in 0..self.measured.rounds.attempts_max() {
-                for entrant in entrants {
-                    let due = self.due(entrant, attempt);
+                for target in targets {
+                    let due = self.due(target, attempt);
                     if work.is_among(&due) {
-                        eprintln!("{work:?}, {}: {}", entrant.args.round_name(attempt), entrant.side.name());
-                        self.with(entrant, &due, |bench| bench.work(*work));
+                        eprintln!("{work:?}, {}: {}", target.args.round_name(attempt), target.side.name());
+                        self.with(target, &due, |bench| bench.work(*work));
                     }
                 }
             }
         }
-        for entrant in entrants.iter().filter(|entrant| entrant.side.fills()) {
-            self.with(entrant, &entrant.args.loads.names, |bench| bench.all_starts());
+        for target in targets.iter().filter(|target| target.side.fills()) {
+            self.with(target, &target.args.loads.names, |bench| bench.all_starts());
         }
     }
 }
@@ -351,46 +351,50 @@ impl Bench<'_> {
 
     /// Records a measurement. `steal` is the round's steal time in percent, or `None` for a metric that does not depend
     /// on timing.
-    fn note(&mut self, row: Row, value: f64, steal: Option<f64>) {
+    fn record(&mut self, row: Row, value: f64, steal: Option<f64>) {
         let disturbed = steal.filter(|steal| !self.measured.rounds.is_quiet(*steal));
         let remark = disturbed.map_or_else(String::new, |steal| format!(" (disturbed: {steal:.1} % steal time)"));
-        eprintln!("  {}{}: {value:.3}{remark}", row.load, row.figure.told());
-        self.measured.note(row, self.side.name(), value, steal);
+        eprintln!("  {}{}: {value:.3}{remark}", row.load, row.metric.label());
+        self.measured.record(row, self.side.name(), value, steal);
     }
 
-    fn note_of(&mut self, row: Row, outcome: &Outcome) {
-        self.note(row, row.figure.of(outcome), Some(outcome.steal));
+    fn record_of(&mut self, row: Row, outcome: &Outcome) {
+        self.record(row, row.metric.of(outcome), Some(outcome.steal));
     }
 
     /// Records fio's disk baseline for a UringMQ result. Call it right after that measurement, because the speed of a
     /// shared disk changes within minutes.
-    fn note_disk(&mut self, row: Row, measure: impl FnOnce(&Fio) -> Result<f64, BenchError>) -> Result<(), BenchError> {
+    fn record_fio(
+        &mut self,
+        row: Row,
+        measure: impl FnOnce(&Fio) -> Result<f64, BenchError>,
+    ) -> Result<(), BenchError> {
         if let Some(fio) = self.fio.filter(|_| self.side.is_uringmq() && !self.side.acks_from_memory()) {
-            self.calm();
+            self.await_idle();
             let ticks = Ticks::now();
             let value = measure(fio)?;
-            eprintln!("  {}{}, by fio: {value:.3}", row.load, row.figure.told());
-            self.measured.note(row, loads::FIO, value, Some(ticks.steal_since()));
+            eprintln!("  {}{}, by fio: {value:.3}", row.load, row.metric.label());
+            self.measured.record(row, loads::FIO, value, Some(ticks.steal_since()));
         }
         Ok(())
     }
 
     /// Records fio's baseline in messages per second, for loads limited by the disk's sequential write rate.
-    fn note_write_limit(&mut self, sends: &Sends) -> Result<(), BenchError> {
+    fn record_write_limit(&mut self, sends: &Sends) -> Result<(), BenchError> {
         let record_bytes = match sends.key {
             "batch" => RECORD_BYTES,
             "large" => RECORD_BYTES + 127.0 * 1024.0,
             _ => return Ok(()),
         };
         let secs = self.args.secs;
-        self.note_disk(sends.rows[0], |fio| Ok(fio.written_bytes_per_s(secs)? / record_bytes))
+        self.record_fio(sends.rows[0], |fio| Ok(fio.written_bytes_per_s(secs)? / record_bytes))
     }
 
     /// Waits until the disk is idle and the average write rate is within `--disk-mbs`.
-    fn calm(&self) {
+    fn await_idle(&self) {
         calm::wait(&self.args.dir);
         if self.side.uses_disk() {
-            self.rest.take();
+            self.limiter.take();
         }
     }
 
@@ -403,7 +407,7 @@ impl Bench<'_> {
         dirs.iter().try_for_each(|dir| server::remove(dir))?;
         self.side.clear_rings()?;
         calm::wait_for_memory();
-        self.calm();
+        self.await_idle();
         Ok(())
     }
 
@@ -415,7 +419,7 @@ impl Bench<'_> {
         }
         let server = Server::start(&self.side.command(&self.dir(), flush, more)?)?;
         if fresh {
-            answered_after(self.args, &server)?;
+            await_startup(self.args, &server)?;
         }
         Ok(server)
     }
@@ -460,7 +464,7 @@ impl Bench<'_> {
         let server = self.started(flush, true, &[])?;
         let all_kinds = flush == Flush::Async && self.side.stores();
         if all_kinds && self.wants("memory") {
-            self.note(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0, None);
+            self.record(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0, None);
         }
         if flush == Flush::Async && self.wants("first") {
             self.first()?;
@@ -480,7 +484,7 @@ impl Bench<'_> {
             self.e2e()?;
         }
         if all_kinds && self.wants("memory") {
-            self.note(loads::MEMORY, memory_kb(server.pid(), "VmHWM")? / 1024.0, None);
+            self.record(loads::MEMORY, memory_kb(server.pid(), "VmHWM")? / 1024.0, None);
         }
         stop(server, Signal::SIGTERM)
     }
@@ -488,7 +492,7 @@ impl Bench<'_> {
     fn sends(&mut self, sends: &'static Sends, pid: u32) -> Result<(), BenchError> {
         let load = Load::new(self.args, sends.key, sends.conns);
         load.create()?;
-        self.calm();
+        self.await_idle();
         let grouped = sends.key == "sync-8x32" && self.side.is_uringmq();
         if grouped {
             stages(self.args)?;
@@ -500,7 +504,7 @@ impl Bench<'_> {
         let sent = load.send(self.args.secs, sends.how)?;
         self.side.check_ring()?;
         for row in sends.rows {
-            self.note_of(*row, &sent);
+            self.record_of(*row, &sent);
         }
         self.measured.keep(sends.key, self.side.name(), &sent);
         if !self.side.stores() {
@@ -514,7 +518,7 @@ impl Bench<'_> {
         let grown =
             log_before.zip(log_after).map(|(from, to)| to.saturating_sub(from) as f64).filter(|grown| *grown > 0.0);
         for row in sends.costs {
-            let cost = match row.figure {
+            let cost = match row.metric {
                 Metric::Cpu => Some((after.cpu_us - before.cpu_us) / messages),
                 Metric::SystemCalls => calls,
                 Metric::Cycles => cycles,
@@ -522,18 +526,18 @@ impl Bench<'_> {
             };
             // The cost is unknown if the server does not report its log's end offset, or perf counters are unavailable.
             if let Some(cost) = cost {
-                self.note(*row, cost, Some(sent.steal));
+                self.record(*row, cost, Some(sent.steal));
             }
         }
         if grouped && let Some(syncs) = stage(&stages(self.args)?, "5-sync", "count=").filter(|syncs| *syncs > 0.0) {
             let bytes = messages * RECORD_BYTES / syncs;
-            self.note(loads::GROUP, bytes / 1024.0, Some(sent.steal));
+            self.record(loads::GROUP, bytes / 1024.0, Some(sent.steal));
             let blocks = (bytes as u64).max(1).next_multiple_of(4096);
-            self.note_disk(sends.rows[0], |fio| Ok(fio.synced_writes_per_s(blocks)? * messages / syncs))?;
+            self.record_fio(sends.rows[0], |fio| Ok(fio.synced_writes_per_s(blocks)? * messages / syncs))?;
         }
-        self.note_write_limit(sends)?;
+        self.record_write_limit(sends)?;
         if sends.key == "sync-1x1" {
-            self.note_disk(sends.rows[0], |fio| fio.synced_writes_per_s(4096))?;
+            self.record_fio(sends.rows[0], |fio| fio.synced_writes_per_s(4096))?;
         }
         self.drain_after(sends, &load)?;
         match sends.key {
@@ -546,8 +550,8 @@ impl Bench<'_> {
     /// After the `closed` load, measures draining its messages, if `drain` is selected.
     fn drain_after(&mut self, sends: &Sends, load: &Load<'_>) -> Result<(), BenchError> {
         if sends.key == "closed" && self.wants("drain") {
-            self.calm();
-            self.note_of(loads::DRAIN, &load.drain()?);
+            self.await_idle();
+            self.record_of(loads::DRAIN, &load.drain()?);
         }
         Ok(())
     }
@@ -558,7 +562,7 @@ impl Bench<'_> {
         let sent =
             load.send_for(Span::Timed { warm: 0.0, secs: FIRST_SECS }, &["--size", "1024", "--rate", "10000"])?;
         for row in loads::FIRST {
-            self.note_of(row, &sent);
+            self.record_of(row, &sent);
         }
         Ok(())
     }
@@ -566,7 +570,7 @@ impl Bench<'_> {
     fn transactions(&mut self) -> Result<(), BenchError> {
         let what = ["send", "--topic", "transactions", "--conns", "8", "--inflight", "32", "--transactional"];
         let sent = self.bench(&what)?;
-        loads::TRANSACTIONS.into_iter().for_each(|row| self.note_of(row, &sent));
+        loads::TRANSACTIONS.into_iter().for_each(|row| self.record_of(row, &sent));
         Ok(())
     }
 
@@ -575,11 +579,11 @@ impl Bench<'_> {
             stages(self.args)?;
         }
         let arrived = self.bench(&["e2e", "--topic", "e2e", "--conns", "8", "--rate", "10000"])?;
-        self.note_of(loads::E2E, &arrived);
+        self.record_of(loads::E2E, &arrived);
         if self.side.is_uringmq()
             && let Some(us) = stage(&stages(self.args)?, "9-wake", "p99=")
         {
-            self.note(loads::WAKE, us / 1000.0, Some(arrived.steal));
+            self.record(loads::WAKE, us / 1000.0, Some(arrived.steal));
         }
         Ok(())
     }
@@ -594,16 +598,16 @@ impl Bench<'_> {
             // The long warm-up keeps the one-time creation of consume queue files out of the measurement. UringMQ
             // creates them at its first checkpoint.
             let paced = self.bench(&[&send[..], &["--rate", "10000", "--warmup", "20"]].concat())?;
-            self.note_of(open, &paced);
+            self.record_of(open, &paced);
             let sent = self.bench(&[&send[..], &["--inflight", "32"]].concat())?;
-            self.note_of(closed, &sent);
+            self.record_of(closed, &sent);
         }
         stop(server, Signal::SIGTERM)
     }
 
     /// Runs `uringmq bench` with the arguments `what`, for a load that `rmqload` does not support.
     fn bench(&self, what: &[&str]) -> Result<Outcome, BenchError> {
-        self.calm();
+        self.await_idle();
         generator::bench(self.args, what)
     }
 
@@ -613,7 +617,7 @@ impl Bench<'_> {
         let before = memory_kb(pid, "VmRSS")?;
         let sockets = idle::open(broker(self.args), IDLE_CONNECTIONS)?;
         std::thread::sleep(Duration::from_secs(2)); // Let the server read all requests.
-        self.note(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64, None);
+        self.record(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64, None);
         Ok(())
     }
 
@@ -626,11 +630,11 @@ impl Bench<'_> {
         stop(server, Signal::SIGTERM)?;
         evict::evict(None, &self.dir().join("store/commitlog"))?;
         let server = self.started(Flush::Async, false, &[])?;
-        answered_after(self.args, &server)?;
+        await_startup(self.args, &server)?;
         self.warm_up()?;
         let load = Load::new(self.args, "paced", 8);
         load.create()?;
-        self.calm();
+        self.await_idle();
         let (paced, drained) = std::thread::scope(|scope| {
             let drain = scope.spawn(|| backlog.drain());
             let paced =
@@ -638,11 +642,11 @@ impl Bench<'_> {
             (paced, drain.join().expect("the drain does not panic"))
         });
         let [latency, drain] = loads::COLD;
-        self.note_of(latency, &paced?);
-        self.note_of(drain, &drained?);
+        self.record_of(latency, &paced?);
+        self.record_of(drain, &drained?);
         stop(server, Signal::SIGTERM)?;
         let log = Log { dir: self.dir(), gb: self.args.cold_gb };
-        self.note_disk(drain, |_| Ok(log.read_bytes_per_s()? / RECORD_BYTES))
+        self.record_fio(drain, |_| Ok(log.read_bytes_per_s()? / RECORD_BYTES))
     }
 
     fn all_starts(&mut self) -> Result<(), BenchError> {
@@ -675,7 +679,7 @@ impl Bench<'_> {
         let load = Load::new(self.args, "filled", 8);
         load.create()?;
         fill(&load)?;
-        self.calm();
+        self.await_idle();
         let mut attempts = 0..;
         while attempts.next().is_some_and(|attempt| self.measured.is_due(&[clean], self.side.name(), attempt)) {
             stop(server, Signal::SIGTERM)?;
@@ -683,7 +687,7 @@ impl Bench<'_> {
         }
         let mut attempts = 0..;
         while attempts.next().is_some_and(|attempt| self.measured.is_due(&[killed], self.side.name(), attempt)) {
-            self.calm();
+            self.await_idle();
             let mut running = load.start_sending(20.0)?;
             std::thread::sleep(Duration::from_secs(2)); // Let the load run before the kill.
             let stopped = stop(server, Signal::SIGKILL);
@@ -698,8 +702,8 @@ impl Bench<'_> {
     fn timed_start(&mut self, row: Row) -> Result<Server, BenchError> {
         let ticks = Ticks::now();
         let server = self.started(Flush::Async, false, &[])?;
-        let secs = answered_after(self.args, &server)?;
-        self.note(row, secs, Some(ticks.steal_since()));
+        let secs = await_startup(self.args, &server)?;
+        self.record(row, secs, Some(ticks.steal_since()));
         Ok(server)
     }
 }
@@ -723,35 +727,35 @@ mod tests {
         *args
     }
 
-    fn lab_with(line: &str, side: &str) -> (Comparison, ConfiguredSide) {
+    fn suite_with(line: &str, side: &str) -> (Comparison, ConfiguredSide) {
         let args = args(line);
-        let lab = Comparison {
+        let suite = Comparison {
             fio: None,
-            rest: WriteRateLimiter::new(0.0),
+            limiter: WriteRateLimiter::new(0.0),
             measured: Measured::new(args.rounds()),
             failures: Vec::new(),
         };
-        (lab, ConfiguredSide { side: sides::named(&args, side).unwrap(), args })
+        (suite, ConfiguredSide { side: sides::named(&args, side).unwrap(), args })
     }
 
     #[test]
     fn only_disturbed_loads_and_what_they_need_are_repeated() {
-        let (mut lab, entrant) = lab_with("--rounds 1 --loads closed,batch,one,drain,memory", "uringmq");
-        assert_eq!(lab.due(&entrant, 0), ["closed", "batch", "one", "drain", "memory"]);
+        let (mut suite, target) = suite_with("--rounds 1 --loads closed,batch,one,drain,memory", "uringmq");
+        assert_eq!(suite.due(&target, 0), ["closed", "batch", "one", "drain", "memory"]);
         for (load, steal) in [("closed", 0.0), ("batch", 0.0), ("one", 5.0), ("drain", 5.0)] {
-            lab.measured.note(loads::timed_rows(load)[0], "uringmq", 1.0, Some(steal));
+            suite.measured.record(loads::timed_rows(load)[0], "uringmq", 1.0, Some(steal));
         }
-        lab.measured.note(loads::timed_rows("batch")[0], "apache", 1.0, Some(50.0));
-        assert_eq!(lab.due(&entrant, 1), ["closed", "one", "drain"]);
-        assert_eq!(lab.due(&entrant, 2), [""; 0]);
+        suite.measured.record(loads::timed_rows("batch")[0], "apache", 1.0, Some(50.0));
+        assert_eq!(suite.due(&target, 1), ["closed", "one", "drain"]);
+        assert_eq!(suite.due(&target, 2), [""; 0]);
     }
 
     #[test]
     fn the_memory_side_skips_sync_flush_loads() {
         let line = "--loads one,sync-1x1,pair-sync,pair-sync-flush";
-        let due = |(lab, entrant): (Comparison, ConfiguredSide)| lab.due(&entrant, 0);
-        assert_eq!(due(lab_with(line, "memory")), ["one", "pair-sync"]);
-        assert_eq!(due(lab_with(line, "uringmq")).len(), 4);
+        let due = |(suite, target): (Comparison, ConfiguredSide)| suite.due(&target, 0);
+        assert_eq!(due(suite_with(line, "memory")), ["one", "pair-sync"]);
+        assert_eq!(due(suite_with(line, "uringmq")).len(), 4);
     }
 
     #[test]

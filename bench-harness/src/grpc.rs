@@ -104,23 +104,23 @@ pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
 }
 
 /// Messages per second, and the server's CPU time per message in microseconds.
-type Figures = [f64; 2];
+type Sample = [f64; 2];
 const LOADS: [&str; 2] = ["send", "receive and acknowledge"];
 
-fn print(what: &str, server: &Server, load: &str, [rate, cpu_us]: Figures) {
+fn print(what: &str, server: &Server, load: &str, [rate, cpu_us]: Sample) {
     let cost = if cpu_us.is_nan() { String::new() } else { format!(", {cpu_us:.1} µs of processor time each") };
     println!("{what}, {}, {load}: {rate:.0} messages/s{cost}", server.grpc);
 }
 
 async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
-    let mut all = vec![[Vec::<Figures>::new(), Vec::new()]; args.server.len()];
+    let mut all = vec![[Vec::<Sample>::new(), Vec::new()]; args.server.len()];
     let mut backlogs = vec![0; args.server.len()];
     for server in &args.server {
         loads::drain(server.grpc, args).await?;
     }
     for round in u32::from(args.warmup == 0.0)..=args.rounds {
         let time = Duration::from_secs_f64(if round == 0 { args.warmup } else { args.secs });
-        for ((server, backlog), figures) in args.server.iter().zip(&mut backlogs).zip(&mut all) {
+        for ((server, backlog), samples) in args.server.iter().zip(&mut backlogs).zip(&mut all) {
             for (index, load) in LOADS.into_iter().enumerate() {
                 let sessions = loads::connect(server.grpc, args, args.conns, index == 1).await?;
                 let (begun, cpu_us) = (Instant::now(), server.cpu_us());
@@ -138,12 +138,12 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
                         found,
                     );
                 }
-                figures[index].extend((round > 0).then_some(found));
+                samples[index].extend((round > 0).then_some(found));
             }
         }
     }
     for (index, load) in LOADS.into_iter().enumerate() {
-        let medians = Vec::from_iter(all.iter().map(|figures| medians(&figures[index])));
+        let medians = Vec::from_iter(all.iter().map(|samples| medians(&samples[index])));
         if args.json {
             for (server, [msg_per_s, cpu_us]) in args.server.iter().zip(medians) {
                 let line = Medians { server: server.grpc, load: load.to_owned(), msg_per_s, cpu_us };
@@ -163,9 +163,9 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn medians(rounds: &[Figures]) -> Figures {
+fn medians(rounds: &[Sample]) -> Sample {
     [0, 1].map(|index| {
-        let mut values = Vec::from_iter(rounds.iter().map(|figures| figures[index]));
+        let mut values = Vec::from_iter(rounds.iter().map(|sample| sample[index]));
         values.sort_by(f64::total_cmp);
         median(&values)
     })

@@ -61,7 +61,7 @@ Examples:
   uringmq bench send --idle 5000 --conns 100 --rate 10000  busy connections among many idle ones
   uringmq bench e2e --rate 10000 --replay OldTopic         mixed: producers, tailing consumers, and one consumer that reads a backlog
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
-  uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; checks memory and growth
+  uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; prints memory and growth
   uringmq bench compare --apache-cache jars                compares both brokers on this machine
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
@@ -85,8 +85,8 @@ enum What {
     E2e(Load<e2e::E2eArgs>),
     /// Pop all queues of a topic from their start as a temporary group, and acknowledge each message
     Pop(Load<pop::PopArgs>),
-    /// End-to-end latency of the other 85 % of the messages, beside 2 lagging groups of 20 and 5 % timers;
-    /// `send --topics 200` stores a backlog
+    /// End-to-end latency under a mixed load: 2 of 20 groups lag, 5 % of the messages are timers, and the other 85 %
+    /// are measured. Run `send --topics 200` first to store a backlog
     Mixed(Load<mixed::MixedArgs>),
     /// Send and receive by gRPC, as the 5.x clients do
     Grpc(Load<grpc::GrpcArgs>),
@@ -97,7 +97,7 @@ enum What {
     /// Three brokers, three controllers and two NameServers in network namespaces: kills, pauses, partitions, slow
     /// links and disks
     Cluster(cluster::ClusterArgs),
-    /// Random sends, receives, resets, deletions, expiry and kills, checked against a model of what each group is owed
+    /// Random sends, receives, resets, deletions, expiry and kills, checked against a model of what each group must get
     Model(model::ModelArgs),
     /// Run a server that responds immediately and stores nothing, as a baseline for the generator and the machine
     Null(null::NullArgs),

@@ -1,6 +1,6 @@
-//! `uringmq bench limits`: checks that memory stays under its limit and CPU time grows linearly when clients misbehave
-//! and metadata grows. Each case starts a fresh `standalone` server, on which a well-behaved client also sends and
-//! pulls.
+//! `uringmq bench limits`: measures peak memory and the growth of CPU time when clients misbehave and metadata grows.
+//! It prints both, but does not compare them with a limit. Each case starts a fresh `standalone` server, on which a
+//! well-behaved client also sends and pulls.
 mod overload;
 mod stalled;
 mod subject;
@@ -23,7 +23,7 @@ pub(crate) struct LimitsArgs {
     /// A line of the server's configuration
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// The command that stands for `uringmq`, such as `systemd-run --scope -p MemoryMax=512M uringmq`; this binary by
+    /// The command to run for `uringmq`, such as `systemd-run --scope -p MemoryMax=512M uringmq`; this binary by
     /// default
     #[arg(long, value_name = "COMMAND")]
     server: Option<String>,
@@ -36,8 +36,8 @@ pub(crate) struct LimitsArgs {
     /// Connections during the overload
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     conns: u32,
-    /// Seconds of overload. Capacity is measured for a sixth of them before, and stalled clients are watched for a
-    /// twelfth
+    /// Seconds of overload. Capacity is measured first, for a sixth of this time; the cases with stalled clients last a
+    /// twelfth of it
     #[arg(long, default_value_t = 60.0, value_parser = crate::seconds)]
     secs: f64,
     /// Bytes of a message during the overload
@@ -49,7 +49,7 @@ pub(crate) struct LimitsArgs {
 enum Case {
     /// Consumers send 16 pulls of 1 MiB messages each and stop reading
     Consumers,
-    /// Producers send the first 1,000 bytes of a 4 MB message; then others send all but its last
+    /// Producers send the first 1,000 bytes of a 4 MB message; then others send all but its last byte
     Producers,
     /// Topics are created one by one
     Topics,

@@ -79,7 +79,7 @@ pub(crate) struct Load {
     plan: Plan,
     started: Cell<Instant>,
     tally: RefCell<Tally>,
-    making: RefCell<MessageBuffers>,
+    buffers: RefCell<MessageBuffers>,
     sending: Cell<bool>,
     /// Requests sent since the start.
     requests: Cell<u64>,
@@ -99,25 +99,25 @@ struct MessageBuffers {
     json: Option<bodies::JsonBodies>,
     batch: Vec<u8>,
     /// A request counter, hashed to pick a random topic.
-    turn: u64,
+    counter: u64,
 }
 
 impl Load {
     pub(crate) fn new(plan: Plan) -> Rc<Self> {
-        let maker = Instant::now().elapsed().as_nanos() as u32 ^ crate::support::peer::now_ms() as u32;
-        let making = MessageBuffers {
-            keys: UniqKeys::new(IpAddr::V4(Ipv4Addr::LOCALHOST), std::process::id(), maker),
+        let seed = Instant::now().elapsed().as_nanos() as u32 ^ crate::support::peer::now_ms() as u32;
+        let buffers = MessageBuffers {
+            keys: UniqKeys::new(IpAddr::V4(Ipv4Addr::LOCALHOST), std::process::id(), seed),
             properties: String::new(),
             body: vec![b'x'; plan.size],
             json: plan.has_json_bodies.then(|| bodies::JsonBodies::new(plan.size)),
             batch: Vec::new(),
-            turn: u64::from(maker),
+            counter: u64::from(seed),
         };
         Rc::new(Load {
             plan,
             started: Cell::new(Instant::now()),
             tally: RefCell::default(),
-            making: RefCell::new(making),
+            buffers: RefCell::new(buffers),
             sending: Cell::new(true),
             requests: Cell::new(0),
             unanswered: Cell::new(0),
@@ -248,8 +248,8 @@ impl Load {
 
     /// Replaces completed requests in the closed loop. Tasks run in wake order, so if the reader tasks built the
     /// requests, no connection would write until all had built theirs, leaving the server idle.
-    async fn refill(self: Rc<Self>, lanes: Vec<(Rc<Conn>, Rc<Lane>)>, asked: flume::Receiver<usize>) {
-        while let Ok(number) = asked.recv_async().await
+    async fn refill(self: Rc<Self>, lanes: Vec<(Rc<Conn>, Rc<Lane>)>, refills_due: flume::Receiver<usize>) {
+        while let Ok(number) = refills_due.recv_async().await
             && self.sending.get()
         {
             let ((conn, lane), now) = (&lanes[number], self.now());
@@ -344,12 +344,12 @@ impl Lane {
         let opaque = self.slots.borrow_mut().take(intended);
         let queue = self.queue.get();
         self.queue.set((queue + 1) % load.plan.queues);
-        let making = &mut *load.making.borrow_mut();
+        let buffers = &mut *load.buffers.borrow_mut();
         let topic = match &load.plan.topics[..] {
             [one] => one,
             many => {
-                making.turn += 1;
-                &many[(mix(making.turn) % many.len() as u64) as usize]
+                buffers.counter += 1;
+                &many[(mix(buffers.counter) % many.len() as u64) as usize]
             }
         };
         let (moment, deliver_ms) = match load.plan.kind {
@@ -357,40 +357,40 @@ impl Lane {
             _ => (intended, 0),
         };
         if let Some(run) = load.plan.stamp {
-            making.body[..8].copy_from_slice(&run.to_be_bytes());
-            making.body[8..STAMP_BYTES].copy_from_slice(&moment.to_be_bytes());
+            buffers.body[..8].copy_from_slice(&run.to_be_bytes());
+            buffers.body[8..STAMP_BYTES].copy_from_slice(&moment.to_be_bytes());
         }
         let batch = load.plan.batch > 1;
-        making.batch.clear();
+        buffers.batch.clear();
         let now_ms = crate::support::peer::now_ms();
         for _ in 0..load.plan.batch {
-            if let Some(json) = &mut making.json {
-                json.fill(&mut making.body);
+            if let Some(json) = &mut buffers.json {
+                json.fill(&mut buffers.body);
             }
-            making.properties.clear();
-            let key = making.keys.next(now_ms);
+            buffers.properties.clear();
+            let key = buffers.keys.next(now_ms);
             for (name, value) in [(prop::UNIQ_KEY, &key[..]), (prop::WAIT, "true"), (prop::TAGS, "TagA")] {
-                push_property(&mut making.properties, name, value);
+                push_property(&mut buffers.properties, name, value);
             }
             match load.plan.kind {
                 Kind::Plain => {}
-                Kind::Delayed(level) => push_property(&mut making.properties, prop::DELAY, &level.to_string()),
+                Kind::Delayed(level) => push_property(&mut buffers.properties, prop::DELAY, &level.to_string()),
                 Kind::Timed(_) => {
-                    push_property(&mut making.properties, prop::TIMER_DELIVER_MS, &deliver_ms.to_string())
+                    push_property(&mut buffers.properties, prop::TIMER_DELIVER_MS, &deliver_ms.to_string())
                 }
-                Kind::Transactional => Half::mark(&mut making.properties),
+                Kind::Transactional => Half::mark(&mut buffers.properties),
             }
             if batch {
-                let item = BatchItem { flag: 0, body: &making.body, properties: &making.properties };
-                push_batch_item(&mut making.batch, &item);
+                let item = BatchItem { flag: 0, body: &buffers.body, properties: &buffers.properties };
+                push_batch_item(&mut buffers.batch, &item);
             }
         }
         let message = Outgoing {
             topic,
             half: load.plan.kind == Kind::Transactional,
             queue: queue % load.plan.queues,
-            properties: if batch { "" } else { &making.properties },
-            body: if batch { &making.batch } else { &making.body },
+            properties: if batch { "" } else { &buffers.properties },
+            body: if batch { &buffers.batch } else { &buffers.body },
             batch,
         };
         conn.write(|out| write_send(out, opaque, &message));
@@ -409,7 +409,7 @@ impl Service for Lane {
         {
             return conn.write(|out| write_commit(out, answer.opaque | COMMIT, &half));
         }
-        let Some(sent) = self.slots.borrow_mut().give(answer.opaque & !COMMIT) else { return };
+        let Some(sent) = self.slots.borrow_mut().release(answer.opaque & !COMMIT) else { return };
         let now = self.load.now();
         self.load.answered(sent, now, answer.code);
         if matches!(self.load.plan.pace, Pace::Closed(_)) && self.owed.replace(self.owed.get() + 1) == 0 {
@@ -442,7 +442,7 @@ impl Slots {
         slot as i32
     }
 
-    pub(crate) fn give(&mut self, opaque: i32) -> Option<u64> {
+    pub(crate) fn release(&mut self, opaque: i32) -> Option<u64> {
         let slot = usize::try_from(opaque).ok()?;
         let sent = self.sent.get_mut(slot)?.take()?;
         self.free.push(slot);
@@ -462,9 +462,9 @@ mod tests {
     fn slots_are_used_again_and_unknown_ones_ignored() {
         let mut slots = Slots::default();
         assert_eq!([slots.take(10), slots.take(20)], [0, 1]);
-        assert_eq!(slots.give(0), Some(10));
-        assert_eq!(slots.give(0), None);
-        assert_eq!((slots.give(-1), slots.give(7)), (None, None));
+        assert_eq!(slots.release(0), Some(10));
+        assert_eq!(slots.release(0), None);
+        assert_eq!((slots.release(-1), slots.release(7)), (None, None));
         assert_eq!(slots.take(30), 0);
         assert_eq!(slots.taken().collect::<Vec<_>>(), [30, 20]);
     }

@@ -48,7 +48,7 @@ listed_config! {
         /// Whether `listenPort` is set explicitly.
         listen_port_given: bool = false;
         /// Whether the controller runs inside a NameServer and shares its configuration file.
-        inside: bool = false;
+        embedded: bool = false;
         /// The TLS and signing state, built from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
     }
@@ -150,7 +150,7 @@ impl ControllerConfig {
                 why: "is missing: enableControllerInNamesrv needs to know where the controller listens".to_owned(),
             });
         }
-        (config.listen_port_given, config.inside) = (false, true);
+        (config.listen_port_given, config.embedded) = (false, true);
         Ok((config, warnings))
     }
 
@@ -176,7 +176,7 @@ impl ControllerConfig {
 
     /// Whether this controller is embedded in a NameServer. It then refuses configuration updates.
     pub fn is_inside(&self) -> bool {
-        self.inside
+        self.embedded
     }
 
     fn bound(&self, port: u16) -> SocketAddr {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn one_alone_needs_no_file_and_three_take_apache_s() {
+    fn defaults_run_one_controller_and_apache_keys_configure_three() {
         let alone = ControllerConfig::default();
         assert_eq!((alone.check(), alone.number(), ports(&alone)), (Ok(()), 0, vec![19876]));
         let (three, warnings) = load(THREE).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn errors_name_the_invalid_key() {
         for (text, want) in [
             ("\nlistenPort=x", "c.conf line 2: listenPort = 'x' is not a whole number"),
             ("scanNotActiveBrokerInterval=0", "c.conf line 1: scanNotActiveBrokerInterval = '0' must be above 0"),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_whole_or_nothing() {
+    fn an_update_is_atomic() {
         let (config, _) = load(THREE).unwrap();
         for text in ["configStorePath=/x", "enableElectUncleanMaster=true\ncontrollerDLegerPeers=", "listenPort=1"] {
             assert_eq!(config.update(text).map(|_| ()), Err(UpdateError::BlackList), "{text}");

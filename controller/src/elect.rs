@@ -38,9 +38,9 @@ pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, al
     }
     let members = |id: i64| group.sync_state_set.contains(&id);
     let all = |id: i64| group.brokers.contains_key(&id);
-    let clean = among(group.master, wanted, alive, members);
+    let clean = choose_among(group.master, wanted, alive, members);
     match clean {
-        Choice::Nobody if unclean => among(group.master, wanted, alive, all),
+        Choice::Nobody if unclean => choose_among(group.master, wanted, alive, all),
         other => other,
     }
 }
@@ -62,21 +62,21 @@ fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool)
     let members = alive.iter().map(|one| one.id).filter(|id| group.sync_state_set.contains(id));
     let (unverified, others): (Vec<i64>, Vec<i64>) =
         members.partition(|id| is_unverified(*id) && group.master != Some(*id));
-    let awaits_replicas = doubted(group, alive, &is_unverified).is_some() && !is_majority(group, alive);
+    let awaits_replicas = suspect(group, alive, &is_unverified).is_some() && !is_majority(group, alive);
     let may_compete = others.is_empty() && 2 * unverified.len() > group.sync_state_set.len() && !awaits_replicas;
     if may_compete { Vec::new() } else { unverified }
 }
 
-/// The replica outside the SyncStateSet that is elected in place of a [`doubted`] member, because its log is newer.
+/// The replica outside the SyncStateSet that is elected in place of a [`suspect`] member, because its log is newer.
 fn substitute(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Option<i64> {
-    let member = doubted(group, alive, is_unverified).filter(|_| is_majority(group, alive))?;
+    let member = suspect(group, alive, is_unverified).filter(|_| is_majority(group, alive))?;
     let newer = alive.iter().filter(|one| (one.epoch, one.max_offset) > (member.epoch, member.max_offset));
     best_candidate(&Vec::from_iter(newer.cloned()), |id| group.brokers.contains_key(&id))
 }
 
 /// The only member of a group without a master, if its unverified log lacks the epoch for which it was elected. It may
 /// have been elected as it died, which removed replicas with complete logs from the set.
-fn doubted<'a>(group: &Group, alive: &'a [Alive], is_unverified: impl Fn(i64) -> bool) -> Option<&'a Alive> {
+fn suspect<'a>(group: &Group, alive: &'a [Alive], is_unverified: impl Fn(i64) -> bool) -> Option<&'a Alive> {
     let member = alive.iter().find(|one| group.sync_state_set.iter().eq([&one.id]))?;
     // Losing a master also increments the epoch, so the member was elected in `master_epoch - 1`.
     (group.master.is_none() && is_unverified(member.id) && member.epoch < group.master_epoch - 1).then_some(member)
@@ -88,7 +88,7 @@ fn is_majority(group: &Group, alive: &[Alive]) -> bool {
 
 /// Chooses among the live brokers that are `eligible`. An eligible live `master` stays, unless another broker is
 /// `wanted`.
-fn among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Choice {
+fn choose_among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Choice {
     let is_candidate = |id: i64| eligible(id) && alive.iter().any(|one| one.id == id);
     match (master.filter(|id| is_candidate(*id)), wanted) {
         (Some(id), None) => Choice::Keep(id),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_designated_is_elected_or_nobody() {
+    fn only_the_designated_broker_can_be_elected() {
         let elect = |id, unclean, ids: &[i64]| choose(&group(Some(1)), Some(id), true, unclean, &plain(ids));
         assert_eq!(elect(2, false, &[1, 2, 3]), Choice::New(2), "over a living master");
         assert_eq!(elect(2, false, &[2, 3]), Choice::New(2));
@@ -163,25 +163,25 @@ mod tests {
     }
 
     #[test]
-    fn without_its_master_the_newest_log_leads() {
+    fn the_newest_log_wins_when_the_master_is_dead() {
         let elect = |all: &[(i64, i32, i64, i32)]| choose(&group(Some(1)), None, false, false, &alive(all));
         assert_eq!(elect(&[(2, 3, 10, 0), (3, 4, 5, 9)]), Choice::New(3), "epoch before length");
         assert_eq!(elect(&[(2, 3, 10, 9), (3, 3, 9, 0)]), Choice::New(2), "length before priority");
         assert_eq!(elect(&[(2, 3, 10, 9), (3, 3, 10, 5)]), Choice::New(3), "priority");
         assert_eq!(elect(&[(3, 3, 10, 5), (2, 3, 10, 5)]), Choice::New(2), "the same every time");
         assert_eq!(elect(&[(2, 3, 0, 1), (3, 3, 5 << 30, 1)]), Choice::New(3), "more than 2 GiB apart");
-        assert_eq!(elect(&[(2, -1, -1, 1), (3, 3, 0, 1)]), Choice::New(3), "who says nothing is last");
+        assert_eq!(elect(&[(2, -1, -1, 1), (3, 3, 0, 1)]), Choice::New(3), "a heartbeat without log data ranks last");
         assert_eq!(elect(&[(4, 9, 100, 0)]), Choice::Nobody, "only members of the set");
         assert_eq!(elect(&[(4, 9, 100, 0), (3, 1, 1, 9)]), Choice::New(3));
-        assert_eq!(elect(&[(9, 9, 100, 0)]), Choice::Nobody, "a stranger");
+        assert_eq!(elect(&[(9, 9, 100, 0)]), Choice::Nobody, "an unknown broker");
     }
 
     #[test]
-    fn unclean_elections_come_second() {
+    fn unclean_elections_prefer_a_live_member() {
         let elect = |ids: &[i64]| choose(&group(Some(1)), None, false, true, &plain(ids));
         assert_eq!(elect(&[4]), Choice::New(4));
         assert_eq!(elect(&[3, 4]), Choice::New(3), "a living member goes before");
-        assert_eq!(elect(&[9]), Choice::Nobody, "a stranger never");
+        assert_eq!(elect(&[9]), Choice::Nobody, "an unknown broker");
         assert_eq!(elect(&[]), Choice::Nobody);
         let mut lonely = group(Some(4));
         lonely.sync_state_set = [4].into();
@@ -189,18 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_master_takes_a_member_again() {
+    fn a_group_without_a_master_elects_a_returning_member() {
         assert_eq!(choose(&group(None), Some(2), false, false, &plain(&[2, 3])), Choice::New(2));
         assert_eq!(choose(&group(None), Some(4), false, false, &plain(&[4])), Choice::Nobody);
         assert_eq!(choose(&group(None), None, false, false, &plain(&[3])), Choice::New(3));
     }
 
     #[test]
-    fn a_new_group_takes_who_asks_first() {
+    fn a_new_group_elects_the_first_requester() {
         let new = Group { master_epoch: 0, sync_state_set: [].into(), ..group(None) };
         assert_eq!(choose(&new, Some(4), false, false, &[]), Choice::New(4), "alive or not");
         assert_eq!(choose(&new, Some(3), true, false, &plain(&[1])), Choice::New(3));
-        assert_eq!(choose(&new, None, false, false, &plain(&[2, 3])), Choice::New(2), "an operator's choice is ours");
+        assert_eq!(choose(&new, None, false, false, &plain(&[2, 3])), Choice::New(2), "no broker is named");
         assert_eq!(choose(&new, None, false, false, &plain(&[9])), Choice::Nobody);
         assert_eq!(choose(&new, None, false, false, &[]), Choice::Nobody);
     }

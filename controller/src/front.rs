@@ -80,6 +80,6 @@ impl Front {
         let dir = self.config.own_dir();
         let history =
             blocking(move || History::read(&dir)).await.map_err(|error| NodeError::Failed(error.to_string()))?;
-        Ok(Response::ok().body(serde_json::to_vec(&history).expect("names, numbers and texts")))
+        Ok(Response::ok().body(serde_json::to_vec(&history).expect("serializable as JSON")))
     }
 }

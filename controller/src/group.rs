@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Broker {
     /// `host:port` of its remoting port.
     pub address: String,
-    /// Lets a broker that got no response request the same id again.
+    /// The broker's `registerCheckCode`. It lets a broker that got no response request the same id again.
     pub check_code: String,
 }
 

@@ -27,8 +27,8 @@ impl Controller {
             .await
     }
 
-    /// Lets a live master complete its sends before `successor` is elected. Any response will do, since Apache's broker
-    /// does not know the request.
+    /// Lets a live master complete its sends before `successor` is elected. Any response is accepted, because Apache's
+    /// broker does not know `PREPARE_HAND_OVER`.
     pub(crate) async fn prepare_master(&self, name: &str, successor: i64) {
         let alive = self.alive_ids_of(name);
         let is_planned = |group: &Group| {

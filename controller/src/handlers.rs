@@ -130,11 +130,11 @@ pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &C
 /// the caller adopts.
 fn elected(name: &str, outcome: &Outcome) -> Response {
     let response = outcome.refusal.as_ref().map_or_else(Response::ok, refused);
-    let keeps = matches!(outcome.refusal, Some(Refusal::MasterAlive { .. }));
+    let master_stays = matches!(outcome.refusal, Some(Refusal::MasterAlive { .. }));
     match &outcome.group {
-        Some(group) if outcome.refusal.is_none() || keeps => {
+        Some(group) if outcome.refusal.is_none() || master_stays => {
             let body = Elected {
-                broker_member_group: (!keeps).then(|| member_group(name, group)),
+                broker_member_group: (!master_stays).then(|| member_group(name, group)),
                 sync_state_set: group.sync_state_set.clone(),
             };
             with_master(response, group)

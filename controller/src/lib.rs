@@ -194,7 +194,7 @@ impl Controller {
                 None => warn!(group = name, epoch = group.master_epoch, "broker group has no master"),
             }
             if self.config().notify && group.master.is_some() {
-                self.tell(name, group);
+                self.notify_brokers(name, group);
             }
         }
         Ok(outcome)
@@ -222,6 +222,8 @@ impl Controller {
         (alive, false)
     }
 
+    /// Waits for the heartbeat of broker `id`, if its group has never had a master.
+    ///
     /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends
     /// one just before it asks for the election, but from another thread or on another connection, so the request may
     /// overtake it.
@@ -236,7 +238,7 @@ impl Controller {
         }
     }
 
-    fn tell(&self, name: &str, group: &Group) {
+    fn notify_brokers(&self, name: &str, group: &Group) {
         let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
         for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
             tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
@@ -258,8 +260,9 @@ impl Controller {
             Some(id) => live.is_lost(&group.cluster, name, id, since) || now_ms - since >= DEFAULT_TIMEOUT_MS,
             None => {
                 let unclean = self.config().unclean;
-                let could = |id: i64| group.sync_state_set.contains(&id) || unclean && group.brokers.contains_key(&id);
-                alive.iter().any(|one| could(one.id))
+                let eligible =
+                    |id: i64| group.sync_state_set.contains(&id) || unclean && group.brokers.contains_key(&id);
+                alive.iter().any(|one| eligible(one.id))
             }
         }
     }
@@ -278,7 +281,7 @@ impl Controller {
         }
     }
 
-    async fn look_at_all(&self) {
+    async fn check_all_groups(&self) {
         let names: Vec<String> = self.node.applied().state.groups.keys().cloned().collect();
         self.elect_if_needed(names).await;
     }
@@ -298,18 +301,18 @@ impl Controller {
     async fn scan_brokers(self: Arc<Self>) {
         loop {
             tokio::time::sleep(Duration::from_millis(self.config().scan_ms)).await;
-            let late = self.live().expire(self.now_ms());
-            for key in &late {
+            let expired = self.live().expire(self.now_ms());
+            for key in &expired {
                 warn!(group = key.group, id = key.id, "broker heartbeat timed out");
             }
-            self.elect_if_needed(late.into_iter().map(|key| key.group)).await;
+            self.elect_if_needed(expired.into_iter().map(|key| key.group)).await;
         }
     }
 
     async fn scan_masters(self: Arc<Self>) {
         loop {
             tokio::time::sleep(Duration::from_millis(self.config().scan_master_ms)).await;
-            self.look_at_all().await;
+            self.check_all_groups().await;
         }
     }
 
@@ -331,7 +334,7 @@ impl Controller {
                 self.leads_since_ms.store(since, Ordering::Release);
                 if leads {
                     let server = self.clone();
-                    tokio::spawn(async move { server.look_at_all().await });
+                    tokio::spawn(async move { server.check_all_groups().await });
                 }
             }
             if metrics.changed().await.is_err() {

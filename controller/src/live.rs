@@ -11,7 +11,7 @@ pub const DEFAULT_TIMEOUT_MS: i64 = 10_000;
 /// The upper limit on the timeout that a heartbeat may specify.
 const TIMEOUT_MS_MAX: i64 = 600_000;
 /// How long a dead broker stays in the table.
-const GONE_MS: i64 = 600_000;
+const DEAD_KEPT_MS: i64 = 600_000;
 /// The most brokers in the table. Heartbeats of further brokers are ignored.
 const BROKERS_MAX: usize = 100_000;
 
@@ -28,7 +28,7 @@ enum Liveness {
         at_ms: i64,
         until_ms: i64,
         connection: u64,
-        said: Alive,
+        reported: Alive,
         is_unverified: bool,
     },
     /// The broker's heartbeat timed out, or its heartbeat connection closed.
@@ -50,14 +50,15 @@ impl Live {
             return false;
         }
         let time = beat.heartbeat_timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS).clamp(0, TIMEOUT_MS_MAX);
-        let said = Alive {
+        let reported = Alive {
             id,
             epoch: beat.epoch.unwrap_or(-1),
             max_offset: beat.max_offset.unwrap_or(-1),
             priority: beat.election_priority.unwrap_or(i32::MAX),
         };
         let is_unverified = beat.confirm_offset == Some(UNVERIFIED_LOG);
-        self.0.insert(key, Liveness::Heard { at_ms: now_ms, until_ms: now_ms + time, connection, said, is_unverified });
+        let until_ms = now_ms + time;
+        self.0.insert(key, Liveness::Heard { at_ms: now_ms, until_ms, connection, reported, is_unverified });
         true
     }
 
@@ -65,10 +66,10 @@ impl Live {
     /// returns them.
     pub fn closed(&mut self, connection: u64, now_ms: i64) -> Vec<Key> {
         let mut gone = Vec::new();
-        for (key, sign) in &mut self.0 {
-            match sign {
+        for (key, entry) in &mut self.0 {
+            match entry {
                 Liveness::Heard { at_ms, connection: its, .. } if *its == connection => {
-                    *sign = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: true };
+                    *entry = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: true };
                     gone.push(key.clone());
                 }
                 _ => {}
@@ -79,26 +80,26 @@ impl Live {
 
     /// Returns the brokers whose heartbeats have timed out since the last call, and marks them as dead.
     pub fn expire(&mut self, now_ms: i64) -> Vec<Key> {
-        let mut late = Vec::new();
-        self.0.retain(|key, sign| match sign {
+        let mut expired = Vec::new();
+        self.0.retain(|key, entry| match entry {
             Liveness::Heard { at_ms, until_ms, .. } => {
                 if *until_ms < now_ms {
-                    late.push(key.clone());
-                    *sign = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: false };
+                    expired.push(key.clone());
+                    *entry = Liveness::Gone { at_ms: now_ms, heard_ms: *at_ms, closed: false };
                 }
                 true
             }
-            Liveness::Gone { at_ms, .. } => *at_ms + GONE_MS >= now_ms,
+            Liveness::Gone { at_ms, .. } => *at_ms + DEAD_KEPT_MS >= now_ms,
         });
-        late
+        expired
     }
 
     /// Returns a group's live brokers.
     pub fn alive(&self, cluster: &str, group: &str, now_ms: i64) -> Vec<Alive> {
         let of_group = self.0.iter().filter(|(key, _)| key.group == group && key.cluster == cluster);
         of_group
-            .filter_map(|(_, sign)| match sign {
-                Liveness::Heard { until_ms, said, .. } if *until_ms >= now_ms => Some(said.clone()),
+            .filter_map(|(_, entry)| match entry {
+                Liveness::Heard { until_ms, reported, .. } if *until_ms >= now_ms => Some(reported.clone()),
                 _ => None,
             })
             .collect()
@@ -113,7 +114,7 @@ impl Live {
     /// The live brokers of all groups, by name and id.
     pub(crate) fn all_alive(&self, now_ms: i64) -> BTreeSet<(String, i64)> {
         let alive =
-            self.0.iter().filter(|(_, sign)| matches!(sign, Liveness::Heard { until_ms, .. } if *until_ms >= now_ms));
+            self.0.iter().filter(|(_, entry)| matches!(entry, Liveness::Heard { until_ms, .. } if *until_ms >= now_ms));
         alive.map(|(key, _)| (key.group.clone(), key.id)).collect()
     }
 
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_lives_for_its_time() {
+    fn a_broker_is_alive_until_its_heartbeat_times_out() {
         let mut live = Live::default();
         assert!(live.heard(&beat(None), 1, 7, 0));
         assert!(live.heard(&beat(Some(3_000)), 2, 8, 0));
@@ -163,13 +164,13 @@ mod tests {
         assert_eq!(live.expire(3_001).iter().map(|key| key.id).collect::<Vec<_>>(), [2]);
         live.heard(&beat(None), 1, 7, 9_000);
         assert_eq!((ids(&live, 19_000), live.expire(19_000).len(), live.expire(19_001).len()), (vec![1], 0, 1));
-        assert!(live.is_lost("c", "g", 1, 9_000), "heard of, then no more");
-        assert!(!live.is_lost("c", "g", 1, 9_001), "whoever looks only since then has to wait for it");
+        assert!(live.is_lost("c", "g", 1, 9_000), "timed out after a heartbeat");
+        assert!(!live.is_lost("c", "g", 1, 9_001), "a newer leader must wait for a heartbeat");
         assert!(!live.is_lost("c", "g", 5, 0), "never heard of");
     }
 
     #[test]
-    fn a_closed_connection_is_death_at_once_unless_another_took_over() {
+    fn a_closed_connection_marks_a_broker_dead_unless_it_has_reconnected() {
         let mut live = Live::default();
         live.heard(&beat(None), 1, 7, 0);
         live.heard(&beat(None), 2, 8, 0);
@@ -180,13 +181,13 @@ mod tests {
         live.heard(&beat(None), 2, 9, 10);
         assert!(live.closed(8, 11).is_empty(), "its heartbeats come on 9 now");
         assert_eq!(live.closed(9, 11).len(), 2);
-        assert_eq!(live.expire(11 + GONE_MS).len() + live.0.len(), 2);
-        live.expire(12 + GONE_MS);
+        assert_eq!(live.expire(11 + DEAD_KEPT_MS).len() + live.0.len(), 2);
+        live.expire(12 + DEAD_KEPT_MS);
         assert_eq!(live.0.len(), 0, "not remembered for ever");
     }
 
     #[test]
-    fn nobody_lives_longer_than_the_limit() {
+    fn heartbeat_timeouts_are_clamped() {
         let mut live = Live::default();
         live.heard(&beat(Some(i64::MAX)), 1, 7, 0);
         live.heard(&beat(Some(-5)), 2, 7, 0);

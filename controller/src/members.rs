@@ -26,8 +26,8 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CONTROLLERS_MAX, ChangeControllerMembers};
 use uringmq_proto::headers::{Header, NoHeader};
 
-const STATUS_MAX: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const WAIT_SECONDS: RangeInclusive<i64> = 1..=600;
 /// The most brokers listed in one error message.
 const NAMED_MAX: usize = 5;
@@ -113,7 +113,7 @@ fn read_peer(text: &str) -> Result<(u64, String), Refused> {
 /// Handles the leader's `STATUS` request.
 pub fn status(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
     ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
-    Ok(Response::ok().body(serde_json::to_vec(&own_status(server)).expect("names and numbers")))
+    Ok(Response::ok().body(serde_json::to_vec(&own_status(server)).expect("serializable as JSON")))
 }
 
 fn own_status(server: &Controller) -> Status {
@@ -122,15 +122,15 @@ fn own_status(server: &Controller) -> Status {
 }
 
 fn ask_status(server: &Controller, number: u64, address: &str) -> impl Future<Output = Result<Status, String>> + use<> {
-    let mut way = Way::new(number, address.to_owned(), server.node.group.clone(), server.config().transport.clone());
+    let mut client = Way::new(number, address.to_owned(), server.node.group.clone(), server.config().transport.clone());
     async move {
-        let answer = tokio::time::timeout(STATUS_MAX, way.call(STATUS, &())).await;
+        let answer = tokio::time::timeout(STATUS_TIMEOUT, client.call(STATUS, &())).await;
         answer.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
     }
 }
 
 /// The other members that do not respond, each with the reason.
-async fn silent(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
+async fn unresponsive(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
     let mut asked = JoinSet::new();
     for (number, address) in members.iter().filter(|(number, _)| *number != server.node.number) {
         let (status, name) = (ask_status(server, number, address), format!("n{number} at {address}"));
@@ -142,13 +142,13 @@ async fn silent(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
 pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Response, ControllerError> {
     server.node.up_to_date().await?;
     let members = server.node.members();
-    let silent = silent(server, &members.all).await;
+    let unresponsive = unresponsive(server, &members.all).await;
     let rows = members.all.iter().map(|(number, address)| ControllerMember {
         id: format!("n{number}"),
         address: address.to_owned(),
         leader: number == server.node.number,
         votes: members.voters.contains(&number),
-        responds: !silent.contains_key(&number),
+        responds: !unresponsive.contains_key(&number),
         entries_behind: server.node.entries_behind(number),
     });
     Ok(Response::ok().body(fastjson::to_vec(&Vec::from_iter(rows))))
@@ -173,17 +173,17 @@ pub async fn change(
 
 async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
     let node = &server.node;
-    let _turn = server.changing.try_lock().map_err(|_| Refused::Busy)?;
+    let _guard = server.changing.try_lock().map_err(|_| Refused::Busy)?;
     node.up_to_date().await?;
     node.leave_joint().await?;
-    let goal = goal(server, change)?;
+    let target = target(server, change)?;
     let members = node.members();
-    if goal != members.voters {
+    if target != members.voters {
         match change.add.as_ref().filter(|(number, _)| !members.voters.contains(number)) {
-            Some((number, address)) => admit(server, change, (*number, address), &goal).await?,
-            None => check_majority(server, &goal).await?,
+            Some((number, address)) => admit(server, change, (*number, address), &target).await?,
+            None => check_majority(server, &target).await?,
         }
-        node.change_members(ChangeMembers::ReplaceAllVoters(goal)).await?;
+        node.change_members(ChangeMembers::ReplaceAllVoters(target)).await?;
     }
     if let Some(learner) = change.remove.filter(|number| node.members().all.address(*number).is_some()) {
         node.change_members(ChangeMembers::RemoveNodes([learner].into())).await?;
@@ -192,9 +192,9 @@ async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
 }
 
 /// Checks the change against the current members, and returns the resulting voters.
-fn goal(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> {
+fn target(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> {
     let (members, retired) = (server.node.members(), server.node.applied().retired.clone());
-    let mut goal = members.voters.clone();
+    let mut target = members.voters.clone();
     if let Some((number, address)) = &change.add {
         if server.node.peers.is_empty() {
             return Err(Refused::Alone);
@@ -211,24 +211,24 @@ fn goal(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> 
         if others.count() >= CONTROLLERS_MAX {
             return Err(Refused::Full);
         }
-        goal.insert(*number);
+        target.insert(*number);
     }
     if let Some(number) = change.remove {
         if members.all.address(number).is_none() && !retired.contains(&number) {
             return Err(Refused::Unknown(number));
         }
-        goal.remove(&number);
-        if goal.is_empty() {
+        target.remove(&number);
+        if target.is_empty() {
             return Err(Refused::Last(number));
         }
     }
-    Ok(goal)
+    Ok(target)
 }
 
-async fn check_majority(server: &Controller, goal: &BTreeSet<u64>) -> Result<(), Refused> {
-    let mut missing = silent(server, &server.node.members().all).await;
-    missing.retain(|number, _| goal.contains(number));
-    let (responding, voters) = (goal.len() - missing.len(), goal.len());
+async fn check_majority(server: &Controller, target: &BTreeSet<u64>) -> Result<(), Refused> {
+    let mut missing = unresponsive(server, &server.node.members().all).await;
+    missing.retain(|number, _| target.contains(number));
+    let (responding, voters) = (target.len() - missing.len(), target.len());
     match responding > voters / 2 {
         true => Ok(()),
         false => {
@@ -242,7 +242,7 @@ async fn admit(
     server: &Controller,
     change: &Change,
     (number, address): (u64, &str),
-    goal: &BTreeSet<u64>,
+    target: &BTreeSet<u64>,
 ) -> Result<(), Refused> {
     let (node, until) = (&server.node, Instant::now() + change.wait);
     let late = |why| Refused::NotReady { number, seconds: change.wait.as_secs(), why };
@@ -261,12 +261,12 @@ async fn admit(
         let heard = status().await?.brokers;
         match node.entries_behind(number) {
             0 if change.force => Ok(()),
-            0 => hears_all(&heard, &own_status(server).brokers),
+            0 => check_heartbeats(&heard, &own_status(server).brokers),
             entries => Err(format!("it lacks {entries} entries of the log")),
         }
     };
     let admitted = match retry(until, ready).await {
-        Ok(()) => check_majority(server, goal).await,
+        Ok(()) => check_majority(server, target).await,
         Err(why) => Err(late(why)),
     };
     if admitted.is_err() {
@@ -275,7 +275,7 @@ async fn admit(
     admitted
 }
 
-fn hears_all(heard: &BTreeSet<(String, i64)>, alive: &BTreeSet<(String, i64)>) -> Result<(), String> {
+fn check_heartbeats(heard: &BTreeSet<(String, i64)>, alive: &BTreeSet<(String, i64)>) -> Result<(), String> {
     let unheard = Vec::from_iter(alive.difference(heard));
     let named = Vec::from_iter(unheard.iter().take(NAMED_MAX).map(|(name, id)| format!("{name} id {id}")));
     match unheard.len() {
@@ -294,18 +294,18 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt
             Err(why) if Instant::now() < until => debug!("waiting for a new controller: {why}"),
             outcome => return outcome,
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Completes a change that was interrupted. Until then every decision needs a majority of both the old and the new
-/// voters.
+/// Runs forever, and on the leader completes any membership change that was interrupted. Until a change is complete,
+/// every decision needs a majority of both the old and the new voters.
 pub async fn finish_changes(server: Arc<Controller>) {
     loop {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if server.node.leader() == Some(server.node.number)
             && server.node.members().is_joint
-            && let Ok(_turn) = server.changing.try_lock()
+            && let Ok(_guard) = server.changing.try_lock()
             && let Err(error) = server.node.leave_joint().await
         {
             warn!("failed to complete the change of the controllers; retrying: {error}");

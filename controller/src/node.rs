@@ -23,7 +23,7 @@ const HEARTBEAT_MS: u64 = 300;
 /// The range of the randomized Raft election timeout.
 const ELECTION_MS: (u64, u64) = (1_000, 2_000);
 /// The longest wait for a quorum, the same as in Apache's controller.
-const CONSENSUS_MAX: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log entries kept although a snapshot covers them, so that a slightly lagging follower needs no snapshot.
 const ENTRIES_KEPT: u64 = 100;
 const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
@@ -44,7 +44,7 @@ pub enum NodeStartError {
 pub enum NodeError {
     #[error("this controller is not the leader{}", leader_text(*.0))]
     NotLeader(Option<u64>),
-    #[error("no controller quorum within {} s; the request may still be applied later", CONSENSUS_MAX.as_secs())]
+    #[error("no controller quorum within {} s; the request may still be applied later", QUORUM_TIMEOUT.as_secs())]
     NoMajority,
     #[error("this controller has failed: {0}")]
     Failed(String),
@@ -77,7 +77,7 @@ pub struct Node {
     machine: Machine,
     /// The last log index at startup, which reads wait to see applied. A leader that restarts within its term may still
     /// lead. Until its followers respond, openraft then wrongly assumes that only the snapshot is committed.
-    found: Option<u64>,
+    startup_index: Option<u64>,
     _lock: File,
 }
 
@@ -104,9 +104,9 @@ impl Node {
         let raft_error = |error: &dyn std::fmt::Display| NodeStartError::Raft(error.to_string());
         let raft = Raft::new(number, settings, network, log, machine.clone()).await.map_err(|e| raft_error(&e))?;
         let members = members(number, &peers, config);
-        let mut found = None;
+        let mut startup_index = None;
         if raft.is_initialized().await.map_err(|e| raft_error(&e))? {
-            found = raft.metrics().borrow().last_log_index;
+            startup_index = raft.metrics().borrow().last_log_index;
             let stored: BTreeSet<u64> = raft.metrics().borrow().membership_config.membership().voter_ids().collect();
             // `stored` is empty if only a vote was saved. The log, including the membership, then comes from the
             // leader.
@@ -131,7 +131,7 @@ impl Node {
             raft.initialize(members).await.map_err(|e| raft_error(&e))?;
         }
         info!(dir = shown, "controller n{number} of group {}, peers {}", config.group, peers.to_listing());
-        Ok(Node { raft, number, group: config.group.clone(), peers, machine, found, _lock: lock })
+        Ok(Node { raft, number, group: config.group.clone(), peers, machine, startup_index, _lock: lock })
     }
 
     /// Locks the applied state. Hold the guard only briefly.
@@ -189,9 +189,10 @@ impl Node {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
         // openraft restores a restarted leader's role from its stored vote, before any peer has responded.
-        let alone = now.millis_since_quorum_ack.is_none_or(|silent| silent > ELECTION_MS.1);
+        let lacks_quorum = now.millis_since_quorum_ack.is_none_or(|silent| silent > ELECTION_MS.1);
         let votes = |number: u64| now.membership_config.voter_ids().any(|voter| voter == number);
-        now.current_leader.filter(|leader| (*leader != self.number || !alone) && votes(*leader) && votes(self.number))
+        now.current_leader
+            .filter(|leader| (*leader != self.number || !lacks_quorum) && votes(*leader) && votes(self.number))
     }
 
     /// Confirms leadership for a linearizable read. Once this returns, [`Node::applied`] includes everything committed
@@ -199,11 +200,12 @@ impl Node {
     pub async fn up_to_date(&self) -> Result<(), NodeError> {
         let read = async {
             self.raft.ensure_linearizable().await?;
-            let applied = |now: &Metrics| now.last_applied.map(|id| id.index) >= self.found.min(now.last_log_index);
+            let applied =
+                |now: &Metrics| now.last_applied.map(|id| id.index) >= self.startup_index.min(now.last_log_index);
             let _ = self.raft.metrics().wait_for(applied).await; // fails only if Raft is shutting down
             Ok(())
         };
-        match tokio::time::timeout(CONSENSUS_MAX, read).await {
+        match tokio::time::timeout(QUORUM_TIMEOUT, read).await {
             Err(_) => Err(NodeError::NoMajority),
             Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(to)))) => {
@@ -232,7 +234,7 @@ impl Node {
 async fn written<T>(
     write: impl Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, BasicNode>>>>,
 ) -> Result<T, NodeError> {
-    match tokio::time::timeout(CONSENSUS_MAX, write).await {
+    match tokio::time::timeout(QUORUM_TIMEOUT, write).await {
         Err(_) => Err(NodeError::NoMajority),
         Ok(Ok(written)) => Ok(written),
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(NodeError::NotLeader(to.leader_id)),
@@ -246,7 +248,7 @@ fn settings(config: &ControllerConfig) -> Config {
         heartbeat_interval: HEARTBEAT_MS,
         election_timeout_min: ELECTION_MS.0,
         election_timeout_max: ELECTION_MS.1,
-        install_snapshot_timeout: CONSENSUS_MAX.as_millis() as u64,
+        install_snapshot_timeout: QUORUM_TIMEOUT.as_millis() as u64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(config.snapshot_entries),

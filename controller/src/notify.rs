@@ -15,7 +15,7 @@ use uringmq_proto::headers::controller::NotifyBrokerRoleChanged;
 use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Encodes the `NOTIFY_BROKER_ROLE_CHANGED` request that announces `group`'s master.
 pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
@@ -39,13 +39,13 @@ pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
 
 /// Sends `frame` to the broker at `address`.
 pub async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
-    let told = async {
+    let sent = async {
         let mut stream = connect(&address, transport.client_tls(Purpose::Remoting)).await?;
         stream.write_all(&frame).await?;
         stream.shutdown().await
     };
     let late = |_| Err(io::Error::from(io::ErrorKind::TimedOut));
-    if let Err(error) = tokio::time::timeout(PATIENCE, told).await.unwrap_or_else(late) {
+    if let Err(error) = tokio::time::timeout(NOTIFY_TIMEOUT, sent).await.unwrap_or_else(late) {
         warn!("failed to notify the broker at {address} of its new master: {error}");
     }
 }

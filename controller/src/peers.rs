@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_of_peers_is_told() {
+    fn malformed_peer_lists_are_rejected() {
         for (text, want) in [
             ("n0", "has 'n0'"),
             ("n0-a", "not of the form"),

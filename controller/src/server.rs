@@ -20,11 +20,11 @@ use uringmq_security::transport::HANDSHAKE_MAX;
 const IN_FLIGHT_MAX: usize = 64;
 const CONNECTIONS_MAX: usize = 8192;
 /// A connection is closed if writing a response takes longer than this.
-const WRITE_MAX: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
-struct Ends {
+struct Endpoints {
     connection: u64,
     local: SocketAddr,
     peer: SocketAddr,
@@ -32,7 +32,7 @@ struct Ends {
 
 /// Accepts connections until the task is dropped.
 pub async fn accept(server: Arc<Front>, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let acceptor = Acceptor {
         listener,
         pause: ACCEPT_PAUSE,
@@ -40,7 +40,7 @@ pub async fn accept(server: Arc<Front>, listener: TcpListener) {
     };
     loop {
         let (stream, peer) = acceptor.next().await;
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
             let line = || format!("closed the connection of {peer}: there are {CONNECTIONS_MAX} connections");
             server.warn(|log| log.paced(Instant::now(), line));
             continue;
@@ -48,12 +48,13 @@ pub async fn accept(server: Arc<Front>, listener: TcpListener) {
         let server = server.clone();
         tokio::spawn(async move {
             connection(server, stream, peer).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-/// Returns the stream and the client's address. An `InvalidData` error names what the peer sent.
+/// Sets up an accepted connection, with a TLS handshake if the client starts one. Returns the stream and the client's
+/// address. The text of an `InvalidData` error describes what the peer sent.
 async fn greet(server: &Front, socket: TcpStream, peer: SocketAddr) -> io::Result<(Stream, SocketAddr)> {
     let mut incoming = Incoming::new(socket)?;
     let greeting = incoming.greet(&server.config.transport, peer).await?;
@@ -64,7 +65,7 @@ async fn greet(server: &Front, socket: TcpStream, peer: SocketAddr) -> io::Resul
 
 async fn connection(server: Arc<Front>, stream: TcpStream, peer: SocketAddr) {
     let Ok(local) = stream.local_addr() else { return };
-    let ends = Ends { connection: server.next_connection(), local, peer };
+    let ends = Endpoints { connection: server.next_connection(), local, peer };
     match serve(&server, stream, ends).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             server.warn(|log| log.paced(Instant::now(), || format!("{peer} sent {error}; connection closed")));
@@ -75,13 +76,13 @@ async fn connection(server: Arc<Front>, stream: TcpStream, peer: SocketAddr) {
     server.connection_closed(ends.connection);
 }
 
-async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Result<()> {
+async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Endpoints) -> io::Result<()> {
     let idle = Duration::from_secs(server.config.idle_seconds);
     let (stream, peer) = tokio::time::timeout(idle, greet(server, stream, ends.peer)).await??;
     ends.peer = peer;
     let (mut reader, writer) = tokio::io::split(stream);
     let writer = Arc::new(Mutex::new(writer));
-    let places = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let broken = Arc::new(Notify::new()); // Signals a partly written response, after which the connection is unusable.
     let (mut buffer, mut first) = (Vec::with_capacity(4096), true);
     loop {
@@ -96,7 +97,7 @@ async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Re
         let mut at = 0;
         while let Split::Whole { frame, bytes } = frame::split(&buffer[at..], first).map_err(unreadable)? {
             (at, first) = (at + bytes, false);
-            let place = places.clone().acquire_owned().await.expect("never closed");
+            let permit = permits.clone().acquire_owned().await.expect("never closed");
             let request = Request::of(frame);
             if Command::decode(frame).map_err(unreadable)?.code == request::BROKER_HEARTBEAT {
                 request.answer(server, &writer, ends).await?;
@@ -108,7 +109,7 @@ async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Ends) -> io::Re
                     debug!(peer = %ends.peer, "failed to send a response: {error}");
                     broken.notify_one();
                 }
-                drop(place);
+                drop(permit);
             });
         }
         buffer.drain(..at);
@@ -131,19 +132,19 @@ impl Request {
         Request { serialize: frame.serialize, header: frame.header.to_vec(), body: frame.body.to_vec() }
     }
 
-    async fn answer(&self, server: &Front, writer: &Mutex<WriteHalf<Stream>>, ends: Ends) -> io::Result<()> {
+    async fn answer(&self, server: &Front, writer: &Mutex<WriteHalf<Stream>>, ends: Endpoints) -> io::Result<()> {
         let frame = Frame { serialize: self.serialize, header: &self.header, body: &self.body };
         let cmd = Command::decode(frame).map_err(unreadable)?;
         if cmd.is_response() {
             return Ok(()); // this server sends no requests, so it expects no responses
         }
-        let Ends { connection, local, peer } = ends;
+        let Endpoints { connection, local, peer } = ends;
         let response = server.respond(&Call { cmd: &cmd, connection, local, peer }).await;
         if cmd.is_oneway() {
             return Ok(());
         }
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        tokio::time::timeout(WRITE_MAX, write(writer, cmd.opaque, &response)).await.map_err(late)?
+        tokio::time::timeout(WRITE_TIMEOUT, write(writer, cmd.opaque, &response)).await.map_err(late)?
     }
 }
 

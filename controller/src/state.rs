@@ -344,14 +344,14 @@ impl State {
             let new = || Group { cluster: cluster.clone(), next_id: FIRST_BROKER_ID, ..Group::default() };
             self.groups.entry(name.to_owned()).or_insert_with(new);
         }
-        let group = self.groups.get_mut(name).expect("judged: the group is there");
+        let group = self.groups.get_mut(name).expect("`judge` checked that the group exists");
         match change {
             Change::Added { id, broker, .. } => {
                 group.brokers.insert(id, broker);
                 group.next_id = group.next_id.max(id.saturating_add(1));
             }
             Change::Moved { id, address } => {
-                group.brokers.get_mut(&id).expect("judged: the broker is there").address = address;
+                group.brokers.get_mut(&id).expect("the broker exists").address = address;
             }
             Change::Elected { master, epoch } => {
                 group.master = master;
@@ -385,7 +385,7 @@ impl Group {
     /// Asserts the group's invariants, which only a bug can break.
     fn check(&self) {
         let set = &self.sync_state_set;
-        assert!(set.iter().all(|id| self.brokers.contains_key(id)), "a stranger in the SyncStateSet: {self:?}");
+        assert!(set.iter().all(|id| self.brokers.contains_key(id)), "an unknown broker in the SyncStateSet: {self:?}");
         assert!(self.master.is_none_or(|id| set.contains(&id)), "the master is not in the SyncStateSet: {self:?}");
         assert!(self.brokers.keys().all(|id| *id < self.next_id || *id == i64::MAX), "next id is taken: {self:?}");
     }

@@ -6,11 +6,11 @@ use uringmq_monitor::watch::Seen;
 
 pub(crate) async fn answer(front: Arc<Front>) {
     loop {
-        front.config.monitor.watch.next().await.answer(look(&front));
+        front.config.monitor.watch.next().await.answer(observe(&front));
     }
 }
 
-fn look(front: &Front) -> Seen {
+fn observe(front: &Front) -> Seen {
     let mut metrics = Metrics::of_node("", "controller", &format!("n{}", front.config.number()));
     let node = front.controller.get().map(|controller| &controller.node);
     let leader = node.and_then(|node| node.leader());

@@ -33,7 +33,7 @@ use crate::support::login;
 use crate::support::peer::{Caller, mix, now_ms};
 use check::{Replica, Rules, check};
 use clap::Args;
-use client::{Orders, Plan, TOPIC};
+use client::{Controls, Plan, TOPIC};
 use disk::Disk;
 use history::{ClusterState, Event, History};
 use nemesis::{Fault, Kind, SeededRng};
@@ -50,7 +50,7 @@ use wait::RECOVERY_TIMEOUT;
 use workloads::Workloads;
 
 /// Longest wait for a new master after a fault that should cause a failover.
-const MASTER_MAX: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time allowed for new topics and groups to reach the slaves. Slaves of older releases copy them every 5 s.
 const TABLES_COPIED: Duration = Duration::from_secs(11);
 /// The clients count as finished once no message has been sent or consumed for this long.
@@ -147,7 +147,7 @@ fn prefix(text: &str) -> Result<String, String> {
 pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     wait::catch_signals();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
-    println!("seed {seed}, {} nodes below {}", NodeId::founders().len(), args.dir.display());
+    println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
     let nodes = prepare(&args)?;
     let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
     let mut run = Run::start(args, nodes, history)?;
@@ -196,7 +196,7 @@ fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
             disks.push(Disk::make(&place, args.disk_mib, &format!("{}{}", args.prefix, id.host()))?);
         }
     }
-    if args.nemesis.contains(&Kind::SlowDisk) && !disks.iter().all(Disk::can_be_slow) {
+    if args.nemesis.contains(&Kind::SlowDisk) && !disks.iter().all(Disk::can_throttle) {
         return Err(BenchError::Process(
             "this kernel cannot throttle a cgroup's writes: remove slow-disk from --nemesis".to_owned(),
         ));
@@ -217,7 +217,7 @@ struct Run {
     args: ClusterArgs,
     nodes: Nodes,
     history: Arc<History>,
-    orders: Arc<Orders>,
+    controls: Arc<Controls>,
     clients: Option<JoinHandle<Result<(), BenchError>>>,
     /// Violations detected outside the history, such as a node that exited unexpectedly.
     wrong: Vec<String>,
@@ -226,10 +226,10 @@ struct Run {
 impl Run {
     /// Starts the nodes and the client thread. The clients only poll controllers and routes until `begin` is called.
     fn start(args: ClusterArgs, mut nodes: Nodes, history: Arc<History>) -> Result<Run, BenchError> {
-        for id in NodeId::founders() {
+        for id in NodeId::initial_nodes() {
             nodes.start(id)?;
         }
-        let orders = Arc::new(Orders::default());
+        let controls = Arc::new(Controls::default());
         let addresses = |role| NodeId::all(role).map(|id| nodes.at(id)).collect();
         let plan = Plan {
             brokers: addresses(Role::Broker),
@@ -240,9 +240,9 @@ impl Run {
             pause: Duration::from_millis(args.pause_ms),
             size: args.size as usize,
         };
-        let (of_clients, to_clients) = (history.clone(), orders.clone());
+        let (of_clients, to_clients) = (history.clone(), controls.clone());
         let clients = thread::spawn(move || on_executor(None, move || client::run(plan, of_clients, to_clients)));
-        Ok(Run { args, nodes, history, orders, clients: Some(clients), wrong: Vec::new() })
+        Ok(Run { args, nodes, history, controls, clients: Some(clients), wrong: Vec::new() })
     }
 
     /// Polls the cluster state until `good` holds. Returns `Ok(false)` on timeout, and an error if the run is
@@ -256,7 +256,7 @@ impl Run {
     fn attempt<T>(&mut self, phase: impl FnOnce(&mut Run) -> Result<T, BenchError>) -> Result<Option<T>, BenchError> {
         match phase(self) {
             Err(error @ (BenchError::Wrong(_) | BenchError::Refused { .. } | BenchError::Call(_))) => {
-                self.wrong.push(format!("{error}; {:?}; exited: {:?}", self.history.live(), self.nodes.fallen()));
+                self.wrong.push(format!("{error}; {:?}; exited: {:?}", self.history.live(), self.nodes.exited()));
                 Ok(None)
             }
             outcome => outcome.map(Some),
@@ -281,12 +281,12 @@ impl Run {
         let (selected, pause) = (self.args.workloads(), Duration::from_millis(self.args.state_pause_ms));
         println!("state that is checked besides messages: {selected:?}");
         let workloads = Workloads::start(&selected, brokers, self.history.clone(), pause);
-        wait::rest(TABLES_COPIED)?;
+        wait::sleep(TABLES_COPIED)?;
         // A timeout is ignored here, because `judge` reports any action that never succeeded.
         let is_covered = |of: &Workload| of.actions().iter().all(|action| self.history.has_succeeded(*of, *action, 0));
         wait::until(RECOVERY_TIMEOUT, || selected.iter().all(is_covered))?;
-        self.orders.produce.store(true, Ordering::Relaxed);
-        self.orders.consume.store(true, Ordering::Relaxed);
+        self.controls.produce.store(true, Ordering::Relaxed);
+        self.controls.consume.store(true, Ordering::Relaxed);
         if !self.wait(RECOVERY_TIMEOUT, |live| live.acknowledged.is_some())? {
             return Err(BenchError::Process("timed out waiting for the first acknowledged send".to_owned()));
         }
@@ -296,7 +296,7 @@ impl Run {
     /// Lets the group serve for `time`, and until every workload has both changed and observed its state.
     fn serve(&self, time: Duration) -> Result<(), BenchError> {
         let since_ms = now_ms();
-        wait::rest(time)?;
+        wait::sleep(time)?;
         for workload in self.args.workloads() {
             let has = |observed: bool| {
                 let is_wanted =
@@ -314,27 +314,27 @@ impl Run {
 
     /// Injects one fault after another until the time limit or the failover count is reached, or the group fails to
     /// recover.
-    fn faults(&mut self, mut dice: SeededRng) -> Result<(), BenchError> {
+    fn faults(&mut self, mut rng: SeededRng) -> Result<(), BenchError> {
         if self.args.upgrade_from.is_some() {
-            self.one(&Fault::choose(&mut dice, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
+            self.inject(&Fault::choose(&mut rng, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
         }
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();
         let mut round = 0;
         while Instant::now() < end && self.args.failovers.is_none_or(|wanted| self.history.live().failovers < wanted) {
-            self.serve(Duration::from_millis(1000 + dice.below(2000)))?;
+            self.serve(Duration::from_millis(1000 + rng.below(2000)))?;
             let Some(master) = self.history.live().master else { continue };
             // The first round targets the master, so that even a short run hits the master with every kind of fault.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
-            let mut fault = Fault::choose(&mut dice, kinds[round % kinds.len()], master, masters_only);
+            let mut fault = Fault::choose(&mut rng, kinds[round % kinds.len()], master, masters_only);
             fault.target = self.nodes.successor(fault.target);
             round += 1;
-            self.one(&fault)?;
+            self.inject(&fault)?;
         }
         Ok(())
     }
 
-    fn one(&mut self, fault: &Fault) -> Result<(), BenchError> {
+    fn inject(&mut self, fault: &Fault) -> Result<(), BenchError> {
         let before = self.history.live();
         let (broker, at_ms) = ((fault.target.role == Role::Broker).then_some(fault.target.index), now_ms());
         self.history.add(Event::Fault {
@@ -352,19 +352,19 @@ impl Run {
         fault.begin(&mut self.nodes, &self.history).map_err(named)?;
         let other =
             |live: &ClusterState| live.acknowledged.is_some_and(|(at, by)| at >= at_ms && Some(by) != before.master);
-        let changed = fault.of_master && self.wait(MASTER_MAX, other)?;
+        let changed = fault.of_master && self.wait(FAILOVER_TIMEOUT, other)?;
         let changed_ms = now_ms() - at_ms;
-        wait::rest(fault.hold)?;
+        wait::sleep(fault.hold)?;
         fault.heal(&mut self.nodes)?;
-        for id in self.nodes.fallen() {
+        for id in self.nodes.exited() {
             self.wrong.push(format!("{id} exited unexpectedly during or after: {fault}"));
             self.nodes.start(id)?;
         }
         let healed_ms = now_ms();
-        let whole = wait::whole(&self.history);
+        let recovered = wait::recovered(&self.history);
         let took_ms = now_ms() - healed_ms;
-        self.history.add(Event::Healed { at_ms: now_ms(), took_ms: whole.is_ok().then_some(took_ms) });
-        whole.map_err(named)?;
+        self.history.add(Event::Healed { at_ms: now_ms(), took_ms: recovered.is_ok().then_some(took_ms) });
+        recovered.map_err(named)?;
         let outcome = match (fault.of_master, changed) {
             (true, true) => format!("a new master acknowledged after {changed_ms} ms"),
             (true, false) => "no new master".to_owned(),
@@ -380,9 +380,9 @@ impl Run {
 
     /// Stops the producers, waits for the consumers to drain their queues, and reads the final state of every replica.
     fn end(&mut self) -> Result<Vec<Replica>, BenchError> {
-        self.wrong.extend(self.nodes.fallen().iter().map(|id| format!("{id} exited unexpectedly")));
-        wait::rest(Duration::from_secs(2))?;
-        self.orders.produce.store(false, Ordering::Relaxed);
+        self.wrong.extend(self.nodes.exited().iter().map(|id| format!("{id} exited unexpectedly")));
+        wait::sleep(Duration::from_secs(2))?;
+        self.controls.produce.store(false, Ordering::Relaxed);
         let silent = |live: &ClusterState| now_ms() - live.active_ms > SILENCE_MS;
         if !self.wait(RECOVERY_TIMEOUT, silent)? {
             return Err(BenchError::Wrong("the consumers did not reach the end of their queues".to_owned()));
@@ -414,7 +414,7 @@ impl Run {
             let verdict = check(&events, &replicas, self.history.live().master.unwrap_or_default(), &rules);
             report::print_messages(&events, &verdict);
             count += verdict.violations;
-            all.extend(verdict.told);
+            all.extend(verdict.reports);
         }
         self.wrong.iter().for_each(|text| println!("VIOLATION: {text}"));
         let path = self.args.dir.join("violations.txt");
@@ -423,7 +423,7 @@ impl Run {
     }
 
     fn end_clients(&mut self) -> Result<(), BenchError> {
-        self.orders.end.store(true, Ordering::Relaxed);
+        self.controls.end.store(true, Ordering::Relaxed);
         match self.clients.take().map(JoinHandle::join) {
             Some(Ok(outcome)) => outcome,
             Some(Err(_)) => Err(BenchError::Process("the clients' thread panicked".to_owned())),

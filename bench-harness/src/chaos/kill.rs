@@ -218,33 +218,33 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     let mut server = Server::start(&args.start)?;
     server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await?;
     let starts = prepare(&args, broker).await?;
-    let book = Rc::new(RefCell::new(SendLedger::new(&starts)));
+    let ledger = Rc::new(RefCell::new(SendLedger::new(&starts)));
     let commits = Rc::new(RefCell::new(Commits::new(args.queues)));
     let mut recoveries = Vec::new();
     for round in 1..=args.rounds {
-        let (first, sent_before) = (book.borrow().stored_ends(), book.borrow().totals);
+        let (first, sent_before) = (ledger.borrow().stored_ends(), ledger.borrow().totals);
         let commits_before = commits.borrow().count;
         let span = args.max_ms.saturating_sub(args.min_ms) + 1;
         let chance = mix(seed.wrapping_add(u64::from(round)));
         let load_ms = args.min_ms + chance % span;
-        load_and_kill(&args, broker, &server, &book, &commits, Duration::from_millis(load_ms)).await?;
-        let saves = server.told(&args.saved).await?;
-        let newest = book.borrow().newest;
+        load_and_kill(&args, broker, &server, &ledger, &commits, Duration::from_millis(load_ms)).await?;
+        let saves = server.times_of(&args.saved).await?;
+        let newest = ledger.borrow().newest;
         let damage = match (&log_dir, newest) {
             (Some(dir), Some(newest)) => Some(damage::damage(dir, newest, mix(chance))?),
             _ => None,
         };
-        let told = |error| match &damage {
+        let with_damage = |error| match &damage {
             Some(damage) => BenchError::Process(format!("kill {round} (seed {seed}), damage: {damage}: {error}")),
             None => error,
         };
         server = Server::start(&args.start)?;
-        let recovery = server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await.map_err(told)?;
+        let recovery = server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await.map_err(with_damage)?;
         recoveries.push(recovery.as_secs_f64() * 1e3);
-        let offsets_wrong = verify_offsets(&args, broker, &book, &commits, &saves).await?;
+        let offsets_wrong = verify_offsets(&args, broker, &ledger, &commits, &saves).await?;
         let Verdict { found, lost, unacknowledged, duplicated, damaged, gaps } =
-            verify(&args, broker, &book, &first).await?;
-        let sent = book.borrow().totals;
+            verify(&args, broker, &ledger, &first).await?;
+        let sent = ledger.borrow().totals;
         let line = RoundLine {
             round,
             load_ms,
@@ -264,8 +264,8 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
         };
         line.print(json);
     }
-    let all = verify_all(&args, broker, &book, &starts).await?;
-    sum_up(&args, seed, &book.borrow(), &commits.borrow(), &all, recoveries).print(json);
+    let all = verify_all(&args, broker, &ledger, &starts).await?;
+    sum_up(&args, seed, &ledger.borrow(), &commits.borrow(), &all, recoveries).print(json);
     if commits.borrow().judged == 0 {
         eprintln!(
             "no round saw two saves of consumer offsets, so offsets were not verified: make the broker save more often \
@@ -276,9 +276,9 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     if !server.wait(STOP_MAX) {
         return Err(server.failure("did not stop on SIGTERM"));
     }
-    let book = book.borrow();
-    book.faults.iter().for_each(|fault| eprintln!("{fault}"));
-    match book.fault_count {
+    let ledger = ledger.borrow();
+    ledger.faults.iter().for_each(|fault| eprintln!("{fault}"));
+    match ledger.fault_count {
         0 => Ok(()),
         count => Err(BenchError::Wrong(format!("{count} faults after {} kills (seed {seed})", args.rounds))),
     }
@@ -302,19 +302,19 @@ async fn prepare(args: &LoadArgs, broker: SocketAddr) -> Result<Vec<i64>, BenchE
 async fn verify_all(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<SendLedger>>,
+    ledger: &Rc<RefCell<SendLedger>>,
     starts: &[i64],
 ) -> Result<Verdict, BenchError> {
-    book.borrow_mut().forget_seen();
-    let beyond = book.borrow().totals.beyond;
-    let all = verify(args, broker, book, starts).await?;
+    ledger.borrow_mut().forget_seen();
+    let beyond = ledger.borrow().totals.beyond;
+    let all = verify(args, broker, ledger, starts).await?;
     Ok(Verdict { lost: beyond + all.lost, ..all })
 }
 
 fn sum_up(
     args: &LoadArgs,
     seed: u64,
-    book: &SendLedger,
+    ledger: &SendLedger,
     commits: &Commits,
     all: &Verdict,
     mut recoveries: Vec<f64>,
@@ -323,7 +323,7 @@ fn sum_up(
     SummaryLine {
         rounds: args.rounds,
         seed,
-        acknowledged: book.totals.acknowledged,
+        acknowledged: ledger.totals.acknowledged,
         found: all.found,
         lost: all.lost,
         duplicated: all.duplicated,
@@ -332,7 +332,7 @@ fn sum_up(
         commits: commits.count,
         offset_saves: commits.saves,
         offsets_judged: commits.judged,
-        offsets_wrong: book.totals.offsets_wrong,
+        offsets_wrong: ledger.totals.offsets_wrong,
         recovery_ms_median: median(&recoveries),
         recovery_ms_max: recoveries[recoveries.len() - 1],
     }
@@ -343,21 +343,21 @@ async fn load_and_kill(
     args: &LoadArgs,
     broker: SocketAddr,
     server: &Server,
-    book: &Rc<RefCell<SendLedger>>,
+    ledger: &Rc<RefCell<SendLedger>>,
     commits: &Rc<RefCell<Commits>>,
     load: Duration,
 ) -> Result<(), BenchError> {
     let table = Rc::new(Conns::default());
     let sending = Rc::new(Cell::new(true));
     let progress = {
-        let book = book.clone();
-        move |queue: u32| book.borrow().queues[queue as usize].acknowledged_end()
+        let ledger = ledger.clone();
+        move |queue: u32| ledger.borrow().queues[queue as usize].acknowledged_end()
     };
     let caller = Caller::dial(broker).await?;
     let committing = spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
     for n in 0..args.conns {
         let lane = Rc::new(KillLane {
-            book: book.clone(),
+            ledger: ledger.clone(),
             sending: sending.clone(),
             topic: args.topic.clone(),
             queues: args.queues,
@@ -388,7 +388,7 @@ async fn load_and_kill(
 async fn verify_offsets(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<SendLedger>>,
+    ledger: &Rc<RefCell<SendLedger>>,
     commits: &Rc<RefCell<Commits>>,
     saves: &[i64],
 ) -> Result<u64, BenchError> {
@@ -400,15 +400,15 @@ async fn verify_offsets(
     caller.close().await;
     let faults = commits.borrow_mut().check(saves, found);
     let wrong = faults.len() as u64;
-    let mut book = book.borrow_mut();
-    book.totals.offsets_wrong += wrong;
-    faults.into_iter().for_each(|fault| book.fault(fault));
+    let mut ledger = ledger.borrow_mut();
+    ledger.totals.offsets_wrong += wrong;
+    faults.into_iter().for_each(|fault| ledger.fault(fault));
     Ok(wrong)
 }
 
 /// One sending connection.
 struct KillLane {
-    book: Rc<RefCell<SendLedger>>,
+    ledger: Rc<RefCell<SendLedger>>,
     sending: Rc<Cell<bool>>,
     topic: String,
     queues: u32,
@@ -421,9 +421,9 @@ struct KillLane {
 impl KillLane {
     fn send(&self, conn: &Conn) {
         let id = {
-            let mut book = self.book.borrow_mut();
-            book.next += 1;
-            book.next - 1
+            let mut ledger = self.ledger.borrow_mut();
+            ledger.next += 1;
+            ledger.next - 1
         };
         let opaque = self.slots.borrow_mut().take(id);
         let queue = self.queue.get() % self.queues;
@@ -442,24 +442,24 @@ impl Service for KillLane {
     }
 
     fn on_answer(&self, conn: &Rc<Conn>, answer: &Command<'_>) {
-        let Some(id) = self.slots.borrow_mut().give(answer.opaque) else { return };
-        let mut book = self.book.borrow_mut();
+        let Some(id) = self.slots.borrow_mut().release(answer.opaque) else { return };
+        let mut ledger = self.ledger.borrow_mut();
         if answer.code == response::SUCCESS {
             let answer = OwnedCommand::from(answer);
             let place = number("a send", &answer, "queueId")
                 .and_then(|queue| Ok((queue, number("a send", &answer, "queueOffset")?)));
-            book.newest = book.newest.max(answer.get("msgId").and_then(parse_offset_id).map(|(_, phy)| phy));
+            ledger.newest = ledger.newest.max(answer.get("msgId").and_then(parse_offset_id).map(|(_, phy)| phy));
             match place {
                 Ok((queue, offset)) if (0..self.queues as i64).contains(&queue) => {
-                    book.acknowledge(queue as usize, offset, id)
+                    ledger.acknowledge(queue as usize, offset, id)
                 }
-                Ok((queue, _)) => book.fault(format!("message {id} acknowledged in queue {queue}")),
-                Err(error) => book.fault(format!("message {id}: {error}")),
+                Ok((queue, _)) => ledger.fault(format!("message {id} acknowledged in queue {queue}")),
+                Err(error) => ledger.fault(format!("message {id}: {error}")),
             }
         } else {
-            book.totals.refused += 1;
+            ledger.totals.refused += 1;
         }
-        drop(book);
+        drop(ledger);
         if self.sending.get() {
             self.send(conn);
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The sampling interval. The device counts as idle if it was busy for at most a tenth of it.
-const LOOK_MS: u64 = 200;
+const SAMPLE_MS: u64 = 200;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Free page reporting counts as finished after this long without a report. The kernel reports every 2 s while pages
 /// remain.
@@ -22,12 +22,12 @@ pub(super) fn wait(dir: &Path) {
     unsafe { libc::syncfs(dir.as_raw_fd()) };
     let Ok(device) = dir.metadata().map(|found| found.dev()) else { return };
     let path = format!("/sys/dev/block/{}:{}/stat", libc::major(device), libc::minor(device));
-    let look = || busy_ms(&std::fs::read_to_string(&path).ok()?);
+    let sample = || busy_ms(&std::fs::read_to_string(&path).ok()?);
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX {
-        let Some(before) = look() else { return };
-        std::thread::sleep(Duration::from_millis(LOOK_MS));
-        if look().is_none_or(|after| after.saturating_sub(before) <= LOOK_MS / 10) {
+        let Some(before) = sample() else { return };
+        std::thread::sleep(Duration::from_millis(SAMPLE_MS));
+        if sample().is_none_or(|after| after.saturating_sub(before) <= SAMPLE_MS / 10) {
             return;
         }
     }
@@ -37,12 +37,12 @@ pub(super) fn wait(dir: &Path) {
 /// Waits until a virtual machine has returned an exited server's memory to its host (virtio free page reporting). That
 /// takes 20 s for a JVM's 6 GB, during which the disk stalls for up to 200 ms at a time.
 pub(super) fn wait_for_memory() {
-    let look = || reports(&std::fs::read_to_string("/proc/interrupts").ok()?);
+    let sample = || reports(&std::fs::read_to_string("/proc/interrupts").ok()?);
     let begun = Instant::now();
     while begun.elapsed() < 2 * WAIT_MAX {
-        let Some(before) = look() else { return };
+        let Some(before) = sample() else { return };
         std::thread::sleep(REPORTS_PAUSE_MAX);
-        if look() == Some(before) {
+        if sample() == Some(before) {
             return;
         }
     }
@@ -67,7 +67,7 @@ impl WriteRateLimiter {
     pub(super) fn take(&self) {
         let (since, before) = self.last.get();
         let written = written_mb() - before;
-        let rest = owed(written, since.elapsed(), self.limit);
+        let rest = pause(written, since.elapsed(), self.limit);
         if rest >= Duration::from_secs(2) {
             eprintln!("  resting for {} s after {written:.0} MB of disk writes (--disk-mbs)", rest.as_secs());
         }
@@ -77,7 +77,7 @@ impl WriteRateLimiter {
 }
 
 /// Returns the pause needed to bring the average rate of `written` MB over `elapsed` down to `limit` MB/s.
-fn owed(written: f64, elapsed: Duration, limit: f64) -> Duration {
+fn pause(written: f64, elapsed: Duration, limit: f64) -> Duration {
     if limit == 0.0 {
         Duration::ZERO
     } else {
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn a_rest_brings_the_average_down_to_the_limit() {
-        let owed = |written, secs, limit| super::owed(written, Duration::from_secs(secs), limit).as_secs_f64();
-        assert_eq!([owed(900.0, 3, 90.0), owed(900.0, 11, 90.0), owed(900.0, 3, 0.0)], [7.0, 0.0, 0.0]);
+        let pause = |written, secs, limit| super::pause(written, Duration::from_secs(secs), limit).as_secs_f64();
+        assert_eq!([pause(900.0, 3, 90.0), pause(900.0, 11, 90.0), pause(900.0, 3, 0.0)], [7.0, 0.0, 0.0]);
         assert_eq!(super::paged_out_mb("pgpgin 7\npgpgout 250000\npswpin 0\n"), Some(256.0));
     }
 

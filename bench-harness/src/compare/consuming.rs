@@ -34,7 +34,7 @@ impl Bench<'_> {
     pub(super) fn prepare(&self, load: &Consuming, filled: Option<Backlog>) -> Result<(), BenchError> {
         if let Some(Backlog { command, share }) = load.backlog.filter(|_| load.backlog != filled) {
             eprintln!("filling the backlog of {}: {}", load.key, self.side.name());
-            self.calm();
+            self.await_idle();
             let count = (self.args.backlog_gb * share * 1e9 / RECORD_BYTES).ceil();
             run(&CompareArgs { secs: FILL_SECS_MAX, ..self.args.clone() }, &format!("{command} --count {count}"))?;
         }
@@ -44,7 +44,7 @@ impl Bench<'_> {
 
     /// Runs and records one round of a consumer load against the server process `pid`.
     pub(super) fn consuming(&mut self, load: &Consuming, pid: u32) -> Result<(), BenchError> {
-        self.calm();
+        self.await_idle();
         let (args, log_dir) = (self.args, self.dir().join("store/commitlog"));
         let prepared = match load.method {
             Method::AsItIs => Ok(()),
@@ -74,14 +74,14 @@ impl Bench<'_> {
         }?;
         let after = ResourceUsage::of(pid);
         for row in load.rows {
-            let value = match row.figure {
+            let value = match row.metric {
                 Metric::Cpu => (after.cpu_us - before.cpu_us) / (outcome.msg_per_s * outcome.secs).max(1.0),
                 Metric::BytesRead => {
                     (after.read_bytes - before.read_bytes) / (outcome.mb_per_s * 1e6 * outcome.secs).max(1.0)
                 }
-                figure => figure.of(&outcome),
+                metric => metric.of(&outcome),
             };
-            self.note(*row, value, Some(outcome.steal));
+            self.record(*row, value, Some(outcome.steal));
         }
         self.measured.keep(load.key, self.side.name(), &outcome);
         Ok(())

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-/// `pid` is the server that has the log open, unless it is stopped.
+/// Evicts the segments in `log_dir` from the page cache. `pid` is the server that has them open, if it is running.
 pub(super) fn evict(pid: Option<u32>, log_dir: &Path) -> Result<(), BenchError> {
     let evicted = log_dir.canonicalize().and_then(|dir| {
         std::fs::read_dir(dir)?.try_for_each(|segment| {

@@ -8,7 +8,7 @@ const FILE_BYTES: u64 = 512 << 20;
 const SECS: u32 = 4;
 /// fio options for maximum throughput: large requests, several in flight, and read and write jobs kept at the same
 /// pace.
-const FLAT_OUT: &[&str] = &["--bs=1m", "--iodepth=4", "--flow=1"];
+const FULL_SPEED: &[&str] = &["--bs=1m", "--iodepth=4", "--flow=1"];
 
 /// `fio` and the file that it works on.
 pub(super) struct Fio {
@@ -23,7 +23,7 @@ impl Fio {
         if !version.is_ok_and(|status| status.success()) {
             return Ok(None);
         }
-        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
+        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let fio = Fio { file: dir.join("fio.dat") };
         fio.run(&["--rw=write", "--bs=1m", "--end_fsync=1"])?;
         Ok(Some(fio))
@@ -33,14 +33,14 @@ impl Fio {
     pub(super) fn synced_writes_per_s(&self, bytes: u64) -> Result<f64, BenchError> {
         let block = format!("--bs={bytes}");
         let seconds = format!("--runtime={SECS}");
-        let said = self.run(&["--rw=write", &block, "--fdatasync=1", "--overwrite=1", "--time_based", &seconds])?;
-        figure(&said, "write", "iops")
+        let report = self.run(&["--rw=write", &block, "--fdatasync=1", "--overwrite=1", "--time_based", &seconds])?;
+        statistic(&report, "write", "iops")
     }
 
     /// Sequential direct writes of 1 MiB, four at a time, for `secs`.
     pub(super) fn written_bytes_per_s(&self, secs: f64) -> Result<f64, BenchError> {
         let runtime = format!("--runtime={:.0}ms", (secs * 1000.0).max(1.0));
-        figure(&self.run(&[FLAT_OUT, &["--rw=write", "--time_based", &runtime]].concat())?, "write", "bw_bytes")
+        statistic(&self.run(&[FULL_SPEED, &["--rw=write", "--time_based", &runtime]].concat())?, "write", "bw_bytes")
     }
 
     fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
@@ -59,14 +59,14 @@ pub(super) struct Log {
 impl Log {
     /// Measures sequential direct reads of 1 MiB with four in flight, in bytes per second.
     pub(super) fn read_bytes_per_s(&self) -> Result<f64, BenchError> {
-        figure(&self.read(FLAT_OUT, &[])?, "read", "bw_bytes")
+        statistic(&self.read(FULL_SPEED, &[])?, "read", "bw_bytes")
     }
 
     /// Measures a copy of the log's size, in bytes per second: sequential direct reads, direct writes at the same pace
     /// to a new file in `to`, and one final sync.
     pub(super) fn copied_bytes_per_s(&self, to: &Path) -> Result<f64, BenchError> {
-        let said = self.copy(to, FLAT_OUT, "--end_fsync=1")?;
-        Ok(figure(&said, "write", "bw_bytes")?.min(figure(&said, "read", "bw_bytes")?))
+        let report = self.copy(to, FULL_SPEED, "--end_fsync=1")?;
+        Ok(statistic(&report, "write", "bw_bytes")?.min(statistic(&report, "read", "bw_bytes")?))
     }
 
     /// Copies at `bytes_per_s` for `secs` with minimal impact on other I/O: one small read and one small write at a
@@ -116,8 +116,8 @@ impl Drop for Fio {
     }
 }
 
-fn figure(said: &serde_json::Value, direction: &str, name: &str) -> Result<f64, BenchError> {
-    let found = said["jobs"][0][direction][name].as_f64().filter(|value| *value > 0.0);
+fn statistic(report: &serde_json::Value, direction: &str, name: &str) -> Result<f64, BenchError> {
+    let found = report["jobs"][0][direction][name].as_f64().filter(|value| *value > 0.0);
     found.ok_or_else(|| BenchError::Process(format!("fio output has no {direction}.{name}")))
 }
 
@@ -126,9 +126,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_found_in_what_fio_says() {
-        let said = serde_json::json!({"jobs": [{"write": {"iops": 4321.5, "bw_bytes": 1}, "read": {"iops": 0.0}}]});
-        assert_eq!(figure(&said, "write", "iops").unwrap(), 4321.5);
-        assert!(figure(&said, "read", "iops").is_err() && figure(&said, "trim", "iops").is_err());
+    fn statistics_are_read_from_fio_output() {
+        let report = serde_json::json!({"jobs": [{"write": {"iops": 4321.5, "bw_bytes": 1}, "read": {"iops": 0.0}}]});
+        assert_eq!(statistic(&report, "write", "iops").unwrap(), 4321.5);
+        assert!(statistic(&report, "read", "iops").is_err() && statistic(&report, "trim", "iops").is_err());
     }
 }

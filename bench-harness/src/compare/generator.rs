@@ -2,7 +2,7 @@
 //! `--rmqload` names it.
 use super::outcome::Outcome;
 use super::rounds::Ticks;
-use super::server::{asked, broker};
+use super::server::{query, broker};
 use super::{CompareArgs, QUEUES, rmqload, sides};
 use crate::support::error::BenchError;
 use std::path::Path;
@@ -50,8 +50,8 @@ pub(super) fn grpc(args: &CompareArgs, port: u16, pid: u32) -> Result<Vec<[f64; 
     let mut command = pinned(args, &sides::this_binary()?);
     command.args(["bench", "grpc", "--json", "--warmup", "0", "--secs", &args.secs.to_string()]);
     let text = output(command.args(["--server", &format!("127.0.0.1:{port},{},{pid}", broker(args))]))?;
-    let figures = |line| serde_json::from_str(line).map(|found: crate::grpc::Medians| [found.msg_per_s, found.cpu_us]);
-    let all: Result<_, _> = text.lines().map(figures).collect();
+    let parse = |line| serde_json::from_str(line).map(|found: crate::grpc::Medians| [found.msg_per_s, found.cpu_us]);
+    let all: Result<_, _> = text.lines().map(parse).collect();
     all.map_err(|e| BenchError::Process(format!("cannot parse the output of bench grpc: {e}: {text}")))
 }
 
@@ -116,7 +116,7 @@ impl<'a> Load<'a> {
 
     pub(super) fn create(&self) -> Result<(), BenchError> {
         let (topic, queues) = (self.topic.to_owned(), self.queues);
-        asked(broker(self.args), async move |caller| caller.create_topic(&topic, queues).await)
+        query(broker(self.args), async move |caller| caller.create_topic(&topic, queues).await)
     }
 
     /// Sends for `secs`, after a warm-up.

@@ -46,12 +46,12 @@ pub(super) fn page(args: &CompareArgs, measured: &Measured, sides: &[&'static st
 }
 
 fn push(out: &mut String, what: std::fmt::Arguments<'_>) {
-    out.write_fmt(what).expect("a String takes all");
+    out.write_fmt(what).expect("writing to a String cannot fail");
 }
 
 fn latency_plot(out: &mut String, title: &str, lines: &[Option<[f64; 6]>]) {
-    let series = lines.iter().zip(COLOURS).filter_map(|(figures, colour)| {
-        let line = figures.as_ref()?[..PERCENTILES.len()].iter().enumerate().map(|(at, ms)| (at as f64, *ms)).collect();
+    let series = lines.iter().zip(COLOURS).filter_map(|(values, colour)| {
+        let line = values.as_ref()?[..PERCENTILES.len()].iter().enumerate().map(|(at, ms)| (at as f64, *ms)).collect();
         Some(Series { colour, line, marks: Vec::new() })
     });
     let label = |at: &f64| PERCENTILES[at.round() as usize].to_owned();
@@ -61,7 +61,7 @@ fn latency_plot(out: &mut String, title: &str, lines: &[Option<[f64; 6]>]) {
 fn throughput_plot(out: &mut String, title: &str, lines: &[Option<[f64; 6]>], sides: &[&str]) {
     let measured = lines.iter().zip(sides).zip(COLOURS);
     let bars =
-        measured.filter_map(|((figures, side), colour)| Some((colour, (*side).to_owned(), figures.as_ref()?[5])));
+        measured.filter_map(|((values, side), colour)| Some((colour, (*side).to_owned(), values.as_ref()?[5])));
     *out += &plot::bars(title, SIZE, &bars.collect::<Vec<_>>());
 }
 

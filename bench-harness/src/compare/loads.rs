@@ -61,7 +61,7 @@ impl Metric {
         matches!(self, Metric::MsgPerS | Metric::MbPerS)
     }
 
-    pub(super) fn told(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Metric::P50 => ", p50",
             Metric::P99 => ", p99",
@@ -84,7 +84,7 @@ impl Metric {
             Metric::P99 => outcome.p99_ms,
             Metric::P999 => outcome.p999_ms,
             Metric::Refused => outcome.refused_percent(),
-            _ => unreachable!("not a figure of a load"),
+            _ => unreachable!("not a metric that the generator reports"),
         }
     }
 }
@@ -102,7 +102,7 @@ pub(super) enum Goal {
     /// At least this fraction of fio's result for the disk.
     Disk(f64),
     /// A target stated only as text, which the reader compares with another row.
-    Said(&'static str),
+    Text(&'static str),
     Nothing,
 }
 
@@ -117,7 +117,7 @@ impl Goal {
     pub(super) fn value(
         self,
         load: &'static str,
-        figure: Metric,
+        metric: Metric,
         of: impl Fn(&'static str, &'static str) -> Option<f64>,
     ) -> Option<f64> {
         let stated = match self {
@@ -126,24 +126,24 @@ impl Goal {
             Goal::AtMost(most) => most,
             Goal::Own(times, other, _) => of(other, "uringmq")? * times,
             Goal::Disk(share) => of(load, FIO)? * share,
-            Goal::Said(_) | Goal::Nothing => return None,
+            Goal::Text(_) | Goal::Nothing => return None,
         };
-        Some(match (figure, of(load, "null")) {
+        Some(match (metric, of(load, "null")) {
             (Metric::MsgPerS, Some(null)) => stated.min(CEILING * null),
             (Metric::P50 | Metric::P99 | Metric::P999, Some(null)) => stated.max(FLOOR * null),
             _ => stated,
         })
     }
 
-    pub(super) fn told(self, figure: Metric) -> String {
+    pub(super) fn label(self, metric: Metric) -> String {
         match self {
             Goal::Times(times) => format!(">= {times}x"),
             Goal::Part(part) => format!("<= 1/{part}"),
             Goal::AtMost(0.0) => "none".to_owned(),
-            Goal::AtMost(most) if figure.unit() == "x" => format!("<= {most}x"),
-            Goal::AtMost(most) => format!("<= {most} {}", figure.unit()),
+            Goal::AtMost(most) if metric.unit() == "x" => format!("<= {most}x"),
+            Goal::AtMost(most) => format!("<= {most} {}", metric.unit()),
             Goal::Disk(share) => format!(">= {:.0} % of the disk's", share * 100.0),
-            Goal::Said(text) | Goal::Own(_, _, text) => text.to_owned(),
+            Goal::Text(text) | Goal::Own(_, _, text) => text.to_owned(),
             Goal::Nothing => "-".to_owned(),
         }
     }
@@ -153,12 +153,12 @@ impl Goal {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     pub(super) load: &'static str,
-    pub(super) figure: Metric,
+    pub(super) metric: Metric,
     pub(super) wanted: Goal,
 }
 
-const fn row(load: &'static str, figure: Metric, wanted: Goal) -> Row {
-    Row { load, figure, wanted }
+const fn row(load: &'static str, metric: Metric, wanted: Goal) -> Row {
+    Row { load, metric, wanted }
 }
 
 /// A send load on a topic of its own.
@@ -173,7 +173,7 @@ pub(super) struct Sends {
     pub(super) costs: &'static [Row],
 }
 
-use Goal::{AtMost, Disk, Nothing, Own, Part, Said, Times};
+use Goal::{AtMost, Disk, Nothing, Own, Part, Text, Times};
 use Metric::{
     Amplification, Cpu, Cycles, Kilobytes, Lost, MbPerS, Megabytes, MsgPerS, P50, P99, P999, Refused, Seconds,
     SystemCalls,
@@ -431,15 +431,15 @@ pub(super) const COLD: [Row; 2] = [
 pub(super) const CATCH_UP_KEY: &str = "catch-up";
 /// The target catch-up rate of a slave, as a fraction of fio's copy rate.
 pub(super) const CATCH_UP_SHARE: f64 = 0.8;
-const IN_STEP: Row = row("open loop 2 k msg/s, the slave in step", P999, Nothing);
+const IN_SYNC: Row = row("open loop 2 k msg/s, the slave in step", P999, Nothing);
 pub(super) const CATCH_UP: [Row; 4] = [
     row("a slave catches up", MbPerS, Disk(CATCH_UP_SHARE)),
     row("a slave catches up beside a producer", MbPerS, Disk(CATCH_UP_SHARE)),
-    IN_STEP,
-    row("open loop 2 k msg/s while it catches up", P999, Own(2.0, IN_STEP.load, "<= 2x in step")),
+    IN_SYNC,
+    row("open loop 2 k msg/s while it catches up", P999, Own(2.0, IN_SYNC.load, "<= 2x in step")),
 ];
 pub(super) const FIRST: [Row; 2] = [
-    row("first 8 s after a start, open loop 10 k msg/s", P99, Said("as warm")),
+    row("first 8 s after a start, open loop 10 k msg/s", P99, Text("as warm")),
     row("first 8 s after a start, open loop 10 k msg/s", Refused, AtMost(0.0)),
 ];
 pub(super) const IDLE_CONNECTION: Row = row("memory of an idle connection, of 5,000", Kilobytes, AtMost(20.0));
@@ -449,8 +449,8 @@ pub(super) const MEMORY: Row = row("most resident memory under load", Megabytes,
 pub(super) const START: [Row; 2] =
     [row("start after a clean stop", Seconds, AtMost(0.3)), row("start after kill -9", Seconds, AtMost(1.0))];
 pub(super) const START_LARGE: [Row; 2] = [
-    row("start of the large store after a clean stop", Seconds, Said("as the small one")),
-    row("start of the large store after kill -9", Seconds, Said("as the small one")),
+    row("start of the large store after a clean stop", Seconds, Text("as the small one")),
+    row("start of the large store after kill -9", Seconds, Text("as the small one")),
 ];
 pub(super) const START_QUEUES: [Row; 2] = [
     row("start with many queues after a clean stop", Seconds, AtMost(3.0)),
@@ -484,7 +484,7 @@ pub(super) enum LoadGroup {
     Pairs,
     CatchUp,
 }
-pub(super) const WORKS: &[LoadGroup] = &[
+pub(super) const LOAD_GROUPS: &[LoadGroup] = &[
     LoadGroup::Session(Flush::Async),
     LoadGroup::Session(Flush::Sync),
     LoadGroup::Spinning,
@@ -655,9 +655,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wanted_is_bounded_by_what_the_machine_allows() {
-        let value = |wanted: Goal, figure, apache, null| {
-            wanted.value("this", figure, |load, side| match (load, side) {
+    fn targets_are_bounded_by_the_null_servers_results() {
+        let value = |wanted: Goal, metric, apache, null| {
+            wanted.value("this", metric, |load, side| match (load, side) {
                 ("this", "apache") => apache,
                 ("this", "null") => null,
                 ("this", "fio") => Some(500.0),
@@ -672,24 +672,24 @@ mod tests {
         assert_eq!(value(AtMost(60.0), Megabytes, None, Some(1.0)), Some(60.0));
         let alone = [Times(8.0), Nothing, Own(2.0, "other", ""), Disk(0.8)].map(|w| value(w, MsgPerS, None, None));
         assert_eq!(alone, [None, None, Some(14.0), Some(400.0)]);
-        let told: Vec<String> =
-            [Times(4.5), Part(10.0), AtMost(0.25), Said("as warm")].iter().map(|w| w.told(P50)).collect();
-        assert_eq!(told, [">= 4.5x", "<= 1/10", "<= 0.25 ms", "as warm"]);
-        assert_eq!((AtMost(2.3).told(Amplification), AtMost(0.0).told(Refused)), ("<= 2.3x".into(), "none".into()));
+        let label: Vec<String> =
+            [Times(4.5), Part(10.0), AtMost(0.25), Text("as warm")].iter().map(|w| w.label(P50)).collect();
+        assert_eq!(label, [">= 4.5x", "<= 1/10", "<= 0.25 ms", "as warm"]);
+        assert_eq!((AtMost(2.3).label(Amplification), AtMost(0.0).label(Refused)), ("<= 2.3x".into(), "none".into()));
     }
 
     #[test]
-    fn each_load_is_made_by_one_work() {
+    fn each_load_belongs_to_one_group() {
         for load in [chosen("all").unwrap(), chosen("pairs").unwrap()].concat() {
             // Startup loads run after all groups, and `drain` runs as part of `closed`.
             let works = usize::from(!load.starts_with("start") && load != "drain");
-            assert_eq!(WORKS.iter().filter(|work| work.is_among(&[load])).count(), works, "{load}");
+            assert_eq!(LOAD_GROUPS.iter().filter(|work| work.is_among(&[load])).count(), works, "{load}");
         }
     }
 
     #[test]
     fn no_two_rows_are_the_same() {
-        let mut all: Vec<_> = rows().iter().map(|r| (r.load, r.figure)).collect();
+        let mut all: Vec<_> = rows().iter().map(|r| (r.load, r.metric)).collect();
         all.sort();
         all.dedup();
         assert_eq!(all.len(), rows().len());

@@ -4,7 +4,7 @@
 //! once, and the servers are measured close together in time.
 use super::generator::{Load, Span};
 use super::loads::{self, Metric, Sends};
-use super::server::{ResourceUsage, answered_after, stop, writer_core};
+use super::server::{ResourceUsage, await_startup, stop, writer_core};
 use super::sides::Flush;
 use super::table::{self, Measured};
 use super::{Bench, CompareArgs, Comparison, ConfiguredSide, QUEUES, verify};
@@ -17,8 +17,8 @@ use nix::sys::signal::Signal;
 pub(super) const PORT_STEP: u16 = 30;
 /// Seconds of load before the measured part of a round.
 const WARM_SECS: f64 = 0.5;
-/// A JVM that shares two cores with the generator needs about 40 s of sends to compile its hot path. `--warm-up`
-/// provides the rest.
+/// Seconds of extra warm-up for a JVM. One that shares two cores with the generator needs about 40 s of sends to
+/// compile its hot path; `--warm-up` provides the rest.
 const JVM_SECS: f64 = 30.0;
 const BACKLOG: &str = "backlog";
 /// The percentage of rejected messages above which the table shows it. Smaller values would round to 0.
@@ -56,65 +56,65 @@ fn sends() -> impl Iterator<Item = &'static Sends> {
 }
 
 /// Returns the rows of `load` for the given metrics.
-fn rows(load: &str, figures: &[Metric]) -> Vec<loads::Row> {
-    loads::timed_rows(load).into_iter().filter(|row| figures.contains(&row.figure)).collect()
+fn rows(load: &str, metrics: &[Metric]) -> Vec<loads::Row> {
+    loads::timed_rows(load).into_iter().filter(|row| metrics.contains(&row.metric)).collect()
 }
 
 struct Running<'a> {
-    entrant: &'a ConfiguredSide,
+    target: &'a ConfiguredSide,
     server: Server,
     _name_server: Option<Server>,
 }
 
-pub(super) fn run(lab: &mut Comparison, entrants: &[ConfiguredSide]) {
+pub(super) fn run(suite: &mut Comparison, targets: &[ConfiguredSide]) {
     // Remove all old stores before starting any server, because a removal slows the disk for a while.
     let cleared: Vec<&ConfiguredSide> =
-        entrants.iter().filter(|e| lab.with(e, &[], |b| b.remove_store()).is_some()).collect();
+        targets.iter().filter(|e| suite.with(e, &[], |b| b.remove_store()).is_some()).collect();
     super::calm::wait_for_memory();
     let (mut running, mut core) = (Vec::new(), None);
-    for entrant in cleared {
-        eprintln!("starting and warming up: {}", entrant.side.name());
-        let started = lab.with(entrant, &[], |bench| bench.start_beside(&mut core));
-        running.extend(started.map(|(server, _name_server)| Running { entrant, server, _name_server }));
+    for target in cleared {
+        eprintln!("starting and warming up: {}", target.side.name());
+        let started = suite.with(target, &[], |bench| bench.start_beside(&mut core));
+        running.extend(started.map(|(server, _name_server)| Running { target, server, _name_server }));
     }
     for sends in sends() {
-        rounds(lab, &running.iter().collect::<Vec<_>>(), sends.key, |bench, pid| bench.send_round(sends, pid));
+        rounds(suite, &running.iter().collect::<Vec<_>>(), sends.key, |bench, pid| bench.send_round(sends, pid));
     }
     // Skip brokers that are too slow to fill with a backlog. The null server can be drained without one.
-    let drains = |one: &&Running<'_>| one.entrant.side.fills() || !one.entrant.side.stores();
-    let filled = |one: &&Running<'_>| lab.with(one.entrant, &[], |bench| bench.fill_backlog()).is_some();
+    let drains = |one: &&Running<'_>| one.target.side.fills() || !one.target.side.stores();
+    let filled = |one: &&Running<'_>| suite.with(one.target, &[], |bench| bench.fill_backlog()).is_some();
     let filled: Vec<&Running<'_>> = running.iter().filter(drains).filter(filled).collect();
-    rounds(lab, &filled, "drain", |bench, _| {
-        bench.calm();
+    rounds(suite, &filled, "drain", |bench, _| {
+        bench.await_idle();
         let drained = Load::new(bench.args, BACKLOG, 8).drain()?;
-        bench.note_of(loads::DRAIN, &drained);
+        bench.record_of(loads::DRAIN, &drained);
         Ok(())
     });
     let (mut brokers, mut backlog) = (filled, Some(loads::BATCHES));
     for load in loads::CONSUMING {
         brokers.retain(|one| {
-            one.entrant.side.fills() && lab.with(one.entrant, &[], |bench| bench.prepare(load, backlog)).is_some()
+            one.target.side.fills() && suite.with(one.target, &[], |bench| bench.prepare(load, backlog)).is_some()
         });
         backlog = load.backlog;
-        rounds(lab, &brokers, load.key, |bench, pid| bench.consuming(load, pid));
+        rounds(suite, &brokers, load.key, |bench, pid| bench.consuming(load, pid));
     }
-    for Running { entrant, server, _name_server } in running {
-        lab.with(entrant, &[], |bench| stop(server, Signal::SIGTERM).and_then(|()| bench.remove_store()));
+    for Running { target, server, _name_server } in running {
+        suite.with(target, &[], |bench| stop(server, Signal::SIGTERM).and_then(|()| bench.remove_store()));
     }
 }
 
 /// Runs all rounds of one load, alternating between the servers. `round` gets the server's pid.
 fn rounds(
-    lab: &mut Comparison,
+    suite: &mut Comparison,
     running: &[&Running<'_>],
     load: &'static str,
     round: impl Fn(&mut Bench<'_>, u32) -> Result<(), BenchError>,
 ) {
-    for attempt in 0..lab.measured.rounds.attempts_max() {
-        for Running { entrant, server, .. } in running {
-            if lab.measured.is_due(&loads::timed_rows(load), entrant.side.name(), attempt) {
-                eprintln!("{load}, {}: {}", entrant.args.round_name(attempt), entrant.side.name());
-                lab.with(entrant, &[], |bench| match server.has_ended() {
+    for attempt in 0..suite.measured.rounds.attempts_max() {
+        for Running { target, server, .. } in running {
+            if suite.measured.is_due(&loads::timed_rows(load), target.side.name(), attempt) {
+                eprintln!("{load}, {}: {}", target.args.round_name(attempt), target.side.name());
+                suite.with(target, &[], |bench| match server.has_ended() {
                     true => Err(server.failure("exited")),
                     false => round(bench, server.pid()),
                 });
@@ -135,7 +135,7 @@ impl Bench<'_> {
         let names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
         let line = core.map(|core| format!("writerCpu={core}"));
         let server = Server::start(&self.side.command(&self.dir(), Flush::Async, line.as_deref().as_slice())?)?;
-        answered_after(self.args, &server)?;
+        await_startup(self.args, &server)?;
         if self.side.is_uringmq() && core.is_none() {
             *core = writer_core(&server);
             if core.is_none() {
@@ -146,7 +146,7 @@ impl Bench<'_> {
             let load = Load::new(self.args, "warm-up", 8);
             load.create()?;
             load.send_for(Span::Timed { warm: 0.0, secs: JVM_SECS }, &["--size", "100", "--inflight", "32"])?;
-            // A request of a new kind makes the JVM discard compiled code.
+            // Run each load once, because a request of a new kind makes the JVM discard compiled code.
             for sends in sends() {
                 load.send_for(Span::Timed { warm: 0.0, secs: 1.0 }, sends.how)?;
             }
@@ -159,18 +159,18 @@ impl Bench<'_> {
         let load = Load::new(self.args, sends.key, sends.conns);
         load.create()?;
         let earlier = self.side.fills().then(|| verify::queue_ends(self.args, &load)).transpose()?;
-        self.calm();
+        self.await_idle();
         let before = ResourceUsage::of(pid);
         let sent = load.send_for(Span::Timed { warm: WARM_SECS, secs: self.args.secs }, sends.how)?;
         let cpu_us = (ResourceUsage::of(pid).cpu_us - before.cpu_us) / sent.acknowledged.max(1) as f64;
         self.side.check_ring()?;
-        for (_, _, figures) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
-            for row in rows(sends.key, figures) {
-                self.note(row, if row.figure == Cpu { cpu_us } else { row.figure.of(&sent) }, Some(sent.steal));
+        for (_, _, metrics) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
+            for row in rows(sends.key, metrics) {
+                self.record(row, if row.metric == Cpu { cpu_us } else { row.metric.of(&sent) }, Some(sent.steal));
             }
         }
         self.measured.keep(sends.key, self.side.name(), &sent);
-        self.note_write_limit(sends)?;
+        self.record_write_limit(sends)?;
         earlier.map_or(Ok(()), |earlier| verify::check(self.args, &load, &sent, &earlier))
     }
 
@@ -181,7 +181,7 @@ impl Bench<'_> {
             return Ok(());
         }
         eprintln!("filling the backlog: {}", self.side.name());
-        self.calm();
+        self.await_idle();
         load.fill(self.args.backlog_gb)
     }
 }
@@ -189,8 +189,8 @@ impl Bench<'_> {
 /// Renders the table of medians. UringMQ's throughput is also shown as a multiple of Apache's.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
     let mut out = table::head(args, sides, "Load", &[]);
-    for (load, title, figures) in LINES {
-        let cells = sides.iter().map(|side| cell(measured, load, figures, side).unwrap_or_else(|| "-".to_owned()));
+    for (load, title, metrics) in LINES {
+        let cells = sides.iter().map(|side| cell(measured, load, metrics, side).unwrap_or_else(|| "-".to_owned()));
         out += &table::line(std::iter::once((*title).to_owned()).chain(cells));
     }
     let (secs, rounds, notes) = (args.secs, args.rounds, table::notes(measured, sides));
@@ -200,11 +200,11 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
     )
 }
 
-fn cell(measured: &Measured, load: &'static str, figures: &[Metric], side: &'static str) -> Option<String> {
-    let rows = rows(load, figures);
+fn cell(measured: &Measured, load: &'static str, metrics: &[Metric], side: &'static str) -> Option<String> {
+    let rows = rows(load, metrics);
     let medians: Vec<f64> = rows.iter().map(|row| measured.median(*row, side)).collect::<Option<_>>()?;
     let mut cell = medians.iter().map(|value| number(*value)).collect::<Vec<_>>().join(" / ");
-    if figures == [MsgPerS]
+    if metrics == [MsgPerS]
         && ["uringmq", "memory"].contains(&side)
         && let Some(apache) = measured.median(rows[0], "apache").filter(|apache| *apache > 0.0)
     {
@@ -235,8 +235,8 @@ mod tests {
 
     #[test]
     fn every_line_has_its_load_and_its_rows() {
-        for (load, title, figures) in LINES {
-            assert_eq!(rows(load, figures).iter().map(|row| row.figure).collect::<Vec<_>>(), *figures, "{title}");
+        for (load, title, metrics) in LINES {
+            assert_eq!(rows(load, metrics).iter().map(|row| row.metric).collect::<Vec<_>>(), *metrics, "{title}");
         }
         let mut shown: Vec<&str> = LINES.iter().map(|(load, ..)| *load).collect();
         shown.dedup();
@@ -258,10 +258,10 @@ mod tests {
         for (side, value, steal) in
             [("apache", 40e3, 0.0), ("uringmq", 90e3, 9.0), ("uringmq", 172e3, 1.0), ("memory", 240e3, 5.0)]
         {
-            measured.note(closed, side, value, Some(steal));
+            measured.record(closed, side, value, Some(steal));
         }
         for (row, ms) in rows("open-30k", &[P50, P99]).into_iter().zip([0.79, 11.3]) {
-            measured.note(row, "apache", ms, Some(0.0));
+            measured.record(row, "apache", ms, Some(0.0));
         }
         measured.keep("open-30k", "apache", &Outcome { acknowledged: 88, refused: 12, ..Outcome::default() });
         let table = markdown(&args, &measured, &["apache", "uringmq", "memory"]);

@@ -6,7 +6,7 @@ use super::fio::Log;
 use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
 use super::rounds::Ticks;
-use super::server::{asked, first_answer, stop};
+use super::server::{query, first_answer, stop};
 use super::sides::{self, Flush};
 use super::{Bench, QUEUES, calm};
 use crate::on_executor;
@@ -28,6 +28,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Options of the producer that runs while a slave catches up.
 const PACED: &[&str] = &["--size", "1024", "--rate", "2000"];
+/// The time that fio gets to start its copy before the producer is measured.
 const FIO_STARTS: Duration = Duration::from_millis(500);
 
 /// Sends in flight when the master is killed, which happens after `BEFORE_KILL` of load.
@@ -67,7 +68,7 @@ impl Bench<'_> {
     }
 
     /// Starts a NameServer, a master and a slave on empty stores, and returns them once the slave is in sync.
-    fn in_step(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
+    fn start_pair(&self, flush: Flush, role: &[&str]) -> Result<[Server; 3], BenchError> {
         let (dir, [master_at, _]) = (self.pair_dir(), self.addresses());
         self.clear(&[&self.slave_dir(), &dir])?;
         let names = self.name_server(&dir)?;
@@ -76,7 +77,7 @@ impl Bench<'_> {
         let slave = self.slave(flush)?;
         until("the slave is in sync", master_at, async |caller| Ok(caller.slaves_in_sync().await? > 0))?;
         // Probe until a send succeeds, because an Apache slave first reports its offset only after 5 s.
-        asked(master_at, async |caller| caller.create_topic(LOST_TOPIC, QUEUES).await)?;
+        query(master_at, async |caller| caller.create_topic(LOST_TOPIC, QUEUES).await)?;
         until("a send is acknowledged", master_at, async |caller| Ok(caller.send_for_offset(&FIRST).await?.is_some()))?;
         Ok([names, master, slave])
     }
@@ -87,21 +88,21 @@ impl Bench<'_> {
         let ([alone, beside, quiet, disturbed], [master_at, slave_at]) = (loads::CATCH_UP, self.addresses());
         let reaches = |at: u64| {
             until("the slave catches up", slave_at, async move |caller| Ok(caller.log_end().await? >= at))?;
-            Ok::<_, BenchError>((asked(slave_at, Caller::log_end)?, Instant::now()))
+            Ok::<_, BenchError>((query(slave_at, Caller::log_end)?, Instant::now()))
         };
         let mb_per_s =
             |from: (u64, Instant), to: (u64, Instant)| (to.0 - from.0) as f64 / 1e6 / (to.1 - from.1).as_secs_f64();
-        let [names, master, slave] = self.in_step(Flush::Async, loads::ONE_COPY)?;
+        let [names, master, slave] = self.start_pair(Flush::Async, loads::ONE_COPY)?;
         let load = Load::new(self.args, LOST_TOPIC, 8);
         reaches(1)?;
-        self.calm();
+        self.await_idle();
         let span = Span::Timed { warm: 0.0, secs: self.args.secs };
-        self.note_of(quiet, &load.send_for(span, PACED)?);
-        let left_at = asked(master_at, Caller::log_end)?;
+        self.record_of(quiet, &load.send_for(span, PACED)?);
+        let left_at = query(master_at, Caller::log_end)?;
         stop(slave, Signal::SIGTERM)?;
         load.fill(self.args.cold_gb)?;
-        let backlog_end = asked(master_at, Caller::log_end)?;
-        self.calm();
+        let backlog_end = query(master_at, Caller::log_end)?;
+        self.await_idle();
         let slave = self.slave(Flush::Async)?;
         let begun = reaches(left_at + 1)?;
         let paced = load.send_for(span, PACED)?;
@@ -109,11 +110,11 @@ impl Bench<'_> {
         if halfway.0 >= backlog_end {
             return Err(BenchError::Wrong("the slave caught up within --secs: raise --cold-gb".to_owned()));
         }
-        let ended = reaches(asked(master_at, Caller::log_end)?)?;
+        let ended = reaches(query(master_at, Caller::log_end)?)?;
         let steal = ticks.steal_since();
-        self.note_of(disturbed, &paced);
-        self.note(beside, mb_per_s(begun, halfway), Some(paced.steal));
-        self.note(alone, mb_per_s(halfway, ended), Some(steal));
+        self.record_of(disturbed, &paced);
+        self.record(beside, mb_per_s(begun, halfway), Some(paced.steal));
+        self.record(alone, mb_per_s(halfway, ended), Some(steal));
         stop(slave, Signal::SIGTERM)?;
         self.catch_up_by_fio(&load)?;
         [master, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
@@ -126,12 +127,12 @@ impl Bench<'_> {
         let (log, to) = (Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb }, self.slave_dir());
         let mut bytes_per_s = 0.0;
         calm::wait(&to);
-        self.note_disk(alone, |_| {
+        self.record_fio(alone, |_| {
             log.copied_bytes_per_s(&to).inspect(|rate| bytes_per_s = *rate).map(|rate| rate / 1e6)
         })?;
-        self.note_disk(beside, |_| Ok(bytes_per_s / 1e6))?;
+        self.record_fio(beside, |_| Ok(bytes_per_s / 1e6))?;
         calm::wait(&to);
-        self.note_disk(disturbed, |_| {
+        self.record_fio(disturbed, |_| {
             std::thread::scope(|scope| {
                 let copying = scope.spawn(|| log.copy_gently(&to, bytes_per_s * loads::CATCH_UP_SHARE, secs + 1.0));
                 std::thread::sleep(FIO_STARTS);
@@ -144,23 +145,23 @@ impl Bench<'_> {
     pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
         eprintln!("  {}", pairing.key);
         let [master_at, slave_at] = self.addresses();
-        let [names, master, slave] = self.in_step(pairing.flush, pairing.master)?;
+        let [names, master, slave] = self.start_pair(pairing.flush, pairing.master)?;
         self.warm_up()?;
         for sends in &pairing.sends {
             self.sends(sends, master.pid())?;
         }
-        let end = asked(master_at, Caller::log_end)?;
+        let end = query(master_at, Caller::log_end)?;
         until("the slave has the master's log", slave_at, async move |caller| Ok(caller.log_end().await? >= end))?;
         // Topic metadata is copied periodically, and a slave reports no offsets for a topic that it does not know.
         until("the slave has the topic", slave_at, async |caller| Ok(caller.max_offset(LOST_TOPIC, 0).await? > 0))?;
         let acknowledged = until_killed(master, master_at)?;
-        self.note(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
+        self.record(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
         [slave, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
     }
 
     /// Starts a UringMQ NameServer. It is used for every kind of broker, because it is not on the measured path.
     pub(super) fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
-        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
+        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let file = dir.join("namesrv.conf");
         let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", sides::name_server_port(self.args));
         std::fs::write(&file, text).map_err(BenchError::io(format!("writing {}", file.display())))?;
@@ -190,7 +191,7 @@ fn until(
     at: SocketAddr,
     holds: impl AsyncFn(&Caller) -> Result<bool, BenchError> + Send + 'static,
 ) -> Result<(), BenchError> {
-    asked(at, async move |caller| {
+    query(at, async move |caller| {
         let deadline = Instant::now() + SYNC_TIMEOUT;
         while !holds(caller).await? {
             if Instant::now() > deadline {
@@ -232,7 +233,7 @@ async fn send_until_closed(at: SocketAddr) -> Result<Acknowledged, BenchError> {
 
 /// Returns the max offsets of a slave's queues, once it has finished dispatching.
 fn queues_of(slave: SocketAddr) -> Result<Vec<i64>, BenchError> {
-    asked(slave, async |caller| {
+    query(slave, async |caller| {
         let (mut seen, mut since) = (Vec::new(), Instant::now());
         while since.elapsed() < SETTLED {
             let mut ends = Vec::new();
@@ -259,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_is_what_was_acknowledged_behind_the_slaves_end() {
+    fn acknowledged_offsets_beyond_the_slaves_end_count_as_lost() {
         assert_eq!(lost(&[vec![0, 1, 2], vec![5, 3, 4]], &[3, 6]), 0);
         assert_eq!(lost(&[vec![0, 1, 2], vec![5, 3, 4], vec![0]], &[1, 4, 0]), 2 + 2 + 1);
     }

@@ -29,26 +29,26 @@ struct Servers {
     _name_server: Server,
 }
 
-pub(super) fn run(lab: &mut Comparison, entrants: &[ConfiguredSide]) {
+pub(super) fn run(suite: &mut Comparison, targets: &[ConfiguredSide]) {
     let (mut running, mut core) = (Vec::new(), None);
-    for entrant in entrants.iter().filter(|entrant| entrant.side.fills()) {
-        eprintln!("starting and warming up: {}", entrant.side.name());
+    for target in targets.iter().filter(|target| target.side.fills()) {
+        eprintln!("starting and warming up: {}", target.side.name());
         running
-            .extend(lab.with(entrant, &[], |bench| bench.start_servers(&mut core)).map(|servers| (entrant, servers)));
+            .extend(suite.with(target, &[], |bench| bench.start_servers(&mut core)).map(|servers| (target, servers)));
     }
-    for attempt in 0..lab.measured.rounds.attempts_max() {
+    for attempt in 0..suite.measured.rounds.attempts_max() {
         for &(key, protocol, rows) in PROTOCOLS {
-            for (entrant, servers) in &running {
-                if lab.measured.is_due(rows.as_flattened(), entrant.side.name(), attempt) {
-                    eprintln!("{key}, {}: {}", entrant.args.round_name(attempt), entrant.side.name());
-                    lab.with(entrant, &[], |bench| bench.protocol_round(protocol, rows, servers));
+            for (target, servers) in &running {
+                if suite.measured.is_due(rows.as_flattened(), target.side.name(), attempt) {
+                    eprintln!("{key}, {}: {}", target.args.round_name(attempt), target.side.name());
+                    suite.with(target, &[], |bench| bench.protocol_round(protocol, rows, servers));
                 }
             }
         }
     }
-    for (entrant, servers) in running {
+    for (target, servers) in running {
         drop(servers);
-        lab.with(entrant, &[], |bench| remove(&bench.dir()));
+        suite.with(target, &[], |bench| remove(&bench.dir()));
     }
 }
 
@@ -66,7 +66,7 @@ impl Bench<'_> {
         *core = core.or(writer_core(&open));
         let servers = Servers { open, secured: self.start_secured(pinning(*core))?, _name_server: name_server };
         for &(_, protocol, _) in PROTOCOLS.iter().filter(|_| self.args.warm_up > 0) {
-            self.protocol_figures(protocol, &servers, if is_jvm { JVM_WARM_SECS } else { 1.0 })?;
+            self.protocol_values(protocol, &servers, if is_jvm { JVM_WARM_SECS } else { 1.0 })?;
         }
         Ok(servers)
     }
@@ -112,17 +112,17 @@ impl Bench<'_> {
     }
 
     fn protocol_round(&mut self, protocol: Protocol, rows: &[[Row; 2]], servers: &Servers) -> Result<(), BenchError> {
-        self.calm();
+        self.await_idle();
         let ticks = Ticks::now();
-        let (figures, steal) = (self.protocol_figures(protocol, servers, self.args.secs)?, ticks.steal_since());
-        for (row, value) in rows.as_flattened().iter().zip(figures.as_flattened()) {
-            self.note(*row, *value, Some(steal));
+        let (values, steal) = (self.protocol_values(protocol, servers, self.args.secs)?, ticks.steal_since());
+        for (row, value) in rows.as_flattened().iter().zip(values.as_flattened()) {
+            self.record(*row, *value, Some(steal));
         }
         Ok(())
     }
 
     /// Runs a load, and returns the values of its rows.
-    fn protocol_figures(&self, protocol: Protocol, servers: &Servers, secs: f64) -> Result<Vec<[f64; 2]>, BenchError> {
+    fn protocol_values(&self, protocol: Protocol, servers: &Servers, secs: f64) -> Result<Vec<[f64; 2]>, BenchError> {
         let (args, credentials) = (CompareArgs { secs, ..self.args.clone() }, self.credentials_of(USER));
         let (args, server, flags): (_, _, &[&str]) = match protocol {
             Protocol::Grpc => return generator::grpc(&args, args.port + GRPC_PORT, servers.open.pid()),
@@ -143,8 +143,8 @@ impl Bench<'_> {
 
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
     let lines = || PROTOCOLS.iter().flat_map(|load| load.2.iter().copied());
-    let has_figures = |side: &&'static str| lines().any(|[rate, _]| measured.median(rate, side).is_some());
-    let sides = Vec::from_iter(sides.iter().copied().filter(has_figures));
+    let has_results = |side: &&'static str| lines().any(|[rate, _]| measured.median(rate, side).is_some());
+    let sides = Vec::from_iter(sides.iter().copied().filter(has_results));
     let mut out = table::head(&CompareArgs { rmqload: None, ..args.clone() }, &sides, "Load", &[]);
     for [rate, cpu] in lines() {
         let cell = |side: &&'static str| match measured.median(rate, side).zip(measured.median(cpu, side)) {
@@ -171,8 +171,8 @@ mod tests {
     fn the_table_has_only_the_sides_that_were_measured() {
         let args = args("--loads protocols");
         let (mut measured, [rate, cpu]) = (Measured::new(args.rounds()), PROTOCOLS[1].2[0]);
-        measured.note(rate, "uringmq", 90e3, Some(0.0));
-        measured.note(cpu, "uringmq", 7.5, Some(0.0));
+        measured.record(rate, "uringmq", 90e3, Some(0.0));
+        measured.record(cpu, "uringmq", 7.5, Some(0.0));
         let table = markdown(&args, &measured, &["uringmq", "null"]);
         assert!(table.contains("| Remoting, 8 x 32 | - |\n| Remoting with TLS | 90,000; 7.5 |\n"), "{table}");
     }

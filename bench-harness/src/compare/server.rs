@@ -39,14 +39,14 @@ pub(super) fn broker(args: &CompareArgs) -> SocketAddr {
 }
 
 /// Waits for the server's first response, and returns the seconds since its start.
-pub(super) fn answered_after(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
+pub(super) fn await_startup(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
     first_answer(broker(args), server)
 }
 
 pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, BenchError> {
     let started = server.started;
     let end = server.end();
-    let asked = on_executor(None, move || async move {
+    let outcome = on_executor(None, move || async move {
         while started.elapsed() < START_MAX && !end.is_disconnected() {
             if let Ok(caller) = Caller::dial(broker).await {
                 let answered = caller.min_offset("TBW102", 0).await;
@@ -63,11 +63,11 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
         true => "exited before responding".to_owned(),
         false => format!("did not respond within {} s", START_MAX.as_secs()),
     };
-    asked.ok_or_else(|| server.failure(&what()))
+    outcome.ok_or_else(|| server.failure(&what()))
 }
 
 /// Runs `ask` on a new connection to the broker, and blocks until it completes.
-pub(super) fn asked<T: Send + 'static>(
+pub(super) fn query<T: Send + 'static>(
     broker: SocketAddr,
     ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
 ) -> Result<T, BenchError> {
@@ -80,18 +80,18 @@ pub(super) fn asked<T: Send + 'static>(
 }
 
 pub(super) fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {
-    asked(broker(args), Caller::log_end)
+    query(broker(args), Caller::log_end)
 }
 
 /// Returns the broker's latency statistics for each pipeline stage since the previous call.
 pub(super) fn stages(args: &CompareArgs) -> Result<Vec<(String, String)>, BenchError> {
-    asked(broker(args), Caller::stages)
+    query(broker(args), Caller::stages)
 }
 
-/// Extracts a statistic of the stage `name`. `figure` is its prefix, such as `count=` or `p99=` (in microseconds).
-pub(super) fn stage(stages: &[(String, String)], name: &str, figure: &str) -> Option<f64> {
-    let (_, told) = stages.iter().find(|(stage, _)| stage == name)?;
-    told.split(' ').find_map(|word| word.strip_prefix(figure)?.parse().ok())
+/// Extracts a statistic of the stage `name` by its `prefix`, such as `count=` or `p99=` (in microseconds).
+pub(super) fn stage(stages: &[(String, String)], name: &str, prefix: &str) -> Option<f64> {
+    let (_, text) = stages.iter().find(|(stage, _)| stage == name)?;
+    text.split(' ').find_map(|word| word.strip_prefix(prefix)?.parse().ok())
 }
 
 #[cfg(test)]

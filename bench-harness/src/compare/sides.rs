@@ -158,7 +158,7 @@ impl Side {
         if self.kind == Kind::Null {
             return Ok(self.command.join(" "));
         }
-        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
+        std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let dir = dir.canonicalize().map_err(BenchError::io(format!("finding {}", dir.display())))?;
         if self.kind == Kind::Writing {
             let sync = if flush == Flush::Sync { " --sync" } else { "" };
@@ -319,7 +319,7 @@ fn fetched(cache: &Path, artifact: &str, version: &str) -> Result<PathBuf, Bench
     if lib.join(format!("{artifact}-{version}.jar")).exists() {
         return Ok(lib);
     }
-    std::fs::create_dir_all(cache).map_err(BenchError::io(format!("making {}", cache.display())))?;
+    std::fs::create_dir_all(cache).map_err(BenchError::io(format!("creating {}", cache.display())))?;
     let pom = cache.join(format!("pom-{version}.xml"));
     let text = format!(
         r#"<project xmlns="http://maven.apache.org/POM/4.0.0">

@@ -184,11 +184,11 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
     if !server.wait(STOP_MAX) {
         return Err(server.failure("did not exit"));
     }
-    let figures: Vec<Metrics> = tallies.iter().map(|tally| tally.figures(Duration::from_secs_f64(args.secs))).collect();
-    outcome.msg_per_s.push(figures[0].msg_per_s);
-    outcome.p50_ms.push(figures[1].p50_ms);
-    outcome.p99_ms.push(figures[1].p99_ms);
-    outcome.p999_ms.push(figures[1].p999_ms);
+    let metrics: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(Duration::from_secs_f64(args.secs))).collect();
+    outcome.msg_per_s.push(metrics[0].msg_per_s);
+    outcome.p50_ms.push(metrics[1].p50_ms);
+    outcome.p99_ms.push(metrics[1].p99_ms);
+    outcome.p999_ms.push(metrics[1].p999_ms);
     outcome.refused += tallies.iter().map(|tally| tally.errors()).sum::<u64>();
     Ok(())
 }
@@ -200,7 +200,7 @@ fn command(args: &SweepArgs, lines: &[String], broker: SocketAddr) -> Result<Str
     if store.exists() {
         std::fs::remove_dir_all(&store).map_err(BenchError::io(format!("removing {}", store.display())))?;
     }
-    std::fs::create_dir_all(dir).map_err(BenchError::io(format!("making {}", dir.display())))?;
+    std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
     let dir = dir.canonicalize().map_err(BenchError::io(format!("finding {}", dir.display())))?;
     let mut conf = format!(
         "brokerIP1=127.0.0.1\nlistenPort={}\nstorePathRootDir={}\n",
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_front_is_what_no_other_beats() {
+    fn the_pareto_front_holds_the_unbeaten_points() {
         let mut points =
             [at(100.0, 5.0), at(200.0, 9.0), at(150.0, 9.0), at(90.0, 5.0), at(300.0, 50.0), at(100.0, 5.0)];
         mark_front(&mut points);

@@ -19,7 +19,7 @@ struct Sample {
 /// The samples of every metric and server, and the full results of every send load.
 pub(super) struct Measured {
     pub(super) rounds: Rounds,
-    figures: BTreeMap<(&'static str, Metric, &'static str), Vec<Sample>>,
+    metrics: BTreeMap<(&'static str, Metric, &'static str), Vec<Sample>>,
     /// The results of each round, keyed by load key and server name.
     outcomes: BTreeMap<(&'static str, &'static str), Vec<Outcome>>,
 }
@@ -35,11 +35,11 @@ struct RoundCounts {
 
 impl Measured {
     pub(super) fn new(rounds: Rounds) -> Measured {
-        Measured { rounds, figures: BTreeMap::new(), outcomes: BTreeMap::new() }
+        Measured { rounds, metrics: BTreeMap::new(), outcomes: BTreeMap::new() }
     }
 
-    pub(super) fn note(&mut self, row: Row, side: &'static str, value: f64, steal: Option<f64>) {
-        self.figures.entry((row.load, row.figure, side)).or_default().push(Sample { value, steal });
+    pub(super) fn record(&mut self, row: Row, side: &'static str, value: f64, steal: Option<f64>) {
+        self.metrics.entry((row.load, row.metric, side)).or_default().push(Sample { value, steal });
     }
 
     pub(super) fn keep(&mut self, load: &'static str, side: &'static str, outcome: &Outcome) {
@@ -47,7 +47,7 @@ impl Measured {
     }
 
     fn samples(&self, row: Row, side: &'static str) -> &[Sample] {
-        self.figures.get(&(row.load, row.figure, side)).map_or(&[], Vec::as_slice)
+        self.metrics.get(&(row.load, row.metric, side)).map_or(&[], Vec::as_slice)
     }
 
     fn steals(&self, row: Row, side: &'static str) -> impl Iterator<Item = f64> {
@@ -89,8 +89,8 @@ impl Measured {
     /// The medians of a send load's p50, p99, p99.9, p99.99 and longest latency in ms, and of its msg/s.
     pub(super) fn plotted(&self, load: &'static str, side: &'static str) -> Option<[f64; 6]> {
         let rounds = self.counted_outcomes(load, side)?;
-        let figures = |o: &Outcome| [o.p50_ms, o.p99_ms, o.p999_ms, o.p9999_ms, o.max_ms, o.msg_per_s];
-        Some(std::array::from_fn(|at| median(&sorted(rounds.iter().map(|round| figures(round)[at])))))
+        let metrics = |o: &Outcome| [o.p50_ms, o.p99_ms, o.p999_ms, o.p9999_ms, o.max_ms, o.msg_per_s];
+        Some(std::array::from_fn(|at| median(&sorted(rounds.iter().map(|round| metrics(round)[at])))))
     }
 
     /// Each percentile of a send load with its median latency in ms.
@@ -169,7 +169,7 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
 }
 
 /// Renders the result table: one column per server, the ratio of UringMQ to Apache, UringMQ's target, and whether it
-/// was met. A missed target is shown as the number from [`loads::Wanted::value`], which takes the machine's limits into
+/// was met. A missed target is shown as the number from [`loads::Goal::value`], which takes the machine's limits into
 /// account.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
     let mut out = head(args, sides, "load", &["ratio", "wanted", "reached"]);
@@ -180,18 +180,18 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         let of_load = |load, side| measured.median(Row { load, ..row }, side);
         let of = |side| of_load(row.load, side);
         let ratio = match (of("apache"), of("uringmq")) {
-            (Some(theirs), Some(mine)) => ratio(row.figure, theirs, mine),
+            (Some(theirs), Some(mine)) => ratio(row.metric, theirs, mine),
             _ => "-".to_owned(),
         };
-        let mut cells = vec![format!("{}{}", row.load, row.figure.told())];
+        let mut cells = vec![format!("{}{}", row.load, row.metric.label())];
         cells.extend(sides.iter().map(|side| match measured.values(row, side) {
-            Some(values) => cell(row.figure, &values) + &disturbance(measured, row, side),
+            Some(values) => cell(row.metric, &values) + &disturbance(measured, row, side),
             None => "-".to_owned(),
         }));
-        let wanted = row.wanted.value(row.load, row.figure, of_load);
+        let wanted = row.wanted.value(row.load, row.metric, of_load);
         let reached =
-            of("uringmq").zip(wanted).map_or("-".to_owned(), |(mine, wanted)| reached(row.figure, mine, wanted));
-        cells.extend([ratio, row.wanted.told(row.figure), reached]);
+            of("uringmq").zip(wanted).map_or("-".to_owned(), |(mine, wanted)| reached(row.metric, mine, wanted));
+        cells.extend([ratio, row.wanted.label(row.metric), reached]);
         out += &line(cells);
     }
     out += &format!(
@@ -208,27 +208,27 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
 }
 
 /// Median and spread of sorted values.
-fn cell(figure: Metric, values: &[f64]) -> String {
-    let (middle, unit) = (number(median(values)), figure.unit());
+fn cell(metric: Metric, values: &[f64]) -> String {
+    let (middle, unit) = (number(median(values)), metric.unit());
     match values {
         [_] => format!("{middle} {unit}"),
         _ => format!("{middle} {unit} ({} - {})", number(values[0]), number(values[values.len() - 1])),
     }
 }
 
-fn ratio(figure: Metric, theirs: f64, mine: f64) -> String {
+fn ratio(metric: Metric, theirs: f64, mine: f64) -> String {
     match (theirs, mine) {
         (0.0, 0.0) => "equal".to_owned(),
         (_, 0.0) | (0.0, _) => "-".to_owned(),
-        _ if figure.more_is_better() => format!("{:.2}x", mine / theirs),
+        _ if metric.more_is_better() => format!("{:.2}x", mine / theirs),
         _ => format!("1/{:.1}", theirs / mine),
     }
 }
 
-fn reached(figure: Metric, mine: f64, wanted: f64) -> String {
-    match if figure.more_is_better() { mine >= wanted } else { mine <= wanted } {
+fn reached(metric: Metric, mine: f64, wanted: f64) -> String {
+    match if metric.more_is_better() { mine >= wanted } else { mine <= wanted } {
         true => "yes".to_owned(),
-        false => format!("no: {} {}", number(wanted), figure.unit()),
+        false => format!("no: {} {}", number(wanted), metric.unit()),
     }
 }
 
@@ -261,8 +261,8 @@ pub(super) fn print_json(args: &CompareArgs, measured: &Measured, sides: &[&'sta
             let Some(rounds) = measured.values(row, side) else { continue };
             crate::support::report::print_json(&JsonLine {
                 load: row.load,
-                figure: format!("{:?}", row.figure),
-                unit: row.figure.unit(),
+                figure: format!("{:?}", row.metric),
+                unit: row.metric.unit(),
                 side,
                 median: median(&rounds),
                 rounds: &rounds,
@@ -298,12 +298,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disturbed_rounds_are_left_out_of_timed_figures_only() {
+    fn disturbed_rounds_are_left_out_of_timed_metrics_only() {
         let args = args("--rounds 2 --rmqload gen");
         let (mut measured, lost) = (Measured::new(args.rounds()), loads::PAIRINGS[0].lost);
         for (value, steal) in [(10.0, 20.0), (30.0, 1.0), (50.0, 4.0), (70.0, 9.0)] {
-            measured.note(loads::DRAIN, "uringmq", value, Some(steal));
-            measured.note(lost, "uringmq", value, None);
+            measured.record(loads::DRAIN, "uringmq", value, Some(steal));
+            measured.record(lost, "uringmq", value, None);
             let percentiles_ms = vec![(50.0, value), (99.0, value * 2.0)];
             measured.keep("one", "uringmq", &Outcome { percentiles_ms, steal, ..Outcome::default() });
         }
@@ -320,11 +320,11 @@ mod tests {
     }
 
     #[test]
-    fn medians_and_ratios_are_told() {
+    fn values_are_sorted_and_ratios_and_verdicts_formatted() {
         let mut measured = Measured::new(args("").rounds());
         let row = loads::DRAIN;
         for (side, values) in [("apache", [100.0, 300.0, 200.0]), ("uringmq", [400.0, 800.0, 500.0])] {
-            values.into_iter().for_each(|value| measured.note(row, side, value, Some(0.0)));
+            values.into_iter().for_each(|value| measured.record(row, side, value, Some(0.0)));
         }
         assert_eq!(measured.values(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
         assert!(measured.values(row, "null").is_none());

@@ -1,7 +1,7 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
 use super::generator::Load;
 use super::outcome::Outcome;
-use super::server::{asked, broker};
+use super::server::{query, broker};
 use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use uringmq_proto::message::{prop, property};
 use uringmq_runtime::Timer;
 
-/// Number of keys queried after each timed send load. `BEHIND_MAX` is how long the consume queues and the index may lag
+/// Number of keys queried after each timed send load. `LAG_MAX` is how long the consume queues and the index may lag
 /// behind the log.
-const KEYS_ASKED: u64 = 100;
-const BEHIND_MAX: Duration = Duration::from_secs(120);
+const KEYS_QUERIED: u64 = 100;
+const LAG_MAX: Duration = Duration::from_secs(120);
 
 /// The maximum offset of each queue of the load's topic.
 pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>, BenchError> {
     let topic = load.topic.to_owned();
-    asked(broker(args), async move |caller| {
+    query(broker(args), async move |caller| {
         let mut ends = Vec::new();
         for queue in 0..QUEUES {
             ends.push(caller.max_offset(&topic, queue).await?);
@@ -45,11 +45,11 @@ pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier
         let (tally, _) = drain_all(broker, &drain, |_, _| ()).await?;
         let found = tally.msgs.saturating_sub(read_again);
         if found < acknowledged {
-            return Err(BenchError::Wrong(format!("{topic}: {acknowledged} acknowledged, {found} there")));
+            return Err(BenchError::Wrong(format!("{topic}: {acknowledged} acknowledged, {found} found")));
         }
         let caller = Caller::dial(broker).await?;
-        let deadline = Instant::now() + BEHIND_MAX;
-        for n in 0..KEYS_ASKED {
+        let deadline = Instant::now() + LAG_MAX;
+        for n in 0..KEYS_QUERIED {
             let key = some_key(&caller, &topic, n).await?;
             while !caller.knows_key(&topic, &key).await? {
                 if Instant::now() > deadline {
@@ -67,7 +67,7 @@ pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier
 /// messages.
 async fn wait_for_queues(broker: SocketAddr, topic: &str, messages: u64) -> Result<(), BenchError> {
     let caller = Caller::dial(broker).await?;
-    let deadline = Instant::now() + BEHIND_MAX;
+    let deadline = Instant::now() + LAG_MAX;
     loop {
         let mut there = 0;
         for queue in 0..QUEUES {

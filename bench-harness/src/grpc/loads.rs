@@ -61,7 +61,7 @@ pub(super) async fn drain(address: SocketAddr, args: &GrpcArgs) -> Result<(), Be
     end(sessions).await
 }
 
-/// Returns how many messages were acknowledged.
+/// Sends in a closed loop up to the time `until`, and returns how many messages were acknowledged.
 pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) -> Result<usize, BenchError> {
     let (body, sent) = (bytes::Bytes::from_iter((0..args.size).map(|_| fastrand::u8(..))), Cell::new(0));
     let lane = async |session: &Session| {

@@ -72,9 +72,9 @@ impl Session {
             ),
         };
         let settings = Settings { client_type: Some(kind.into()), pub_sub: Some(pub_sub), ..Settings::default() };
-        let mut lasting = client.clone();
-        lasting.metadata.remove(header::TIMEOUT);
-        let mut telemetry = lasting.open("Telemetry").await.map_err(failed("Telemetry"))?;
+        let mut untimed = client.clone();
+        untimed.metadata.remove(header::TIMEOUT);
+        let mut telemetry = untimed.open("Telemetry").await.map_err(failed("Telemetry"))?;
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(Box::new(settings))) };
         telemetry.send(&command, false).map_err(failed("Telemetry"))?;
         check(

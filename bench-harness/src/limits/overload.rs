@@ -135,7 +135,9 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     let (_, capacity) = tally.offer(&senders, args.size, args.secs / 6.0, None).await?;
     let idle = idle::open(subject.broker, args.conns.saturating_sub(SENDERS + args.stalled) as usize)?;
     let load = async {
-        zip(tally.offer(&senders, args.size, args.secs, Some(OVERLOAD * capacity)), stalled.press(args.secs)).await.0
+        zip(tally.offer(&senders, args.size, args.secs, Some(OVERLOAD * capacity)), stalled.write_for(args.secs))
+            .await
+            .0
     };
     let ((offered, accepted), health) = subject.beside(args.size as usize, load).await?;
     let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);

@@ -45,7 +45,7 @@ impl Stalled {
     }
 
     /// Keeps writing each connection's remaining bytes for `secs`.
-    pub(super) async fn press(&mut self, secs: f64) -> Result<(), BenchError> {
+    pub(super) async fn write_for(&mut self, secs: f64) -> Result<(), BenchError> {
         let begun = Instant::now();
         while begun.elapsed().as_secs_f64() < secs {
             for (socket, written) in self.sockets.iter_mut().filter(|(_, written)| *written < self.bytes.len()) {
@@ -66,7 +66,7 @@ fn message(body: &[u8]) -> Outgoing<'_> {
 pub(super) async fn consumers(args: &LimitsArgs) -> Result<(), BenchError> {
     let subject = Subject::start(args, "").await?;
     let mut stalled = Stalled::consumers(subject.broker, args.stalled).await?;
-    let ((), health) = subject.beside(MIB, stalled.press(args.secs / 12.0)).await?;
+    let ((), health) = subject.beside(MIB, stalled.write_for(args.secs / 12.0)).await?;
     println!("consumers: {} stop reading; {}", args.stalled, subject.summary(&health)?);
     Ok(())
 }
@@ -77,7 +77,7 @@ pub(super) async fn producers(args: &LimitsArgs) -> Result<(), BenchError> {
     for bytes in [1000, frame.len() - 1] {
         let subject = Subject::start(args, "").await?;
         let mut stalled = Stalled::open(subject.broker, count, frame[..bytes].to_vec())?;
-        let ((), health) = subject.beside(MIB, stalled.press(args.secs / 12.0)).await?;
+        let ((), health) = subject.beside(MIB, stalled.write_for(args.secs / 12.0)).await?;
         println!("producers: {count} stop after {bytes} bytes of 4 MB; {}", subject.summary(&health)?);
     }
     Ok(())

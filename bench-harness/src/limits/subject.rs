@@ -47,7 +47,7 @@ impl Subject {
             args.set.join("\n")
         );
         let written = std::fs::create_dir(&dir).and_then(|()| std::fs::write(dir.join("broker.conf"), conf));
-        written.map_err(BenchError::io(format!("making {}", dir.display())))?;
+        written.map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let own = shown(&std::env::current_exe().map_err(BenchError::io("finding this binary"))?);
         let command =
             format!("{} standalone -c {}", args.server.as_ref().unwrap_or(&own), shown(&dir.join("broker.conf")));

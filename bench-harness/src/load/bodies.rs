@@ -1,7 +1,7 @@
 //! Message bodies that compress like an application's, for loads that measure compression.
 use std::fmt::Write;
 
-/// Far more than a compressor looks back, so no body repeats within its reach.
+/// The length of the generated text. It far exceeds a compressor's window, so no body repeats within one window.
 const TEXT_BYTES: usize = 8 << 20;
 
 /// Hands out consecutive pieces of a text of JSON objects with random values.

@@ -114,7 +114,7 @@ impl Fake {
         let header = EndTransaction::decode(cmd).unwrap();
         assert_eq!((header.commit_or_rollback, header.transaction_id), (sys_flag::TRANSACTION_COMMIT, Some("id")));
         assert_eq!(header.tran_state_table_offset, header.commit_log_offset * 2);
-        let (queue, mut record) = self.halves.borrow_mut().remove(&header.commit_log_offset).expect("one that waits");
+        let (queue, mut record) = self.halves.borrow_mut().remove(&header.commit_log_offset).expect("a half message");
         let mut queues = self.queues.borrow_mut();
         let queue = queues.entry(queue).or_default();
         record::patch(&mut record, queue.len() as u64, 0, 0);
@@ -316,7 +316,7 @@ fn messages_are_spread_over_the_topics() {
 }
 
 #[test]
-fn the_log_of_latencies_holds_every_one() {
+fn the_hlog_holds_every_latency() {
     let dir = tempfile::tempdir().unwrap();
     let addr = serve(Faults::default());
     let file = dir.path().join("run.hlog");
@@ -339,7 +339,7 @@ fn the_log_of_latencies_holds_every_one() {
 }
 
 #[test]
-fn refusals_are_counted_and_told() {
+fn refusals_are_counted_as_errors() {
     let addr = serve(Faults { refuse_after: Some(100), ..Faults::default() });
     let (tally, acknowledged) = loaded(addr, plan(Pace::Open(500.0), 1), 1).unwrap();
     assert_eq!(acknowledged, 100);
@@ -377,7 +377,7 @@ fn run(addr: SocketAddr, line: &str) -> i32 {
 }
 
 #[test]
-fn the_exit_code_tells_of_damage() {
+fn the_exit_code_reports_corrupt_records() {
     let addr = serve(Faults { damaged: Some(3), ..Faults::default() });
     let load = "--rounds 2 --warmup 0.05 --secs 0.2 --json";
     assert_eq!(run(addr, &format!("send --queues 2 --conns 2 --inflight 4 {load}")), 0);
@@ -399,7 +399,7 @@ fn messages_arrive_at_the_long_polling_consumer() {
 }
 
 #[test]
-fn a_message_that_never_arrives_is_told() {
+fn a_message_that_never_arrives_fails_the_run() {
     let addr = serve(Faults { forgotten: Some(10), ..Faults::default() });
     assert_eq!(run(addr, "e2e --queues 3 --rate 200 --warmup 0 --secs 0.2 --json"), 1);
 }

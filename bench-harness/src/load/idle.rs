@@ -7,7 +7,7 @@ use uringmq_proto::codes::request::GET_MIN_OFFSET;
 use uringmq_proto::headers::offset::GetMinOffset;
 
 /// A generous allowance for this process's other file descriptors.
-const FILES_BESIDE: u64 = 1000;
+const OTHER_FILES: u64 = 1000;
 
 /// Raises this process's soft limit on open files to `wanted`, capped by the hard limit.
 fn allow_files(wanted: u64) {
@@ -21,7 +21,7 @@ fn allow_files(wanted: u64) {
 
 /// Opens `count` connections and sends a one-way request on each.
 pub(crate) fn open(broker: SocketAddr, count: usize) -> Result<Vec<TcpStream>, BenchError> {
-    allow_files(count as u64 + FILES_BESIDE);
+    allow_files(count as u64 + OTHER_FILES);
     let mut frame = Vec::new();
     // Use a cheap request, so that thousands at once do not distort the measurement.
     let header = GetMinOffset { topic: "TBW102", queue_id: 0 };

@@ -15,8 +15,8 @@ use uringmq_runtime::sleep;
 
 const GROUPS: usize = 20;
 const LAGGING_GROUPS: usize = 2;
-const TOPICS_A_GROUP: usize = 10;
-const TOPICS: usize = GROUPS * TOPICS_A_GROUP;
+const GROUP_TOPICS: usize = 10;
+const TOPICS: usize = GROUPS * GROUP_TOPICS;
 const TIMER_SHARE: f64 = 0.05;
 const TIMER_MS: u32 = 1000;
 /// A lagging group reads this many times as fast as its messages arrive.
@@ -43,7 +43,7 @@ async fn run(args: MixedArgs) -> Result<(), BenchError> {
     let (mut report, mut missing) = (Report::new("mixed", args.timing.json, args.timing.hlog.as_deref())?, 0);
     for _ in 0..args.timing.rounds {
         let mut groups = Vec::new();
-        for (number, topics) in topics.chunks(TOPICS_A_GROUP).enumerate() {
+        for (number, topics) in topics.chunks(GROUP_TOPICS).enumerate() {
             let group = Caller::dial(args.target.addr()?).await?.of_group(&format!("{GROUP}_{number}"));
             group.create_group().await?;
             try_join_all(topics.iter().map(|topic| group.create_topic(topic, args.target.queues))).await?;
@@ -70,14 +70,14 @@ async fn round(args: &MixedArgs, topics: &[String], groups: &[Caller]) -> Result
         ..shape.plan(&args.target, &args.timing)
     };
     let ((lagged, followed), lagged_share) =
-        (topics.split_at(LAGGING_GROUPS * TOPICS_A_GROUP), LAGGING_GROUPS as f64 / GROUPS as f64);
+        (topics.split_at(LAGGING_GROUPS * GROUP_TOPICS), LAGGING_GROUPS as f64 / GROUPS as f64);
     let unread = Load::new(plan(lagged, lagged_share, Kind::Plain));
     let plain = Arrivals::new(plan(followed, 1.0 - lagged_share - TIMER_SHARE, Kind::Plain));
     let timers = Arrivals::new(plan(followed, TIMER_SHARE, Kind::Timed(TIMER_MS)));
     let pause = Duration::from_secs_f64(f64::from(PULL_MESSAGES * queues) * TOPICS as f64 / (args.rate * CATCH_UP));
     let (arrivals, mut consumers) = (&[&plain, &timers], Vec::new());
     for (number, queue) in (0..TOPICS).flat_map(|number| (0..queues).map(move |queue| (number, queue))) {
-        let (group, topic) = (&groups[number / TOPICS_A_GROUP], &topics[number]);
+        let (group, topic) = (&groups[number / GROUP_TOPICS], &topics[number]);
         let end = group.max_offset(topic, queue).await?;
         consumers.push(async move {
             if number < lagged.len() {

@@ -12,7 +12,7 @@ use uringmq_proto::headers::pop::{AckMessage, PopMessage};
 use uringmq_proto::receipt::{Receipt, Source};
 
 const WHAT: &str = "a pop";
-/// The default of Apache's Java client.
+/// The default invisible time of Apache's Java client.
 const INVISIBLE_MS: i64 = 60_000;
 
 #[derive(Args, Debug, Clone)]
@@ -83,7 +83,7 @@ impl Run {
             order: false,
             attempt_id: None,
         };
-        let (asked, answer) = (Instant::now(), caller.ask(request::POP_MESSAGE, &header.ext(), b"").await?);
+        let (begun, answer) = (Instant::now(), caller.ask(request::POP_MESSAGE, &header.ext(), b"").await?);
         match answer.code {
             response::SUCCESS => {}
             // Other connections may be popping the queues that have messages.
@@ -108,7 +108,7 @@ impl Run {
         });
         try_join_all(receipts.map(|receipt| self.acknowledge(caller, receipt))).await?;
         let mut tally = self.tally.borrow_mut();
-        tally.took(asked.elapsed().as_nanos() as u64);
+        tally.took(begun.elapsed().as_nanos() as u64);
         tally.bytes += popped.body.len() as u64;
         Ok(true)
     }

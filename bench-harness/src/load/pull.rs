@@ -138,14 +138,14 @@ async fn drain_queue(caller: &Caller, drain: &Drain, queue: u32, tally: &RefCell
         None => caller.min_offset(&drain.topic, queue).await?,
     };
     loop {
-        let asked = Instant::now();
+        let begun = Instant::now();
         let ask = PullRequest { queue, offset, max_msgs: drain.max_msgs, hold: drain.follow.is_some() };
         let pulled = caller.pull(&drain.topic, &ask).await?;
         let (msgs, bytes) = count(&pulled, queue, offset, drain.check)?;
         {
             let mut tally = tally.borrow_mut();
             if msgs > 0 {
-                tally.took(asked.elapsed().as_nanos() as u64);
+                tally.took(begun.elapsed().as_nanos() as u64);
             }
             tally.msgs += msgs;
             tally.bytes += bytes;

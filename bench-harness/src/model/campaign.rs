@@ -49,13 +49,13 @@ pub(crate) struct Campaign<'a> {
 
 /// Runs a sequence, retrying if the outcome is inconclusive. Returns the number of deliveries, or the failure.
 fn judge(
-    supply: &SubjectFactory<'_>,
+    factory: &SubjectFactory<'_>,
     sequence: &Sequence,
     options: Options,
 ) -> Result<Result<usize, Failure>, BenchError> {
     let mut attempt = 1;
     loop {
-        match run::run(&mut *supply()?, sequence, options)? {
+        match run::run(&mut *factory()?, sequence, options)? {
             Outcome::Passed { deliveries } => return Ok(Ok(deliveries)),
             Outcome::Undecided(failure) if attempt < ATTEMPTS => println!("starting over after {}", failure.fault),
             Outcome::Undecided(failure) | Outcome::Failed(failure) => return Ok(Err(failure)),
@@ -77,12 +77,12 @@ impl Campaign<'_> {
     /// Returns the results in index order.
     fn in_parallel<T: Send>(&self, work: impl Fn(&SubjectFactory<'_>, usize) -> Option<T> + Sync) -> Vec<T> {
         let next = AtomicUsize::new(0);
-        let job = |supply| {
+        let job = |factory| {
             let indexes = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
-            Vec::from_iter(indexes.map_while(|index| Some((index, work(supply, index)?))))
+            Vec::from_iter(indexes.map_while(|index| Some((index, work(factory, index)?))))
         };
         let mut results = std::thread::scope(|scope| {
-            let threads = Vec::from_iter(self.jobs.iter().map(|supply| scope.spawn(move || job(supply))));
+            let threads = Vec::from_iter(self.jobs.iter().map(|factory| scope.spawn(move || job(factory))));
             Vec::from_iter(threads.into_iter().flat_map(|thread| thread.join().expect("a job does not panic")))
         });
         results.sort_by_key(|(index, _)| *index);
@@ -114,13 +114,13 @@ impl Campaign<'_> {
     fn search(&self) -> Result<(usize, Vec<(u64, Failure)>), BenchError> {
         let (plan, begun, is_over) = (&self.plan, Instant::now(), AtomicBool::new(false));
         let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));
-        let results = self.in_parallel(|supply, index| {
+        let results = self.in_parallel(|factory, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
             if is_over.load(Relaxed) || !plan.sequences.map_or(is_in_time, |count| index < count as usize) {
                 return None;
             }
             let seed = first_seed + index as u64;
-            let result = judge(supply, &generate::sequence(seed), self.options());
+            let result = judge(factory, &generate::sequence(seed), self.options());
             match &result {
                 Ok(Ok(deliveries)) => println!("seed {seed}: passed, {deliveries} deliveries"),
                 Ok(Err(failure)) => {
@@ -139,16 +139,17 @@ impl Campaign<'_> {
         let (begun, options) = (Instant::now(), self.options());
         let hasty = Options { patience: options.patience.min(SHRINKING_PATIENCE), ..options };
         let is_alike = |other: &Failure| other.fault.symptom == failure.fault.symptom;
-        let trial = |supply: &SubjectFactory<'_>, sequence| {
+        let trial = |factory: &SubjectFactory<'_>, sequence| {
             if begun.elapsed() >= seconds(self.plan.shrink) {
                 return None;
             }
-            match run::run(&mut *supply().ok()?, &sequence, hasty).ok()? {
+            match run::run(&mut *factory().ok()?, &sequence, hasty).ok()? {
                 Outcome::Failed(other) | Outcome::Undecided(other) if is_alike(&other) => Some(other.sequence),
                 _ => None,
             }
         };
-        let try_all = |all: &[Sequence]| self.in_parallel(|supply, index| Some(trial(supply, all.get(index)?.clone())));
+        let try_all =
+            |all: &[Sequence]| self.in_parallel(|factory, index| Some(trial(factory, all.get(index)?.clone())));
         match shrink::shrink(failure.sequence.clone(), try_all) {
             same if same == failure.sequence => Ok(None),
             shorter => Ok(judge(&self.jobs[0], &shorter, options)?.err().filter(is_alike)),

@@ -43,15 +43,15 @@ pub(crate) struct ModelArgs {
 }
 
 fn setting(text: &str) -> Result<String, &'static str> {
-    text.contains('=').then(|| text.to_owned()).ok_or("it has no '='")
+    text.contains('=').then(|| text.to_owned()).ok_or("expected KEY=VALUE")
 }
 
 pub(crate) fn main(args: ModelArgs) -> Result<(), BenchError> {
     let binary = args.binary.map_or_else(std::env::current_exe, std::fs::canonicalize);
     let (binary, set) = (&binary.map_err(BenchError::io("--binary"))?, &args.set);
     let dir = &args.dir.unwrap_or_else(std::env::temp_dir);
-    let supply =
+    let factory =
         |ports| -> SubjectFactory<'_> { Box::new(move || Ok(Box::new(Standalone::new(binary, dir, ports, set)?))) };
-    let jobs = (0..args.jobs).map(|_| Ports::claim().map(supply)).collect::<Result<_, _>>()?;
+    let jobs = (0..args.jobs).map(|_| Ports::claim().map(factory)).collect::<Result<_, _>>()?;
     Campaign { plan: args.plan, jobs }.run()
 }

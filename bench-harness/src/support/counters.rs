@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_process_that_is_not_there_nothing_is_counted() {
+    fn a_missing_process_has_no_counts() {
         let mut counters = Counters::attach(u32::MAX);
         assert_eq!((counters.system_calls(), counters.cycles()), (None, None));
     }

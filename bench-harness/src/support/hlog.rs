@@ -28,10 +28,10 @@ pub(crate) struct Hlog {
     name: String,
     to_thread: flume::Sender<Interval>,
     thread: JoinHandle<io::Result<()>>,
-    /// The current round's latencies that are already logged. They cover the first `told_to` of the round, which
+    /// The current round's latencies that are already logged. They cover the first `logged_to` of the round, which
     /// started at Unix time `began`.
-    told: Option<Histogram<u64>>,
-    told_to: Duration,
+    logged: Option<Histogram<u64>>,
+    logged_to: Duration,
     began: Option<Duration>,
 }
 
@@ -43,34 +43,34 @@ impl Hlog {
         let comment = format!("uringmq bench {kind}, latencies in ns");
         let (to_thread, intervals) = flume::bounded(WAITING_MAX);
         let thread = std::thread::spawn(move || write(file, &comment, &intervals));
-        Ok(Hlog { name, to_thread, thread, told: None, told_to: Duration::ZERO, began: None })
+        Ok(Hlog { name, to_thread, thread, logged: None, logged_to: Duration::ZERO, began: None })
     }
 
     /// Logs an interval if at least a second has passed since the last. `latency` is the round's cumulative histogram,
     /// and `over` its measured time so far.
-    pub(crate) fn note(&mut self, latency: &Histogram<u64>, over: Duration) {
-        if over - self.told_to.min(over) >= INTERVAL {
-            self.tell(latency, over);
+    pub(crate) fn log_if_due(&mut self, latency: &Histogram<u64>, over: Duration) {
+        if over - self.logged_to.min(over) >= INTERVAL {
+            self.log_interval(latency, over);
         }
     }
 
     /// Logs the round's last interval, and resets the state for the next round.
     pub(crate) fn end_round(&mut self, latency: &Histogram<u64>, over: Duration) {
-        self.tell(latency, over.max(self.told_to));
-        (self.told, self.told_to, self.began) = (None, Duration::ZERO, None);
+        self.log_interval(latency, over.max(self.logged_to));
+        (self.logged, self.logged_to, self.began) = (None, Duration::ZERO, None);
     }
 
-    fn tell(&mut self, latency: &Histogram<u64>, over: Duration) {
+    fn log_interval(&mut self, latency: &Histogram<u64>, over: Duration) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let began = *self.began.get_or_insert(now.saturating_sub(over));
         let mut since = latency.clone();
-        if let Some(told) = &self.told {
-            since.subtract(told).expect("what was measured stays measured");
+        if let Some(logged) = &self.logged {
+            since.subtract(logged).expect("the histogram only grows");
         }
-        let interval = Interval { start: began + self.told_to, lasted: over - self.told_to, latency: since };
+        let interval = Interval { start: began + self.logged_to, lasted: over - self.logged_to, latency: since };
         // If the writer thread has exited, `finish` returns its error.
         let _ = self.to_thread.send(interval);
-        (self.told, self.told_to) = (Some(latency.clone()), over);
+        (self.logged, self.logged_to) = (Some(latency.clone()), over);
     }
 
     /// Waits until all is written.

@@ -64,7 +64,7 @@ impl Caller {
     }
 
     /// Connects with `max` as the timeout for connecting and for each response. Long polls must not outlast it.
-    pub(crate) async fn impatient(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
+    pub(crate) async fn dial_within(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
         let conns = Rc::new(Conns::default());
         conns.secure(login::transport());
         let conn = connect(broker, &conns, Rc::new(NoService), limits(), max).await?;
@@ -246,9 +246,9 @@ impl Caller {
     pub(crate) async fn slaves_in_sync(&self) -> Result<usize, BenchError> {
         let what = "querying slave status";
         let answer = self.succeed(what, request::GET_BROKER_HA_STATUS, &[]).await?;
-        let told: HaRuntimeInfo =
+        let info: HaRuntimeInfo =
             body::parse(&answer.body).map_err(|e| BenchError::Answer { what, why: e.to_string() })?;
-        Ok(told.ha_connection_info.iter().filter(|slave| slave.in_sync).count())
+        Ok(info.ha_connection_info.iter().filter(|slave| slave.in_sync).count())
     }
 
     async fn runtime(&self, what: &'static str, ask: &[(&'static str, Value<'static>)]) -> Result<KvTable, BenchError> {

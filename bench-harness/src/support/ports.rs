@@ -74,7 +74,7 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn it_is_none_that_an_outgoing_connection_gets() {
+    fn a_free_port_is_outside_the_ephemeral_range() {
         let range = std::fs::read_to_string(EPHEMERAL).unwrap();
         let bounds: Vec<u16> = range.split_whitespace().map(|n| n.parse().unwrap()).collect();
         for _ in 0..100 {

@@ -90,16 +90,16 @@ impl Server {
 
     /// Returns the times of an exited server's output lines that contain `text`, in ascending Unix milliseconds. A line
     /// without a timestamp gets the time at which it was read. Lines consumed by [`Server::ready`] are not included.
-    pub(crate) async fn told(&self, text: &str) -> Result<Vec<i64>, BenchError> {
+    pub(crate) async fn times_of(&self, text: &str) -> Result<Vec<i64>, BenchError> {
         let read = async {
-            let mut told = Vec::new();
+            let mut times = Vec::new();
             while let Ok(line) = self.lines.recv_async().await {
                 if line.text.contains(text) {
-                    told.push(written_ms(&line.text).unwrap_or(line.read_ms));
+                    times.push(written_ms(&line.text).unwrap_or(line.read_ms));
                 }
             }
-            told.sort(); // Lines from stdout and stderr can arrive out of order.
-            Ok(told)
+            times.sort(); // Lines from stdout and stderr can arrive out of order.
+            Ok(times)
         };
         let over = async {
             Timer::new(OUTPUT_MAX).await;
@@ -228,16 +228,16 @@ mod tests {
     }
 
     #[test]
-    fn what_an_ended_server_told_is_found_with_its_times() {
+    fn matching_lines_of_an_exited_server_yield_their_times() {
         on_executor(None, || async {
             let lines =
                 "echo 2020-03-01T12:34:55.000Z saved; echo ready; echo saved; echo 2020-03-01T12:34:56.789Z saved";
             let server = Server::start(&format!("sh -c '{lines}'"))?;
             server.ready("ready", Duration::from_secs(20)).await?;
             server.ended().await;
-            let told = server.told("saved").await?;
-            assert_eq!(told[0], 1_583_066_096_789, "{told:?}");
-            assert!(told.len() == 2 && (now_ms() - told[1]) < 60_000, "{told:?}");
+            let times = server.times_of("saved").await?;
+            assert_eq!(times[0], 1_583_066_096_789, "{times:?}");
+            assert!(times.len() == 2 && (now_ms() - times[1]) < 60_000, "{times:?}");
             Ok(())
         })
         .unwrap();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_seen_ready_killed_and_explained() {
+    fn readiness_and_exit_are_detected_and_failures_quote_the_output() {
         on_executor(None, || async {
             let server = Server::start("sh -c 'echo starting >&2; echo it is ready now >&2; exec sleep 1000'")?;
             let took = server.ready("ready now", Duration::from_secs(20)).await?;

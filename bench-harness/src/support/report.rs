@@ -40,7 +40,7 @@ const LATENCY_MAX_NS: u64 = 600_000_000_000;
 
 impl Default for Tally {
     fn default() -> Self {
-        let latency = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("constant bounds that are right");
+        let latency = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the constant bounds are valid");
         Tally { latency, msgs: 0, bytes: 0, codes: BTreeMap::new(), missing: 0, late_ns: 0, totals: None }
     }
 }
@@ -54,7 +54,7 @@ impl Tally {
         self.codes.iter().filter(|(code, _)| **code != 0).map(|(_, count)| count).sum::<u64>() + self.missing
     }
 
-    pub(crate) fn figures(&self, over: Duration) -> Metrics {
+    pub(crate) fn metrics(&self, over: Duration) -> Metrics {
         let ms = |quantile: f64| self.latency.value_at_quantile(quantile) as f64 / 1e6;
         let secs = over.as_secs_f64().max(1e-9);
         Metrics {
@@ -106,7 +106,7 @@ impl Metrics {
 
 /// Returns the median of sorted values. For an even count, that is the mean of the middle two.
 pub(crate) fn median(sorted: &[f64]) -> f64 {
-    assert!(!sorted.is_empty(), "a median of nothing");
+    assert!(!sorted.is_empty(), "a median needs at least one value");
     let half = sorted.len() / 2;
     if sorted.len() % 2 == 1 { sorted[half] } else { (sorted[half - 1] + sorted[half]) / 2.0 }
 }
@@ -119,7 +119,7 @@ pub(crate) struct RoundLine<'a> {
     errors: u64,
     secs: f64,
     #[serde(flatten)]
-    figures: Metrics,
+    metrics: Metrics,
     generator_late_ms: f64,
     codes: &'a BTreeMap<i32, u64>,
     #[serde(flatten)]
@@ -136,7 +136,7 @@ impl<'a> RoundLine<'a> {
             msgs: tally.msgs,
             errors: tally.errors(),
             secs: over.as_secs_f64(),
-            figures: tally.figures(over),
+            metrics: tally.metrics(over),
             generator_late_ms: tally.late_ns as f64 / 1e6,
             codes: &tally.codes,
             totals: tally.totals,
@@ -187,17 +187,17 @@ impl Report {
         if let Some(hlog) = &mut *self.hlog.borrow_mut()
             && phase == MEASURING
         {
-            hlog.note(&tally.latency, over);
+            hlog.log_if_due(&tally.latency, over);
         }
         if self.terminal {
-            let figures = tally.figures(over);
+            let metrics = tally.metrics(over);
             eprint!(
                 "\r\x1b[K{} {phase} {:5.1} s  {:>9.0} msg/s  p50 {:.3} p99 {:.3} ms  errors {}",
                 self.kind,
                 over.as_secs_f64(),
-                figures.msg_per_s,
-                figures.p50_ms,
-                figures.p99_ms,
+                metrics.msg_per_s,
+                metrics.p50_ms,
+                metrics.p99_ms,
                 tally.errors(),
             );
             let _ = std::io::stderr().flush();
@@ -205,11 +205,11 @@ impl Report {
     }
 
     pub(crate) fn round(&mut self, tally: &Tally, over: Duration) {
-        let figures = tally.figures(over);
+        let metrics = tally.metrics(over);
         if let Some(hlog) = self.hlog.get_mut() {
             hlog.end_round(&tally.latency, over);
         }
-        self.rounds.push(figures);
+        self.rounds.push(metrics);
         self.errors += tally.errors();
         let line = RoundLine::new(self.kind, self.rounds.len() as u32, tally, over);
         if self.json {
@@ -224,7 +224,7 @@ impl Report {
             line.round,
             line.msgs,
             line.secs,
-            text(&figures),
+            text(&metrics),
             line.errors,
             tally.codes
         );
@@ -237,13 +237,13 @@ impl Report {
     pub(crate) fn stages(&self, stages: &[(String, String)]) {
         if self.json {
             let stages: BTreeMap<&str, &str> =
-                stages.iter().map(|(name, told)| (name.as_str(), told.as_str())).collect();
+                stages.iter().map(|(name, summary)| (name.as_str(), summary.as_str())).collect();
             return print_json(&StagesLine { kind: self.kind, stages_us: stages });
         }
         if stages.is_empty() {
             println!("  this broker does not report stage latencies");
         }
-        stages.iter().for_each(|(name, told)| println!("  {name:<9} {told}"));
+        stages.iter().for_each(|(name, summary)| println!("  {name:<9} {summary}"));
     }
 
     /// Prints the median and spread if there was more than one round, and finishes the latency log.
@@ -272,16 +272,16 @@ impl Report {
     }
 }
 
-fn text(figures: &Metrics) -> String {
+fn text(metrics: &Metrics) -> String {
     format!(
         "{:.0} msg/s {:.1} MB/s, ms: p50 {:.3} p99 {:.3} p99.9 {:.3} p99.99 {:.3} max {:.3}",
-        figures.msg_per_s,
-        figures.mb_per_s,
-        figures.p50_ms,
-        figures.p99_ms,
-        figures.p999_ms,
-        figures.p9999_ms,
-        figures.max_ms
+        metrics.msg_per_s,
+        metrics.mb_per_s,
+        metrics.p50_ms,
+        metrics.p99_ms,
+        metrics.p999_ms,
+        metrics.p9999_ms,
+        metrics.max_ms
     )
 }
 
@@ -299,26 +299,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_come_from_counts_and_latencies() {
+    fn metrics_come_from_counts_and_latencies() {
         let mut tally = Tally::default();
         (1..=1000).for_each(|ms| tally.took(ms * 1_000_000));
         (tally.msgs, tally.bytes, tally.missing) = (1000, 2_000_000, 3);
         tally.codes.extend([(0, 990), (2, 10)]);
         assert_eq!(tally.errors(), 13);
-        let figures = tally.figures(Duration::from_secs(2));
-        assert_eq!((figures.msg_per_s, figures.mb_per_s), (500.0, 1.0));
+        let metrics = tally.metrics(Duration::from_secs(2));
+        assert_eq!((metrics.msg_per_s, metrics.mb_per_s), (500.0, 1.0));
         for (got, want) in
-            [(figures.p50_ms, 500.0), (figures.p99_ms, 990.0), (figures.p999_ms, 999.0), (figures.max_ms, 1000.0)]
+            [(metrics.p50_ms, 500.0), (metrics.p99_ms, 990.0), (metrics.p999_ms, 999.0), (metrics.max_ms, 1000.0)]
         {
             assert!((got - want).abs() / want < 0.002, "{got} for {want}");
         }
         tally.took(u64::MAX);
-        assert!(tally.figures(Duration::from_secs(2)).max_ms >= 600_000.0, "the longest is kept, not dropped");
+        assert!(tally.metrics(Duration::from_secs(2)).max_ms >= 600_000.0, "the longest is kept, not dropped");
     }
 
     #[test]
-    fn the_median_of_each_field_is_of_its_own() {
-        let figures = |n: f64| Metrics {
+    fn each_metric_has_its_own_median() {
+        let metrics = |n: f64| Metrics {
             msg_per_s: n,
             mb_per_s: -n,
             p50_ms: n * n,
@@ -327,7 +327,7 @@ mod tests {
             p9999_ms: 0.0,
             max_ms: 100.0 - n,
         };
-        let all = [figures(3.0), figures(-1.0), figures(2.0)];
+        let all = [metrics(3.0), metrics(-1.0), metrics(2.0)];
         let middle = Metrics::of_each(&all, median);
         assert_eq!((middle.msg_per_s, middle.mb_per_s, middle.p50_ms, middle.max_ms), (2.0, -2.0, 4.0, 98.0));
         assert_eq!(median(&[1.0, 2.0, 4.0, 9.0]), 3.0);

@@ -54,7 +54,7 @@ pub enum Record {
 
 /// Appends the frame of `value`.
 pub fn frame(out: &mut Vec<u8>, value: &impl Serialize) {
-    let payload = serde_json::to_vec(value).expect("names, numbers and texts");
+    let payload = serde_json::to_vec(value).expect("serializable as JSON");
     let length = u32::try_from(payload.len()).expect("requests are bounded by frames of 16 MiB").to_be_bytes();
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&length);
@@ -103,12 +103,12 @@ impl Journal {
     /// Fails on an I/O error, or if the file is damaged before its last frame.
     pub fn open(dir: &Path) -> Result<(Journal, Found), DiskError> {
         let path = dir.join(NAME);
-        let bytes = read_if_there(&path)?.unwrap_or_default();
+        let bytes = read_if_exists(&path)?.unwrap_or_default();
         let (records, good) = scan(&path, &bytes)?;
         let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
         let mut file = open.map_err(io_error("open", &path))?;
         if good < bytes.len() {
-            file.set_len(good as u64).map_err(io_error("cut", &path))?;
+            file.set_len(good as u64).map_err(io_error("truncate", &path))?;
         }
         // A previous process may have written frames without syncing them. Make them durable before Raft relies on
         // them.
@@ -122,7 +122,7 @@ impl Journal {
     pub fn append(&mut self, record: &Record) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
         frame(&mut bytes, record);
-        self.unbroken()?;
+        self.check_usable()?;
         let wrote = self.file.write_all(&bytes).and_then(|()| self.file.sync_data());
         self.broken = wrote.is_err();
         wrote.map_err(io_error("append to", &self.path))
@@ -133,20 +133,20 @@ impl Journal {
     pub fn rewrite(&mut self, records: &[Record]) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
         records.iter().for_each(|record| frame(&mut bytes, record));
-        self.unbroken()?;
+        self.check_usable()?;
         self.broken = true;
         self.file = replace(&self.path, &bytes)?;
         self.broken = false;
         Ok(())
     }
 
-    fn unbroken(&self) -> Result<(), DiskError> {
+    fn check_usable(&self) -> Result<(), DiskError> {
         let refused = || io::Error::other("an earlier write failed");
         if self.broken { Err(io_error("append to", &self.path)(refused())) } else { Ok(()) }
     }
 }
 
-pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
+pub(super) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -157,7 +157,7 @@ pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
 /// Reads the complete records of the journal in `dir`, without modifying it. Blocking.
 pub(super) fn read(dir: &Path) -> Result<Vec<Record>, DiskError> {
     let path = dir.join(NAME);
-    Ok(scan(&path, &read_if_there(&path)?.unwrap_or_default())?.0)
+    Ok(scan(&path, &read_if_exists(&path)?.unwrap_or_default())?.0)
 }
 
 /// Decodes the records in `bytes`. Also returns the length of the valid prefix.
@@ -175,8 +175,8 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
                 at += HEAD_BYTES + payload.len();
             }
             Err(why) => {
-                let good_behind = (at + 1..bytes.len()).any(|later| payload(&bytes[later..]).is_ok());
-                if good_behind {
+                let valid_frame_follows = (at + 1..bytes.len()).any(|later| payload(&bytes[later..]).is_ok());
+                if valid_frame_follows {
                     return Err(DiskError::Damaged { path: path.to_owned(), at, why: why.to_owned() });
                 }
                 break;
@@ -199,7 +199,7 @@ pub fn sync_dir(dir: &Path) -> Result<(), DiskError> {
 
 /// Creates `dir` if needed, and locks it against other controllers until the returned file is dropped.
 pub fn lock(dir: &Path) -> Result<File, DiskError> {
-    fs::create_dir_all(dir).map_err(io_error("make", dir))?;
+    fs::create_dir_all(dir).map_err(io_error("create", dir))?;
     let path = dir.join("lock");
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(io_error("open", &path))?;
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_before_the_end_is_told_and_never_stepped_over() {
+    fn damage_before_the_last_frame_is_reported_and_never_skipped() {
         let dir = TempDir::new().unwrap();
         let whole = written(dir.path(), 3);
         let one = whole.len() / 3;
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_has_one_user() {
+    fn only_one_controller_can_lock_a_directory() {
         let dir = TempDir::new().unwrap();
         let held = lock(dir.path()).unwrap();
         assert!(matches!(lock(dir.path()), Err(DiskError::InUse { .. })));

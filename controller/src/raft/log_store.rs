@@ -19,7 +19,7 @@ struct Memory {
 }
 
 impl Memory {
-    fn take(&mut self, record: &Record) {
+    fn apply(&mut self, record: &Record) {
         match record {
             Record::Vote(vote) => self.vote = Some(*vote),
             Record::Append(entries) => {
@@ -39,7 +39,7 @@ impl Memory {
 
     fn of(records: &[Record]) -> Memory {
         let mut memory = Memory::default();
-        records.iter().for_each(|record| memory.take(record));
+        records.iter().for_each(|record| memory.apply(record));
         memory
     }
 
@@ -102,7 +102,7 @@ impl LogStore {
             journal.append(&record).map(|()| record)
         })
         .await?;
-        self.memory().take(&record);
+        self.memory().apply(&record);
         Ok(())
     }
 }
@@ -159,9 +159,9 @@ impl RaftLogStorage<Types> for LogStore {
                 Ok(())
             }
             Err(error) => {
-                let told = storage_error(ErrorSubject::Logs, ErrorVerb::Write, &error);
+                let failure = storage_error(ErrorSubject::Logs, ErrorVerb::Write, &error);
                 callback.log_io_completed(Err(std::io::Error::other(error)));
-                Err(told)
+                Err(failure)
             }
         }
     }
@@ -175,7 +175,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let (records, journal) = {
             let mut memory = self.memory();
-            memory.take(&Record::Purge(upto));
+            memory.apply(&Record::Purge(upto));
             (memory.records(), self.journal.clone())
         };
         let done = blocking(move || journal.lock().expect("a panic ends the process").rewrite(&records)).await;

@@ -65,17 +65,17 @@ impl Machine {
 
     /// Writes `saved` to the snapshot file, unless the file holds a newer snapshot.
     async fn save(&self, saved: Saved) -> Result<(), StorageError> {
-        let (path, place) = (self.path.clone(), self.saved.clone());
+        let (path, on_disk) = (self.path.clone(), self.saved.clone());
         let meta = saved.meta.clone();
         let done = blocking(move || {
-            let mut place = place.lock().expect("a panic ends the process");
-            if place.as_ref().is_some_and(|old| old.meta.last_log_id > saved.meta.last_log_id) {
+            let mut on_disk = on_disk.lock().expect("a panic ends the process");
+            if on_disk.as_ref().is_some_and(|old| old.meta.last_log_id > saved.meta.last_log_id) {
                 return Ok(());
             }
             let mut bytes = Vec::new();
             journal::frame(&mut bytes, &saved);
             journal::replace(&path, &bytes)?;
-            *place = Some(saved);
+            *on_disk = Some(saved);
             Ok(())
         });
         let subject = ErrorSubject::Snapshot(Some(meta.signature()));
@@ -87,13 +87,13 @@ impl Machine {
 pub(super) fn read_snapshot<T: DeserializeOwned>(dir: &Path) -> Result<Option<T>, DiskError> {
     let path = dir.join(NAME);
     let damaged = |why: String| DiskError::Damaged { path: path.clone(), at: 0, why };
-    let Some(bytes) = journal::read_if_there(&path)? else { return Ok(None) };
+    let Some(bytes) = journal::read_if_exists(&path)? else { return Ok(None) };
     let payload = journal::payload(&bytes).map_err(|why| damaged(why.to_owned()))?;
     serde_json::from_slice(payload).map(Some).map_err(|error| damaged(error.to_string()))
 }
 
 fn encoded(saved: &Saved) -> Snapshot<Types> {
-    let bytes = serde_json::to_vec(&saved.applied).expect("names, numbers and texts");
+    let bytes = serde_json::to_vec(&saved.applied).expect("serializable as JSON");
     Snapshot { meta: saved.meta.clone(), snapshot: Box::new(Cursor::new(bytes)) }
 }
 
@@ -184,12 +184,12 @@ mod tests {
 
     /// openraft's own tests of what it expects from a log and a state machine.
     #[test]
-    fn the_library_s_suite() {
+    fn openraft_storage_suite_passes() {
         Suite::test_all(Builder).expect("every test of the suite");
     }
 
     #[test]
-    fn a_damaged_snapshot_is_told() {
+    fn a_damaged_snapshot_is_reported() {
         let dir = TempDir::new().unwrap();
         let mut machine = Machine::open(dir.path()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

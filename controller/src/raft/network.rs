@@ -29,13 +29,13 @@ use uringmq_security::tls::Purpose;
 pub const APPEND: i32 = 61_001;
 pub const VOTE: i32 = 61_002;
 pub const SNAPSHOT: i32 = 61_003;
-/// A controller with an empty directory asks for a peer's files.
+/// The request code with which a controller whose directory is empty fetches a peer's Raft log and snapshot.
 pub const HISTORY: i32 = 61_004;
-/// The leader asks whether a controller can take part in a change of the members.
+/// The request code with which the leader asks whether a controller can take part in a membership change.
 pub(crate) const STATUS: i32 = 61_005;
 
 /// The pause between attempts to contact an unreachable peer.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a call may take, also after openraft has stopped waiting for it.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
@@ -123,15 +123,15 @@ impl Way {
     }
 
     /// Sends one request on a new connection, and decodes the JSON response.
-    pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, question: &Q) -> io::Result<A> {
+    pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, request: &Q) -> io::Result<A> {
         let mut client = self.connect().await?;
-        Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(question)?).await?)?)
+        Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(request)?).await?)?)
     }
 
     async fn ask<Q: Serialize, A: DeserializeOwned, E: std::error::Error + DeserializeOwned>(
         &mut self,
         code: i32,
-        question: &Q,
+        request: &Q,
     ) -> Result<A, Failed<E>> {
         // openraft backs off before a retry only if the error is `Unreachable`.
         let lost = |error: io::Error| match error.kind() {
@@ -140,7 +140,7 @@ impl Way {
         };
         let call = async {
             // Spawn a task, so that the connection returns to the pool even if openraft cancels the call.
-            let pooled = self.clone().call_pooled(code, serde_json::to_vec(question)?);
+            let pooled = self.clone().call_pooled(code, serde_json::to_vec(request)?);
             tokio::spawn(tokio::time::timeout(CALL_MAX, pooled)).await??
         };
         let answer = call.await.map_err(lost)?;
@@ -203,6 +203,6 @@ impl RaftNetwork<Types> for Way {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(AGAIN))
+        Backoff::new(std::iter::repeat(RETRY_INTERVAL))
     }
 }

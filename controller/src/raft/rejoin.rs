@@ -21,8 +21,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
-const ASK_MAX: Duration = Duration::from_secs(2);
-const AGAIN: Duration = Duration::from_millis(100);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const GRACE: Duration = Duration::from_secs(5);
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
@@ -96,8 +96,8 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
         known.truncate(1);
         let (mut heard, mut missing) = (BTreeSet::from([number]), BTreeMap::new());
         for (&peer, address) in addresses.iter().filter(|(peer, _)| **peer != number) {
-            let mut way = Way::new(peer, address.clone(), config.group.clone(), config.transport.clone());
-            let answer = tokio::time::timeout(ASK_MAX, way.call::<_, History>(HISTORY, &())).await;
+            let mut client = Way::new(peer, address.clone(), config.group.clone(), config.transport.clone());
+            let answer = tokio::time::timeout(QUERY_TIMEOUT, client.call::<_, History>(HISTORY, &())).await;
             match answer.unwrap_or_else(|_| Err(std::io::Error::other("no response"))) {
                 Ok(history) => {
                     heard.insert(peer);
@@ -137,7 +137,7 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
             warned = Instant::now();
             warn!("{} is empty, so this controller waits for its peers: {}", dir.display(), names(missing));
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -145,7 +145,7 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
 fn newest(all: Vec<History>, number: u64) -> History {
     let votes = all.iter().filter_map(|history| log_store::vote_and_last(&history.records).0);
     let vote = votes.max_by_key(|vote| (vote.leader_id, vote.committed));
-    let mut copy = all.into_iter().max_by_key(History::last).expect("at least its own");
+    let mut copy = all.into_iter().max_by_key(History::last).expect("includes this controller's history");
     copy.records.extend(vote.map(|vote| match vote.leader_id.node_id == number {
         // Start a new term: this controller must not resume a leadership whose sent entries it has forgotten.
         true => Record::Vote(Vote::new(vote.leader_id.term + 1, number)),

@@ -128,7 +128,7 @@ fn elections_that_change_the_master() {
     assert_eq!(code(&mut state, elect(None, false, &[2, 3])), SUCCESS);
     assert_eq!(view(&state), (Some(2), 2, vec![2], 3));
     let mut state = led();
-    assert_eq!(code(&mut state, elect(Some(2), true, &[1, 2])), SUCCESS, "an operator's wish over a living master");
+    assert_eq!(code(&mut state, elect(Some(2), true, &[1, 2])), SUCCESS, "designated over a live master");
     assert_eq!(view(&state), (Some(2), 2, vec![2], 3));
     let mut state = led();
     let unclean = Ask::Elect { group: GROUP.into(), by: None, designate: false, unclean: true, alive: living(&[3]) };
@@ -137,14 +137,14 @@ fn elections_that_change_the_master() {
 }
 
 #[test]
-fn a_group_that_is_older_than_the_controller_goes_on_behind_its_logs_epochs() {
+fn a_groups_first_epoch_exceeds_those_in_its_brokers_logs() {
     let elect = |epochs: &[(i64, i32)]| {
         let alive = epochs.iter().map(|(id, epoch)| Alive { id: *id, epoch: *epoch, max_offset: 10, priority: 0 });
         Ask::Elect { group: GROUP.into(), by: Some(1), designate: false, unclean: false, alive: alive.collect() }
     };
     let mut state = three();
     assert_eq!(code(&mut state, elect(&[(1, 7), (2, 9), (8, 50), (3, i32::MAX)])), SUCCESS);
-    assert_eq!(view(&state), (Some(1), 10, vec![1], 1), "8 is a stranger, and 3's epoch leaves no room");
+    assert_eq!(view(&state), (Some(1), 10, vec![1], 1), "8 is unknown, and 3's epoch would overflow");
     let mut state = led();
     let later = Ask::Elect {
         group: GROUP.into(),
@@ -210,11 +210,11 @@ fn an_old_master_is_fenced() {
     assert_eq!(code(&mut state, elect(Some(1), true, &[1, 2])), CONTROLLER_ELECT_MASTER_FAILED, "not in the set now");
     assert_eq!(code(&mut state, alter(2, 2, &[1, 2], 3, &[1, 2])), SUCCESS);
     assert_eq!(code(&mut state, elect(Some(1), true, &[1, 2])), SUCCESS);
-    assert_eq!(code(&mut state, alter(1, 1, &[1, 2], 5, &[1, 2])), CONTROLLER_FENCED_MASTER_EPOCH, "of its first time");
+    assert_eq!(code(&mut state, alter(1, 1, &[1, 2], 5, &[1, 2])), CONTROLLER_FENCED_MASTER_EPOCH, "its old epoch");
 }
 
 #[test]
-fn cleaning_spares_the_living_and_a_led_group() {
+fn cleaning_refuses_live_brokers_and_a_group_with_a_master() {
     assert_eq!(code(&mut State::default(), clean(&[], false, &[])), CONTROLLER_INVALID_CLEAN_BROKER_METADATA);
     assert_eq!(code(&mut led(), clean(&[], false, &[])), CONTROLLER_INVALID_CLEAN_BROKER_METADATA, "it has a master");
     assert_eq!(code(&mut led(), clean(&[3], false, &[3])), CONTROLLER_INVALID_CLEAN_BROKER_METADATA, "alive");
@@ -228,7 +228,7 @@ fn cleaning_spares_the_living_and_a_led_group() {
 }
 
 #[test]
-fn cleaning_the_living_takes_what_is_named() {
+fn forced_cleaning_removes_the_named_live_brokers() {
     let mut state = led();
     assert_eq!(code(&mut state, clean(&[1], true, &[1, 2, 3])), SUCCESS);
     assert_eq!(view(&state), (None, 2, vec![2], 3));
@@ -253,7 +253,7 @@ fn groups_do_not_touch_each_other() {
 /// Applies every request in every state that two brokers can reach, up to a bound on the epochs. The assertions of
 /// [`Group::check`] must hold, epochs must only grow, and no epoch may have two masters.
 #[test]
-fn what_two_brokers_can_do_to_a_group() {
+fn invariants_hold_in_every_state_that_two_brokers_can_reach() {
     let subsets: [&[i64]; 4] = [&[], &[1], &[2], &[1, 2]];
     let asks = |group: &Group| {
         let mut all = vec![id(1, "a:1;1"), id(2, "b:1;1"), register(1, "a:2")];

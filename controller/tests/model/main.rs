@@ -65,7 +65,7 @@ impl Search {
         if master.pending.is_some() {
             actions.push(Action::TimeOut(id));
         }
-        match master.told {
+        match master.polled {
             Some(_) => actions.push(Action::Take(id)),
             None if self.is_behind(world, id) => actions.push(Action::Ask(id)),
             // A poll that returns nothing new matters only if a stale view can overwrite a newer one.
@@ -159,7 +159,7 @@ impl Model for Search {
         let mut all = vec![
             Property::always(KEPT, |_, world: &World| {
                 let leads = |id: &i64| world.is_current_master(*id);
-                !world.differs && world.ids().filter(leads).all(|id| world.broker(id).log.starts_with(&world.acked))
+                !world.conflict && world.ids().filter(leads).all(|id| world.broker(id).log.starts_with(&world.acked))
             }),
             Property::always(ONE_MASTER, |_, world: &World| {
                 let mut epochs: Vec<i32> =
@@ -224,7 +224,7 @@ fn lease_properties() -> [Property<Search>; 4] {
 
 const KEPT: &str = "nothing acknowledged is lost";
 const ONE_MASTER: &str = "an epoch has one master";
-const SAME_LOGS: &str = "who follows a master has its log";
+const SAME_LOGS: &str = "a slave's log is a prefix of its master's";
 const MEMBERS_COMPLETE: &str = "a replica joins the set with what is kept outside the log";
 const LEASE_ENDS: &str = "a lease ends within one period after a successor starts to serve";
 const STEPS_DOWN: &str = "a master that knows of a newer epoch has no lease";
@@ -287,9 +287,9 @@ fn three_brokers_of_which_one_may_join_lose_nothing() {
 }
 
 #[test]
-fn three_brokers_in_step_lose_nothing() {
-    let [_, in_step] = THREE;
-    holds(in_step);
+fn three_brokers_in_sync_lose_nothing() {
+    let [_, in_sync] = THREE;
+    holds(in_sync);
 }
 
 /// Each rule is necessary: without it, the search finds a trace that loses an acknowledged record.
@@ -301,7 +301,7 @@ fn without_any_one_rule_something_acknowledged_is_lost() {
         (Rule::CertainOutcome, &two),
         (Rule::EpochsOfTheSet, &three),
         (Rule::NewEpoch, &two),
-        (Rule::NotAnew, &two),
+        (Rule::FixedEpochStart, &two),
         (Rule::NewestView, &two),
         (Rule::AbsentCount, &two),
         (Rule::CleanElection, &two),

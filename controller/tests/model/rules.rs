@@ -13,7 +13,7 @@ pub enum Rule {
     /// A restarted broker must not resume as master in its old epoch. When broken, it continues that epoch.
     NewEpoch,
     /// The same rule as `NewEpoch`. When broken, the broker resumes and moves the epoch's start to the end of its log.
-    NotAnew,
+    FixedEpochStart,
     /// A master ignores controller state that is older than the state it has.
     NewestView,
     /// Acknowledgements wait for every member, connected or not. When broken, they wait only for connected members.
@@ -86,13 +86,13 @@ impl Rules {
     }
 
     pub fn may_lead(&self, own: Option<i32>, given: i32) -> bool {
-        let broken = !self.has(Rule::NewEpoch) || !self.has(Rule::NotAnew);
+        let broken = !self.has(Rule::NewEpoch) || !self.has(Rule::FixedEpochStart);
         broken || in_sync::may_lead(own, given)
     }
 
-    /// Whether a broker that already led `epoch` starts it again at the end of its log. True only if `NotAnew` is
-    /// broken.
-    pub fn begins_anew(&self, epochs: &Epochs, epoch: i32) -> bool {
-        !self.has(Rule::NotAnew) && epochs.last().is_some_and(|last| last.epoch == epoch)
+    /// Whether a broker that already led `epoch` starts it again at the end of its log. True only if
+    /// `FixedEpochStart` is broken.
+    pub fn restarts_epoch(&self, epochs: &Epochs, epoch: i32) -> bool {
+        !self.has(Rule::FixedEpochStart) && epochs.last().is_some_and(|last| last.epoch == epoch)
     }
 }

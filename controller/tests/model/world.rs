@@ -52,11 +52,13 @@ pub struct Master {
     /// The SyncStateSet change whose response the master awaits.
     pub pending: Option<Change>,
     /// Controller state that the agent thread has received, but the master has not applied yet.
-    pub told: Option<(Stamp, BTreeSet<i64>)>,
+    pub polled: Option<(Stamp, BTreeSet<i64>)>,
     /// The confirmed log offset of each connected replica.
     pub confirmed: BTreeMap<i64, u64>,
-    pub mark: u64,
-    pub shown: u64,
+    /// The log offset up to which the other replicas that count have confirmed the log, or `ALONE` if there are none.
+    pub watermark: u64,
+    /// The highest log offset that has been both below the watermark and synced.
+    pub visible: u64,
     /// The log's end when the broker became master. It acknowledges only writes from there on.
     pub began: u64,
     pub lease: Lease,
@@ -72,7 +74,7 @@ pub struct World {
     /// The acknowledged records, indexed by log offset.
     pub acked: Vec<Record>,
     /// Two different records were acknowledged at the same offset.
-    pub differs: bool,
+    pub conflict: bool,
     /// A disk has lost synced records.
     pub damaged: bool,
     pub written: u8,
@@ -149,7 +151,7 @@ impl World {
             controller: Arc::new(state),
             requests: BTreeSet::new(),
             acked: vec![0],
-            differs: false,
+            conflict: false,
             damaged: false,
             written: 0,
             crashes: 0,
@@ -215,7 +217,7 @@ impl World {
     }
 
     /// Whether the restarted broker `id` is still listed as master of the epoch that it led before.
-    pub fn lies_low(&self, id: i64, rules: &Rules) -> bool {
+    pub fn awaits_new_epoch(&self, id: i64, rules: &Rules) -> bool {
         let Role::Starting { own } = self.broker(id).role else { return false };
         self.leads(id) && !rules.may_lead(own, self.group().master_epoch)
     }
@@ -224,7 +226,7 @@ impl World {
     pub fn has_other_role(&self, id: i64, rules: &Rules) -> bool {
         let group = self.group();
         match &self.broker(id).role {
-            Role::Starting { .. } => group.master.is_some() && !self.lies_low(id, rules),
+            Role::Starting { .. } => group.master.is_some() && !self.awaits_new_epoch(id, rules),
             Role::Slave { .. } => self.leads(id),
             Role::Master(master) => !self.leads(id) || group.master_epoch != master.epoch,
         }
@@ -284,11 +286,11 @@ impl World {
             Action::TimeOut(id) => self.time_out(*id, rules),
             Action::Ask(id) => {
                 let view = self.view();
-                self.master_mut(*id).expect("leads").told = Some(view);
+                self.master_mut(*id).expect("leads").polled = Some(view);
             }
             Action::Take(id) => {
                 let master = self.master_mut(*id).expect("leads");
-                let (stamp, set) = master.told.take().expect("told");
+                let (stamp, set) = master.polled.take().expect("polled");
                 master.renew(stamp, set, rules);
             }
             Action::RequestLease(id) => self.master_mut(*id).expect("leads").lease.request(),
@@ -299,11 +301,11 @@ impl World {
         for id in self.ids() {
             self.settle(id, rules);
         }
-        self.forget(rules);
+        self.normalize(rules);
     }
 
     /// Drops state that cannot affect the future, so that the checker merges equivalent states.
-    fn forget(&mut self, rules: &Rules) {
+    fn normalize(&mut self, rules: &Rules) {
         let now = self.stamp();
         // The controller's epochs never decrease, so a change based on older epochs will always be refused.
         self.requests.retain(|(_, change)| change.of >= now);
@@ -316,8 +318,8 @@ impl World {
             if in_sync::is_settled(master.unanswered, master.stamp) {
                 master.unanswered = None;
             }
-            if rules.has(Rule::NewestView) && master.told.as_ref().is_some_and(|(stamp, _)| *stamp <= master.stamp) {
-                master.told = None;
+            if rules.has(Rule::NewestView) && master.polled.as_ref().is_some_and(|(stamp, _)| *stamp <= master.stamp) {
+                master.polled = None;
             }
         }
     }
@@ -441,9 +443,9 @@ impl World {
             broker.role = Role::Slave { seen: epoch };
             return;
         }
-        if rules.begins_anew(&broker.epochs, epoch) {
+        if rules.restarts_epoch(&broker.epochs, epoch) {
             let older = broker.epochs.entries().iter().filter(|entry| entry.epoch < epoch).copied();
-            broker.epochs = Epochs::new(older.collect::<Vec<_>>()).expect("as they were");
+            broker.epochs = Epochs::new(older.collect::<Vec<_>>()).expect("a prefix of valid epochs");
         }
         broker.epochs.lead(epoch, end);
         broker.standing.unverified = false;
@@ -461,10 +463,10 @@ impl World {
             joining: Joining::default(),
             unanswered: None,
             pending: None,
-            told: None,
+            polled: None,
             confirmed: BTreeMap::new(),
-            mark: end,
-            shown: end,
+            watermark: end,
+            visible: end,
             began: end,
             lease: Lease::granted(),
         }));
@@ -476,7 +478,7 @@ impl World {
         let mut set = master.set.clone();
         set.extend(joins);
         set.retain(|one| Some(*one) != leaves);
-        let of = match (rules.has(Rule::EpochsOfTheSet), &master.told) {
+        let of = match (rules.has(Rule::EpochsOfTheSet), &master.polled) {
             (false, Some((newest, _))) => *newest,
             _ => Stamp { epoch: master.epoch, ..master.stamp },
         };
@@ -514,7 +516,7 @@ impl World {
     fn time_out(&mut self, id: i64, rules: &Rules) {
         let (stamp, set) = self.view();
         let master = self.master_mut(id).expect("leads");
-        let change = master.pending.take().expect("it waits");
+        let change = master.pending.take().expect("a change is pending");
         master.unanswered = master.unanswered.max(Some(change.of));
         master.renew(stamp, set, rules);
         if !rules.has(Rule::CertainOutcome) {
@@ -534,17 +536,17 @@ impl World {
             true => in_sync::lowest(confirmed.filter(Option::is_some)),
             false => None,
         };
-        master.mark = in_sync::next_mark(master.mark, lowest, master.shown);
-        let end = master.mark.min(synced);
-        master.shown = master.shown.max(end);
+        master.watermark = in_sync::next_mark(master.watermark, lowest, master.visible);
+        let end = master.watermark.min(synced);
+        master.visible = master.visible.max(end);
         // Once the watermark passes the offset where this master began, all members have the earlier records, so those
         // count as acknowledged too.
-        let end = if master.mark > master.began { end } else { 0 };
+        let end = if master.watermark > master.began { end } else { 0 };
         let promised = &self.brokers[id as usize - 1].log[..end as usize];
         for (at, record) in promised.iter().copied().enumerate() {
             match self.acked.get(at) {
                 None => self.acked.push(record),
-                Some(before) => self.differs |= *before != record,
+                Some(before) => self.conflict |= *before != record,
             }
         }
     }
@@ -561,6 +563,6 @@ impl Master {
 
     /// Whether this master acknowledges without waiting for any other replica.
     pub fn is_alone(&self) -> bool {
-        self.mark == ALONE
+        self.watermark == ALONE
     }
 }

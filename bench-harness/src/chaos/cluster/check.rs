@@ -72,14 +72,14 @@ pub(super) struct Verdict {
     /// The furthest that a consumer resumed behind its last commit, in messages.
     pub(super) back_max: i64,
     pub(super) violations: u64,
-    pub(super) told: Vec<String>,
+    pub(super) reports: Vec<String>,
 }
 
 impl Verdict {
     fn violation(&mut self, text: String) {
         self.violations += 1;
-        if self.told.len() < DESCRIPTIONS_MAX {
-            self.told.push(text);
+        if self.reports.len() < DESCRIPTIONS_MAX {
+            self.reports.push(text);
         }
     }
 }
@@ -89,8 +89,8 @@ pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules
     let mut verdict = Verdict::default();
     let last = &replicas[master];
     same_replicas(replicas, master, &mut verdict);
-    let places = places(last, &mut verdict);
-    sends(events, last, &places, rules, &mut verdict);
+    let positions = positions(last, &mut verdict);
+    sends(events, last, &positions, rules, &mut verdict);
     epochs(events, last, &mut verdict);
     consumed(events, last, rules, &mut verdict);
     check_offset_regressions(events, rules, &mut verdict);
@@ -122,11 +122,11 @@ fn same_replicas(replicas: &[Replica], master: usize, verdict: &mut Verdict) {
 }
 
 /// Maps each message id to its queue and queue offset, and reports duplicates as violations.
-fn places(last: &Replica, verdict: &mut Verdict) -> HashMap<u64, (u32, i64)> {
-    let mut places = HashMap::new();
+fn positions(last: &Replica, verdict: &mut Verdict) -> HashMap<u64, (u32, i64)> {
+    let mut positions = HashMap::new();
     for (queue, of_queue) in last.queues.iter().enumerate() {
         for (offset, id) in (of_queue.start..).zip(&of_queue.ids) {
-            if let Some((other, before)) = places.insert(*id, (queue as u32, offset)) {
+            if let Some((other, before)) = positions.insert(*id, (queue as u32, offset)) {
                 verdict.duplicated += 1;
                 verdict.violation(format!(
                     "message {id} is at offset {before} of queue {other} and at offset {offset} of queue {queue}"
@@ -134,20 +134,20 @@ fn places(last: &Replica, verdict: &mut Verdict) -> HashMap<u64, (u32, i64)> {
             }
         }
     }
-    places
+    positions
 }
 
-fn sends(events: &[Event], last: &Replica, places: &HashMap<u64, (u32, i64)>, rules: &Rules, verdict: &mut Verdict) {
+fn sends(events: &[Event], last: &Replica, positions: &HashMap<u64, (u32, i64)>, rules: &Rules, verdict: &mut Verdict) {
     for event in events {
         let Event::Send { id, done_ms, queue, broker, epoch, outcome, .. } = event else { continue };
         match outcome {
             Outcome::Failed { .. } => {
                 verdict.failed += 1;
-                verdict.failed_stored += u64::from(places.contains_key(id));
+                verdict.failed_stored += u64::from(positions.contains_key(id));
             }
             Outcome::Unknown { .. } => {
                 verdict.unknown += 1;
-                verdict.unknown_stored += u64::from(places.contains_key(id));
+                verdict.unknown_stored += u64::from(positions.contains_key(id));
             }
             Outcome::Acknowledged { offset, .. } => {
                 verdict.acknowledged += 1;
@@ -157,7 +157,7 @@ fn sends(events: &[Event], last: &Replica, places: &HashMap<u64, (u32, i64)>, ru
                 let by = format!(
                     "message {id}, acknowledged by broker {broker} in epoch {epoch} at offset {offset} of queue {queue}"
                 );
-                if let Some((queue, offset)) = places.get(id) {
+                if let Some((queue, offset)) = positions.get(id) {
                     verdict.misplaced += 1;
                     verdict.violation(format!("{by}, is stored at offset {offset} of queue {queue}"));
                     continue;
@@ -183,8 +183,8 @@ fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
                 // Skip lost messages: a later epoch may have reused their log offset.
                 if last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id) {
                     let phy = *phy as i64;
-                    let of_place = last.epochs.iter().find(|(_, start, end)| (*start..*end).contains(&phy));
-                    if let Some((epoch, ..)) = of_place {
+                    let containing = last.epochs.iter().find(|(_, start, end)| (*start..*end).contains(&phy));
+                    if let Some((epoch, ..)) = containing {
                         masters.entry(*epoch).or_default().insert(*broker);
                     }
                 }

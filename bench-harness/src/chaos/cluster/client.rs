@@ -22,7 +22,7 @@ use uringmq_runtime::{Timer, spawn_local};
 
 pub(super) const TOPIC: &str = "ClusterChaos";
 /// Request timeout, equal to the Java client's default `sendMsgTimeout`.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 const ROUTES_EVERY: Duration = Duration::from_millis(200);
 /// Retry delay after a failed request, or while no master is known.
@@ -52,14 +52,14 @@ impl Plan {
 
 /// Flags with which the main thread starts and stops the clients.
 #[derive(Default)]
-pub(super) struct Orders {
+pub(super) struct Controls {
     pub(super) produce: AtomicBool,
     pub(super) consume: AtomicBool,
     /// Makes all client tasks exit.
     pub(super) end: AtomicBool,
 }
 
-impl Orders {
+impl Controls {
     fn ended(&self) -> bool {
         self.end.load(Ordering::Relaxed)
     }
@@ -68,16 +68,16 @@ impl Orders {
 struct Clients {
     plan: Plan,
     history: Arc<History>,
-    orders: Arc<Orders>,
+    controls: Arc<Controls>,
     next: Cell<u64>,
     /// The master's address according to each NameServer.
     routes: RefCell<Vec<Option<SocketAddr>>>,
 }
 
-/// Runs all clients until `orders.end` is set.
-pub(super) async fn run(plan: Plan, history: Arc<History>, orders: Arc<Orders>) -> Result<(), BenchError> {
+/// Runs all clients until `controls.end` is set.
+pub(super) async fn run(plan: Plan, history: Arc<History>, controls: Arc<Controls>) -> Result<(), BenchError> {
     let routes = RefCell::new(vec![None; plan.namesrvs.len()]);
-    let clients = Rc::new(Clients { plan, history, orders, next: Cell::new(1), routes });
+    let clients = Rc::new(Clients { plan, history, controls, next: Cell::new(1), routes });
     let mut tasks = Vec::new();
     for index in 0..clients.plan.controllers.len() {
         let clients = clients.clone();
@@ -113,17 +113,17 @@ impl Clients {
     async fn watch(&self, index: usize) {
         let body = format!("[\"{GROUP_NAME}\"]");
         let mut caller = None;
-        while !self.orders.ended() {
+        while !self.controls.ended() {
             Timer::new(WATCH_EVERY).await;
             let one = match caller.take() {
                 Some(one) => one,
-                None => match Caller::impatient(self.plan.controllers[index], ANSWER_MAX).await {
+                None => match Caller::dial_within(self.plan.controllers[index], REQUEST_TIMEOUT).await {
                     Ok(one) => one,
                     Err(_) => continue,
                 },
             };
             match one.ask(request::CONTROLLER_GET_SYNC_STATE_DATA, &[], body.as_bytes()).await {
-                Ok(answer) if answer.code == response::SUCCESS => self.told(&answer.body),
+                Ok(answer) if answer.code == response::SUCCESS => self.record_group(&answer.body),
                 Ok(_) => {}
                 Err(_) => {
                     one.close().await;
@@ -134,7 +134,7 @@ impl Clients {
         }
     }
 
-    fn told(&self, body: &[u8]) {
+    fn record_group(&self, body: &[u8]) {
         let Ok(mut all) = uringmq_proto::body::parse::<BrokerReplicasInfo>(body) else { return };
         let Some(info) = all.replicas_info_table.remove(GROUP_NAME) else { return };
         let address = info.master_address.and_then(|address| address.parse().ok());
@@ -145,11 +145,11 @@ impl Clients {
     async fn ask_routes(&self, index: usize) {
         let header = GetRouteInfo { topic: TOPIC, accept_standard_json_only: true, zone_mode: None, zone_name: None };
         let mut caller = None;
-        while !self.orders.ended() {
+        while !self.controls.ended() {
             Timer::new(ROUTES_EVERY).await;
             let one = match caller.take() {
                 Some(one) => one,
-                None => match Caller::impatient(self.plan.namesrvs[index], ANSWER_MAX).await {
+                None => match Caller::dial_within(self.plan.namesrvs[index], REQUEST_TIMEOUT).await {
                     Ok(one) => one,
                     Err(_) => {
                         self.routes.borrow_mut()[index] = None;
@@ -178,9 +178,10 @@ impl Clients {
             *known.get(turn.get() % known.len().max(1))?
         };
         let broker = self.plan.index(address)?;
-        let connected = async { Caller::impatient(address, ANSWER_MAX).await.ok() };
-        let caller = or(connected, self.gone(address)).await?;
-        let answer = or(async { caller.ask(request::GET_BROKER_EPOCH_CACHE, &[], b"").await.ok() }, self.gone(address));
+        let connected = async { Caller::dial_within(address, REQUEST_TIMEOUT).await.ok() };
+        let caller = or(connected, self.deposed(address)).await?;
+        let answer =
+            or(async { caller.ask(request::GET_BROKER_EPOCH_CACHE, &[], b"").await.ok() }, self.deposed(address));
         let epochs = answer.await.and_then(|answer| uringmq_proto::body::parse::<EpochCache>(&answer.body).ok());
         match epochs.and_then(|cache| {
             cache.epoch_list.last().map(|entry| if cache.broker_id == 0 { entry.epoch } else { NO_EPOCH })
@@ -194,16 +195,16 @@ impl Clients {
     }
 
     /// Resolves to `None` once no NameServer names `address` as master and at least one names another broker.
-    async fn gone<T>(&self, address: SocketAddr) -> Option<T> {
+    async fn deposed<T>(&self, address: SocketAddr) -> Option<T> {
         loop {
             Timer::new(WATCH_EVERY).await;
-            if self.is_gone(address) {
+            if self.is_deposed(address) {
                 return None;
             }
         }
     }
 
-    fn is_gone(&self, address: SocketAddr) -> bool {
+    fn is_deposed(&self, address: SocketAddr) -> bool {
         let routes = self.routes.borrow();
         routes.iter().flatten().next().is_some() && !routes.contains(&Some(address))
     }
@@ -211,8 +212,8 @@ impl Clients {
     async fn produce(&self, number: u32) {
         let turn = Cell::new(number as usize);
         let (mut link, mut body) = (None, Vec::new());
-        while !self.orders.ended() {
-            if !self.orders.produce.load(Ordering::Relaxed) {
+        while !self.controls.ended() {
+            if !self.controls.produce.load(Ordering::Relaxed) {
                 Timer::new(WATCH_EVERY).await;
                 continue;
             }
@@ -232,7 +233,7 @@ impl Clients {
             let good = matches!(outcome, Outcome::Acknowledged { .. });
             let epoch = if broker == one.broker { one.epoch } else { NO_EPOCH };
             self.history.add(Event::Send { id, begun_ms, done_ms, queue, broker, epoch, outcome });
-            if good && !self.is_gone(one.caller.peer()) {
+            if good && !self.is_deposed(one.caller.peer()) {
                 link = Some(one);
                 Timer::new(self.plan.pause).await;
             } else {
@@ -252,7 +253,7 @@ impl Clients {
         let properties = format!("UNIQ_KEY\u{1}{id:032X}\u{2}WAIT\u{1}true\u{2}");
         let message = Outgoing { topic: TOPIC, half: false, queue, properties: &properties, body, batch: false };
         let answered = async { link.caller.send(&message).await.ok() };
-        let Some(answer) = or(answered, self.gone(link.caller.peer())).await else {
+        let Some(answer) = or(answered, self.deposed(link.caller.peer())).await else {
             return (Outcome::Unknown { code: None }, link.broker);
         };
         let place = answer.get("msgId").and_then(parse_offset_id);
@@ -272,8 +273,8 @@ impl Clients {
     /// Pulls from a queue and commits offsets. Each new connection resumes from the offset stored on the broker.
     async fn consume(&self, queue: u32) {
         let turn = Cell::new(queue as usize);
-        while !self.orders.ended() {
-            if !self.orders.consume.load(Ordering::Relaxed) {
+        while !self.controls.ended() {
+            if !self.controls.consume.load(Ordering::Relaxed) {
                 Timer::new(WATCH_EVERY).await;
                 continue;
             }
@@ -290,13 +291,13 @@ impl Clients {
     async fn consume_from(&self, link: &Link, queue: u32) -> Option<()> {
         let (caller, broker, epoch) = (&link.caller, link.broker, link.epoch);
         let peer = caller.peer();
-        let known = or(async { caller.consumer_offset(TOPIC, queue).await.ok() }, self.gone(peer)).await?;
+        let known = or(async { caller.consumer_offset(TOPIC, queue).await.ok() }, self.deposed(peer)).await?;
         self.history.add(Event::Resume { at_ms: now_ms(), queue, broker, offset: known.unwrap_or(-1) });
         let mut next = known.unwrap_or(0);
         let (mut committed, mut committed_ms) = (next, now_ms());
-        while !self.orders.ended() && self.orders.consume.load(Ordering::Relaxed) && !self.is_gone(peer) {
+        while !self.controls.ended() && self.controls.consume.load(Ordering::Relaxed) && !self.is_deposed(peer) {
             let ask = PullRequest { queue, offset: next, max_msgs: 32, hold: false };
-            let pulled = or(async { caller.pull(TOPIC, &ask).await.ok() }, self.gone(peer)).await?;
+            let pulled = or(async { caller.pull(TOPIC, &ask).await.ok() }, self.deposed(peer)).await?;
             let found: Vec<(i64, u64)> = pulled
                 .records(true)
                 .map_while(Result::ok)
@@ -308,7 +309,7 @@ impl Clients {
             }
             next = pulled.next;
             if next != committed && now_ms() - committed_ms >= COMMIT_EVERY_MS {
-                or(async { caller.commit_offset(TOPIC, queue, next).await.ok() }, self.gone(peer)).await?;
+                or(async { caller.commit_offset(TOPIC, queue, next).await.ok() }, self.deposed(peer)).await?;
                 (committed, committed_ms) = (next, now_ms());
                 self.history.add(Event::Commit { at_ms: committed_ms, queue, broker, offset: committed });
             }

@@ -10,7 +10,7 @@ use uringmq_proto::codes::request;
 /// Longest wait for a node to read its clock.
 const READ_MAX: Duration = Duration::from_secs(20);
 /// The name of a nonexistent broker, for probe requests.
-const NOBODY: &str = "clock-probe";
+const PROBE_NAME: &str = "clock-probe";
 
 /// Offsets every node's clock from the machine's. `first`, and each node whose index has the same parity, shifts by
 /// `seconds`; the others shift by `-seconds`.
@@ -25,7 +25,7 @@ pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), Ben
         clock.set(shift).map_err(failed())?;
         // Skip a node that has exited; the run reports that as a violation.
         while nodes.is_running(*id) {
-            let asked = make_read(id.role, nodes.at(*id));
+            let asked = probe_clock(id.role, nodes.at(*id));
             std::thread::sleep(super::wait::POLL_INTERVAL);
             let read_s = clock.read_last().map_err(failed())?;
             if (set_s..=now_ms() / 1000).contains(&(read_s - shift)) {
@@ -43,15 +43,16 @@ pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), Ben
 
 /// Makes a node read the wall clock. Controllers and NameServers read it only for logging, so they get a harmless
 /// request that is logged.
-fn make_read(role: Role, at: SocketAddr) -> Result<(), BenchError> {
+fn probe_clock(role: Role, at: SocketAddr) -> Result<(), BenchError> {
     let code = match role {
         Role::Broker => request::GET_BROKER_RUNTIME_INFO,
         Role::Controller => request::BROKER_HEARTBEAT,
         Role::Namesrv => request::WIPE_WRITE_PERM_OF_BROKER,
     };
     on_executor(None, move || async move {
-        let ext = [("clusterName", NOBODY), ("brokerName", NOBODY), ("brokerAddr", NOBODY), ("brokerId", "1")];
-        let caller = Caller::impatient(at, Duration::from_secs(2)).await?;
+        let ext =
+            [("clusterName", PROBE_NAME), ("brokerName", PROBE_NAME), ("brokerAddr", PROBE_NAME), ("brokerId", "1")];
+        let caller = Caller::dial_within(at, Duration::from_secs(2)).await?;
         let asked = caller.ask(code, &ext.map(|(name, value)| (name, value.into())), &[]).await;
         caller.close().await;
         asked.map(drop)

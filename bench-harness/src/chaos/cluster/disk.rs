@@ -48,7 +48,7 @@ impl Disk {
         Ok(disk)
     }
 
-    pub(super) fn can_be_slow(&self) -> bool {
+    pub(super) fn can_throttle(&self) -> bool {
         self.group.is_some()
     }
 

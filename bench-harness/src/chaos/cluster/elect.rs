@@ -48,7 +48,7 @@ pub(super) fn await_removal(nodes: &Nodes, slave: NodeId) -> Result<(), BenchErr
 pub(super) fn joiner(nodes: &mut Nodes, slave: NodeId, is_empty: bool) -> Result<(), BenchError> {
     nodes.kill(slave);
     await_removal(nodes, slave)?;
-    wait::rest(Duration::from_secs(1))?;
+    wait::sleep(Duration::from_secs(1))?;
     if is_empty { replace::broker(nodes, slave) } else { nodes.start(slave) }?;
     member(nodes, slave)
 }

@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     ReplaceController,
     /// A broker is killed and loses its store; an empty one takes its place under a new id
     ReplaceBroker,
-    /// electMaster names a slave
+    /// An operator elects a slave, as with electMaster
     Elect,
     /// A slave that is behind or empty is elected the moment it is in sync
     ElectJoiner,
@@ -47,7 +47,7 @@ pub(crate) enum Kind {
     KillAll,
     /// One broker or all are killed; one returns first, without the end of its log
     ShortLog,
-    /// The same, but it returns without its log, or with nothing but its id
+    /// Like short-log, but the broker returns without its log, or with nothing but its id
     EmptyLog,
     /// The master's client ports are blocked while its HA port works; then it is killed
     BlockPort,
@@ -155,10 +155,10 @@ impl SeededRng {
 impl Fault {
     /// Chooses a fault of the given kind; `master` is the current master's index. With `masters_only`, the fault
     /// targets the master and forces a failover, where its kind allows that.
-    pub(super) fn choose(dice: &mut SeededRng, kind: Kind, master: usize, masters_only: bool) -> Fault {
+    pub(super) fn choose(rng: &mut SeededRng, kind: Kind, master: usize, masters_only: bool) -> Fault {
         let slave =
-            |dice: &mut SeededRng| NodeId::broker((master + 1 + dice.below(BROKERS as u64 - 1) as usize) % BROKERS);
-        let target = match dice.below(10) {
+            |rng: &mut SeededRng| NodeId::broker((master + 1 + rng.below(BROKERS as u64 - 1) as usize) % BROKERS);
+        let target = match rng.below(10) {
             _ if kind == Kind::ReplaceController => NodeId::controller(0),
             any if matches!(kind, Kind::RollingRestart | Kind::ShortLog | Kind::EmptyLog) => {
                 NodeId::broker((master + any as usize) % BROKERS)
@@ -167,15 +167,16 @@ impl Fault {
                 NodeId::broker(master)
             }
             0..=6 => NodeId::broker(master),
-            7 | 8 => slave(dice),
+            7 | 8 => slave(rng),
             _ if kind.needs_disk() || kind == Kind::ReplaceBroker => NodeId::broker(master),
             _ => {
-                let others: Vec<NodeId> = NodeId::founders().into_iter().filter(|id| id.role != Role::Broker).collect();
-                dice.pick(&others)
+                let others: Vec<NodeId> =
+                    NodeId::initial_nodes().into_iter().filter(|id| id.role != Role::Broker).collect();
+                rng.pick(&others)
             }
         };
-        let long = masters_only || dice.below(2) == 0;
-        let (what, costs) = match kind {
+        let long = masters_only || rng.below(2) == 0;
+        let (what, fails_over) = match kind {
             Kind::Kill => (FaultAction::Kill, true),
             Kind::Pause => (FaultAction::Pause, long),
             Kind::Partition => {
@@ -183,51 +184,51 @@ impl Fault {
                     true => &[From::Everybody, From::Nodes, From::Controllers],
                     false => &[From::Everybody, From::Nodes, From::Controllers, From::Brokers],
                 };
-                let from = dice.pick(shapes);
+                let from = rng.pick(shapes);
                 (FaultAction::Cut { from, out: true, into: true }, from != From::Brokers)
             }
             Kind::OneWay => {
-                let out = dice.below(2) == 0;
-                (FaultAction::Cut { from: dice.pick(&[From::Everybody, From::Nodes]), out, into: !out }, true)
+                let out = rng.below(2) == 0;
+                (FaultAction::Cut { from: rng.pick(&[From::Everybody, From::Nodes]), out, into: !out }, true)
             }
-            Kind::Slow => (FaultAction::Slow { kbit: dice.pick(&[200, 1000, 4000]) }, false),
+            Kind::Slow => (FaultAction::Slow { kbit: rng.pick(&[200, 1000, 4000]) }, false),
             Kind::DiskFull => (FaultAction::DiskFull, false),
-            Kind::SlowDisk => (FaultAction::SlowDisk { bytes: dice.pick(&[64 << 10, 512 << 10]) }, false),
+            Kind::SlowDisk => (FaultAction::SlowDisk { bytes: rng.pick(&[64 << 10, 512 << 10]) }, false),
             // 30 s exceeds a heartbeat timeout, and an hour exceeds every timeout. The maximum is a day, so that the
             // steps in both directions together stay within `fileReservedTime`.
             Kind::Clock => {
-                (FaultAction::Clock { seconds: dice.pick(&[30, 3600, 86_400]) * dice.pick(&[1, -1]) }, false)
+                (FaultAction::Clock { seconds: rng.pick(&[30, 3600, 86_400]) * rng.pick(&[1, -1]) }, false)
             }
-            Kind::ReplaceController => (FaultAction::ReplaceController { killed: dice.below(2) == 0 }, false),
+            Kind::ReplaceController => (FaultAction::ReplaceController { killed: rng.below(2) == 0 }, false),
             Kind::ReplaceBroker => (FaultAction::ReplaceBroker, true),
-            Kind::Elect => (FaultAction::Elect { slave: slave(dice) }, true),
-            Kind::ElectJoiner => (FaultAction::ElectJoiner { slave: slave(dice), is_empty: dice.below(2) == 0 }, true),
+            Kind::Elect => (FaultAction::Elect { slave: slave(rng) }, true),
+            Kind::ElectJoiner => (FaultAction::ElectJoiner { slave: slave(rng), is_empty: rng.below(2) == 0 }, true),
             Kind::Stop => (FaultAction::Stop, true),
             Kind::RollingRestart => (FaultAction::Rolling, false),
             Kind::Upgrade => (FaultAction::Upgrade, false),
             Kind::StopAll => (FaultAction::StopAll, false),
             Kind::KillAll => (FaultAction::KillAll, false),
             Kind::ShortLog | Kind::EmptyLog => {
-                let loss = if kind == Kind::ShortLog { Loss::Tail } else { dice.pick(&[Loss::Log, Loss::Store]) };
-                (FaultAction::Lose { loss, kills_all: target != NodeId::broker(master) || dice.below(2) == 0 }, false)
+                let loss = if kind == Kind::ShortLog { Loss::Tail } else { rng.pick(&[Loss::Log, Loss::Store]) };
+                (FaultAction::Lose { loss, kills_all: target != NodeId::broker(master) || rng.below(2) == 0 }, false)
             }
             Kind::BlockPort => {
-                (FaultAction::BlockPort { from: dice.pick(&[From::Brokers, From::Brokers, From::Everybody]) }, false)
+                (FaultAction::BlockPort { from: rng.pick(&[From::Brokers, From::Brokers, From::Everybody]) }, false)
             }
         };
-        let of_master = costs && target == NodeId::broker(master);
+        let of_master = fails_over && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
             (
                 Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::Upgrade | Kind::StopAll | Kind::KillAll,
                 _,
             ) => 0,
-            (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + dice.below(2000),
+            (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + rng.below(2000),
             (Kind::Kill | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => {
-                dice.below(3000)
+                rng.below(3000)
             }
-            (Kind::Pause, _) => 2000 + dice.below(5000),
-            (Kind::Clock, _) => 6000 + dice.below(2000), // Controllers and NameServers scan for dead brokers every 5 s.
-            _ => 6000 + dice.below(14_000),
+            (Kind::Pause, _) => 2000 + rng.below(5000),
+            (Kind::Clock, _) => 6000 + rng.below(2000), // Controllers and NameServers scan for dead brokers every 5 s.
+            _ => 6000 + rng.below(14_000),
         };
         Fault { kind, what, target, of_master, hold: Duration::from_millis(hold) }
     }
@@ -348,11 +349,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_faults_and_all_kinds_come() {
+    fn a_seed_determines_the_faults_and_every_kind_occurs() {
         let texts = |seed: u64| -> Vec<String> {
-            let mut dice = SeededRng(seed);
+            let mut rng = SeededRng(seed);
             let kinds = Kind::value_variants().iter().cycle().take(200);
-            kinds.map(|kind| Fault::choose(&mut dice, *kind, 1, false).to_string()).collect()
+            kinds.map(|kind| Fault::choose(&mut rng, *kind, 1, false).to_string()).collect()
         };
         assert_eq!(texts(5), texts(5));
         assert_ne!(texts(5), texts(6));
@@ -381,10 +382,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_for_failovers_meets_masters_only() {
-        let mut dice = SeededRng(1);
+    fn a_run_for_failovers_targets_only_the_master() {
+        let mut rng = SeededRng(1);
         for kind in [Kind::Kill, Kind::Pause, Kind::Partition, Kind::OneWay].into_iter().cycle().take(100) {
-            let fault = Fault::choose(&mut dice, kind, 2, true);
+            let fault = Fault::choose(&mut rng, kind, 2, true);
             assert!(fault.of_master && fault.target == NodeId::broker(2), "{fault}");
         }
     }

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 /// Last byte of the host's address.
 pub(super) const HOST: u8 = 1;
 /// A MAC address that no interface has.
-const NOBODY: &str = "02:75:71:ff:ff:fe";
+const UNUSED_MAC: &str = "02:75:71:ff:ff:fe";
 
 /// The bridge and network namespaces of one run, removed on drop.
 pub(super) struct Net {
@@ -84,7 +84,7 @@ impl Net {
             let device = if from == HOST { self.bridge() } else { "eth0".to_owned() };
             let lines: String = all.iter().filter(|to| **to != from).fold(String::new(), |lines, to| {
                 let lost = cuts.contains(&(from, *to));
-                let mac = if lost { NOBODY.to_owned() } else { mac(*to) };
+                let mac = if lost { UNUSED_MAC.to_owned() } else { mac(*to) };
                 lines + &format!("neigh replace {} lladdr {mac} dev {device} nud permanent\n", self.address(*to))
             });
             let space = self.space(from);

@@ -17,7 +17,7 @@ pub(super) const BROKERS: usize = 3;
 const CONTROLLERS: usize = 3;
 /// Number of addresses reserved for controllers. Replacements rotate through them, so that at times no address in the
 /// brokers' `controllerAddr` belongs to a member.
-const CONTROLLER_PLACES: usize = 2 * CONTROLLERS;
+const CONTROLLER_SLOTS: usize = 2 * CONTROLLERS;
 const NAMESRVS: usize = 2;
 const BROKER_PORT: u16 = 10911;
 /// A broker's main port and its fast (VIP channel) port.
@@ -77,23 +77,23 @@ impl NodeId {
 
     /// The node on which the controller with id `n{number}` runs.
     pub(super) fn controller(number: usize) -> NodeId {
-        NodeId { role: Role::Controller, index: number % CONTROLLER_PLACES }
+        NodeId { role: Role::Controller, index: number % CONTROLLER_SLOTS }
     }
 
     /// All nodes of a role, including the spare nodes reserved for replacement controllers.
     pub(super) fn all(role: Role) -> impl Iterator<Item = NodeId> {
         let count = match role {
             Role::Broker => BROKERS,
-            Role::Controller => CONTROLLER_PLACES,
+            Role::Controller => CONTROLLER_SLOTS,
             Role::Namesrv => NAMESRVS,
         };
         (0..count).map(move |index| NodeId { role, index })
     }
 
     /// The nodes that a run starts with.
-    pub(super) fn founders() -> Vec<NodeId> {
-        let founds = |id: &NodeId| id.role != Role::Controller || id.index < CONTROLLERS;
-        NodeId::all_nodes().into_iter().filter(founds).collect()
+    pub(super) fn initial_nodes() -> Vec<NodeId> {
+        let is_initial = |id: &NodeId| id.role != Role::Controller || id.index < CONTROLLERS;
+        NodeId::all_nodes().into_iter().filter(is_initial).collect()
     }
 
     pub(super) fn all_nodes() -> Vec<NodeId> {
@@ -147,7 +147,7 @@ impl Nodes {
         for node in &nodes.nodes {
             let dir = nodes.dir(node.id);
             fs::create_dir_all(&dir).map_err(BenchError::io(dir.display().to_string()))?;
-            if NodeId::founders().contains(&node.id) {
+            if NodeId::initial_nodes().contains(&node.id) {
                 nodes.configure(node.id)?;
             }
             if nodes.setting.clocks {
@@ -176,10 +176,10 @@ impl Nodes {
     }
 
     /// Returns the node that currently stands in for an initial node. Only replaced controllers move to another node.
-    pub(super) fn successor(&self, founder: NodeId) -> NodeId {
-        match founder.role {
-            Role::Controller => NodeId::controller(self.members.start + founder.index),
-            _ => founder,
+    pub(super) fn successor(&self, original: NodeId) -> NodeId {
+        match original.role {
+            Role::Controller => NodeId::controller(self.members.start + original.index),
+            _ => original,
         }
     }
 
@@ -204,8 +204,8 @@ impl Nodes {
     }
 
     fn list(&self, role: Role, joined: &str) -> String {
-        let founders = NodeId::founders().into_iter().filter(|id| id.role == role);
-        let addresses: Vec<String> = founders.map(|id| self.at(self.successor(id)).to_string()).collect();
+        let initial_nodes = NodeId::initial_nodes().into_iter().filter(|id| id.role == role);
+        let addresses: Vec<String> = initial_nodes.map(|id| self.at(self.successor(id)).to_string()).collect();
         addresses.join(joined)
     }
 
@@ -273,7 +273,7 @@ impl Nodes {
     }
 
     /// Returns the nodes that exited without being stopped or killed by the harness.
-    pub(super) fn fallen(&self) -> Vec<NodeId> {
+    pub(super) fn exited(&self) -> Vec<NodeId> {
         let ended = |node: &&Node| node.server.as_ref().is_some_and(Server::has_ended);
         self.nodes.iter().filter(ended).map(|node| node.id).collect()
     }
@@ -302,13 +302,13 @@ impl Nodes {
 
     /// The nodes that run between faults.
     pub(super) fn current(&self) -> Vec<NodeId> {
-        NodeId::founders().into_iter().map(|id| self.successor(id)).collect()
+        NodeId::initial_nodes().into_iter().map(|id| self.successor(id)).collect()
     }
 
     /// Starts the nodes that were stopped or killed, but not those that exited unexpectedly.
     pub(super) fn start_stopped(&mut self) -> Result<(), BenchError> {
-        let fallen = self.fallen();
-        self.current().into_iter().filter(|id| !fallen.contains(id)).try_for_each(|id| self.start(id))
+        let exited = self.exited();
+        self.current().into_iter().filter(|id| !exited.contains(id)).try_for_each(|id| self.start(id))
     }
 
     /// Makes the broker run the new binary from its next start.

@@ -16,8 +16,8 @@ use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::{request, response};
 use uringmq_runtime::Timer;
 
-const PATIENCE: Duration = Duration::from_secs(120);
-const AGAIN: Duration = Duration::from_millis(200);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of empty pulls tolerated before the end of a queue is reached.
 const EMPTY_MAX: u32 = 50;
 
@@ -25,7 +25,7 @@ const EMPTY_MAX: u32 = 50;
 pub(super) fn settled(nodes: &Nodes) -> Result<u64, BenchError> {
     let brokers: Vec<SocketAddr> = NodeId::all(super::nodes::Role::Broker).map(|id| nodes.at(id)).collect();
     on_executor(None, move || async move {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + CONVERGE_TIMEOUT;
         loop {
             let mut ends = Vec::new();
             for broker in &brokers {
@@ -39,14 +39,14 @@ pub(super) fn settled(nodes: &Nodes) -> Result<u64, BenchError> {
             if Instant::now() > deadline {
                 return Err(BenchError::Wrong(format!("the commit logs did not converge; they end at {ends:?}")));
             }
-            Timer::new(AGAIN).await;
+            Timer::new(RETRY_INTERVAL).await;
         }
     })
 }
 
 async fn epochs(broker: SocketAddr) -> Result<EpochCache, BenchError> {
     let what = "querying the epochs";
-    let caller = Caller::impatient(broker, Duration::from_secs(3)).await?;
+    let caller = Caller::dial_within(broker, Duration::from_secs(3)).await?;
     let answer = caller.ask(request::GET_BROKER_EPOCH_CACHE, &[], b"").await;
     caller.close().await;
     let answer = answer?;
@@ -100,7 +100,7 @@ async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError>
             if empty > EMPTY_MAX {
                 return Err(BenchError::Wrong(format!("{broker}, queue {queue}: nothing at offset {offset} of {end}")));
             }
-            Timer::new(AGAIN).await;
+            Timer::new(RETRY_INTERVAL).await;
         }
     }
     caller.close().await;

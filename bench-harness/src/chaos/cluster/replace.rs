@@ -8,8 +8,8 @@ use std::{fs, io, thread};
 
 /// How long a failing admin command is retried. A killed broker counts as alive until the leading controller has seen
 /// its connection close.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(500);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replaces the oldest controller with a new one that has the next id, and then kills the old controller.
 pub(super) fn oldest_controller(nodes: &mut Nodes) -> Result<(), BenchError> {
@@ -47,7 +47,7 @@ fn remove_store(nodes: &Nodes, id: NodeId) -> Result<(), BenchError> {
 
 /// Retries a `uringmq admin` subcommand until it succeeds or times out, and returns its JSON output.
 fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
-    let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + PATIENCE);
+    let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + ADMIN_TIMEOUT);
     loop {
         let mut command = Command::new(nodes.bin());
         command.arg("admin").args(words).args(["--json", "-a", &controller.to_string()]).stdin(Stdio::null());
@@ -61,6 +61,6 @@ fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
             return Err(BenchError::Wrong(why));
         }
         println!("retrying after: {why}");
-        thread::sleep(AGAIN);
+        thread::sleep(RETRY_INTERVAL);
     }
 }

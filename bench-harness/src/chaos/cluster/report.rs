@@ -119,7 +119,7 @@ pub(super) fn print_messages(events: &[Event], verdict: &Verdict) {
         );
     }
     losses(verdict, &changes);
-    verdict.told.iter().for_each(|text| println!("VIOLATION: {text}"));
+    verdict.reports.iter().for_each(|text| println!("VIOLATION: {text}"));
 }
 
 /// Prints, for each fault, how many acknowledged messages were lost and when they were acknowledged.
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_of_few() {
+    fn quantiles_use_the_nearest_rank() {
         assert_eq!(quantile(&[], 0.5), 0);
         assert_eq!([0.5, 0.99].map(|share| quantile(&[1, 2, 3, 4], share)), [2, 4]);
         assert_eq!(quantile(&(1..=100).collect::<Vec<_>>(), 0.99), 99);

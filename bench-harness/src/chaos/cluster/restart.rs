@@ -18,8 +18,8 @@ pub(super) enum Loss {
 /// Stops and starts each broker, from `first` on. Before each stop the whole group serves for half a second.
 pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: usize) -> Result<(), BenchError> {
     for broker in (first..first + BROKERS).map(|index| NodeId::broker(index % BROKERS)) {
-        wait::whole(history)?;
-        wait::rest(Duration::from_millis(500))?;
+        wait::recovered(history)?;
+        wait::sleep(Duration::from_millis(500))?;
         nodes.stop(&[broker])?;
         nodes.start(broker)?;
     }
@@ -37,7 +37,7 @@ pub(super) fn with_loss(
 ) -> Result<(), BenchError> {
     let (store, end) = (nodes.store(victim.index), history.live().acknowledged_phy);
     if loss == Loss::Tail {
-        wait::rest(Duration::from_secs(1))?;
+        wait::sleep(Duration::from_secs(1))?;
     }
     nodes.kill_together(&Vec::from_iter(NodeId::all(Role::Broker).filter(|id| kills_all || *id == victim)));
     let damaged = match loss {

@@ -95,5 +95,5 @@ fn serve(history: &History, master: NodeId, members: usize) -> Result<(), BenchE
     wait::require(&format!("{master} to serve as master with {members} in the SyncStateSet"), || {
         serves(history.live())
     })?;
-    wait::rest(PAUSE)
+    wait::sleep(PAUSE)
 }

@@ -33,21 +33,21 @@ pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), Ben
     until(RECOVERY_TIMEOUT, holds)?.then_some(()).ok_or_else(late)
 }
 
-pub(super) fn rest(time: Duration) -> Result<(), BenchError> {
+pub(super) fn sleep(time: Duration) -> Result<(), BenchError> {
     until(time, || false).map(drop)
 }
 
 /// Waits until all brokers are in the SyncStateSet and a new send is acknowledged.
-pub(super) fn whole(history: &History) -> Result<(), BenchError> {
+pub(super) fn recovered(history: &History) -> Result<(), BenchError> {
     let begun = now_ms();
-    let is_whole = |live: ClusterState| {
+    let is_healthy = |live: ClusterState| {
         live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
     };
-    require("the group to recover", || is_whole(history.live()))?;
+    require("the group to recover", || is_healthy(history.live()))?;
     // Check again after a pause: the send may have succeeded only because the SyncStateSet just shrank, which the
     // clients see with a delay.
-    rest(Duration::from_millis(300))?;
-    require("the group to recover", || is_whole(history.live()))
+    sleep(Duration::from_millis(300))?;
+    require("the group to recover", || is_healthy(history.live()))
 }
 
 pub(super) fn catch_signals() {

@@ -78,25 +78,25 @@ impl SendLedger {
 
     pub(super) fn acknowledge(&mut self, queue: usize, offset: i64, id: u64) {
         self.totals.acknowledged += 1;
-        let book = &mut self.queues[queue];
-        let at = match usize::try_from(offset - book.start) {
-            Ok(at) if offset >= book.stored_end => at,
+        let ledger = &mut self.queues[queue];
+        let at = match usize::try_from(offset - ledger.start) {
+            Ok(at) if offset >= ledger.stored_end => at,
             _ => {
-                let end = book.stored_end;
+                let end = ledger.stored_end;
                 return self
                     .fault(format!("queue {queue}: message {id} acknowledged at {offset}, but {end} were stored"));
             }
         };
-        if book.acknowledged.len() <= at {
-            book.acknowledged.resize(at + 1, None);
+        if ledger.acknowledged.len() <= at {
+            ledger.acknowledged.resize(at + 1, None);
         }
-        if let Some(other) = book.acknowledged[at].replace(id) {
+        if let Some(other) = ledger.acknowledged[at].replace(id) {
             self.fault(format!("queue {queue}: offset {offset} acknowledged for messages {other} and {id}"));
         }
     }
 
     /// Marks message `id` as read, and returns whether it had already been read in this pass.
-    fn see(&mut self, id: u64) -> bool {
+    fn mark_seen(&mut self, id: u64) -> bool {
         let (word, bit) = ((id / 64) as usize, 1 << (id % 64));
         if self.seen.len() <= word {
             self.seen.resize(word + 1, 0);
@@ -125,7 +125,7 @@ pub(super) struct Verdict {
 pub(super) async fn verify(
     args: &LoadArgs,
     broker: SocketAddr,
-    book: &Rc<RefCell<SendLedger>>,
+    ledger: &Rc<RefCell<SendLedger>>,
     from: &[i64],
 ) -> Result<Verdict, BenchError> {
     let caller = Caller::dial(broker).await?;
@@ -140,86 +140,86 @@ pub(super) async fn verify(
             }
             let before = offset;
             for record in pulled.records(true) {
-                let mut book = book.borrow_mut();
+                let mut ledger = ledger.borrow_mut();
                 let record = match record {
                     Ok(record) => record,
                     Err(why) => {
                         verdict.damaged += 1;
-                        book.fault(format!("queue {queue}, offset {offset}: {why}"));
+                        ledger.fault(format!("queue {queue}, offset {offset}: {why}"));
                         break;
                     }
                 };
                 if record.queue_offset != offset || record.queue_id != queue as i32 {
                     verdict.gaps += 1;
                     let (queue_id, found) = (record.queue_id, record.queue_offset);
-                    book.fault(format!(
+                    ledger.fault(format!(
                         "queue {queue}: offset {found} of queue {queue_id} found where {offset} should be"
                     ));
                 }
                 offset = record.queue_offset;
-                judge(&mut book, queue, offset, record.body, args.size as usize, &mut verdict);
+                judge(&mut ledger, queue, offset, record.body, args.size as usize, &mut verdict);
                 offset += 1;
             }
             if pulled.next > offset {
                 verdict.gaps += 1;
-                book.borrow_mut().fault(format!("queue {queue}: nothing from offset {offset} to {}", pulled.next));
+                ledger.borrow_mut().fault(format!("queue {queue}: nothing from offset {offset} to {}", pulled.next));
                 offset = pulled.next;
             }
             if offset <= before {
                 let next = pulled.next;
-                book.borrow_mut().fault(format!("queue {queue}: stuck at offset {before}, redirected to {next}"));
+                ledger.borrow_mut().fault(format!("queue {queue}: stuck at offset {before}, redirected to {next}"));
                 break;
             }
         }
         let max = caller.max_offset(&args.topic, queue as u32).await?;
-        close_queue(&mut book.borrow_mut(), queue, *from, offset, max, &mut verdict);
+        close_queue(&mut ledger.borrow_mut(), queue, *from, offset, max, &mut verdict);
     }
     caller.close().await;
     Ok(verdict)
 }
 
 /// Verifies that a message read back is intact, is no duplicate, and is the one acknowledged at its offset.
-fn judge(book: &mut SendLedger, queue: usize, offset: i64, body: &[u8], size: usize, verdict: &mut Verdict) {
+fn judge(ledger: &mut SendLedger, queue: usize, offset: i64, body: &[u8], size: usize, verdict: &mut Verdict) {
     let id = body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id));
     let mut expected = Vec::new();
-    if id != 0 && id < book.next {
+    if id != 0 && id < ledger.next {
         write_body(&mut expected, id, size);
     }
     if expected.is_empty() || expected != body {
         verdict.damaged += 1;
-        return book.fault(format!("queue {queue}, offset {offset}: a body that was never sent"));
+        return ledger.fault(format!("queue {queue}, offset {offset}: a body that was never sent"));
     }
-    if book.see(id) {
+    if ledger.mark_seen(id) {
         verdict.duplicated += 1;
-        book.fault(format!("queue {queue}, offset {offset}: message {id} is stored twice"));
+        ledger.fault(format!("queue {queue}, offset {offset}: message {id} is stored twice"));
     }
-    let at = usize::try_from(offset - book.queues[queue].start).ok();
-    match at.and_then(|at| book.queues[queue].acknowledged.get(at).copied().flatten()) {
+    let at = usize::try_from(offset - ledger.queues[queue].start).ok();
+    match at.and_then(|at| ledger.queues[queue].acknowledged.get(at).copied().flatten()) {
         None => verdict.unacknowledged += 1,
         Some(acknowledged) if acknowledged == id => verdict.found += 1,
         Some(other) => {
             verdict.lost += 1;
-            book.fault(format!("queue {queue}, offset {offset}: message {id} in place of acknowledged {other}"));
+            ledger.fault(format!("queue {queue}, offset {offset}: message {id} in place of acknowledged {other}"));
         }
     }
 }
 
 /// Records the queue's end offset, and counts the messages acknowledged beyond it as lost.
-fn close_queue(book: &mut SendLedger, queue: usize, from: i64, end: i64, max: i64, verdict: &mut Verdict) {
+fn close_queue(ledger: &mut SendLedger, queue: usize, from: i64, end: i64, max: i64, verdict: &mut Verdict) {
     if max != end {
         verdict.gaps += 1;
-        book.fault(format!("queue {queue}: read to offset {end}, but the broker says it ends at {max}"));
+        ledger.fault(format!("queue {queue}: read to offset {end}, but the broker says it ends at {max}"));
     }
-    let of_queue = &mut book.queues[queue];
+    let of_queue = &mut ledger.queues[queue];
     let beyond = (end.max(from) - of_queue.start) as usize;
     let lost = of_queue.acknowledged.iter().skip(beyond).flatten().count() as u64;
     of_queue.stored_end = end;
     of_queue.acknowledged.truncate(beyond);
     if lost > 0 {
         verdict.lost += lost;
-        book.totals.beyond += lost;
-        book.fault(format!("queue {queue}: {lost} acknowledged messages beyond its end {end}"));
-        book.fault_count += lost - 1;
+        ledger.totals.beyond += lost;
+        ledger.fault(format!("queue {queue}: {lost} acknowledged messages beyond its end {end}"));
+        ledger.fault_count += lost - 1;
     }
 }
 
@@ -244,66 +244,66 @@ mod tests {
 
     const SIZE: usize = 100;
 
-    /// A book with three messages acknowledged at offsets 5, 6 and 7 of queue 0, and one more sent.
-    fn book() -> SendLedger {
-        let mut book = SendLedger::new(&[5]);
-        book.next = 5;
-        (1..=3).for_each(|id| book.acknowledge(0, 4 + id, id as u64));
-        assert_eq!((book.fault_count, book.totals.acknowledged), (0, 3));
-        book
+    /// A ledger with three messages acknowledged at offsets 5, 6 and 7 of queue 0, and one more sent.
+    fn ledger() -> SendLedger {
+        let mut ledger = SendLedger::new(&[5]);
+        ledger.next = 5;
+        (1..=3).for_each(|id| ledger.acknowledge(0, 4 + id, id as u64));
+        assert_eq!((ledger.fault_count, ledger.totals.acknowledged), (0, 3));
+        ledger
     }
 
-    fn read(book: &mut SendLedger, verdict: &mut Verdict, offset: i64, id: u64) {
+    fn read(ledger: &mut SendLedger, verdict: &mut Verdict, offset: i64, id: u64) {
         let mut body = Vec::new();
         write_body(&mut body, id, SIZE);
-        judge(book, 0, offset, &body, SIZE, verdict);
+        judge(ledger, 0, offset, &body, SIZE, verdict);
     }
 
     #[test]
-    fn all_found_is_no_fault_and_the_unacknowledged_may_be_there() {
-        let (mut book, mut verdict) = (book(), Verdict::default());
-        (1..=4).for_each(|id| read(&mut book, &mut verdict, 4 + id, id as u64));
-        close_queue(&mut book, 0, 5, 9, 9, &mut verdict);
-        assert_eq!((verdict.found, verdict.unacknowledged, verdict.lost, book.fault_count), (3, 1, 0, 0));
-        assert_eq!(book.stored_ends(), [9]);
+    fn a_stored_but_unacknowledged_message_is_no_fault() {
+        let (mut ledger, mut verdict) = (ledger(), Verdict::default());
+        (1..=4).for_each(|id| read(&mut ledger, &mut verdict, 4 + id, id as u64));
+        close_queue(&mut ledger, 0, 5, 9, 9, &mut verdict);
+        assert_eq!((verdict.found, verdict.unacknowledged, verdict.lost, ledger.fault_count), (3, 1, 0, 0));
+        assert_eq!(ledger.stored_ends(), [9]);
     }
 
     #[test]
     fn a_lost_tail_is_counted() {
-        let (mut book, mut verdict) = (book(), Verdict::default());
-        read(&mut book, &mut verdict, 5, 1);
-        close_queue(&mut book, 0, 5, 6, 6, &mut verdict);
-        assert_eq!((verdict.found, verdict.lost, book.fault_count), (1, 2, 2));
+        let (mut ledger, mut verdict) = (ledger(), Verdict::default());
+        read(&mut ledger, &mut verdict, 5, 1);
+        close_queue(&mut ledger, 0, 5, 6, 6, &mut verdict);
+        assert_eq!((verdict.found, verdict.lost, ledger.fault_count), (1, 2, 2));
     }
 
     #[test]
     fn a_swapped_doubled_or_changed_message_is_a_fault() {
-        let (mut book, mut verdict) = (book(), Verdict::default());
-        read(&mut book, &mut verdict, 5, 2);
-        assert_eq!((verdict.lost, book.fault_count), (1, 1));
-        read(&mut book, &mut verdict, 6, 2);
-        assert_eq!((verdict.found, verdict.duplicated, book.fault_count), (1, 1, 2));
+        let (mut ledger, mut verdict) = (ledger(), Verdict::default());
+        read(&mut ledger, &mut verdict, 5, 2);
+        assert_eq!((verdict.lost, ledger.fault_count), (1, 1));
+        read(&mut ledger, &mut verdict, 6, 2);
+        assert_eq!((verdict.found, verdict.duplicated, ledger.fault_count), (1, 1, 2));
         let mut body = Vec::new();
         write_body(&mut body, 3, SIZE);
         *body.last_mut().unwrap() ^= 1;
-        judge(&mut book, 0, 7, &body, SIZE, &mut verdict);
-        judge(&mut book, 0, 8, b"", SIZE, &mut verdict);
-        read(&mut book, &mut verdict, 9, 77);
-        assert_eq!((verdict.damaged, book.fault_count), (3, 5));
-        close_queue(&mut book, 0, 5, 10, 11, &mut verdict);
-        assert_eq!((verdict.gaps, book.fault_count), (1, 6));
+        judge(&mut ledger, 0, 7, &body, SIZE, &mut verdict);
+        judge(&mut ledger, 0, 8, b"", SIZE, &mut verdict);
+        read(&mut ledger, &mut verdict, 9, 77);
+        assert_eq!((verdict.damaged, ledger.fault_count), (3, 5));
+        close_queue(&mut ledger, 0, 5, 10, 11, &mut verdict);
+        assert_eq!((verdict.gaps, ledger.fault_count), (1, 6));
     }
 
     #[test]
     fn an_offset_acknowledged_twice_is_a_fault() {
-        let mut book = book();
-        book.acknowledge(0, 7, 4);
-        book.acknowledge(0, 4, 4);
-        assert_eq!(book.fault_count, 2);
+        let mut ledger = ledger();
+        ledger.acknowledge(0, 7, 4);
+        ledger.acknowledge(0, 4, 4);
+        assert_eq!(ledger.fault_count, 2);
         // An offset below the verified end of the queue must not be acknowledged for a later message.
-        close_queue(&mut book, 0, 5, 8, 8, &mut Verdict::default());
-        book.acknowledge(0, 7, 4);
-        assert_eq!(book.fault_count, 3);
+        close_queue(&mut ledger, 0, 5, 8, 8, &mut Verdict::default());
+        ledger.acknowledge(0, 7, 4);
+        assert_eq!(ledger.fault_count, 3);
     }
 
     #[test]

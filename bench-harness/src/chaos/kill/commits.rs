@@ -77,7 +77,7 @@ impl Commits {
     }
 }
 
-/// Repeatedly commits the offset that `progress` returns for each queue, until the connection closes or `going` is
+/// Repeatedly commits the offset that `progress` returns for each queue, until the connection closes or `running` is
 /// cleared.
 ///
 /// # Errors
@@ -85,12 +85,12 @@ impl Commits {
 pub(super) async fn commit_on(
     caller: Caller,
     topic: String,
-    going: Rc<Cell<bool>>,
+    running: Rc<Cell<bool>>,
     commits: Rc<RefCell<Commits>>,
     progress: impl Fn(u32) -> i64,
 ) -> Result<(), BenchError> {
     let queues = commits.borrow().queues.len() as u32;
-    while going.get() {
+    while running.get() {
         for queue in 0..queues {
             let offset = progress(queue);
             if offset <= commits.borrow().queues[queue as usize].sent {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_before_the_last_but_one_save_must_be_there() {
+    fn a_commit_before_the_second_to_last_save_must_survive() {
         for (saves, floor) in [
             (&[][..], NONE),
             (&[25], NONE),
@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_holds_for_the_next_restart() {
+    fn an_offset_found_after_a_restart_must_survive_the_next() {
         let mut commits = commits();
         commits.settle(&[]);
         assert_eq!(commits.judge(0, Some(20)), None);
         commits.settle(&[50, 60]);
         assert!(commits.judge(0, Some(19)).is_some());
         commits.settle(&[]);
-        assert_eq!(commits.judge(0, Some(19)), None, "told once");
+        assert_eq!(commits.judge(0, Some(19)), None, "reported only once");
         assert!(commits.judge(0, None).is_some());
     }
 }

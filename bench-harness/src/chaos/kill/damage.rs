@@ -9,7 +9,7 @@ use uringmq_proto::record::{MAGIC_V1, MAGIC_V2};
 
 /// Maximum distance in bytes from the last acknowledged record to the damage. `LENGTH_MAX` limits the length of the
 /// damage.
-const BEHIND_MAX: u64 = 16 << 10;
+const DISTANCE_MAX: u64 = 16 << 10;
 const LENGTH_MAX: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ fn segment_of(dir: &Path, at: u64) -> Result<Segment, BenchError> {
         found.into_iter().max().ok_or_else(|| BenchError::Process(format!("{list}: no segment contains {at}")))?;
     let what = |op: &str| format!("{op} {}", path.display());
     let file = OpenOptions::new().read(true).write(true).open(&path).map_err(BenchError::io(what("opening")))?;
-    let bytes = file.metadata().map_err(BenchError::io(what("looking at")))?.len();
+    let bytes = file.metadata().map_err(BenchError::io(what("examining")))?.len();
     Ok(Segment { start, file, bytes, path })
 }
 
@@ -72,18 +72,18 @@ pub(super) fn damage(dir: &Path, newest: u64, seed: u64) -> Result<String, Bench
         state % below.max(1)
     };
     let mut kind = KINDS[choose(KINDS.len() as u64) as usize];
-    let room = (segment.start + segment.bytes).saturating_sub(end);
-    if room == 0 {
+    let free = (segment.start + segment.bytes).saturating_sub(end);
+    if free == 0 {
         kind = Kind::None;
     }
-    let from = end + if choose(2) == 0 { 0 } else { choose(room.min(BEHIND_MAX)) };
+    let from = end + if choose(2) == 0 { 0 } else { choose(free.min(DISTANCE_MAX)) };
     let length = 1 + choose((segment.start + segment.bytes).saturating_sub(from).min(LENGTH_MAX));
     let at = from - segment.start;
     let mut bytes = vec![0; length as usize];
     match kind {
         Kind::None => return Ok("nothing".to_owned()),
         Kind::Cut => {
-            segment.file.set_len(at).map_err(failed("cutting"))?;
+            segment.file.set_len(at).map_err(failed("truncating"))?;
             return Ok(format!("cut at {from}"));
         }
         Kind::Zero => {}

@@ -15,7 +15,7 @@ use uringmq_store::io::{Access, File, Io, Open, write_whole};
 
 const BLOCK_BYTES: usize = 4096;
 /// A second, concurrent write starts once this many bytes are pending.
-const BESIDE_BYTES_MIN: usize = 64 * 1024;
+const SECOND_WRITE_BYTES: usize = 64 * 1024;
 /// Writes of at least this size go to the region that was not written in advance.
 const LONG_BYTES: usize = 32 * 1024;
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
@@ -74,7 +74,7 @@ impl Log {
             io::Result::Ok(file)
         };
         Ok(Rc::new(Log {
-            file: made.await.map_err(BenchError::io(format!("making {}", path.display())))?,
+            file: made.await.map_err(BenchError::io(format!("creating {}", path.display())))?,
             written: Ring::new(0..written_end),
             new: Ring::new(written_end..end),
             unsynced: Cell::new((!sync).then_some(0)),
@@ -96,10 +96,10 @@ impl Log {
         }
     }
 
-    fn is_due(&self, beside: u8) -> bool {
-        match beside {
+    fn is_due(&self, other_writes: u8) -> bool {
+        match other_writes {
             0 => !self.waiters.borrow().is_empty(),
-            1 => self.bytes.borrow().len() >= BESIDE_BYTES_MIN,
+            1 => self.bytes.borrow().len() >= SECOND_WRITE_BYTES,
             _ => false,
         }
     }

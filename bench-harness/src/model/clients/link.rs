@@ -28,7 +28,7 @@ impl Link {
         Link::connect_within(broker, CALL_MAX)
     }
 
-    /// `timeout` also limits each read and write.
+    /// Connects within `timeout`, which also limits each later read and write.
     pub(crate) fn connect_within(broker: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
         let connect = || {
             let socket = TcpStream::connect_timeout(&broker, timeout)?;

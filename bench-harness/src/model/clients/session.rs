@@ -14,7 +14,7 @@ use uringmq_security::Transport;
 
 /// The shared tokio runtime. Its worker thread drives the connections between blocking calls.
 static RUNTIME: LazyLock<Runtime> =
-    LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("one more thread"));
+    LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a tokio runtime"));
 
 fn wait<T>(what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, BenchError> {
     RUNTIME.block_on(async { tokio::time::timeout(CALL_MAX, call).await? }).map_err(BenchError::io(what))
@@ -79,11 +79,11 @@ impl Session {
     /// Sends the client's settings, and returns the server's. Also collects the transaction checks that have arrived.
     pub(super) fn exchange(&mut self, settings: Settings) -> Result<Option<PubSub>, BenchError> {
         wait("Telemetry", async {
-            let mut lasting = self.client.clone();
-            lasting.metadata.remove(header::TIMEOUT);
+            let mut untimed = self.client.clone();
+            untimed.metadata.remove(header::TIMEOUT);
             let stream = match &mut self.telemetry {
                 Some(stream) => stream,
-                closed => closed.insert(lasting.open("Telemetry").await?),
+                closed => closed.insert(untimed.open("Telemetry").await?),
             };
             stream
                 .send(&TelemetryCommand { status: None, command: Some(Command::Settings(settings.into())) }, false)?;

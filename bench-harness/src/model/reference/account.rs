@@ -9,7 +9,7 @@ struct PendingDelivery {
     delivery: Delivery,
     /// Whether the delivery is required. After a race, such as a late acknowledgement, it is optional and may happen at
     /// most once.
-    is_certain: bool,
+    is_required: bool,
     not_before_ms: i64,
     /// The serial number of the lease whose acknowledgement cancels this delivery.
     lease: Option<usize>,
@@ -18,8 +18,8 @@ struct PendingDelivery {
 }
 
 impl PendingDelivery {
-    fn new(delivery: Delivery, is_certain: bool) -> Self {
-        PendingDelivery { delivery, is_certain, not_before_ms: 0, lease: None, may_be_pulled: false }
+    fn new(delivery: Delivery, is_required: bool) -> Self {
+        PendingDelivery { delivery, is_required, not_before_ms: 0, lease: None, may_be_pulled: false }
     }
 
     fn is_retry(&self) -> bool {
@@ -40,7 +40,7 @@ pub(crate) struct GroupState {
     mode: Option<Mode>,
     /// The topics that the group has begun to consume.
     topics: BTreeSet<Topic>,
-    debts: Vec<PendingDelivery>,
+    expected: Vec<PendingDelivery>,
     /// Every delivery so far. The index is the serial of its lease.
     history: Vec<Delivery>,
     /// The deliveries that the next kill may cause to be repeated. A kill copies them to `repeatable`, the set of
@@ -58,7 +58,7 @@ impl GroupState {
             group,
             mode: None,
             topics: BTreeSet::new(),
-            debts: Vec::new(),
+            expected: Vec::new(),
             history: Vec::new(),
             exposed: BTreeSet::new(),
             repeatable: BTreeSet::new(),
@@ -80,8 +80,8 @@ impl GroupState {
         Err(symptom.because(format!("{} {details}", self.group)))
     }
 
-    fn doubt(&mut self, selects: impl Fn(&PendingDelivery) -> bool) {
-        self.debts.iter_mut().for_each(|debt| debt.is_certain &= !selects(debt));
+    fn make_optional(&mut self, selects: impl Fn(&PendingDelivery) -> bool) {
+        self.expected.iter_mut().for_each(|entry| entry.is_required &= !selects(entry));
     }
 
     fn forbid_repeats(&mut self, selects: impl Fn(&Delivery) -> bool) {
@@ -92,20 +92,20 @@ impl GroupState {
     /// Ends the leases on messages still in their original queue, making them deliverable at once. Retries are
     /// unaffected.
     fn release_queues(&mut self) {
-        for debt in self.debts.iter_mut().filter(|debt| !debt.is_retry()) {
-            (debt.lease, debt.not_before_ms) = (None, 0);
+        for entry in self.expected.iter_mut().filter(|entry| !entry.is_retry()) {
+            (entry.lease, entry.not_before_ms) = (None, 0);
         }
     }
 
     pub(crate) fn set_mode(&mut self, mode: Mode) {
         if self.mode.is_some_and(Mode::is_ordered) && !mode.is_ordered() {
-            self.debts.iter_mut().for_each(|debt| (debt.lease, debt.not_before_ms) = (None, 0));
+            self.expected.iter_mut().for_each(|entry| (entry.lease, entry.not_before_ms) = (None, 0));
         }
         self.release_queues();
         self.mode = Some(mode);
         if mode == Mode::Pull {
             self.has_pulled = true;
-            self.debts.iter_mut().for_each(|debt| debt.may_be_pulled = debt.is_retry());
+            self.expected.iter_mut().for_each(|entry| entry.may_be_pulled = entry.is_retry());
         }
     }
 
@@ -114,7 +114,7 @@ impl GroupState {
     pub(crate) fn delete(&mut self, log: &Log, offsets: Offsets) {
         (self.mode, self.has_pulled) = (None, false);
         let ends = |delivery: &Delivery| offsets == Offsets::Clean || delivery.source == Source::Retry;
-        self.debts.retain(|debt| !ends(&debt.delivery));
+        self.expected.retain(|entry| !ends(&entry.delivery));
         self.forbid_repeats(ends);
         self.release_queues();
         self.topics.retain(|_| offsets == Offsets::Keep);
@@ -124,10 +124,10 @@ impl GroupState {
     fn forget_acks_out_of_order(&mut self, log: &Log) {
         for (topic, queue) in self.topics.iter().flat_map(|topic| (0..QUEUES_MAX).map(|queue| (*topic, queue))) {
             let owed =
-                BTreeSet::from_iter(self.debts.iter().filter_map(|debt| offset_in(&debt.delivery, topic, queue)));
+                BTreeSet::from_iter(self.expected.iter().filter_map(|entry| offset_in(&entry.delivery, topic, queue)));
             let is_gap = |offset: &u64| owed.first().is_some_and(|first| first < offset) && !owed.contains(offset);
             let gaps = log.bounds(topic, queue).filter(is_gap);
-            self.debts
+            self.expected
                 .extend(gaps.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), false)));
         }
     }
@@ -141,23 +141,23 @@ impl GroupState {
         }
         for queue in 0..QUEUES_MAX {
             let bounds = log.bounds(topic, queue);
-            let is_certain = bounds.start == 0 && queue < log.readable_queues(topic);
-            self.debts.extend(
-                bounds.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), is_certain)),
+            let is_required = bounds.start == 0 && queue < log.readable_queues(topic);
+            self.expected.extend(
+                bounds.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), is_required)),
             );
         }
     }
 
     pub(super) fn stored(&mut self, delivery: Delivery) {
         if self.topics.contains(&delivery.topic) {
-            self.debts.push(PendingDelivery::new(delivery, true));
+            self.expected.push(PendingDelivery::new(delivery, true));
         }
     }
 
     pub(super) fn topic_deleted(&mut self, topic: Topic, now_ms: i64) {
-        let has_left = |debt: &PendingDelivery| debt.may_be_pulled && debt.not_before_ms <= now_ms + CLOCK_SLACK_MS;
-        self.debts.retain(|debt| debt.delivery.topic != topic || has_left(debt));
-        self.doubt(|debt| debt.delivery.topic == topic);
+        let has_left = |entry: &PendingDelivery| entry.may_be_pulled && entry.not_before_ms <= now_ms + CLOCK_SLACK_MS;
+        self.expected.retain(|entry| entry.delivery.topic != topic || has_left(entry));
+        self.make_optional(|entry| entry.delivery.topic == topic);
         let has_pulled = self.has_pulled;
         self.forbid_repeats(|delivery| delivery.topic == topic && !(has_pulled && delivery.source == Source::Retry));
     }
@@ -165,12 +165,12 @@ impl GroupState {
     /// Records an offset reset: the group must receive the queue again from `to`. A pending retry of one of those
     /// messages becomes optional, since it may merge with the redelivery.
     pub(crate) fn reset(&mut self, log: &Log, topic: Topic, to: Position) {
-        self.debts.retain(|debt| offset_in(&debt.delivery, topic, to.queue).is_none());
+        self.expected.retain(|entry| offset_in(&entry.delivery, topic, to.queue).is_none());
         self.forbid_repeats(|delivery| offset_in(delivery, topic, to.queue).is_some());
         for offset in to.offset..log.bounds(topic, to.queue).end {
             let delivery = log.at(topic, Position { offset, ..to });
-            self.doubt(|debt| debt.is_retry() && debt.delivery.id == delivery.id);
-            self.debts.push(PendingDelivery::new(delivery, true));
+            self.make_optional(|entry| entry.is_retry() && entry.delivery.id == delivery.id);
+            self.expected.push(PendingDelivery::new(delivery, true));
         }
     }
 
@@ -178,8 +178,8 @@ impl GroupState {
     /// acknowledged.
     pub(crate) fn skip_retries(&mut self, topic: Topic) {
         let is_skipped = |delivery: &Delivery| delivery.topic == topic && delivery.source == Source::Retry;
-        self.debts.retain(|debt| !is_skipped(&debt.delivery) || debt.may_be_pulled);
-        self.doubt(|debt| is_skipped(&debt.delivery));
+        self.expected.retain(|entry| !is_skipped(&entry.delivery) || entry.may_be_pulled);
+        self.make_optional(|entry| is_skipped(&entry.delivery));
         if !self.has_pulled {
             self.forbid_repeats(is_skipped);
         }
@@ -188,18 +188,18 @@ impl GroupState {
     /// Drops the pending deliveries of expired messages. Retries that were still waiting in the broker at `closed_ms`,
     /// when the last expired segment was closed, must survive.
     pub(super) fn expired(&mut self, log: &Log, closed_ms: i64) {
-        let is_gone = |debt: &PendingDelivery| match debt.delivery.source {
-            Source::Queue(position) => position.offset < log.bounds(debt.delivery.topic, position.queue).start,
+        let is_gone = |entry: &PendingDelivery| match entry.delivery.source {
+            Source::Queue(position) => position.offset < log.bounds(entry.delivery.topic, position.queue).start,
             Source::Retry => false,
         };
-        self.debts.retain(|debt| !is_gone(debt));
-        self.doubt(|debt| debt.may_be_pulled && debt.not_before_ms <= closed_ms + CLOCK_SLACK_MS);
+        self.expected.retain(|entry| !is_gone(entry));
+        self.make_optional(|entry| entry.may_be_pulled && entry.not_before_ms <= closed_ms + CLOCK_SLACK_MS);
     }
 
     pub(super) fn killed(&mut self) {
         self.repeatable.extend(&self.exposed);
         if self.mode.is_some_and(Mode::is_ordered) {
-            self.debts.iter_mut().for_each(|debt| (debt.lease, debt.not_before_ms) = (None, 0));
+            self.expected.iter_mut().for_each(|entry| (entry.lease, entry.not_before_ms) = (None, 0));
         }
     }
 
@@ -215,17 +215,17 @@ impl GroupState {
         let (first_serial, mut leases) = (self.history.len(), Vec::new());
         let (is_pull, is_ordered) = (self.mode == Some(Mode::Pull), self.mode.is_some_and(Mode::is_ordered));
         for &delivery in batch {
-            let mut debt = self.take_debt(log, delivery, now_ms)?;
+            let mut entry = self.take_expected(log, delivery, now_ms)?;
             self.check_order(delivery, if is_ordered { first_serial } else { 0 })?;
             let lease = Lease { serial: self.history.len(), delivery, until_ms };
-            (debt.lease, debt.not_before_ms) = (Some(lease.serial), until_ms.unwrap_or(0));
-            debt.may_be_pulled = is_pull && debt.is_retry();
+            (entry.lease, entry.not_before_ms) = (Some(lease.serial), until_ms.unwrap_or(0));
+            entry.may_be_pulled = is_pull && entry.is_retry();
             if !is_pull && !is_ordered {
-                debt.delivery.source = Source::Retry;
+                entry.delivery.source = Source::Retry;
             }
-            self.exposed.extend([delivery, debt.delivery]);
+            self.exposed.extend([delivery, entry.delivery]);
             self.history.push(delivery);
-            self.debts.push(debt);
+            self.expected.push(entry);
             leases.push(lease);
         }
         Ok(leases)
@@ -233,15 +233,17 @@ impl GroupState {
 
     /// Removes the pending delivery that matches `delivery`, or fails if none is due. Copies of a message are
     /// indistinguishable, so this picks the match that leaves the weakest requirement on the broker.
-    fn take_debt(&mut self, log: &Log, delivery: Delivery, now_ms: i64) -> Result<PendingDelivery, Fault> {
+    fn take_expected(&mut self, log: &Log, delivery: Delivery, now_ms: i64) -> Result<PendingDelivery, Fault> {
         let wrong = |symptom, why: &str| self.fault(symptom, format!("received {delivery}, {why}"));
         let Some(topic) = log.topic_of(delivery.id) else { return wrong(Symptom::Misdelivered, "which nobody sent") };
-        let is_pulled =
-            |debt: &PendingDelivery| self.mode == Some(Mode::Pull) && debt.lease.is_some() && debt.not_before_ms == 0;
-        let owed = || self.debts.iter().enumerate().filter(|(_, debt)| debt.delivery == delivery && !is_pulled(debt));
-        let due = owed().filter(|(_, debt)| debt.not_before_ms <= now_ms + CLOCK_SLACK_MS);
-        match due.min_by_key(|(_, debt)| (!debt.is_certain, debt.not_before_ms)) {
-            Some((index, _)) => Ok(self.debts.remove(index)),
+        let is_pulled = |entry: &PendingDelivery| {
+            self.mode == Some(Mode::Pull) && entry.lease.is_some() && entry.not_before_ms == 0
+        };
+        let owed =
+            || self.expected.iter().enumerate().filter(|(_, entry)| entry.delivery == delivery && !is_pulled(entry));
+        let due = owed().filter(|(_, entry)| entry.not_before_ms <= now_ms + CLOCK_SLACK_MS);
+        match due.min_by_key(|(_, entry)| (!entry.is_required, entry.not_before_ms)) {
+            Some((index, _)) => Ok(self.expected.remove(index)),
             None if self.repeatable.contains(&delivery) => Ok(PendingDelivery::new(delivery, false)),
             None if topic != delivery.topic => wrong(Symptom::Misdelivered, &format!("which was sent to {topic}")),
             None if log.is_deleted(delivery.id) => wrong(Symptom::Resurrected, "which was deleted with its topic"),
@@ -260,11 +262,12 @@ impl GroupState {
     fn check_order(&self, delivery: Delivery, first_serial: usize) -> Result<(), Fault> {
         let Source::Queue(Position { queue, offset }) = delivery.source else { return Ok(()) };
         let is_earlier =
-            |debt: &&PendingDelivery| offset_in(&debt.delivery, delivery.topic, queue).is_some_and(|at| at < offset);
-        match self.debts.iter().filter(is_earlier).find(|debt| debt.is_certain && debt.lease < Some(first_serial)) {
-            Some(debt) => {
-                let symptom = if debt.lease.is_some() { Symptom::OutOfOrder } else { Symptom::Skipped };
-                self.fault(symptom, format!("received {delivery}, but is still owed {}", debt.delivery))
+            |entry: &&PendingDelivery| offset_in(&entry.delivery, delivery.topic, queue).is_some_and(|at| at < offset);
+        let mut earlier = self.expected.iter().filter(is_earlier);
+        match earlier.find(|entry| entry.is_required && entry.lease < Some(first_serial)) {
+            Some(entry) => {
+                let symptom = if entry.lease.is_some() { Symptom::OutOfOrder } else { Symptom::Skipped };
+                self.fault(symptom, format!("received {delivery}, but is still owed {}", entry.delivery))
             }
             None => Ok(()),
         }
@@ -273,8 +276,8 @@ impl GroupState {
     pub(crate) fn settled(&mut self, log: &Log, lease: &mut Lease, settlement: &Settlement) -> Result<(), Fault> {
         let (&Settlement { verdict, again_ms, responded_ms, .. }, id) = (settlement, lease.delivery.id);
         let is_late = lease.until_ms.is_some_and(|until_ms| until_ms <= responded_ms + CLOCK_SLACK_MS);
-        let index = self.debts.iter().position(|debt| debt.lease == Some(lease.serial)).filter(|_| !is_late);
-        let is_binding = index.is_some_and(|index| self.debts[index].is_certain);
+        let index = self.expected.iter().position(|entry| entry.lease == Some(lease.serial)).filter(|_| !is_late);
+        let is_binding = index.is_some_and(|index| self.expected[index].is_required);
         if verdict == Verdict::DeadLetter {
             let (must, may) = self.dead_letters.entry(id).or_default();
             (*must, *may) = (*must + u32::from(is_binding), *may + 1);
@@ -284,20 +287,20 @@ impl GroupState {
                 return self.fault(Symptom::Refused, format!("could not {verdict} {}: {why}", lease.delivery));
             }
             (Some(_), ..) | (_, Verdict::Ignore, _) => {}
-            (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => drop(self.debts.remove(index)),
+            (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => drop(self.expected.remove(index)),
             // A request with a stale handle may acknowledge a later delivery of the same message, or have no effect.
-            (_, Verdict::Ack | Verdict::DeadLetter, None) => self.doubt(|debt| debt.delivery.id == id),
+            (_, Verdict::Ack | Verdict::DeadLetter, None) => self.make_optional(|entry| entry.delivery.id == id),
             _ if lease.until_ms.is_none() => {
-                self.debts.retain(|debt| debt.lease != Some(lease.serial));
+                self.expected.retain(|entry| entry.lease != Some(lease.serial));
                 let retry =
                     PendingDelivery::new(Delivery { source: Source::Retry, ..lease.delivery }, !log.is_deleted(id));
                 self.exposed.insert(retry.delivery);
-                self.debts.push(PendingDelivery { not_before_ms: again_ms, may_be_pulled: true, ..retry });
+                self.expected.push(PendingDelivery { not_before_ms: again_ms, may_be_pulled: true, ..retry });
             }
-            (_, _, Some(index)) => (self.debts[index].not_before_ms, lease.until_ms) = (again_ms, Some(again_ms)),
+            (_, _, Some(index)) => (self.expected[index].not_before_ms, lease.until_ms) = (again_ms, Some(again_ms)),
             (_, _, None) => {
-                for debt in self.debts.iter_mut().filter(|debt| debt.delivery.id == id) {
-                    debt.not_before_ms = debt.not_before_ms.min(again_ms);
+                for entry in self.expected.iter_mut().filter(|entry| entry.delivery.id == id) {
+                    entry.not_before_ms = entry.not_before_ms.min(again_ms);
                 }
             }
         }
@@ -310,22 +313,22 @@ impl GroupState {
             (*must, *may) = (must.saturating_sub(1), *may - 1);
             return Ok(());
         }
-        let mut open = self.debts.iter().map(|debt| &debt.delivery).chain(&self.repeatable);
+        let mut open = self.expected.iter().map(|entry| &entry.delivery).chain(&self.repeatable);
         if self.attempts(id) <= RETRIES_MAX as usize || !open.any(|delivery| delivery.id == id) {
             return self.fault(Symptom::DeadLetters, format!("has a dead letter of message {id} without a cause"));
         }
-        self.doubt(|debt| debt.delivery.id == id);
+        self.make_optional(|entry| entry.delivery.id == id);
         Ok(())
     }
 
     /// Fails if a required retry, delivery from a readable queue, or dead letter is outstanding.
     pub(crate) fn check_drained(&self, log: &Log) -> Result<(), Fault> {
-        let is_reachable = |debt: &&PendingDelivery| match debt.delivery.source {
-            Source::Queue(position) => position.queue < log.readable_queues(debt.delivery.topic),
+        let is_reachable = |entry: &&PendingDelivery| match entry.delivery.source {
+            Source::Queue(position) => position.queue < log.readable_queues(entry.delivery.topic),
             Source::Retry => true,
         };
-        if let Some(debt) = self.debts.iter().filter(is_reachable).find(|debt| debt.is_certain) {
-            return self.fault(Symptom::NotDelivered, format!("is still owed {}", debt.delivery));
+        if let Some(entry) = self.expected.iter().filter(is_reachable).find(|entry| entry.is_required) {
+            return self.fault(Symptom::NotDelivered, format!("is still owed {}", entry.delivery));
         }
         match self.dead_letters.iter().find(|(_, (must, _))| *must > 0) {
             Some((id, _)) => self.fault(Symptom::DeadLetters, format!("lacks the dead letter of message {id}")),
@@ -336,8 +339,8 @@ impl GroupState {
     /// Checks the `reported` lag against the number of pending deliveries. Duplicates after a kill may add to the lag,
     /// unless the group `is_drained`.
     pub(crate) fn check_lag(&self, reported: usize, is_drained: bool) -> Result<(), Fault> {
-        let least = self.debts.iter().filter(|debt| debt.is_certain).count();
-        let most = if is_drained { least } else { self.debts.len() };
+        let least = self.expected.iter().filter(|entry| entry.is_required).count();
+        let most = if is_drained { least } else { self.expected.len() };
         if reported >= least && (reported <= most || !(is_drained || self.repeatable.is_empty())) {
             return Ok(());
         }

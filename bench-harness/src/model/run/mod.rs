@@ -198,18 +198,18 @@ impl Run<'_> {
         self.audit_all()
     }
 
-    /// Repeats `look` until its inner result is `Ok`. The timeout is counted in completed polls rather than elapsed
+    /// Repeats `check` until its inner result is `Ok`. The timeout is counted in completed polls rather than elapsed
     /// time, so it grows with the machine's load.
-    fn eventually(&mut self, mut look: impl FnMut(&mut Self) -> Result<Result<(), Fault>, Stop>) -> Result<(), Stop> {
+    fn eventually(&mut self, mut check: impl FnMut(&mut Self) -> Result<Result<(), Fault>, Stop>) -> Result<(), Stop> {
         let until_due = Duration::from_millis((self.horizon_ms - now_ms()).max(0) as u64);
         for _ in 0..(until_due + self.options.patience).div_duration_f64(ROUND) as u64 {
-            if look(self)?.is_ok() {
+            if check(self)?.is_ok() {
                 return Ok(());
             }
             sleep(ROUND);
             self.producer.serve_checks()?;
         }
-        Ok(look(self)??)
+        Ok(check(self)??)
     }
 
     /// Runs the final checks of every sequence: all expected messages arrive, every lag returns to 0, and then nothing
@@ -219,7 +219,7 @@ impl Run<'_> {
         while self.decide(Decision::Commit)? {}
         self.model.log.topics().into_iter().try_for_each(|topic| self.perform(&Op::Topic(topic, QUEUES_MAX)))?;
         let groups = Vec::from_iter(Group::ALL.iter().copied().filter(|group| self.applies(&Op::Drain(*group))));
-        let look = |run: &mut Self| {
+        let check = |run: &mut Self| {
             run.audit_all()?;
             let mut state = run.model.log.check_stored(|_, _| true);
             for &group in &groups {
@@ -230,8 +230,8 @@ impl Run<'_> {
             }
             Ok(state)
         };
-        self.eventually(look)?;
+        self.eventually(check)?;
         sleep(Duration::from_millis((self.horizon_ms + AFTERMATH_MS - now_ms()).max(0) as u64));
-        self.eventually(look)
+        self.eventually(check)
     }
 }

@@ -7,7 +7,7 @@ use crate::model::subject::DELAY_LEVEL_MS;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 
-/// The delays of the timer messages of one send. One is overdue when it arrives.
+/// The delays of the timer messages of one send. The one with delay 0 is already due when it arrives.
 const TIMERS_MS: [i64; 4] = [3000, 1500, 0, 300];
 
 impl Run<'_> {

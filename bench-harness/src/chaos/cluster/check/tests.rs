@@ -38,14 +38,14 @@ fn good() -> (Vec<Event>, Vec<Replica>) {
 }
 
 /// Returns the descriptions of the violations in a history.
-fn told(events: &[Event], replicas: &[Replica]) -> Vec<String> {
+fn reports(events: &[Event], replicas: &[Replica]) -> Vec<String> {
     let verdict = check(events, replicas, 1, &ALL_ACK);
-    assert_eq!(verdict.violations as usize, verdict.told.len());
-    verdict.told
+    assert_eq!(verdict.violations as usize, verdict.reports.len());
+    verdict.reports
 }
 
 #[test]
-fn a_good_history_is_good() {
+fn a_valid_history_has_no_violations() {
     let (mut events, replicas) = good();
     let outcome = Outcome::Unknown { code: None };
     events.push(Event::Send { id: 9, begun_ms: 1, done_ms: 2, queue: 0, broker: 0, epoch: 3, outcome });
@@ -55,15 +55,15 @@ fn a_good_history_is_good() {
 }
 
 #[test]
-fn a_lost_message_is_told_or_counted() {
+fn a_lost_message_is_reported_or_only_counted() {
     let (mut events, mut replicas) = good();
     for replica in &mut replicas {
         replica.queues[0].ids.pop();
     }
     events.pop();
     events.push(pulled(&[(0, 1), (1, 2), (2, 3)]));
-    let told = told(&events, &replicas);
-    assert!(told.len() == 1 && told[0].contains("message 4") && told[0].contains("is lost"), "{told:?}");
+    let reports = reports(&events, &replicas);
+    assert!(reports.len() == 1 && reports[0].contains("message 4") && reports[0].contains("is lost"), "{reports:?}");
     let verdict = check(&events, &replicas, 1, &Rules { nothing_lost: false, ..ALL_ACK });
     assert_eq!((verdict.violations, verdict.lost, verdict.lost_at_ms), (0, 1, vec![1004]));
 }
@@ -75,8 +75,8 @@ fn another_message_in_its_place_is_a_loss() {
         replica.queues[0].ids[1] = 77;
     }
     *events.last_mut().unwrap() = pulled(&[(0, 1), (1, 77), (2, 3), (3, 4)]);
-    let told = told(&events, &replicas);
-    assert!(told.len() == 1 && told[0].contains("message 2") && told[0].contains("is lost"), "{told:?}");
+    let reports = reports(&events, &replicas);
+    assert!(reports.len() == 1 && reports[0].contains("message 2") && reports[0].contains("is lost"), "{reports:?}");
 }
 
 #[test]
@@ -84,17 +84,17 @@ fn two_masters_of_one_epoch_are_seen_each_way() {
     // Detected from the epoch that the broker reports.
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 1, 3, 2, 200);
-    let by_word = told(&events, &replicas);
-    assert!(by_word.len() == 1 && by_word[0].contains("{0, 1} were masters of epoch 3"), "{by_word:?}");
+    let by_report = reports(&events, &replicas);
+    assert!(by_report.len() == 1 && by_report[0].contains("{0, 1} were masters of epoch 3"), "{by_report:?}");
     // Detected from the epoch that contains the message's log offset.
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 0, 3, 2, 200);
-    let by_place = told(&events, &replicas);
-    assert!(by_place.len() == 1 && by_place[0].contains("{0, 1} were masters of epoch 4"), "{by_place:?}");
+    let by_offset = reports(&events, &replicas);
+    assert!(by_offset.len() == 1 && by_offset[0].contains("{0, 1} were masters of epoch 4"), "{by_offset:?}");
     // Detected from the master that the controllers named.
     let (mut events, replicas) = good();
     events.push(Event::Master { at_ms: 3, epoch: 4, broker: 2 });
-    let by_controller = told(&events, &replicas);
+    let by_controller = reports(&events, &replicas);
     assert!(
         by_controller.len() == 1 && by_controller[0].contains("{1, 2} were masters of epoch 4"),
         "{by_controller:?}"
@@ -102,42 +102,42 @@ fn two_masters_of_one_epoch_are_seen_each_way() {
 }
 
 #[test]
-fn replicas_that_disagree_are_told() {
+fn replicas_that_disagree_are_reported() {
     let (events, mut replicas) = good();
     replicas[2].queues[0].ids[3] = 5;
     replicas[0].epochs[1].1 = 201;
-    let told = told(&events, &replicas);
-    assert!(told.len() == 2 && told[0].contains("broker 0 has the epochs"), "{told:?}");
-    assert!(told[1].contains("queue 0 of broker 2") && told[1].contains("Some(3)"), "{told:?}");
+    let reports = reports(&events, &replicas);
+    assert!(reports.len() == 2 && reports[0].contains("broker 0 has the epochs"), "{reports:?}");
+    assert!(reports[1].contains("queue 0 of broker 2") && reports[1].contains("Some(3)"), "{reports:?}");
     let (events, mut replicas) = good();
     replicas[2].queues[0].ids.pop();
     assert_eq!(check(&events, &replicas, 1, &ALL_ACK).violations, 1);
 }
 
 #[test]
-fn a_message_twice_or_elsewhere_is_told() {
+fn a_duplicated_or_misplaced_message_is_reported() {
     let (events, mut replicas) = good();
     replicas.iter_mut().for_each(|replica| replica.queues[0].ids.push(2));
-    let twice = told(&events, &replicas);
+    let twice = reports(&events, &replicas);
     assert!(twice.iter().any(|text| text.contains("message 2 is at offset 1 of queue 0 and at offset 4")), "{twice:?}");
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 1, 4, 7, 200);
-    let elsewhere = told(&events, &replicas);
+    let elsewhere = reports(&events, &replicas);
     assert!(elsewhere.len() == 1 && elsewhere[0].contains("is stored at offset 2"), "{elsewhere:?}");
 }
 
 #[test]
-fn what_is_not_consumed_or_gone_after_that_is_told() {
+fn unconsumed_and_vanished_messages_are_reported() {
     let (mut events, replicas) = good();
     *events.last_mut().unwrap() = pulled(&[(0, 1), (1, 2), (3, 4)]);
-    let skipped = told(&events, &replicas);
+    let skipped = reports(&events, &replicas);
     assert!(
         skipped.len() == 1 && skipped[0].contains("message 3") && skipped[0].contains("never consumed"),
         "{skipped:?}"
     );
     let (mut events, replicas) = good();
     events.push(pulled(&[(4, 8)]));
-    let gone = told(&events, &replicas);
+    let gone = reports(&events, &replicas);
     assert!(gone.len() == 1 && gone[0].contains("message 8, consumed at offset 4"), "{gone:?}");
 }
 
@@ -154,9 +154,9 @@ fn a_consumer_goes_back_within_its_window_only() {
     let within = with(&[&commits[..], &[resume(3), pulled(&[(3, 4)])]].concat());
     assert_eq!((within.violations, within.back_max, within.redelivered), (0, 2, 1), "{within:?}");
     let beyond = with(&[&commits[..], &[resume(2)]].concat());
-    assert!(beyond.violations == 1 && beyond.told[0].contains("resumed at 2"), "{beyond:?}");
+    assert!(beyond.violations == 1 && beyond.reports[0].contains("resumed at 2"), "{beyond:?}");
     let forgotten = with(&[&commits[..], &[resume(-1)]].concat());
-    assert!(forgotten.violations == 1 && forgotten.told[0].contains("resumed at -1"), "{forgotten:?}");
+    assert!(forgotten.violations == 1 && forgotten.reports[0].contains("resumed at -1"), "{forgotten:?}");
     // An outage of an hour without commits does not use up the window.
     let outage: Vec<Event> = [commit(1000, 3), commit(3_601_000, 4)].to_vec();
     assert_eq!(with(&[&outage[..], &[resume(0)]].concat()).violations, 0);
@@ -164,7 +164,7 @@ fn a_consumer_goes_back_within_its_window_only() {
     assert_eq!(with(&[&commits[..], &[resume(3), commit(99_500, 4), resume(3)]].concat()).violations, 0);
     // On the same connection, a consumer must never receive an earlier offset.
     let back = with(&[pulled(&[(2, 3)])]);
-    assert!(back.violations == 1 && back.told[0].contains("offset 2 after 3"), "{back:?}");
+    assert!(back.violations == 1 && back.reports[0].contains("offset 2 after 3"), "{back:?}");
 }
 
 #[test]
@@ -173,6 +173,6 @@ fn an_upgrade_keeps_the_last_commit() {
         let (mut events, replicas) = good();
         let fault = Event::Fault { at_ms: 9, kind: "", what: String::new(), broker: None, of_master: false, impact };
         events.extend([fault, commit(1000, 3), commit(1100, 4), resume(resumed)]);
-        assert_eq!(told(&events, &replicas).len(), violations);
+        assert_eq!(reports(&events, &replicas).len(), violations);
     }
 }

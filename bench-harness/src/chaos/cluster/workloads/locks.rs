@@ -82,7 +82,7 @@ impl Queue {
                 session.record(Action::Read, key, ABSENT, 0);
                 self.granted_ms = Some(begun_ms);
             }
-            None => session.doubt("not granted"),
+            None => session.mark_indeterminate("not granted"),
         }
         self.clients.push(client);
         session.record(Action::Lock, key, HELD, 0)

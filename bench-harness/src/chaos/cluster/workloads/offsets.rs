@@ -77,7 +77,7 @@ impl Table for Offsets {
             }
             (Some(old), _) if old.is_reset_pending => {
                 session.pull(group, TOPIC, old.offset);
-                session.doubt("a pull does not wait for the slaves");
+                session.mark_indeterminate("a pull does not wait for the slaves");
                 (Action::TakeReset, Some(Offset { is_reset_pending: false, ..old }))
             }
             _ => {

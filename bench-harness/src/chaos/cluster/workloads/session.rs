@@ -152,7 +152,7 @@ impl Session {
     }
 
     /// Marks the latest request as indeterminate, regardless of its response code.
-    pub(super) fn doubt(&mut self, why: &str) {
+    pub(super) fn mark_indeterminate(&mut self, why: &str) {
         self.last.failure.get_or_insert_with(|| why.to_owned());
     }
 
