@@ -56,15 +56,15 @@ impl Encoding {
 fn decode_lossily(bytes: &[u8]) -> String {
     // GBK bytes can decode to these characters by chance. YAML either rejects them or treats them as the end of a
     // comment.
-    let is_accident = |c| matches!(c, '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
+    let breaks_yaml = |c| matches!(c, '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
     match String::from_utf8_lossy(bytes) {
         Cow::Borrowed(valid) => valid.to_owned(),
-        Cow::Owned(text) => text.replace(is_accident, "\u{fffd}"),
+        Cow::Owned(text) => text.replace(breaks_yaml, "\u{fffd}"),
     }
 }
 
 /// The text of a file's bytes, as [`Encoding::decode`] returns it, but without byte order marks. Files that were
-/// concatenated have one at the start of a later line.
+/// concatenated have such a mark at the start of a later line.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let text = Encoding::of(bytes)?.decode(bytes)?;
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches(BYTE_ORDER_MARK)).collect())
@@ -83,9 +83,9 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
     fs::create_dir_all(dir)?;
     let is_new = !path.exists();
     let mut file = File::options().read(true).write(true).create(true).truncate(false).mode(mode).open(path)?;
-    let about = file.metadata()?;
+    let metadata = file.metadata()?;
     // The kernel lets root write to any file, so check explicitly whether the operator made this one read-only.
-    if about.permissions().readonly() || !about.is_file() {
+    if metadata.permissions().readonly() || !metadata.is_file() {
         return Err(io::Error::new(ErrorKind::PermissionDenied, "it is read-only or not a regular file"));
     }
     let mut old = Vec::new();
@@ -93,7 +93,7 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
     let new = edit(&old)?;
     if !old.is_empty() {
         // The backup is best effort: the file may be writable although its directory is not.
-        let _ = back_up(path, &old, about.permissions().mode());
+        let _ = back_up(path, &old, metadata.permissions().mode());
     }
     // Line feeds pad the shorter text, so the file is valid between any two of the following steps.
     let length = old.len().max(new.len());

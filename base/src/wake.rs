@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-/// A notification for one waiting task. It is kept until the task waits, and several count as one.
+/// A notification for one waiting task. A notification is kept until the task waits, and several notifications count as
+/// one.
 #[derive(Default)]
 pub struct Event {
     set: Cell<bool>,
@@ -39,7 +40,7 @@ impl Event {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
-    /// The value of a [`Progress`] that is awaited; 0 in other queues.
+    /// The [`Progress`] value that the task waits for, or 0 if the queue does not belong to a `Progress`.
     target: u64,
     arrival: u64,
 }

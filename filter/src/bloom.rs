@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sizes_and_places_of_apache() {
+    fn sizes_and_bit_positions_match_apache() {
         let bloom = Bloom::new(32, 20).unwrap();
         assert_eq!((bloom.hashes, bloom.bits(), bloom.map_bytes()), (3, 112, 14));
         assert_eq!(bloom.places("GroupA", "TopicTest"), [105, 17, 70]);
@@ -116,7 +116,7 @@ mod tests {
 
     /// The expected bit positions come from Apache's filter.
     #[test]
-    fn places_of_keys_of_all_lengths() {
+    fn bit_positions_match_apache_for_short_and_long_keys() {
         let places =
             |subscriptions, error, group, topic| Bloom::new(subscriptions, error).unwrap().places(group, topic);
         let (group, topic) = ("a-longer-group-name-of-more-than-32-bytes", "some.topic.é");
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_filter_can_be_made_of() {
+    fn invalid_parameters_give_no_filter() {
         for (subscriptions, error) in [(0, 20), (32, 0), (32, 100), (u32::MAX, 1)] {
             assert_eq!(Bloom::new(subscriptions, error), None, "{subscriptions} {error}");
         }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_is_found_by_all_its_places() {
+    fn a_subscription_matches_only_if_all_its_bits_are_set() {
         let bloom = Bloom::new(32, 20).unwrap();
         let mut map = vec![0; bloom.map_bytes()];
         let (a, b) = (bloom.places("a", "T"), bloom.places("b", "T"));

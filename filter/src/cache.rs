@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_stays_and_the_rest_goes() {
+    fn used_expressions_stay_cached_and_the_cache_is_bounded() {
         let cache = Cache::default();
         let first = cache.get("a = 'used'").unwrap();
         assert!(cache.get("a = ").is_err() && cache.get("a = ").is_err());

@@ -49,7 +49,7 @@ fn value<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Value<'v>, Evaluate
         }
         Node::Search { subject, how, text, negated } => Some(match value(subject, property)? {
             // If the subject is not a string or the pattern is empty, both the plain and the NOT form are FALSE.
-            Value::Text(subject) if !text.is_empty() => found(subject, *how, text) != *negated,
+            Value::Text(subject) if !text.is_empty() => matches_search(subject, *how, text) != *negated,
             _ => false,
         }),
     };
@@ -65,13 +65,13 @@ fn negated(value: Value<'_>) -> Value<'_> {
     }
 }
 
-/// Evaluates OR if `decides` is true, and AND if it is false. Returns `decides` as soon as an operand has that value.
-/// Otherwise the result is unknown if any operand is unknown, and `!decides` if none is.
-fn all<'v>(parts: &'v [Node], decides: bool, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
-    let mut outcome = Some(!decides);
+/// Evaluates OR if `decisive` is true, and AND if it is false. Returns `decisive` as soon as an operand has that value.
+/// Otherwise the result is unknown if any operand is unknown, and `!decisive` if none is.
+fn all<'v>(parts: &'v [Node], decisive: bool, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
+    let mut outcome = Some(!decisive);
     for part in parts {
         match truth(part, property)? {
-            Some(b) if b == decides => return Ok(Some(decides)),
+            Some(b) if b == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => outcome = None,
         }
@@ -79,7 +79,7 @@ fn all<'v>(parts: &'v [Node], decides: bool, property: Lookup<'v>) -> Result<Opt
     Ok(outcome)
 }
 
-fn found(subject: &str, how: Search, text: &str) -> bool {
+fn matches_search(subject: &str, how: Search, text: &str) -> bool {
     match how {
         Search::Contains => subject.contains(text),
         Search::StartsWith => subject.starts_with(text),

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_javas() {
+    fn doubles_parse_as_in_java() {
         for (text, want) in [
             ("5", 5.0),
             (" \t5\u{1} ", 5.0),

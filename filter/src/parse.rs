@@ -179,7 +179,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Consumes the next token if it equals `token`, and returns whether it did.
-    fn takes(&mut self, token: Token<'_>) -> Result<bool, ParseError> {
+    fn consume_if(&mut self, token: Token<'_>) -> Result<bool, ParseError> {
         let is = self.peek()? == Some(token);
         if is {
             self.ahead = None;
@@ -187,8 +187,8 @@ impl<'t> Parser<'t> {
         Ok(is)
     }
 
-    fn wants(&mut self, token: Token<'_>, wanted: &'static str) -> Result<(), ParseError> {
-        if self.takes(token)? { Ok(()) } else { Err(self.unexpected(wanted)) }
+    fn expect_token(&mut self, token: Token<'_>, wanted: &'static str) -> Result<(), ParseError> {
+        if self.consume_if(token)? { Ok(()) } else { Err(self.unexpected(wanted)) }
     }
 
     /// Builds the error for an unexpected token, which is the one last peeked or consumed.
@@ -199,7 +199,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn wrong(&self, what: &'static str) -> ParseError {
+    fn type_error(&self, what: &'static str) -> ParseError {
         ParseError::Type { at: self.lexer.span().start, what }
     }
 
@@ -220,7 +220,7 @@ impl<'t> Parser<'t> {
         if node.is_truth() || matches!(node, Node::Property(_)) {
             return Ok(node);
         }
-        Err(self.wrong("a condition is expected, not a number or a string"))
+        Err(self.type_error("a condition is expected, not a number or a string"))
     }
 
     fn or(&mut self) -> Parsed {
@@ -244,19 +244,19 @@ impl<'t> Parser<'t> {
             return Ok(first);
         }
         let mut parts = vec![self.condition(first)?];
-        while self.takes(by)? {
+        while self.consume_if(by)? {
             let part = part(self)?;
             parts.push(self.condition(part)?);
         }
         Ok(make(parts))
     }
 
-    /// Parses a chain of left-associative operators by calling `turn` until no operator follows. Each iteration nests
+    /// Parses a chain of left-associative operators by calling `extend` until no operator follows. Each iteration nests
     /// the tree under a new node, so it counts against the depth limit.
-    fn left_deep(&mut self, first: Node, turn: fn(&mut Self, Node) -> ExtendResult) -> Parsed {
+    fn left_associative(&mut self, first: Node, extend: fn(&mut Self, Node) -> ExtendResult) -> Parsed {
         let (mut node, before) = (first, self.depth);
         loop {
-            match turn(self, node)? {
+            match extend(self, node)? {
                 Ok(grown) => node = grown,
                 Err(done) => {
                     self.depth = before;
@@ -272,7 +272,7 @@ impl<'t> Parser<'t> {
 
     fn equality(&mut self) -> Parsed {
         let first = self.comparison()?;
-        self.left_deep(first, |parser, left| {
+        self.left_associative(first, |parser, left| {
             let negated = match parser.peek()? {
                 Some(Token::Equal) => false,
                 Some(Token::NotEqual) => true,
@@ -288,27 +288,27 @@ impl<'t> Parser<'t> {
 
     fn is_null(&mut self, subject: Node) -> Parsed {
         self.next()?;
-        let negated = self.takes(Token::Not)?;
-        self.wants(Token::Null, "NULL")?;
+        let negated = self.consume_if(Token::Not)?;
+        self.expect_token(Token::Null, "NULL")?;
         Ok(Node::IsNull { subject: subject.into(), negated })
     }
 
     fn check_equal(&self, left: &Node, right: &Node) -> Result<(), ParseError> {
         let null = |node: &Node| matches!(node, Node::Constant(Constant::Null));
         if null(left) || null(right) {
-            return Err(self.wrong("NULL can only be tested with IS NULL or IS NOT NULL"));
+            return Err(self.type_error("NULL can only be tested with IS NULL or IS NOT NULL"));
         }
         if let (Node::Constant(Constant::Bool(_)), Node::Constant(constant)) = (left, right)
             && !matches!(constant, Constant::Bool(_))
         {
-            return Err(self.wrong("TRUE and FALSE can only be compared with conditions"));
+            return Err(self.type_error("TRUE and FALSE can only be compared with conditions"));
         }
         Ok(())
     }
 
     fn comparison(&mut self) -> Parsed {
         let first = self.unary()?;
-        self.left_deep(first, |parser, left| {
+        self.left_associative(first, |parser, left| {
             let order = match parser.peek()? {
                 Some(Token::Greater) => Order::Greater,
                 Some(Token::GreaterEqual) => Order::GreaterEqual,
@@ -349,7 +349,7 @@ impl<'t> Parser<'t> {
 
     fn check_ordered(&self, node: &Node) -> Result<(), ParseError> {
         if node.is_truth() || matches!(node, Node::Constant(Constant::Text(_))) {
-            return Err(self.wrong("only numbers have an order"));
+            return Err(self.type_error("only numbers have an order"));
         }
         Ok(())
     }
@@ -357,13 +357,13 @@ impl<'t> Parser<'t> {
     fn between(&mut self, subject: Node, negated: bool) -> Parsed {
         self.next()?;
         let low = self.unary()?;
-        self.wants(Token::And, "AND")?;
+        self.expect_token(Token::And, "AND")?;
         let high = self.unary()?;
         [&subject, &low, &high].into_iter().try_for_each(|node| self.check_ordered(node))?;
         if let (false, Node::Constant(low), Node::Constant(high)) = (negated, &low, &high)
             && compare_numbers(low.value(), high.value()).is_some_and(Ordering::is_gt)
         {
-            return Err(self.wrong("the lower bound of BETWEEN is above the upper one"));
+            return Err(self.type_error("the lower bound of BETWEEN is above the upper one"));
         }
         Ok(Node::Between { subject: subject.into(), low: low.into(), high: high.into(), negated })
     }
@@ -371,14 +371,14 @@ impl<'t> Parser<'t> {
     fn in_list(&mut self, subject: Node, negated: bool) -> Parsed {
         self.next()?;
         let Node::Property(property) = subject else {
-            return Err(self.wrong("the left side of IN must be a property"));
+            return Err(self.type_error("the left side of IN must be a property"));
         };
-        self.wants(Token::Open, "(")?;
+        self.expect_token(Token::Open, "(")?;
         let mut values = vec![self.text()?];
-        while self.takes(Token::Comma)? {
+        while self.consume_if(Token::Comma)? {
             values.push(self.text()?);
         }
-        self.wants(Token::Close, ")")?;
+        self.expect_token(Token::Close, ")")?;
         Ok(Node::In { property, values, negated })
     }
 
@@ -415,7 +415,7 @@ impl<'t> Parser<'t> {
         let constant = match self.next()? {
             Some(Token::Open) => {
                 let node = self.deeper(Self::or)?;
-                self.wants(Token::Close, ")")?;
+                self.expect_token(Token::Close, ")")?;
                 return Ok(node);
             }
             Some(Token::Name(name)) => return Ok(Node::Property(name.into())),
@@ -434,14 +434,14 @@ impl<'t> Parser<'t> {
         let value: i64 = digits
             .trim_end_matches(['l', 'L'])
             .parse()
-            .map_err(|_| self.wrong("the number is above 9223372036854775807"))?;
+            .map_err(|_| self.type_error("the number is above 9223372036854775807"))?;
         Ok(i32::try_from(value).map_or(Constant::Long(value), Constant::Int))
     }
 
     fn decimal(&self, digits: &str) -> Result<Constant, ParseError> {
         match digits.parse::<f64>() {
             Ok(value) if value > 0.0 && value.is_finite() => Ok(Constant::Double(value)),
-            _ => Err(self.wrong("the number is not a double between 4.9e-324 and 1.7976931348623157e308")),
+            _ => Err(self.type_error("the number is not a double between 4.9e-324 and 1.7976931348623157e308")),
         }
     }
 }
@@ -460,7 +460,7 @@ mod tests {
 
     /// Apache's parser has no such limits, so a deeply nested expression can overflow its stack.
     #[test]
-    fn long_and_deep_texts_are_refused_by_name() {
+    fn too_long_and_too_deep_expressions_get_specific_errors() {
         let long = format!("a = '{}'", "x".repeat(TEXT_BYTES_MAX));
         assert_eq!(error(&long), ParseError::TooLong { bytes: TEXT_BYTES_MAX + 6 });
         assert!(parse(&long[..TEXT_BYTES_MAX]).is_err_and(|e| !matches!(e, ParseError::TooLong { .. })));
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_where_and_what() {
+    fn errors_give_the_position_and_the_cause() {
         for (text, want) in [
             ("", "the expression ends where a property, a value or a parenthesis is expected"),
             ("a IN ('x'", "the expression ends where ) is expected"),

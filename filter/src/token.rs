@@ -72,16 +72,16 @@ pub enum Token<'t> {
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> Vec<Result<Token<'_>, ()>> {
+    fn tokens(text: &str) -> Vec<Result<Token<'_>, ()>> {
         Token::lexer(text).collect()
     }
 
     #[test]
     fn the_longest_match_wins() {
-        assert_eq!(words("0x5"), [Ok(Token::Integer("0")), Ok(Token::Name("x5"))]);
-        assert_eq!(words("05"), [Ok(Token::Integer("0")), Ok(Token::Integer("5"))]);
+        assert_eq!(tokens("0x5"), [Ok(Token::Integer("0")), Ok(Token::Name("x5"))]);
+        assert_eq!(tokens("05"), [Ok(Token::Integer("0")), Ok(Token::Integer("5"))]);
         assert_eq!(
-            words("1e 1.5e+"),
+            tokens("1e 1.5e+"),
             [
                 Ok(Token::Integer("1")),
                 Ok(Token::Name("e")),
@@ -90,10 +90,10 @@ mod tests {
                 Ok(Token::Plus)
             ]
         );
-        assert_eq!(words("notes Not"), [Ok(Token::Name("notes")), Ok(Token::Not)]);
-        assert_eq!(words("'it''s'"), [Ok(Token::Text("'it''s'"))]);
+        assert_eq!(tokens("notes Not"), [Ok(Token::Name("notes")), Ok(Token::Not)]);
+        assert_eq!(tokens("'it''s'"), [Ok(Token::Text("'it''s'"))]);
         assert_eq!(
-            words("5LAND"),
+            tokens("5LAND"),
             [Ok(Token::Integer("5L")), Ok(Token::Name("AND"))].map(|w| match w {
                 Ok(Token::Name("AND")) => Ok(Token::And),
                 other => other,
@@ -102,9 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn comments_are_passed_over_when_they_end() {
-        assert_eq!(words("a --b\n/* c */ /***/ /* * / **/ d"), [Ok(Token::Name("a")), Ok(Token::Name("d"))]);
-        assert_eq!(words("--5"), [Ok(Token::Minus), Ok(Token::Minus), Ok(Token::Integer("5"))]);
-        assert_eq!(words("/* a")[0], Err(()));
+    fn only_terminated_comments_are_skipped() {
+        assert_eq!(tokens("a --b\n/* c */ /***/ /* * / **/ d"), [Ok(Token::Name("a")), Ok(Token::Name("d"))]);
+        assert_eq!(tokens("--5"), [Ok(Token::Minus), Ok(Token::Minus), Ok(Token::Integer("5"))]);
+        assert_eq!(tokens("/* a")[0], Err(()));
     }
 }

@@ -72,12 +72,12 @@ fn compare(table: &str, least: usize) {
 }
 
 #[test]
-fn every_cell_is_apaches() {
+fn fixed_expressions_evaluate_as_in_apache() {
     compare(ANSWERS, 400);
 }
 
 /// Randomly generated expressions cover combinations that the fixed cases miss.
 #[test]
-fn every_cell_of_random_expressions_is_apaches() {
+fn random_expressions_evaluate_as_in_apache() {
     compare(RANDOM, 400);
 }

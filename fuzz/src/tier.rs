@@ -1,4 +1,4 @@
-//! The objects of tiered storage, its manifest, and its location.
+//! Fuzzes the parsers of tiered storage: its objects, its manifest and its location.
 use super::seeds::{self, Seeds};
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,8 @@ pub fn check(input: &[u8]) {
     fuzzing::names(&String::from_utf8_lossy(input));
 }
 
-/// Every section of the format's fixture, all its commits in a row, and some names.
+/// Returns each section of the objects in `tier-format-1.tar.gz`, the concatenation of its manifest commits, and some
+/// locations and names.
 pub fn seeds() -> Seeds {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../uringmq/tests/fixtures/tier-format-1.tar.gz");
     let objects = |pattern| {

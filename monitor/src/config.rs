@@ -7,7 +7,7 @@ use uringmq_proto::settings::ConfigValue;
 use uringmq_security::config::Secret;
 
 listed_config! {
-    /// The keys of all three servers.
+    /// The monitoring keys that the broker, the NameServer and the controller share.
     MonitorConfig own {
         /// Connects the server that runs with this configuration to its HTTP port.
         pub watch: Watch = Watch::default();
@@ -60,13 +60,13 @@ impl MonitorConfig {
             warnings.push(format!("metricsExporterType={} is ignored: the only exporter is PROM", self.exporter));
         }
         for item in self.labels.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            let is_free = |name: &str| {
+            let is_new_name = |name: &str| {
                 name.starts_with(|c: char| c.is_ascii_alphabetic())
                     && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
                     && !crate::metrics::is_label(name)
                     && labels.iter().all(|label| label.0 != name)
             };
-            match item.split_once(':').filter(|(name, _)| is_free(name.trim())) {
+            match item.split_once(':').filter(|(name, _)| is_new_name(name.trim())) {
                 Some((name, value)) => labels.push((name.trim().to_owned(), value.trim().to_owned())),
                 None => warnings.push(format!(
                     "metricsLabel: {item:?} is ignored: write name:value, with a new name of letters, digits and _"

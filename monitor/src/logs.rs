@@ -28,17 +28,17 @@ pub fn start_plain() {
 /// Sets up logging for a server, with rate limiting of repeated warnings. Starts no thread; see
 /// `summarise_periodically`.
 pub fn start(config: &MonitorConfig) {
-    start_with(config, Some(repeats::Gate));
+    start_with(config, Some(repeats::RepeatLimiter));
 }
 
-fn start_with(config: &MonitorConfig, gate: Option<repeats::Gate>) {
+fn start_with(config: &MonitorConfig, limiter: Option<repeats::RepeatLimiter>) {
     let (filter, handle) = reload::Layer::new(filter(&config.log_level));
     let lines = fmt::layer().with_writer(stderr);
     let lines = match config.log_format {
         LogFormat::Text => lines.with_ansi(stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     };
-    if tracing_subscriber::registry().with(filter).with(gate).with(lines).try_init().is_ok() {
+    if tracing_subscriber::registry().with(filter).with(limiter).with(lines).try_init().is_ok() {
         LEVEL.get_or_init(|| handle);
     }
 }

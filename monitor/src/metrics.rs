@@ -13,8 +13,8 @@ use std::sync::Arc;
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The labels added to every sample. `cluster` is omitted for NameServers and controllers.
 const NODE_LABELS: [&str; 3] = ["cluster", "node_type", "node_id"];
-/// Metrics that are exported twice, because Apache 5.5.0 appends the unit to the name. The number
-/// converts a value to that unit.
+/// Metrics that are exported twice, because Apache 5.5.0 appends the unit to the name. Each row has the plain metric,
+/// the metric with the unit, and the factor that converts a value to that unit.
 const WITH_UNIT: [(&Metric, &Metric, f64); 5] = [
     (names::LAG_AGE, names::LAG_AGE_MS, 1.0),
     (names::RPC_LATENCY, names::RPC_LATENCY_MS, 1.0),

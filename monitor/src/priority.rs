@@ -1,7 +1,7 @@
 //! Lowers the scheduling priority of the threads that build and send reports and metrics, because they share cores with
 //! the shards.
 
-/// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` gives a fifth of that, so a busy broker's
+/// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` would give a fifth of that, so a busy broker's
 /// scrapes would time out.
 const NICE: i32 = 19;
 /// The longest time slice that Linux allows. Since Linux 6.12, a waking thread (here, a shard) preempts a thread with a
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_caller_gives_way() {
+    fn only_the_calling_thread_is_deprioritized() {
         let before = nice_and_policy();
         let lowered = std::thread::spawn(|| (give_way(), nice_and_policy()).1).join().unwrap();
         assert_eq!((lowered, nice_and_policy()), ([19, libc::SCHED_BATCH], before));

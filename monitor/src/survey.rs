@@ -65,7 +65,7 @@ impl Series {
 
 /// The collected offsets and counters of one group on one topic.
 #[derive(Default)]
-struct Pair<'a> {
+struct GroupOnTopic<'a> {
     is_subscribed: bool,
     offsets: Vec<&'a Offset>,
     got: Traffic,
@@ -91,7 +91,7 @@ impl Survey {
                 queues.push((key, min, max));
             }
         }
-        let mut pairs: HashMap<(&Arc<str>, TopicId), Pair<'_>> = HashMap::new();
+        let mut pairs: HashMap<(&Arc<str>, TopicId), GroupOnTopic<'_>> = HashMap::new();
         for (group, topic) in &subscribed {
             pairs.entry((group, *topic)).or_default().is_subscribed = true;
         }
@@ -126,7 +126,7 @@ impl Survey {
             pair.is_subscribed |= retried.is_some_and(|topic| subscriptions.contains(&(&**name, topic)));
             // Messages in `%RETRY%group` are still delivered after a group switches to POP, so they still count as lag.
             pair.is_subscribed |= is_retry_topic_of(name, &topic.name) && !pair.offsets.is_empty();
-            let (group, Pair { got, sent_back, .. }) = (groups.get(&**name).copied(), &pair);
+            let (group, GroupOnTopic { got, sent_back, .. }) = (groups.get(&**name).copied(), &pair);
             let empty = || Subscription { group: name.clone(), topic: topic.name.clone(), ..Subscription::default() };
             let mut row = summed.remove(&(name.clone(), topic.name.clone())).unwrap_or_else(empty);
             (row.got, row.sent_back) = (*got, *sent_back);
@@ -159,7 +159,7 @@ impl Survey {
     }
 }
 
-impl Pair<'_> {
+impl GroupOnTopic<'_> {
     /// Whether to report a lag for this group and topic. Offsets on a topic that the group no longer subscribes to are
     /// ignored. If the members' subscriptions differ, the group's subscriptions change with every heartbeat, so the
     /// offsets count anyway.

@@ -306,14 +306,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_ascending_so_that_no_code_stands_twice() {
+    fn lists_are_ascending_and_have_no_duplicate_codes() {
         for list in [request::ALL, response::ALL] {
             assert!(list.windows(2).all(|pair| pair[0].0 < pair[1].0));
         }
     }
 
     #[test]
-    fn names_and_numbers_belong_together() {
+    fn codes_map_to_their_names() {
         assert_eq!((request::SEND_MESSAGE_V2, request_name(310)), (310, "SEND_MESSAGE_V2"));
         assert_eq!((request::BATCH_ACK_MESSAGE, request_name(200151)), (200151, "BATCH_ACK_MESSAGE"));
         assert_eq!((response::PULL_OFFSET_MOVED, response_name(21)), (21, "PULL_OFFSET_MOVED"));

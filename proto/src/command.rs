@@ -231,9 +231,9 @@ mod tests {
             "unknown":[{"a":[1,2.5e-3,true,null,"x\"]"]},{}],"code":-1006,"language":3 } "#;
         let c = json(java).unwrap();
         assert_eq!((c.code, c.language, c.opaque, c.ext.len()), (-1006, 3, i32::MAX, 0));
-        for stranger in ["\"KLINGON\"", "99", "-1", "null", "true"] {
+        for unknown in ["\"KLINGON\"", "99", "-1", "null", "true"] {
             assert_eq!(
-                json(&format!(r#"{{"code":1,"opaque":1,"language":{stranger}}}"#)).unwrap().language,
+                json(&format!(r#"{{"code":1,"opaque":1,"language":{unknown}}}"#)).unwrap().language,
                 LANGUAGE_OTHER
             );
         }
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn written_responses_are_java_s_bytes_and_read_back() {
+    fn written_responses_match_java_and_read_back() {
         let mut out = b"before".to_vec();
         write_response(&mut out, 7, &Response::ok().with("offset", 42u64));
         let header = br#"{"code":0,"extFields":{"offset":"42"},"flag":1,"language":"JAVA","opaque":7,"serializeTypeCurrentRPC":"JSON","version":513}"#;

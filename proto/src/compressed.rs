@@ -9,7 +9,7 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// clients.
 ///
 /// # Errors
-/// `FileTooLarge` if it would have more than `bytes_max` bytes, and another kind if it is damaged.
+/// Returns `FileTooLarge` if the result would exceed `bytes_max` bytes, and another error kind if `stored` is damaged.
 pub fn inflate(sys_flag: i32, stored: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
     let decoder: Box<dyn Read> = match sys_flag & METHOD {
         0x100 => Box::new(lz4_flex::frame::FrameDecoder::new(stored)),

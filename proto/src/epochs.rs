@@ -7,8 +7,8 @@
 use crate::record;
 use thiserror::Error;
 
-/// The maximum number of epoch entries. Only an election followed by messages adds one, so real brokers stay below it.
-/// Apache's HA handshake can carry about as many.
+/// The maximum number of epoch entries. Only an election followed by messages adds an entry, so real brokers stay below
+/// the limit. Apache's HA handshake can carry about as many.
 pub const EPOCHS_MAX: usize = 1000;
 
 /// A master epoch, and the commit log offset at which it starts.
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_told_of() {
+    fn a_damaged_file_gives_a_specific_error() {
         let wrong = |text| Epochs::parse(text).unwrap_err();
         assert_eq!(wrong("2\n1953333299\n1-0\n2-1001\n"), EpochError::Crc { said: 1953333299, found: 1836495218 });
         assert_eq!(wrong("x\n0\n"), EpochError::Line(1));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_belongs_to_the_epoch_it_stands_in() {
+    fn an_offset_maps_to_the_epoch_that_contains_it() {
         let all = epochs(&[(1, 100), (3, 200), (4, 300)]);
         let of = |at| all.of(at).map(|(entry, next)| (entry.epoch, next));
         assert_eq!([of(100), of(199), of(200)], [Some((1, Some(200))), Some((1, Some(200))), Some((3, Some(300)))]);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_without_bytes_gives_way() {
+    fn an_empty_epoch_is_replaced_by_the_next() {
         let mut all = epochs(&[(1, 0), (2, 100)]);
         all.begin(3, 100);
         assert_eq!(all, epochs(&[(1, 0), (3, 100)]));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_follows_both_ends_of_the_log() {
+    fn epochs_outside_the_log_are_removed_at_both_ends() {
         let mut all = epochs(&[(1, 0), (2, 100), (3, 200)]);
         assert!(all.cut(200) && all == epochs(&[(1, 0), (2, 100)]));
         assert!(!all.cut(101) && !all.trim(99));

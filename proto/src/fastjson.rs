@@ -223,7 +223,7 @@ impl<F> Dialect<F> {
     }
 
     /// Decides from the `next` byte whether the current key is quoted, and writes the deferred opening quote if so.
-    fn settle<W: ?Sized + io::Write>(&mut self, w: &mut W, next: Option<u8>) -> io::Result<()> {
+    fn decide_quoting<W: ?Sized + io::Write>(&mut self, w: &mut W, next: Option<u8>) -> io::Result<()> {
         match self.at {
             StringState::Plain | StringState::Bare => return Ok(()),
             StringState::KeyStart => w.write_all(b"\"")?,
@@ -252,7 +252,7 @@ impl<F: Formatter> Formatter for Dialect<F> {
     }
 
     fn end_string<W: ?Sized + io::Write>(&mut self, w: &mut W) -> io::Result<()> {
-        self.settle(w, None)?;
+        self.decide_quoting(w, None)?;
         if self.at == StringState::Bare {
             return Ok(());
         }
@@ -261,7 +261,7 @@ impl<F: Formatter> Formatter for Dialect<F> {
 
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, w: &mut W, fragment: &str) -> io::Result<()> {
         let Some(next) = fragment.bytes().next() else { return Ok(()) };
-        self.settle(w, Some(next))?;
+        self.decide_quoting(w, Some(next))?;
         w.write_all(fragment.as_bytes())
     }
 
@@ -270,7 +270,7 @@ impl<F: Formatter> Formatter for Dialect<F> {
             self.at = StringState::Marked;
             return Ok(());
         }
-        self.settle(w, None)?;
+        self.decide_quoting(w, None)?;
         if self.at != StringState::Bare {
             return self.layout.write_char_escape(w, escape);
         }
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn pretty_text_is_laid_out_like_java_s_files() {
+    fn pretty_text_has_the_layout_of_apache_files() {
         let map: BTreeMap<String, Value> =
             [("offsetTable".to_string(), json!({bare_key(0): 12, bare_key(1): [3]}))].into();
         assert_eq!(

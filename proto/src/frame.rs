@@ -50,7 +50,7 @@ pub enum Split<'a> {
 pub enum FrameError {
     #[error("frame of {bytes} bytes, limit {FRAME_BYTES_MAX}")]
     TooLong { bytes: u64 },
-    #[error("frame length {0} is shorter than a header word")]
+    #[error("frame length {0} is below the minimum of 4 bytes")]
     TooShort(u32),
     #[error("header of {header} bytes in a frame of {frame}")]
     HeaderTooLong { header: usize, frame: usize },
@@ -61,7 +61,8 @@ pub enum FrameError {
     OtherProtocol(&'static str),
 }
 
-/// The first bytes of other protocols, each with a diagnostic. Read as a frame length, each would exceed 200 MiB.
+/// The first bytes of other protocols, each with a diagnostic. Read as a frame length, each prefix would exceed 200
+/// MiB, so none can be the start of an ordinary frame.
 const OTHERS: &[(&[u8], &str)] = &[
     (&[0x16, 0x03], "a TLS handshake on a port without TLS"),
     (b"PRI * HTTP/2.0", "an HTTP/2 (gRPC) client on the remoting port; it needs grpcPort"),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_stands_as_apache_writes_it() {
+    fn a_transfer_header_is_encoded_as_in_apache() {
         let head = TransferHead { at: 0x0102_0304_0506, body_bytes: 0x0708 };
         assert_eq!(head.encode(), [0, 0, 1, 2, 3, 4, 5, 6, 0, 0, 7, 8]);
         let mut bytes = head.encode().to_vec();
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_master_sends_is_refused_before_memory_is_taken() {
+    fn invalid_offsets_and_body_lengths_are_rejected() {
         let head = |at: i64, bytes: i32| [&at.to_be_bytes()[..], &bytes.to_be_bytes()[..]].concat();
         assert_eq!(TransferHead::decode(&head(-1, 0)), Err(HaError::Offset(-1)));
         assert_eq!(TransferHead::decode(&head(5, -1)), Err(HaError::Body { at: 5, bytes: -1 }));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_reports_the_newest_counts_and_a_cut_one_waits() {
+    fn the_newest_complete_report_wins_and_a_partial_one_is_not_consumed() {
         let mut bytes = [7u64.to_be_bytes(), 9u64.to_be_bytes()].concat();
         assert_eq!(take_reports(&bytes), Ok((Some(9), 16)));
         bytes.extend([0; 7]);

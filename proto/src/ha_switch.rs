@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_stand_as_apache_writes_them() {
+    fn frames_are_encoded_as_in_apache() {
         let shake = Handshake { from_last_file: false, learner: true, broker_id: 0x0203 };
         assert_eq!(shake.encode(), [0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 2, 3]);
         let epochs = Epochs::new([Epoch { epoch: 1, start: 0 }, Epoch { epoch: 4, start: 0x0506 }]).unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_is_not_all_there_waits() {
+    fn only_complete_frames_are_decoded() {
         let shake = Handshake { from_last_file: true, learner: false, broker_id: 2 };
         let epochs = Epochs::new([Epoch { epoch: 1, start: 0 }]).unwrap();
         let reply = Reply { end: 9, master_epoch: 1, epochs };
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_peer_sends_is_refused_before_memory_is_taken() {
+    fn invalid_states_lengths_and_offsets_are_rejected() {
         assert_eq!(Handshake::decode(&[0; 16]), Err(SwitchError::State { got: 0, wanted: 1 }));
         let mut reply = Reply { end: 9, master_epoch: 1, epochs: Epochs::default() }.encode();
         reply[4..8].copy_from_slice(&i32::MAX.to_be_bytes());

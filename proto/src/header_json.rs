@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 /// The initial capacity of the ext field list. It fits a send request, so the list is allocated only once.
 pub(crate) const EXT_FIELDS: usize = 16;
-/// Deepest nesting of an unknown key's value.
+/// The maximum nesting depth of an unknown key's value.
 const DEPTH_MAX: usize = 32;
 
 /// The number of bytes scanned at once for quotes and backslashes. A send header has about forty strings of a few bytes
@@ -575,13 +575,13 @@ mod tests {
     /// neighbours.
     #[test]
     fn word_scans_agree_with_byte_scans() {
-        let telling = [b'"', b'\\', 0, 1, 0x1F, 0x20, 0x21, 0x22, 0x23, 0x5B, 0x5D, 0x7F, 0x80, 0xA2, 0xDC, 0xFF, b'a'];
+        let special = [b'"', b'\\', 0, 1, 0x1F, 0x20, 0x21, 0x22, 0x23, 0x5B, 0x5D, 0x7F, 0x80, 0xA2, 0xDC, 0xFF, b'a'];
         let mut seed = 5u64;
         for _ in 0..100_000 {
             let mut bytes = [b'x'; 21];
             for _ in 0..3 {
                 seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-                bytes[(seed >> 40) as usize % 21] = telling[(seed >> 20) as usize % telling.len()];
+                bytes[(seed >> 40) as usize % 21] = special[(seed >> 20) as usize % special.len()];
             }
             let escape = bytes.iter().position(|&b| b < 0x20 || b == b'"' || b == b'\\');
             assert_eq!(next_escape(&bytes, 0), escape, "{bytes:?}");

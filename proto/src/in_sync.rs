@@ -108,16 +108,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_without_an_answer_is_open_while_its_set_stands() {
+    fn an_unanswered_change_is_settled_only_by_a_newer_version() {
         assert!(is_settled(None, stamp(3, 5)));
-        assert!(!is_settled(Some(stamp(3, 5)), stamp(3, 5)), "it may come yet");
-        assert!(is_settled(Some(stamp(3, 5)), stamp(3, 6)), "made, or refused from now on");
+        assert!(!is_settled(Some(stamp(3, 5)), stamp(3, 5)), "the controller may still apply it");
+        assert!(is_settled(Some(stamp(3, 5)), stamp(3, 6)), "applied, or rejected from now on");
         assert!(is_settled(Some(stamp(3, 5)), stamp(4, 0)), "another master's epoch");
-        assert!(!is_settled(Some(stamp(3, 5)), stamp(3, 4)), "an older word");
+        assert!(!is_settled(Some(stamp(3, 5)), stamp(3, 4)), "an older version");
     }
 
     #[test]
-    fn who_may_become_a_member_any_moment_counts() {
+    fn acknowledgements_wait_for_joining_replicas() {
         let set = BTreeSet::from([1, 2]);
         let mut joining = Joining::default();
         let counted = |joining: &Joining| joining.counted(&set, 1).into_iter().collect::<Vec<_>>();
@@ -130,9 +130,9 @@ mod tests {
         joining.give_up(3);
         joining.begin(3);
         joining.settle(stamp(4, 7));
-        assert_eq!(counted(&joining), [2, 3], "nobody said what became of it");
+        assert_eq!(counted(&joining), [2, 3], "the outcome of the proposal is unknown");
         joining.settle(stamp(4, 8));
-        assert_eq!(counted(&joining), [2], "the set says it");
+        assert_eq!(counted(&joining), [2], "the newer set decides");
         joining.propose(3, stamp(4, 8));
         joining.answered(3);
         assert_eq!(counted(&joining), [2]);
@@ -142,20 +142,20 @@ mod tests {
     }
 
     #[test]
-    fn every_member_counts_and_one_that_is_away_stops_the_mark() {
+    fn the_watermark_follows_the_slowest_replica_and_stops_for_an_absent_one() {
         assert_eq!(lowest([].into_iter()), Some(ALONE), "the master alone");
         assert_eq!(lowest([Some(9), Some(5), Some(7)].into_iter()), Some(5));
         assert_eq!(lowest([Some(9), None].into_iter()), None);
         assert_eq!([next_mark(40, Some(50), 30), next_mark(40, Some(30), 30), next_mark(40, None, 30)], [50, 40, 40]);
         assert_eq!([next_mark(40, Some(ALONE), 30), next_mark(ALONE, Some(ALONE), 30)], [ALONE; 2]);
-        assert_eq!(next_mark(ALONE, None, 30), 30, "alone no more, and the other one is not connected");
+        assert_eq!(next_mark(ALONE, None, 30), 30, "a replica is awaited again, but is not connected");
         assert_eq!([next_mark(ALONE, Some(20), 30), next_mark(ALONE, Some(35), 30)], [30, 35]);
     }
 
     #[test]
-    fn who_has_just_started_leads_in_a_new_epoch_only() {
+    fn a_restarted_broker_does_not_resume_its_own_epoch() {
         assert!(may_lead(None, 7) && may_lead(Some(6), 7));
         assert!(!may_lead(Some(7), 7));
-        assert!(may_lead(Some(8), 7), "another controller's log: refused elsewhere, with what to do");
+        assert!(may_lead(Some(8), 7), "a log with a newer epoch is rejected by a separate check");
     }
 }

@@ -430,7 +430,7 @@ mod tests {
 
     /// A property that the broker appends must not merge with a client's last value that lacks its separator.
     #[test]
-    fn pushing_and_dropping_keeps_the_others_whole() {
+    fn adding_and_removing_a_property_keeps_the_others() {
         for text in ["A\u{1}1\u{2}TAGS\u{1}t", "A\u{1}1\u{2}TAGS\u{1}t\u{2}"] {
             let mut more = text.to_owned();
             push_property(&mut more, "MSG_REGION", "r");
@@ -444,7 +444,7 @@ mod tests {
 
     /// The expected values are those of Java's `String.hashCode`.
     #[test]
-    fn hashes_are_java_s() {
+    fn hashes_match_java() {
         for (text, hash) in [("TagA", 2598919), ("a", 97), ("order-cancelled", 441731474), ("中文", 646394), ("", 0)]
         {
             assert_eq!(tags_code(Some(text)), hash, "{text}");
@@ -458,7 +458,7 @@ mod tests {
 
     /// An offset message id is the store host and the physical offset in hexadecimal.
     #[test]
-    fn offset_ids_go_both_ways() {
+    fn offset_ids_round_trip() {
         for (host, phy, id) in [
             ("10.0.0.1:10911", 1024, "0A00000100002A9F0000000000000400"),
             ("10.0.0.9:10911", 1000, "0A00000900002A9F00000000000003E8"),
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn uniq_keys_have_the_client_s_shape() {
+    fn uniq_keys_have_the_client_format() {
         let mut keys = UniqKeys::new("10.0.0.1".parse().unwrap(), 0x1_0002, 3);
         // 14 November 2023 22:13:20 UTC is 13 d 22:13:20 into its month.
         let into_month = (13 * 86_400 + 22 * 3600 + 13 * 60 + 20) * 1000u32;
@@ -509,7 +509,7 @@ mod tests {
 
     /// The properties of batch items must be returned unchanged, with or without the trailing 0x02.
     #[test]
-    fn batch_items_come_back_as_they_were_put() {
+    fn batch_items_round_trip() {
         let items = [
             BatchItem { flag: 1, body: b"one", properties: "TAGS\u{1}A\u{2}" },
             BatchItem { flag: -1, body: b"", properties: "" },

@@ -33,7 +33,7 @@ pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 pub const STATE_LOG_TOPIC: &str = "rmq_sys_STATE_LOG";
 /// UringMQ only. While this topic exists and is not writable, the broker takes no new sends.
 pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
-/// UringMQ only. Records which dead letters were sent again.
+/// UringMQ only: the topic that records which dead letters were sent again.
 pub const REDRIVEN_TOPIC: &str = "rmq_sys_REDRIVEN";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";

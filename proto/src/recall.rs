@@ -49,7 +49,7 @@ mod tests {
 
     /// The expected handle comes from the Apache broker 5.5.0.
     #[test]
-    fn handles_are_apaches() {
+    fn handles_match_apache() {
         let golden = "djEgVCBicm9rZXItYSAxNzk2MDQ0MjQyMDAxIEZEMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAyMUQ1NjFEQkQxNkE2OTgyQzUw\
                       NDYwMDAx";
         let key = "FD0000000000000000000000000000021D561DBD16A6982C50460001";
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn each_length_comes_back_and_rubbish_does_not() {
+    fn handles_of_each_length_round_trip_and_invalid_ones_are_rejected() {
         for bytes in 0..7 {
             let handle = handle("T", "b", 1, &"k".repeat(bytes));
             assert_eq!(handle.len() % 4, 0);

@@ -127,7 +127,7 @@ pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError
         put(out, [SEPARATOR]);
     }
     out.extend_from_slice(r.more_properties.as_bytes());
-    assert_eq!(out.len() - start, bytes, "the size field tells what was written");
+    assert_eq!(out.len() - start, bytes, "the size field must equal the bytes written");
     Ok(bytes)
 }
 
@@ -349,7 +349,7 @@ fn utf8_prefix(bytes: &[u8]) -> &str {
     match std::str::from_utf8(bytes) {
         Ok(text) => text,
         Err(error) => {
-            std::str::from_utf8(&bytes[..error.valid_up_to()]).expect("valid up to there, by the error's own word")
+            std::str::from_utf8(&bytes[..error.valid_up_to()]).expect("the bytes before `valid_up_to` are UTF-8")
         }
     }
 }
@@ -422,7 +422,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_properties_come_when_they_are_known() {
+    fn finish_replaces_the_placeholder_with_the_final_properties() {
         for (host, topic) in [("127.0.0.1:1", "T"), ("[::1]:1", "T"), ("127.0.0.1:1", &*"T".repeat(130))] {
             for properties in ["", "A\u{1}b\u{2}", "A\u{1}b"] {
                 let free = "\u{2}".repeat(33);
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_close_a_segment() {
+    fn a_blank_record_is_parsed_only_with_a_valid_size() {
         let mut blank = 4096u32.to_be_bytes().to_vec();
         blank.extend_from_slice(&MAGIC_BLANK.to_be_bytes());
         assert_eq!(parse(&blank, true), Ok(Found::Blank { bytes: 4096 }));
@@ -611,7 +611,7 @@ mod tests {
 
     /// Also covers leading, trailing and repeated spaces in `KEYS`.
     #[test]
-    fn index_hashes_in_java_s_order() {
+    fn index_hashes_and_their_order_match_java() {
         assert_eq!(index_hash("TopicTest", "key1"), 1_655_984_460);
         assert_eq!(index_hash("T", "k"), 81_916);
         assert_eq!(index_hash("Norm", "T#TagA"), 1_472_600_413);

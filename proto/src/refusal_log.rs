@@ -1,4 +1,5 @@
-//! Rate-limited log lines about refused requests and broken connections. The servers do the logging.
+//! Rate-limited log lines about refused requests and broken connections. This module only builds the lines; the servers
+//! log them.
 use crate::codes::{request, response};
 use crate::command::Response;
 use std::net::SocketAddr;

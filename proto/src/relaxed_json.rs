@@ -3,7 +3,7 @@
 //!
 //! It handles single quotes, trailing and repeated commas, comments, control characters in and between tokens, the
 //! escapes `\'`, `\v` and `\xNN`, unpaired surrogates, which become U+FFFD, a byte order mark, and Java's number
-//! suffixes. Garbage stays garbage.
+//! suffixes. Other malformed text stays malformed, so the strict parser still rejects it.
 use crate::fastjson;
 use crate::json_string::push_text;
 use std::str::Chars;
@@ -37,7 +37,7 @@ pub(crate) fn to_strict(text: &str) -> Option<Vec<u8>> {
     Some(fastjson::to_strict(&out).into_owned())
 }
 
-/// The value of a string whose opening quote was read.
+/// Consumes the rest of a string whose opening `quote` has been read, and returns its unescaped value.
 fn string(chars: &mut Chars<'_>, quote: char) -> Option<String> {
     let mut units: Vec<u16> = Vec::new();
     loop {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_stays_garbage() {
+    fn malformed_text_is_still_rejected() {
         for text in ["{", "{'a", "{\"a\":1 2}", "{\"a\":1 \"b\":2}", "{/*", r#"{"a":"\q"}"#, r#"{"a":"\u12"}"#, "{}x"] {
             assert_eq!(read(text), None, "{text}");
         }

@@ -214,7 +214,7 @@ pub trait Settings: Listed {
         reader.finish(|_, _| Ok(()))
     }
 
-    /// Sets a key, known or not.
+    /// Sets a key. The value of an unknown key is kept in `others`.
     fn put(&mut self, key: &str, value: &str) -> Result<(), String> {
         self.put_within_limit(key, readable(value)?).map(drop)
     }
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_value_may_hold() {
+    fn values_with_control_characters_or_invalid_utf8_are_rejected() {
         assert_eq!(readable(" a b \r"), Ok("a b"));
         assert!(readable("a\nb=c").is_err());
         assert!(readable("\u{fffd}").is_err());

@@ -6,7 +6,7 @@ pub fn queue_of(key: &str, queues: usize) -> usize {
     jump_hash(java_hash(key, 0), queues)
 }
 
-/// Lamping and Veach's consistent hash.
+/// Lamping and Veach's jump consistent hash.
 fn jump_hash(key: i32, buckets: usize) -> usize {
     let (mut key, mut bucket, mut next) = (i64::from(key) as u64, 0, 0);
     while next < buckets as u64 {
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_guavas() {
+    fn the_hash_matches_guava() {
         assert_eq!([0, 1, 2, 3, 4, 5].map(|key| jump_hash(key, 100)), [0, 55, 62, 8, 45, 59]);
     }
 }

@@ -16,8 +16,8 @@ use uringmq_runtime::spawn_local;
 
 const SECONDS: u64 = 2;
 
-struct Answerer;
-impl Service for Answerer {
+struct Responder;
+impl Service for Responder {
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, _: &[u8]) {
         let response = Response::ok()
             .with("msgId", "7F00000100002A9F000000000000ABCD")
@@ -33,7 +33,7 @@ fn main() {
     let server = Executor::for_tool("server").expect("a back end").cpu(Some(0)).spawn(move || async move {
         let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
         spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
-        listener::serve(spread, 0, conns, Rc::new(Answerer), Limits::default(), gate).await;
+        listener::serve(spread, 0, conns, Rc::new(Responder), Limits::default(), gate).await;
     });
     let server = server.expect("an executor");
     let client = Executor::for_tool("client").expect("a back end").cpu(Some(1)).spawn(move || async move {

@@ -30,8 +30,8 @@ pub async fn connect<S: Service>(
     let tls = transport.as_ref().map_or(Ok(None), |transport| transport.client_session(Purpose::Remoting, peer.ip()));
     let mut tls = tls.map_err(failed)?;
     if let Some(session) = &mut tls {
-        let shaken = uringmq_runtime::timeout(timeout, greeting::secure(session, &mut stream)).await;
-        shaken.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())).map_err(failed)?;
+        let handshake = uringmq_runtime::timeout(timeout, greeting::secure(session, &mut stream)).await;
+        handshake.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())).map_err(failed)?;
     }
     let conn = connection::open(stream, conns, &limits, transport).map_err(failed)?;
     tls.into_iter().for_each(|session| conn.set_tls(session));

@@ -197,15 +197,15 @@ impl Conn {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let sent = self.with_socket(|socket| socket.send_vectored_with_flags(&slices, flags)).unwrap_or(0);
         if sent > 0 {
-            self.note_sent(sent);
+            self.count_sent(sent);
         }
         sent
     }
 
-    fn note_sent(&self, bytes: usize) {
+    fn count_sent(&self, bytes: usize) {
         self.active.set(true);
         self.backlog.sent_bytes.set(self.backlog.sent_bytes.get() + bytes as u64);
-        self.backlog.holding.resume();
+        self.backlog.usage.resume();
     }
 
     pub fn respond(&self, opaque: i32, response: &Response) {
@@ -350,9 +350,9 @@ impl Conn {
             },
         };
         match polled {
-            Poll::Ready(Ok(bytes)) => self.note_sent(bytes),
-            Poll::Pending if !self.backlog.holding.is_stalled() => {
-                self.backlog.holding.stall(&self.shared.responses, self.shared.watch());
+            Poll::Ready(Ok(bytes)) => self.count_sent(bytes),
+            Poll::Pending if !self.backlog.usage.is_stalled() => {
+                self.backlog.usage.stall(&self.shared.responses, self.shared.watch());
             }
             Poll::Ready(Err(_)) | Poll::Pending => {}
         }
@@ -468,7 +468,7 @@ impl Conn {
         self.phase.set(phase);
         self.reader.set();
         self.writer.set();
-        self.backlog.line.wake_all();
+        self.backlog.queue.wake_all();
         self.closing.wake_all();
     }
 
@@ -507,7 +507,7 @@ impl Conn {
         }
         let is_over = |since: Instant| now.saturating_duration_since(since) > idle;
         let (is_quiet, ms) = (is_over(self.quiet_since.get()), self.limits.idle_ms);
-        let stalled = ROUND.saturating_mul(self.backlog.holding.stalled_rounds(self.shared.round()) as u32);
+        let stalled = ROUND.saturating_mul(self.backlog.usage.stalled_rounds(self.shared.round()) as u32);
         if stalled > idle || (is_quiet && self.sending_bytes.get() > 0) {
             self.evict(&format!("has not read its responses for {ms} ms"));
         } else if self.frame_since.get().is_some_and(is_over) || (is_quiet && self.input.is_stalled()) {
@@ -527,8 +527,8 @@ impl std::fmt::Debug for Conn {
     }
 }
 
-/// Serves an accepted or connected socket of glommio's until it closes. Dispatches requests to `service`, and responses
-/// to their callers.
+/// Serves an accepted or connected glommio socket until it closes. Dispatches requests to `service`, and responses to
+/// their callers.
 pub async fn run<S: Service>(
     stream: glommio::net::TcpStream,
     shard: u16,
@@ -665,7 +665,7 @@ pub(crate) async fn drive<S: Service>(conn: Rc<Conn>, conns: Rc<Conns>, service:
             conn.abort();
         }
         End::Failed(error) => {
-            debug!(peer = %conn.peer(), %error, "read");
+            debug!(peer = %conn.peer(), %error, "read failed; closing the connection");
             conn.abort();
         }
     }

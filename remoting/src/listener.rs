@@ -24,12 +24,12 @@ use uringmq_runtime::{Timer, spawn_local};
 
 const BACKLOG: i32 = 1024;
 /// The maximum number of accepted sockets queued for one shard.
-const HANDED_MAX: usize = 1024;
-/// How long `bind` retries a port that is in use. `IN_USE_REST` is the interval between attempts.
-const IN_USE_PATIENCE: Duration = Duration::from_millis(1500);
-const IN_USE_REST: Duration = Duration::from_millis(10);
+const QUEUED_SOCKETS_MAX: usize = 1024;
+/// How long `bind` retries a port that is in use. `RETRY_PAUSE` is the interval between attempts.
+const IN_USE_TIMEOUT: Duration = Duration::from_millis(1500);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// How long accepting pauses when the process or the system is out of file descriptors or memory.
-const EXHAUSTED_REST: Duration = Duration::from_millis(200);
+const EXHAUSTED_PAUSE: Duration = Duration::from_millis(200);
 
 /// The number of open accepted connections, over all listeners of the process.
 static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
@@ -77,7 +77,7 @@ impl Drop for Seat {
 /// before the shards start, and clone it into each.
 #[derive(Clone)]
 pub struct Spread {
-    lanes: Arc<[ShardQueue]>,
+    queues: Arc<[ShardQueue]>,
     /// The preferred shard, where requests have the shortest path. Ties go to it, and then to the following shards in
     /// order.
     first: usize,
@@ -99,12 +99,12 @@ impl Spread {
 
     /// Like `new`, but ties between equally loaded shards go to `first`, and then to the following shards in order.
     pub fn preferring(shards: usize, first: usize) -> Self {
-        assert!(first < shards, "a server without shards, or a preference for none of them");
-        let lane = |_| {
-            let (sender, receiver) = flume::bounded(HANDED_MAX);
+        assert!(first < shards, "the preferred shard does not exist");
+        let queue = |_| {
+            let (sender, receiver) = flume::bounded(QUEUED_SOCKETS_MAX);
             ShardQueue { sender, receiver, count: Arc::default() }
         };
-        Spread { lanes: (0..shards).map(lane).collect(), first, spared: 0..0 }
+        Spread { queues: (0..shards).map(queue).collect(), first, spared: 0..0 }
     }
 
     /// Like `new`, but assigns no connections to shard `spared`. Ties go to the shard after it. Requires at least two
@@ -113,31 +113,31 @@ impl Spread {
         Self::sparing_range(shards, spared..spared + 1)
     }
 
-    /// As `sparing`, for several shards.
+    /// Like `sparing`, but assigns no connections to any shard in the range `spared`.
     pub fn sparing_range(shards: usize, spared: Range<usize>) -> Self {
-        assert!(shards > spared.len(), "no other shard");
+        assert!(shards > spared.len(), "at least one shard must take connections");
         Spread { spared: spared.clone(), ..Self::preferring(shards, spared.end % shards) }
     }
 
     /// Returns the shard with the fewest connections. Ties are broken in order, starting at `first`.
-    fn least(&self) -> usize {
-        let shards = self.lanes.len();
+    fn least_loaded(&self) -> usize {
+        let shards = self.queues.len();
         let in_order = (0..shards).map(|step| (self.first + step) % shards);
         let open = in_order.filter(|shard| !self.spared.contains(shard));
-        open.min_by_key(|shard| self.lanes[*shard].count.load(Ordering::Relaxed)).expect("there are shards")
+        open.min_by_key(|shard| self.queues[*shard].count.load(Ordering::Relaxed)).expect("there are shards")
     }
 
     /// Assigns a connection to the least loaded shard. Returns that shard's socket queue, and a guard that counts the
     /// connection.
     pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(QueuedSocket, ConnectionGuard)>, ConnectionGuard) {
-        let lane = &self.lanes[self.least()];
-        lane.count.fetch_add(1, Ordering::Relaxed);
-        (&lane.sender, ConnectionGuard { count: lane.count.clone(), _seat: seat })
+        let queue = &self.queues[self.least_loaded()];
+        queue.count.fetch_add(1, Ordering::Relaxed);
+        (&queue.sender, ConnectionGuard { count: queue.count.clone(), _seat: seat })
     }
 
     /// Connections of each shard, for logs and metrics.
     pub fn counts(&self) -> Vec<usize> {
-        self.lanes.iter().map(|lane| lane.count.load(Ordering::Relaxed)).collect()
+        self.queues.iter().map(|queue| queue.count.load(Ordering::Relaxed)).collect()
     }
 }
 
@@ -169,7 +169,7 @@ impl Bound {
 /// # Errors
 /// Returns `AddrInUse` if the port stays in use, or the error of socket(2), bind(2) or listen(2).
 pub fn bind(addr: SocketAddr) -> std::io::Result<Bound> {
-    bind_within(addr, IN_USE_PATIENCE)
+    bind_within(addr, IN_USE_TIMEOUT)
 }
 
 /// Like [`bind`], but retries a port that is in use for up to `patience`.
@@ -178,7 +178,7 @@ pub fn bind_within(addr: SocketAddr, patience: Duration) -> std::io::Result<Boun
     let begun = Instant::now();
     loop {
         match bind_once(addr) {
-            Err(e) if e.kind() == ErrorKind::AddrInUse && begun.elapsed() < patience => std::thread::sleep(IN_USE_REST),
+            Err(e) if e.kind() == ErrorKind::AddrInUse && begun.elapsed() < patience => std::thread::sleep(RETRY_PAUSE),
             done => return done,
         }
     }
@@ -200,9 +200,9 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
     while let Some(stream) = accepting.accept().await {
         match Seat::take() {
             Ok(seat) => {
-                let (lane, counted) = spread.assign(seat);
-                let handed = lane.send_async((QueuedSocket::Accepted(stream), counted)).await;
-                assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
+                let (queue, guard) = spread.assign(seat);
+                let handed = queue.send_async((QueuedSocket::Accepted(stream), guard)).await;
+                assert!(handed.is_ok(), "`Spread` keeps a receiver of each queue");
             }
             Err(why) => {
                 let peer = stream.bind_to_executor().and_then(|stream| stream.peer_addr());
@@ -221,9 +221,9 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
 /// Continues a connection that was [detached](connection::Conn::detach). The frames in `unread` are served first.
 pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
     let Ok(seat) = Seat::take() else { return };
-    let (lane, counted) = spread.assign(seat);
-    let handed = lane.send_async((QueuedSocket::Resumed(socket, peer, unread), counted)).await;
-    assert!(handed.is_ok(), "the spread keeps a receiver of each lane");
+    let (queue, guard) = spread.assign(seat);
+    let handed = queue.send_async((QueuedSocket::Resumed(socket, peer, unread), guard)).await;
+    assert!(handed.is_ok(), "`Spread` keeps a receiver of each queue");
 }
 
 /// Accepts sockets on this executor until the gate closes. It does no framing, so other protocols can use it too.
@@ -267,7 +267,7 @@ impl Accepting {
                 Err(error) => {
                     if !is_exhaustion(&error) {
                         // The peer went away before it was accepted; the listener itself is sound.
-                        debug!(%error, "accept on {}", self.addr);
+                        debug!(%error, "accept failed on {}; retrying", self.addr);
                         futures_lite::future::yield_now().await;
                         continue;
                     }
@@ -275,7 +275,7 @@ impl Accepting {
                         warn!("out of file descriptors or memory; pausing accept on {}: {error}", self.addr);
                     }
                     self.exhausted = true;
-                    Timer::new(EXHAUSTED_REST).await;
+                    Timer::new(EXHAUSTED_PAUSE).await;
                 }
             }
         }
@@ -298,17 +298,17 @@ pub async fn serve<S: Service>(
     limits: Limits,
     gate: Rc<Gate>,
 ) {
-    let receiver = spread.lanes[shard as usize].receiver.clone();
+    let receiver = spread.queues[shard as usize].receiver.clone();
     loop {
         let handed = or(async { receiver.recv_async().await.ok() }, async {
             gate.closed().await;
             None
         });
-        let Some((handed, counted)) = handed.await else { break };
+        let Some((handed, guard)) = handed.await else { break };
         let (conns, service, limits) = (conns.clone(), service.clone(), limits.clone());
         spawn_local(async move {
             handed.run(shard, conns, service, limits).await;
-            drop(counted);
+            drop(guard);
         })
         .detach();
     }
@@ -368,23 +368,23 @@ mod tests {
     fn the_least_loaded_shard_is_next_and_the_preferred_one_wins_among_equals() {
         let spread = Spread::preferring(3, 1);
         let handed = || {
-            let shard = spread.least();
-            spread.lanes[shard].count.fetch_add(1, Ordering::Relaxed);
+            let shard = spread.least_loaded();
+            spread.queues[shard].count.fetch_add(1, Ordering::Relaxed);
             shard
         };
         assert_eq!([handed(), handed(), handed()], [1, 2, 0]);
         assert_eq!(handed(), 1);
         assert_eq!(handed(), 2, "shard 1 has one more by now");
-        drop(ConnectionGuard { count: spread.lanes[2].count.clone(), _seat: Seat::take().unwrap() });
+        drop(ConnectionGuard { count: spread.queues[2].count.clone(), _seat: Seat::take().unwrap() });
         assert_eq!(spread.counts(), [1, 2, 1]);
     }
 
     #[test]
-    fn the_spared_shard_gets_none() {
+    fn an_excluded_shard_gets_no_connections() {
         let spread = Spread::sparing(3, 2);
         let handed = [0; 4].map(|_| {
-            let shard = spread.least();
-            spread.lanes[shard].count.fetch_add(1, Ordering::Relaxed);
+            let shard = spread.least_loaded();
+            spread.queues[shard].count.fetch_add(1, Ordering::Relaxed);
             shard
         });
         assert_eq!((handed, spread.counts()), ([0, 1, 0, 1], vec![2, 2, 0]));

@@ -1,5 +1,5 @@
-//! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it as
-//! any other.
+//! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it
+//! like an accepted connection.
 use crate::listener::{QueuedSocket, Seat, Spread};
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -24,8 +24,8 @@ impl Entrance {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
-        let (lane, counted) = self.spread.assign(seat);
-        let handed = lane.try_send((QueuedSocket::Local(theirs, party), counted));
+        let (queue, guard) = self.spread.assign(seat);
+        let handed = queue.try_send((QueuedSocket::Local(theirs, party), guard));
         handed.map(|()| ours).map_err(|_| io::Error::other("too many connections wait for a shard"))
     }
 }

@@ -44,7 +44,7 @@ impl Pool {
         self.limit.store(bytes, Relaxed);
     }
 
-    pub(crate) fn note_shortage(&self) {
+    pub(crate) fn record_shortage(&self) {
         self.shortages.fetch_add(1, Relaxed);
     }
 

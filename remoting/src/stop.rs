@@ -9,8 +9,8 @@ use uringmq_base::wake::WaitQueue;
 #[derive(Default)]
 pub struct Gate {
     closed: Cell<bool>,
-    inside: Cell<usize>,
-    line: WaitQueue,
+    running: Cell<usize>,
+    waiters: WaitQueue,
 }
 
 impl Gate {
@@ -23,7 +23,7 @@ impl Gate {
         if self.closed.get() {
             return None;
         }
-        self.inside.set(self.inside.get() + 1);
+        self.running.set(self.running.get() + 1);
         Some(Pass { gate: self.clone() })
     }
 
@@ -33,7 +33,7 @@ impl Gate {
 
     pub fn close(&self) {
         self.closed.set(true);
-        self.line.wake_all();
+        self.waiters.wake_all();
     }
 
     /// Waits until the gate is closed. Tasks may still be running.
@@ -43,11 +43,11 @@ impl Gate {
 
     /// Waits until the gate is closed and every `Pass` has been dropped.
     pub async fn drained(&self) {
-        self.wait_until(|gate| gate.closed.get() && gate.inside.get() == 0).await;
+        self.wait_until(|gate| gate.closed.get() && gate.running.get() == 0).await;
     }
 
     async fn wait_until(&self, done: impl Fn(&Gate) -> bool) {
-        self.line.waiter().until(|| done(self)).await
+        self.waiters.waiter().until(|| done(self)).await
     }
 }
 
@@ -58,10 +58,10 @@ pub struct Pass {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        let left = self.gate.inside.get() - 1;
-        self.gate.inside.set(left);
+        let left = self.gate.running.get() - 1;
+        self.gate.running.set(left);
         if left == 0 && self.gate.closed.get() {
-            self.gate.line.wake_all();
+            self.gate.waiters.wake_all();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The path of `yield_to_io` in earlier releases.
+//! Keeps `yield_to_io` available under its deprecated path, for external programs.
 
 /// Calls [`uringmq_runtime::yield_to_io`].
 pub async fn yield_to_io() {

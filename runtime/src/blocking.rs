@@ -5,10 +5,10 @@ use crate::task::unless_cancelled;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The most calls of [`Priority::Normal`] that run at once for one executor.
+/// The maximum number of calls of [`Priority::Normal`] that run at once for one executor.
 const NORMAL_CALLS_MAX: usize = 16;
-/// The size limit of an epoll executor's pool. Calls of [`Priority::Log`] have the threads that normal calls cannot
-/// take. Threads start on demand, and end when they have been idle for ten seconds.
+/// The size limit of an epoll executor's pool. The threads beyond `NORMAL_CALLS_MAX` stay free for calls of
+/// [`Priority::Log`] and for [`in_order`]. Threads start on demand, and end when they have been idle for ten seconds.
 pub(crate) const THREADS_MAX: usize = 3 * NORMAL_CALLS_MAX;
 
 thread_local! {
@@ -40,15 +40,16 @@ pub async fn on_pool<R: Send + 'static>(priority: Priority, call: impl FnOnce() 
     }
 }
 
-/// Drops `value` on the pool of this thread's epoll executor, or here if there is none. Closing a deleted file frees
-/// its blocks, which can take long.
+/// Drops `value` on the pool of this thread's epoll executor, or on the calling thread if there is no such executor.
+/// Closing a deleted file frees its blocks, which can take long.
 pub fn drop_on_pool(value: impl Send + 'static) {
     if let Ok(executor) = tokio::runtime::Handle::try_current() {
         executor.spawn_blocking(move || drop(value));
     }
 }
 
-/// The call itself holds the permit, because it outlives a dropped future.
+/// Runs `call` on the pool once one of `permits` is free. The closure holds the permit, because the call keeps running
+/// if this future is dropped.
 async fn with_permit<R: Send + 'static>(permits: Arc<Semaphore>, call: impl FnOnce() -> R + Send + 'static) -> R {
     let permit = permits.acquire_owned().await;
     run(move || (call(), drop(permit)).0).await

@@ -25,7 +25,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// `name` begins the name of the thread.
+    /// Creates the settings for an executor whose thread's name starts with `name`.
     pub fn new(backend: Backend, name: &str) -> Self {
         Executor { backend, name: name.to_owned(), cpu: None, pool_cpus: Vec::new(), rings: None, spin: None }
     }
@@ -40,7 +40,8 @@ impl Executor {
         Executor { cpu, ..self }
     }
 
-    /// Sets the cores of the threads that do file I/O for epoll. By default they may use those of the spawning thread.
+    /// Sets the cores of the threads that do file I/O for epoll. By default they may run on any core that the spawning
+    /// thread may use.
     pub fn pool_cpus(self, cpus: &[usize]) -> Self {
         Executor { pool_cpus: cpus.to_vec(), ..self }
     }
@@ -105,8 +106,8 @@ impl Executor {
             .enable_time()
             .thread_name("file-io")
             .max_blocking_threads(blocking::THREADS_MAX)
-            // A new thread inherits the executor's core, where it would wait for the executor. If the call fails, it
-            // stays there, which is only slower.
+            // A pool thread inherits the executor's pinning, so it would compete with the executor for one core. If
+            // changing the affinity fails, the thread stays on that core, which is only slower.
             .on_thread_start(move || _ = sched_setaffinity(THIS_THREAD, &pool_cpus))
             .build_local(LocalOptions::default())?;
         CURRENT.set(Backend::Epoll);
@@ -121,7 +122,7 @@ fn cpu_set(cpus: &[usize]) -> io::Result<CpuSet> {
     Ok(set)
 }
 
-/// glommio's error cannot be kept as a source, because it is not `Sync`.
+/// Converts a glommio error to text. It cannot be kept as the source of an `io::Error`, because it is not `Sync`.
 fn from_glommio(error: GlommioError<()>) -> io::Error {
     io::Error::other(error.to_string())
 }

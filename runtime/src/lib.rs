@@ -33,7 +33,8 @@ pub enum Backend {
 }
 
 thread_local! {
-    /// io_uring is the default because other programs call these crates from glommio executors of their own.
+    /// The back end of this thread. io_uring is the default because other programs call these crates from glommio
+    /// executors of their own.
     static CURRENT: Cell<Backend> = const { Cell::new(Backend::IoUring) };
 }
 

@@ -11,8 +11,8 @@ const RINGS_BYTES: u64 = 200 << 10;
 /// The lowest `RLIMIT_MEMLOCK` with which glommio starts.
 const LIMIT_BYTES_MIN: u64 = 512 << 10;
 
-/// The minimum `RLIMIT_MEMLOCK` for `executors`. It allows for the recovery executor too, whose memory is released only
-/// some time after it exits.
+/// The minimum `RLIMIT_MEMLOCK` for `executors`. It includes one more executor, which recovers the store at startup and
+/// whose memory is released only some time after it exits.
 fn needed_bytes(executors: usize) -> u64 {
     (RINGS_BYTES * (executors as u64 + 1)).max(LIMIT_BYTES_MIN)
 }

@@ -28,7 +28,7 @@ impl From<glommio::net::TcpStream> for Stream {
 }
 
 impl Stream {
-    /// Connects to `peer`. `limit` must not be zero.
+    /// Connects to `peer` within the timeout `limit`, which must not be zero.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
         match Backend::current() {
             Backend::IoUring => Ok(glommio::net::TcpStream::connect_timeout(peer, limit).await?.into()),
@@ -106,7 +106,8 @@ fn poll_receive(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &mut [u8]) 
     loop {
         let mut readable = ready!(socket.poll_read_ready(cx))?;
         if let Ok(read) = readable.try_io(|socket| Ok(recv(socket.as_raw_fd(), buf, MsgFlags::MSG_DONTWAIT)?)) {
-            // A short read has emptied the socket, so the next one would fail until epoll reports more.
+            // A short read has emptied the socket, so the next read would return `WouldBlock` until epoll reports more
+            // input.
             if read.as_ref().is_ok_and(|bytes| (1..buf.len()).contains(bytes)) {
                 readable.clear_ready();
             }
@@ -115,7 +116,7 @@ fn poll_receive(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &mut [u8]) 
     }
 }
 
-/// Tries the call before it asks for readiness, because callers take `Pending` to mean that the socket is full.
+/// Tries to send before it polls for readiness, because callers take `Pending` to mean that the socket is full.
 fn poll_send(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
     loop {
         match socket.get_ref().send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
@@ -136,7 +137,8 @@ enum ListenerKind {
 impl Listener {
     /// Takes over a listening socket.
     pub fn adopt(socket: std::net::TcpListener) -> io::Result<Self> {
-        // Set the mode either way, because the socket may be inherited from a process with the other back end.
+        // Set the blocking mode for both back ends, because the socket may be inherited from a process with the other
+        // back end.
         socket.set_nonblocking(Backend::current() == Backend::Epoll)?;
         Ok(Listener(match Backend::current() {
             // SAFETY: `into_raw_fd` gives up the only ownership of the socket, and the glommio listener takes it over.
@@ -153,8 +155,8 @@ impl Listener {
     }
 }
 
-/// glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts itself would keep such a socket
-/// open and never serve it, so its client would wait instead of reconnecting.
+/// Sets `FD_CLOEXEC`, because glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts
+/// itself would keep such a socket open and never serve it, so its client would wait instead of reconnecting.
 fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
     // SAFETY: in the pinned version of glommio, the type is `Copy` and its only field is the descriptor, which it
     // offers no way to read. `transmute` checks that the sizes are equal.
@@ -163,7 +165,8 @@ fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
     accepted
 }
 
-/// An accepted socket that can still move to another thread. Bind it in every case: glommio's does not close on drop.
+/// An accepted socket that can still move to another thread. Call [`Accepted::bind_to_executor`] even to discard it,
+/// because dropping the `IoUring` variant does not close the descriptor.
 pub enum Accepted {
     IoUring(AcceptedTcpStream),
     Epoll(OwnedFd),

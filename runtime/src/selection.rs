@@ -18,15 +18,15 @@ pub enum IoBackend {
 impl IoBackend {
     const ALL: [Self; 3] = [Self::Auto, Self::IoUring, Self::Epoll];
 
-    /// Chooses the back end for a process that runs so many `executors`, and raises the locked-memory limit where that
-    /// helps. Fails only if io_uring is demanded.
+    /// Chooses the back end for a process with this number of `executors`, and raises the locked-memory limit where
+    /// that helps. Fails only if io_uring is demanded.
     pub fn select(self, executors: usize) -> Result<Selection, Unavailable> {
         let epoll = |fallback| Selection { backend: Backend::Epoll, fallback, advice: None };
         if self == Self::Epoll {
             return Ok(epoll(None));
         }
-        // Raise the limit first, because the probe's ring counts against it. But name a forbidden io_uring first,
-        // because no limit would help then.
+        // Raise the locked-memory limit before probing io_uring, because the probe's ring counts against it. If both
+        // checks fail, report the probe's error, because a higher limit would not help.
         let advice = locked_memory::check(executors);
         match check_io_uring().and(advice) {
             Ok(advice) => Ok(Selection { backend: Backend::IoUring, fallback: None, advice }),
@@ -76,7 +76,8 @@ impl Selection {
         Some(format!("using epoll instead of io_uring: {why}. Set ioBackend=epoll to accept this without a warning"))
     }
 
-    /// If io_uring is used without registered buffers, how to get them. Only direct I/O gains from them.
+    /// If the locked-memory limit is too low to register buffers with io_uring, returns advice on raising it. Only
+    /// direct I/O gains from registered buffers.
     pub fn locked_memory_advice(&self) -> Option<&str> {
         self.advice.as_deref()
     }
@@ -89,8 +90,8 @@ pub fn configure_tools(choice: IoBackend) {
     let _ = TOOL_CHOICE.set(choice); // A tool reads one configuration.
 }
 
-/// Returns the back end for a command-line tool or a test. Without a configuration, `URINGMQ_IO_BACKEND` chooses it.
-/// The first call logs a fallback.
+/// Returns the back end for a command-line tool or a test. Without a configuration, `URINGMQ_IO_BACKEND` chooses it. If
+/// `auto` falls back to epoll, the first call logs a warning.
 pub(crate) fn tool_backend() -> io::Result<Backend> {
     static SELECTED: OnceLock<Result<Backend, String>> = OnceLock::new();
     let select = || {

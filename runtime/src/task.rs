@@ -81,8 +81,8 @@ enum EpollTask<T> {
 impl<T> Unpin for EpollTask<T> {}
 
 impl<T: 'static> EpollTask<T> {
-    /// tokio would only queue the task, so poll it here first. No wake-up is lost with the no-op waker, because tokio
-    /// polls every new task once more, with the task's own.
+    /// Polls `future` once and spawns it if it is pending, because tokio alone would only queue it. The no-op waker
+    /// loses no wake-up, because tokio polls every new task again with the task's own waker.
     fn start(mut future: Pin<Box<dyn Future<Output = T>>>) -> Self {
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => EpollTask::Finished(Some(result)),
@@ -115,7 +115,7 @@ pub(crate) fn unless_cancelled<T>(outcome: Result<T, tokio::task::JoinError>) ->
     outcome.map_err(|error| error.try_into_panic().map(std::panic::resume_unwind)).ok()
 }
 
-/// Dropping tokio's own handle would detach the task.
+/// Cancels its task when dropped, as glommio's `Task` does. Dropping tokio's own handle would detach the task.
 struct CancelOnDrop<T>(EpollTask<T>);
 
 impl<T> CancelOnDrop<T> {

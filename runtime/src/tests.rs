@@ -72,7 +72,7 @@ fn a_dropped_task_is_cancelled_and_a_detached_one_runs_on() {
 }
 
 #[test]
-fn a_timer_is_never_early_and_one_of_no_length_does_not_wait() {
+fn a_timer_is_never_early_and_a_zero_timer_is_ready_at_once() {
     on_both(|| async {
         let begun = Instant::now();
         assert_eq!(timeout(Duration::from_millis(5), pending::<()>()).await, None);
@@ -97,7 +97,7 @@ fn a_busy_task_lets_a_socket_be_read() {
 }
 
 #[test]
-fn a_connection_carries_more_than_its_buffers_hold_and_then_the_end() {
+fn a_connection_carries_more_than_its_buffers_hold_and_then_eof() {
     on_both(|| async {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
@@ -116,7 +116,7 @@ fn a_connection_carries_more_than_its_buffers_hold_and_then_the_end() {
 }
 
 #[test]
-fn a_connection_that_was_waiting_does_not_outlive_an_exec() {
+fn a_connection_accepted_from_the_backlog_is_close_on_exec() {
     on_both(|| async {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
@@ -141,7 +141,7 @@ fn blocking_calls_keep_their_order() {
 }
 
 #[test]
-fn a_log_write_passes_stalled_reads() {
+fn a_log_write_does_not_wait_for_stalled_reads() {
     let test = || async {
         let (release, released) = mpsc::channel::<()>();
         let released = Arc::new(Mutex::new(released));
@@ -188,7 +188,7 @@ fn forbid(call: libc::c_long, errno: i32) {
     assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) }, 0);
 }
 
-/// Each filter gets a thread of its own, because it cannot be removed.
+/// Each seccomp filter is installed on a thread of its own, because a filter cannot be removed.
 #[test]
 fn under_a_seccomp_filter_auto_falls_back_and_io_uring_refuses() {
     for (call, errno) in [

@@ -12,7 +12,8 @@ pub struct Timer(Kind);
 enum Kind {
     IoUring(glommio::timer::Timer),
     Epoll(Pin<Box<tokio::time::Sleep>>),
-    /// A timer of no length, for which tokio would wait until its next tick.
+    /// A timer with a zero duration on epoll. It is ready at once, whereas tokio's timer would wait until its next
+    /// tick.
     Elapsed,
 }
 
@@ -54,7 +55,8 @@ pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Optio
     or(async { Some(work.await) }, elapsed).await
 }
 
-/// Lets other tasks run if this one has used up its share. It is cheap enough for every round of a loop.
+/// Lets other tasks run if this one has used up its time slice or budget. It is cheap enough for every iteration of a
+/// loop.
 pub async fn yield_if_needed() {
     match Backend::current() {
         Backend::IoUring => glommio::yield_if_needed().await,

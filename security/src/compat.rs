@@ -68,8 +68,8 @@ impl Transport {
 
     #[doc(hidden)]
     #[deprecated(note = "use Transport::load_for")]
-    pub fn open_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, String> {
-        Self::load_for(server, config, bound, door).map_err(|error| error.to_string())
+    pub fn open_for(server: &str, config: &SecurityConfig, bound: IpAddr, risk: &str) -> Result<Arc<Self>, String> {
+        Self::load_for(server, config, bound, risk).map_err(|error| error.to_string())
     }
 
     #[doc(hidden)]

@@ -15,7 +15,8 @@ use uringmq_proto::{fastjson, listed_config, properties};
 const TLS_FILE_DEFAULT: &str = "/etc/rocketmq/tls.properties";
 
 listed_config! {
-    /// The keys of all three servers, so that the same settings secure a whole cluster.
+    /// The security keys that the broker, the NameServer and the controller share, so that the same settings secure a
+    /// whole cluster.
     SecurityConfig own {}
 
     ["Authentication"]
@@ -128,7 +129,7 @@ enum SecretError {
 pub struct Secret(String);
 
 impl Secret {
-    /// The secret in clear text, for the one place that uses it.
+    /// Returns the secret in clear text. The caller must not log it.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -15,7 +15,7 @@ use uringmq_proto::command::{self, Command, Value};
 
 pub const ACCESS_KEY: &str = "AccessKey";
 pub const SIGNATURE: &str = "Signature";
-/// Some clients add this field after they have signed.
+/// Some clients add this field after they have signed the request, so a signature is valid with or without it.
 const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
 
 /// Why a file of credentials cannot be used.
@@ -179,11 +179,11 @@ struct Digest<'a> {
 impl Digest<'_> {
     #[inline(always)]
     fn push(&mut self, value: &str) {
-        if let Some(room) = self.joined.get_mut(self.length..self.length + value.len()) {
-            match (room, value.as_bytes()) {
+        if let Some(free) = self.joined.get_mut(self.length..self.length + value.len()) {
+            match (free, value.as_bytes()) {
                 // Half of a send's values are one byte long, and this is cheaper than calling `memcpy`.
                 ([to], [from]) => *to = *from,
-                (room, value) => room.copy_from_slice(value),
+                (free, value) => free.copy_from_slice(value),
             }
             self.length += value.len();
         } else {

@@ -115,7 +115,8 @@ impl Transport {
         self.contexts.load().of(purpose).server.clone()
     }
 
-    /// Replaces [`Greeting::tls`] on the gRPC port, which offers HTTP/2 and has its own rule for client certificates.
+    /// Returns the TLS configuration to use instead of [`Greeting::tls`] on the gRPC port, which offers HTTP/2 and has
+    /// its own rule for client certificates.
     pub fn grpc_tls(&self) -> Option<Arc<ServerConfig>> {
         self.contexts.load().grpc.clone()
     }
@@ -170,18 +171,18 @@ impl Transport {
         self.config.node_addresses.is_empty() && !is_checked
     }
 
-    /// Like [`Transport::load`], but also warns if a NameServer or controller is unprotected. `door` describes what any
+    /// Like [`Transport::load`], but also warns if a NameServer or controller is unprotected. `risk` describes what any
     /// host could then do.
-    pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, door: &str) -> Result<Arc<Self>, TlsError> {
-        let (transport, door) = (Self::load(config)?, format!("{door} (authenticationEnabled, nodeAddresses)"));
-        transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &door)]);
+    pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, risk: &str) -> Result<Arc<Self>, TlsError> {
+        let (transport, risk) = (Self::load(config)?, format!("{risk} (authenticationEnabled, nodeAddresses)"));
+        transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &risk)]);
         Ok(transport)
     }
 
     /// Logs one warning if the server is reachable from other hosts and has an unprotected feature. Each item of
-    /// `doors` is (whether the feature is unprotected, what any host can then do).
-    pub fn warn_if_open(&self, server: &str, bound: IpAddr, doors: &[(bool, &str)]) {
-        let open: Vec<&str> = doors.iter().filter(|door| door.0).map(|door| door.1).collect();
+    /// `risks` is (whether the feature is unprotected, what any host can then do).
+    pub fn warn_if_open(&self, server: &str, bound: IpAddr, risks: &[(bool, &str)]) {
+        let open: Vec<&str> = risks.iter().filter(|risk| risk.0).map(|risk| risk.1).collect();
         if !open.is_empty() && !bound.to_canonical().is_loopback() {
             warn!(
                 "any host that reaches this {server} can {}; `uringmq admin secure` writes these settings, and \
@@ -189,7 +190,7 @@ impl Transport {
                 open.join(", and ")
             );
         } else if self.config.connects_by_tls() && !is_set(&self.config.trusted_for_servers) {
-            warn!("outgoing TLS connections of this {server} take any certificate; set tls.client.trustCertPath");
+            warn!("outgoing TLS connections of this {server} accept any certificate; set tls.client.trustCertPath");
         }
     }
 }

@@ -29,14 +29,14 @@ impl Counts {
         self.0.entry(message).or_default().admit(0).is_some()
     }
 
-    fn withheld(self) -> impl Iterator<Item = (String, u64)> {
+    fn suppressed_counts(self) -> impl Iterator<Item = (String, u64)> {
         self.0.into_iter().map(|(message, limiter)| (message, limiter.suppressed())).filter(|row| row.1 > 0)
     }
 }
 
-pub(super) struct Gate;
+pub(super) struct RepeatLimiter;
 
-impl<S: Subscriber> Layer<S> for Gate {
+impl<S: Subscriber> Layer<S> for RepeatLimiter {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         if *event.metadata().level() > Level::WARN || event.metadata().target() == module_path!() {
             return true;
@@ -55,8 +55,8 @@ impl<S: Subscriber> Layer<S> for Gate {
 /// Logs how many lines were suppressed, and starts a new period.
 pub fn summarise() {
     let counts = std::mem::take(&mut *COUNTS.lock().expect("a panic ends the process"));
-    for (message, times) in counts.withheld() {
-        warn!(times, "repeated, and not logged again: {message}");
+    for (message, times) in counts.suppressed_counts() {
+        warn!(times, "suppressed repeated log lines: {message}");
     }
 }
 
@@ -81,6 +81,6 @@ mod tests {
         assert_eq!((0..25).filter(|_| counts.passes("disk".to_owned())).count(), 20);
         assert!((0..2 * MESSAGES_MAX).all(|n| counts.passes(n.to_string())));
         assert!(!counts.passes("disk".to_owned()) && counts.0.len() == MESSAGES_MAX);
-        assert_eq!(Vec::from_iter(counts.withheld()), [("disk".to_owned(), 6)]);
+        assert_eq!(Vec::from_iter(counts.suppressed_counts()), [("disk".to_owned(), 6)]);
     }
 }

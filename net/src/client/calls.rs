@@ -24,7 +24,8 @@ impl Request<'_> {
     }
 }
 
-/// The requests that await a response. `W` is what the driver needs to deliver one, such as a waker or a channel.
+/// The requests that await a response. `W` is what the client needs to deliver a response, such as a waker or a
+/// channel.
 #[derive(Debug)]
 pub struct Calls<W> {
     next_opaque: i32,

@@ -60,7 +60,7 @@ impl Exchange {
                 is_awaited.then(|| OwnedCommand::from(command))
             })?;
             let Decoded::Complete { value: response, bytes } = decoded else { return Ok(None) };
-            // A new buffer, so that an idle connection does not keep the memory of its largest frame.
+            // Copy the rest to a new buffer, so that an idle connection does not keep the memory of its largest frame.
             self.input = self.input[bytes..].to_vec();
             if response.is_some() {
                 return Ok(response);

@@ -35,7 +35,7 @@ pub enum InvalidFrame {
 
 impl Framing {
     /// Calls `handle` with the first command of `input` and the bytes of its frame, if that frame is complete. The
-    /// command is lent and not returned, which saves moving its fields for every message.
+    /// command is passed by reference instead of being returned, which avoids moving its fields for every message.
     #[inline]
     pub fn decode<T>(
         self,

@@ -1,8 +1,9 @@
 //! The logic of a remoting client, without I/O.
 //!
-//! A driver connects through [`Addresses`], encodes and signs requests with [`Calls`], splits its input with
-//! [`Framing`], and looks each response up in [`Calls`]. A driver with many requests in flight owns its buffers, so
-//! that it can count their memory. The drivers that send one request at a time share `Exchange`.
+//! A driver, which is the code that owns the socket, connects through [`Addresses`], encodes and signs requests with
+//! [`Calls`], splits its input with [`Framing`], and looks each response up in [`Calls`]. A driver with many requests
+//! in flight owns its buffers, so that it can count their memory. The drivers that send one request at a time share
+//! `Exchange`.
 mod addresses;
 mod calls;
 mod exchange;

@@ -64,7 +64,8 @@ impl Incoming {
         }
     }
 
-    /// Replaces [`Incoming::greet`] on a port that always accepts plain text and takes no PROXY protocol header.
+    /// Whether the peer begins with a TLS handshake. Call it instead of [`Incoming::greet`] on a port that always
+    /// accepts plain text and takes no PROXY protocol header.
     pub async fn starts_with_tls(&mut self) -> io::Result<bool> {
         if self.received.is_empty() {
             self.socket.read_buf(&mut self.received).await?;

@@ -123,7 +123,7 @@ async fn acceptor_refuses_plain_text_when_tls_is_enforced() {
 }
 
 #[tokio::test]
-async fn tokio_driver_passes_over_an_address_that_never_responds() {
+async fn tokio_driver_skips_an_address_that_never_responds() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let (silent, _listener) = (socket.local_addr().unwrap(), socket.listen(0).unwrap());

@@ -108,7 +108,7 @@ mod tests {
     use crate::fastjson;
 
     #[test]
-    fn texts_as_java_writes_them() {
+    fn controller_bodies_match_the_json_that_java_writes() {
         let set: SyncStateSet = body::parse(br#"{"syncStateSet":[2,1],"syncStateSetEpoch":7}"#).unwrap();
         assert_eq!((set.sync_state_set.iter().copied().collect::<Vec<_>>(), set.sync_state_set_epoch), (vec![1, 2], 7));
         assert_eq!(fastjson::to_vec(&set), br#"{"syncStateSet":[1,2],"syncStateSetEpoch":7}"#);

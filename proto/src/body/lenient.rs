@@ -279,8 +279,8 @@ mod tests {
     fn the_bodies_of_the_dotnet_client_are_read() {
         let body = br#"{"ClientID":"c","ConsumerDataSet":[{"GroupName":"g","ConsumeType":"CONSUME_ACTIVELY",
             "SubscriptionDataSet":[{"Topic":"T","SubString":"*","SubVersion":7}]}]}"#;
-        let said = &parse_request::<HeartbeatData>(body).unwrap().consumer_data_set[0].subscription_data_set[0];
-        assert_eq!((said.topic.as_str(), said.sub_version, said.takes_all()), ("T", 7, true));
+        let parsed = &parse_request::<HeartbeatData>(body).unwrap().consumer_data_set[0].subscription_data_set[0];
+        assert_eq!((parsed.topic.as_str(), parsed.sub_version, parsed.takes_all()), ("T", 7, true));
         assert_eq!(parse_request::<MessageQueue>(br#"{"Topic":"T","BrokerName":"b"}"#).unwrap().queue_id, 0);
     }
 
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_word_is_refused_only_where_a_request_would_save_it() {
+    fn an_unknown_enum_name_is_refused_only_if_a_request_would_store_it() {
         let body = br#"{"groupName":"g","groupRetryPolicy":{"type":"LINEAR"}}"#;
         let error = parse_request::<SubscriptionGroupConfig>(body).unwrap_err().to_string();
         assert!(error.contains("type: \"LINEAR\" is not one of CUSTOMIZED, EXPONENTIAL"), "{error}");

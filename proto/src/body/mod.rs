@@ -179,8 +179,8 @@ impl BareKey for MessageQueue {
     }
 }
 
-/// A table whose keys are integers or message queues: written bare by [`fastjson::to_vec`], in quotes by
-/// [`fastjson::to_vec_strict`], read in both forms.
+/// A table whose keys are integers or message queues. [`fastjson::to_vec`] writes the keys without quotes, and
+/// [`fastjson::to_vec_strict`] writes them with quotes. Both forms can be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BareMap<K: Ord, V>(pub BTreeMap<K, V>);
 

@@ -26,7 +26,7 @@ pub enum WaitingKind {
     Half,
     /// A half message that was checked too often.
     Discarded,
-    /// Not a message: it cancels the timer with the same id.
+    /// A recall, which is not delivered but cancels the timer message with the same id.
     Recall,
 }
 
@@ -41,13 +41,13 @@ pub struct WaitingMessage {
     pub keys: Option<String>,
     pub born_time: i64,
     pub due_time: Option<i64>,
-    /// For a half message, how often its producer was asked.
+    /// For a half message, the number of transaction checks that were sent to its producer.
     pub checks: Option<u64>,
     pub producer_group: Option<String>,
     pub recall_handle: Option<String>,
 }
 
-/// The response to `GET_WAITING_MESSAGES`. It can be empty although later pages are not.
+/// The response to `GET_WAITING_MESSAGES`. A page can be empty although later pages have messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
@@ -62,7 +62,8 @@ pub struct WaitingPage {
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Redriven {
-    /// Queue offsets of dead letters, as pairs of the first and the one after the last. They may overlap.
+    /// The queue offsets of the dead letters that were sent again, as `(start, end)` ranges with an exclusive end. The
+    /// ranges may overlap.
     pub ranges: Vec<(u64, u64)>,
     /// The `from` of the next request; `None` after the last page.
     #[serde(skip_serializing_if = "Option::is_none")]

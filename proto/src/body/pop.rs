@@ -248,7 +248,7 @@ mod tests {
     const ACK: &str = "{\"ao\":0,\"bn\":\"broker-a\",\"c\":\"g1\",\"pt\":1796054990968,\"q\":0,\"so\":0,\"t\":\"T1\"}";
 
     #[test]
-    fn a_check_point_is_written_as_apaches() {
+    fn a_checkpoint_is_encoded_as_in_apache() {
         let read: CheckPoint = fastjson::from_slice(CHECK_POINT.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(fastjson::to_vec(&read)).unwrap(), CHECK_POINT);
         assert_eq!((read.offsets().collect::<Vec<_>>(), read.visible_ms()), (vec![7, 8], 1_796_054_993_968));
@@ -259,7 +259,7 @@ mod tests {
 
     /// The JSON was written by the Apache broker 5.5.0.
     #[test]
-    fn ordered_pops_are_stored_as_apaches() {
+    fn ordered_pops_are_stored_as_in_apache() {
         let text = "{\"orderInfoCount\":1,\"orderedConsumptionLevel\":\"QUEUE\",\"table\":{\"T3@g3\":{0:{\"a\":\"A4\",\"cm\":1,\"i\":20000,\
                     \"l\":1796055140704,\"o\":[2,1],\"oc\":{2:1,3:1},\"popTime\":1796055140704}}}}";
         let read: OrderInfoTable = fastjson::from_slice(text.as_bytes()).unwrap();
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_is_written_as_apaches() {
+    fn an_acknowledgement_is_encoded_as_in_apache() {
         let read: AckBody = fastjson::from_slice(ACK.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(fastjson::to_vec(&read)).unwrap(), ACK);
     }

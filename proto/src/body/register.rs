@@ -168,7 +168,7 @@ fn topic_text(topic: &TopicConfig) -> String {
 
 fn parse_topic(block: &[u8]) -> Result<TopicConfig, RegisterError> {
     let text = std::str::from_utf8(block).map_err(|_| RegisterError::Malformed("a topic is not UTF-8"))?;
-    // Limit the split, because the last field (the attributes) is JSON and may contain spaces.
+    // Split at most five times, because the last field (the attributes) is JSON and may contain spaces.
     let mut pieces = text.splitn(6, ' ');
     let name = pieces.next().unwrap_or_default().to_owned();
     let mut number = || {

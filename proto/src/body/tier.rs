@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 pub struct TierStatus {
     /// Where this broker group's objects are. Empty if the broker has no tier.
     pub location: String,
-    /// Whether this broker holds the claim, and so uploads. Other replicas only read.
+    /// Whether the tier's manifest names this broker as the one that uploads. Other replicas only read.
     pub is_writer: bool,
     /// Why the last attempt to upload, or to read the manifest, failed.
     pub problem: Option<String>,
-    /// Whether that problem lasts until an operator acts.
+    /// Whether `problem` lasts until an operator acts.
     pub needs_operator: bool,
     /// The number of the manifest's last commit.
     pub commit: u64,
@@ -21,18 +21,18 @@ pub struct TierStatus {
     pub lag_bytes: u64,
     /// The age of the oldest record that is not in the tier; 0 if there is none.
     pub lag_ms: i64,
-    /// `tieredStoreGroupCommitTimeout`.
+    /// The longest wait for an upload (`tieredStoreGroupCommitTimeout`).
     pub period_ms: u64,
     /// When the snapshot that a restore would use was taken.
     pub snapshot_ms: Option<i64>,
     pub stored_bytes: u64,
     pub topics: u64,
-    /// Records that were not uploaded since the start because they are damaged or repeat a queue offset.
+    /// The number of records since startup that were not uploaded because they are damaged or repeat a queue offset.
     pub skipped_records: u64,
-    /// Bytes of the log that were passed over since the start; see `tieredStoreAllowGaps`.
+    /// The number of commit log bytes since startup that were deleted before their upload; see `tieredStoreAllowGaps`.
     pub gap_bytes: u64,
     pub traffic: TierTraffic,
-    /// The running or the last verification.
+    /// The verification of the tier's objects that is running, or else the most recent one.
     pub verification: Option<TierVerification>,
 }
 
@@ -43,7 +43,7 @@ pub struct TierTraffic {
     pub puts: u64,
     pub gets: u64,
     pub lists: u64,
-    /// Objects, not requests.
+    /// The number of deleted objects. One request may delete several.
     pub deletes: u64,
     pub failures: u64,
     pub uploaded_bytes: u64,

@@ -1,5 +1,6 @@
 //! The fast path of [`crate::header_json`], for headers as clients write their requests: known keys, no blanks, and
-//! only strings in `extFields`. It gives up on anything else, and the general parser starts again.
+//! only strings in `extFields`. For any other header it returns `None`, and the general parser decodes that header from
+//! its start.
 use super::EXT_FIELDS;
 use crate::command_types::{Command, Ext, LANGUAGE_OTHER, language_code};
 use crate::frame::Serialize;
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_fast_path_takes_means_the_same_to_the_general_parser() {
+    fn the_fast_path_agrees_with_the_general_parser() {
         for header in HEADERS.map(str::as_bytes) {
             assert!(agrees(header));
             for at in 0..header.len() {

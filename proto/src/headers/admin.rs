@@ -128,6 +128,8 @@ header! {
     pub struct ReadCommitLog<'c> {
         offset: i64 = "offset",
         length: i32 = "length",
+        /// The `address/epoch` of the master whose log the requester's log is known to match. A replica with another
+        /// lineage rejects the request.
         lineage: Option<&'c str> = "lineage",
         crc: Option<i64> = "crc",
         repair: bool = "repair" or false,
@@ -143,7 +145,7 @@ header! {
     /// Header of `GET_WAITING_MESSAGES`.
     pub struct GetWaitingMessages<'a> {
         topic: &'a str = "topic",
-        /// Only the messages with this id or offset id.
+        /// If set, the response lists only the messages with this message id or offset message id.
         msg_id: Option<&'a str> = "msgId",
         cursor: Option<&'a str> = "cursor",
         delay_levels_only: bool = "delayLevelsOnly" or false,
@@ -155,7 +157,7 @@ header! {
         queue_id: i32 = "queueId",
         offset: Option<i64> = "offset",
     }
-    /// Header of `GET_REDRIVEN` and `MARK_REDRIVEN`. Only the first uses `from`.
+    /// Header of `GET_REDRIVEN` and `MARK_REDRIVEN`. Only `GET_REDRIVEN` uses `from`.
     pub struct DeadLetterQueue<'a> {
         group: &'a str = "group",
         queue_id: i32 = "queueId",

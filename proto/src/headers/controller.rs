@@ -10,7 +10,7 @@ pub const NO_BROKER_ID: i64 = -1;
 pub const UNVERIFIED_LOG: i64 = -2;
 
 /// UringMQ only: an extra field of [`ElectMaster`] with which the master resigns. Its value is the number of other
-/// replicas that must be alive for that.
+/// replicas that must be alive for the controller to accept the resignation.
 pub const RESIGN_IF_ALIVE: &str = "resignIfAlive";
 
 /// UringMQ only: the longest time that a master takes for `PREPARE_HAND_OVER`.

@@ -113,18 +113,18 @@ fn parse_bool(text: &str) -> bool {
 /// Declares header structs. A field is written `field: type = "key"`, or `field: type = "key" or default`. Generates
 /// the struct, its [`Header`] implementation, and an `ext` method that encodes the fields for a request.
 macro_rules! header {
-    ($($(#[$meta:meta])* pub struct $name:ident $(<$life:lifetime>)? {
+    ($($(#[$meta:meta])* pub struct $name:ident $(<$lt:lifetime>)? {
         $($(#[$note:meta])* $field:ident: $type:ty = $key:literal $(or $default:expr)?,)*
     })*) => {$(
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub struct $name $(<$life>)? {
+        pub struct $name $(<$lt>)? {
             $($(#[$note])* pub $field: $type,)*
         }
 
-        header!(@decode $name $(<$life>)? { $($field: $type = $key $(or $default)?,)* });
+        header!(@decode $name $(<$lt>)? { $($field: $type = $key $(or $default)?,)* });
 
-        impl $(<$life>)? $name $(<$life>)? {
+        impl $(<$lt>)? $name $(<$lt>)? {
             /// The fields as ext pairs, absent ones left out.
             pub fn ext(&self) -> Vec<(&'static str, $crate::command::Value<'_>)> {
                 let mut pairs = Vec::new();
@@ -133,9 +133,9 @@ macro_rules! header {
             }
         }
     )*};
-    (@decode $name:ident <$life:lifetime> { $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)* }) => {
-        impl<$life> $crate::headers::Header<$life> for $name<$life> {
-            fn decode(cmd: &$life $crate::command::Command<'_>) -> Result<Self, $crate::headers::HeaderError> {
+    (@decode $name:ident <$lt:lifetime> { $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)* }) => {
+        impl<$lt> $crate::headers::Header<$lt> for $name<$lt> {
+            fn decode(cmd: &$lt $crate::command::Command<'_>) -> Result<Self, $crate::headers::HeaderError> {
                 Ok($name { $($field: header!(@read cmd, $key, $type $(, $default)?),)* })
             }
         }

@@ -9,7 +9,7 @@ use crate::headers::{Field, Header, HeaderError, header};
 pub struct SendMessage<'c> {
     pub producer_group: &'c str,
     pub topic: &'c str,
-    /// Template of an auto-created topic.
+    /// The topic whose settings are copied if the broker creates `topic` automatically.
     pub default_topic: &'c str,
     pub default_topic_queue_nums: i32,
     /// If negative, the broker chooses a queue.

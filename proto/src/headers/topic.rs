@@ -25,7 +25,7 @@ header! {
     /// Header of `GET_TOPIC_CONFIG`.
     pub struct GetTopicConfig<'c> {
         topic: &'c str = "topic",
-        /// Include the static-topic mapping.
+        /// If set, the response includes the static topic's queue mapping.
         lo: bool = "lo" or false,
     }
     /// Header of `GET_ALL_TOPIC_CONFIG`. Without `topic_seq`, the response is not paged.

@@ -45,7 +45,7 @@ pub fn of_text(value: &str) -> Option<String> {
     value.chars().find(invisible).map(|c| format!("includes the invisible character U+{:04X}", u32::from(c)))
 }
 
-/// The value that was probably meant: without comment and quotes.
+/// Returns the value that was probably meant, without a trailing comment or quotes.
 pub fn bare(value: &str) -> &str {
     let value = &value[..comment_at(value).unwrap_or(value.len())];
     value.split('#').next().unwrap_or_default().trim().trim_end_matches(';').trim_matches(QUOTES)
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn each_doubt_names_its_cause() {
+    fn a_suspicious_value_is_reported_with_its_cause() {
         for (value, cause) in [
             ("/data/store  # disk 2", "the comment '# disk 2'"),
             ("/data/store# disk 2", "the comment '# disk 2'"),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_values_raise_no_doubt() {
+    fn ordinary_values_are_not_reported() {
         for value in ["/data/my store", "/data/a#b", "//data//store", "store~1", "/a$1", "/\u{6570}\u{636e}", ""] {
             assert_eq!(doubt("storePathRootDir", Limit::None, value), None, "{value}");
         }

@@ -5,11 +5,11 @@ use super::{ConfigError, ConfigValue, Place, Settings};
 use std::sync::LazyLock;
 
 const PREFIX: &str = "URINGMQ_";
-/// Variables with the prefix that are no mistake where they name no key. The build, the tests and a restarting broker
-/// set the first ones. The last also applies to tools, so it may be set for a whole host.
+/// The `URINGMQ_` variables that cause no warning in a server that has no such key. The build, the tests or a
+/// restarting broker set the first four. `IO_BACKEND` also applies to tools, so it may be set for a whole host.
 const NOT_KEYS: [&str; 5] = ["BIN", "COMMIT", "TEST_ISOLATED", "HEARTBEATS", "IO_BACKEND"];
 
-/// An environment variable whose name has the prefix.
+/// An environment variable whose name starts with `URINGMQ_`.
 pub(super) struct Variable {
     pub(super) name: String,
     pub(super) value: String,
@@ -31,7 +31,7 @@ impl Variable {
         declared.chain(ignored).chain(C::refused().map(|refused| refused.key)).find(|key| self.sets(key))
     }
 
-    /// Whether this variable is no mistake although it sets no key.
+    /// Whether this variable has a known use other than setting a key, and so needs no warning.
     pub(super) fn has_other_purpose(&self) -> bool {
         NOT_KEYS.contains(&self.without_prefix())
     }
@@ -41,7 +41,8 @@ impl Variable {
         most_similar(C::keys(), self.without_prefix()).map(|known| name_of(known.name))
     }
 
-    /// Kubernetes defines several variables in each pod for a service named `uringmq` or `uringmq-something`.
+    /// Whether this is one of the variables that Kubernetes defines in each pod for a service named `uringmq` or
+    /// `uringmq-something`.
     fn is_service_link(&self) -> bool {
         let has = |part| self.name.contains(part);
         has("_SERVICE_HOST")
@@ -51,7 +52,8 @@ impl Variable {
     }
 }
 
-/// This process's variables, sorted by name. Leaves out empty ones and those of Kubernetes.
+/// Returns this process's `URINGMQ_` variables, sorted by name. Leaves out empty variables and those that Kubernetes
+/// defines for a service.
 pub(super) fn variables() -> &'static [Variable] {
     static ALL: LazyLock<Vec<Variable>> = LazyLock::new(|| {
         let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();

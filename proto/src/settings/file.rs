@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 use uringmq_base::text_file::{self, BYTE_ORDER_MARK, Encoding};
 
-/// The text of a file in UTF-8 or UTF-16. Comments of old files are in any encoding, so only values must be valid
+/// The text of a file in UTF-8 or UTF-16. Comments in old files may be in any encoding, so only values must be valid
 /// UTF-8, which [`readable`](super::readable) checks.
 pub fn read(path: &Path) -> Result<String, ConfigError> {
     text_file::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })

@@ -47,7 +47,7 @@ const OTHER_REASON: &str = "the feature or mechanism that it configures does not
 
 /// Why an ignored key has no effect.
 pub fn reason(key: &str) -> &'static str {
-    // Matches start at a word of the camel-case name, so that "lock" is not found in "Block".
+    // A match must start at a word of the camel-case name, so that "lock" is not found in "Block".
     let lower = key.to_ascii_lowercase();
     let starts_word = |at: usize| at == 0 || key.as_bytes()[at].is_ascii_uppercase();
     let has = |part: &&str| lower.match_indices(part).any(|(at, _)| starts_word(at));
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_follow_the_default() {
+    fn a_value_must_have_the_type_of_its_default() {
         for (default, good, bad) in [
             ("true", "False", "yes"),
             ("10", "-7", "1 0"),

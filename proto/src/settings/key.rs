@@ -120,7 +120,7 @@ impl Key {
     }
 }
 
-/// The letters and digits of a name, in lower case.
+/// Returns only the letters and digits of `name`, in lower case.
 pub(super) fn simplified(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric(), "").to_ascii_lowercase()
 }
@@ -131,12 +131,12 @@ pub(super) fn most_similar<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
     // huge.
     let (text, most) = (simplified(name), (name.len() / 8).min(2));
     let near = keys.iter().filter(|known| simplified(known.name).len().abs_diff(text.len()) <= most);
-    let slips = near.map(|known| (strsim::osa_distance(&simplified(known.name), &text), known));
-    slips.filter(|slip| slip.0 <= most).min_by_key(|slip| slip.0).map(|slip| slip.1)
+    let distances = near.map(|known| (strsim::osa_distance(&simplified(known.name), &text), known));
+    distances.filter(|pair| pair.0 <= most).min_by_key(|pair| pair.0).map(|pair| pair.1)
 }
 
-/// Whether the key's value is a file or a directory. Goes by the name, so that it also covers ignored and unknown keys,
-/// which another server may read from the same file.
+/// Whether the key's value is a file or a directory. Only the name is examined, so that the test also covers ignored
+/// and unknown keys, which another server may read from the same file.
 pub fn names_path(key: &str) -> bool {
     (key.contains("Path") && !key.starts_with("use")) || key == "rocketmqHome" || key == "tls.config.file"
 }

@@ -15,7 +15,8 @@ pub struct Reader<C> {
     loaded: Loaded<C>,
     /// The trimmed text of each key that was given.
     given: BTreeMap<String, String>,
-    serves: bool,
+    /// True for a server, and false for an offline tool.
+    is_server: bool,
 }
 
 /// A complete configuration.
@@ -31,13 +32,13 @@ impl<C: Settings> Reader<C> {
     /// Creates a reader for a server on a machine with `cpus` cores.
     pub fn new(cpus: usize) -> Self {
         let loaded = Loaded { config: C::default(), warnings: Vec::new(), places: HashMap::new(), cpus };
-        Reader { loaded, given: BTreeMap::new(), serves: true }
+        Reader { loaded, given: BTreeMap::new(), is_server: true }
     }
 
     /// Creates a reader for a tool that works on a stopped store. It skips security keys and does not report ignored or
     /// refused keys. Suspicious values only cause warnings.
     pub fn offline(cpus: usize) -> Self {
-        Reader { serves: false, ..Self::new(cpus) }
+        Reader { is_server: false, ..Self::new(cpus) }
     }
 
     /// Whether any source has set this key.
@@ -56,7 +57,7 @@ impl<C: Settings> Reader<C> {
             self.set(&pair.key, &pair.value, Place::File { path: path.to_owned(), line: pair.line })?;
         }
         let has_secret = self.given.iter().any(|(key, value)| security::is_secret(key) && !value.is_empty());
-        self.loaded.warnings.extend(security::exposure(path).filter(|_| has_secret && self.serves));
+        self.loaded.warnings.extend(security::exposure(path).filter(|_| has_secret && self.is_server));
         self.loaded.config.read_from(path, |key| self.given.contains_key(key));
         Ok(())
     }
@@ -67,7 +68,7 @@ impl<C: Settings> Reader<C> {
         for variable in environment::variables() {
             match variable.key::<C>() {
                 Some(key) => self.set(key, &variable.value, Place::Environment(&variable.name))?,
-                None if !self.serves || variable.has_other_purpose() => {}
+                None if !self.is_server || variable.has_other_purpose() => {}
                 None => {
                     let warning = unknown(&variable.name, variable.similar::<C>().as_deref());
                     self.loaded.warnings.push(format!("environment variable {warning}"));
@@ -79,7 +80,7 @@ impl<C: Settings> Reader<C> {
 
     /// Sets one key, overriding earlier sources.
     pub fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), ConfigError> {
-        if !self.serves && C::key(key).is_some_and(|row| row.is_guarded) {
+        if !self.is_server && C::key(key).is_some_and(|row| row.is_guarded) {
             return Ok(());
         }
         let Loaded { config, warnings, places, .. } = &mut self.loaded;
@@ -109,11 +110,11 @@ impl<C: Settings> Reader<C> {
     ) -> Result<Loaded<C>, ConfigError> {
         let loaded = &mut self.loaded;
         loaded.config.note_given(|key| self.given.contains_key(key));
-        if let Some((key, value, why)) = loaded.config.refusal().filter(|_| self.serves) {
+        if let Some((key, value, why)) = loaded.config.refusal().filter(|_| self.is_server) {
             return Err(value_error(loaded.place(key), key, value, why));
         }
         let is_unknown = |key: &str| C::key(key).is_none() && C::ignored_default(key, 1).is_none();
-        for (given, text) in self.given.iter().filter(|(key, _)| self.serves && is_unknown(key)) {
+        for (given, text) in self.given.iter().filter(|(key, _)| self.is_server && is_unknown(key)) {
             if let Some(UnrecognizedSecuritySetting { key, value, why }) = unmet::find::<C>(given, text) {
                 return Err(ConfigError::Value { place: loaded.place(given), key, value, why });
             }
@@ -128,13 +129,13 @@ impl<C: Settings> Reader<C> {
             let warning = match C::key(key) {
                 Some(_) if security::is_secret(key) => continue,
                 Some(row) => match doubt::of(row, value) {
-                    Some(why) if self.serves && !loaded.config.has_data() => {
+                    Some(why) if self.is_server && !loaded.config.has_data() => {
                         return Err(ConfigError::Value { place, key: key.clone(), value: value.clone(), why });
                     }
                     Some(why) => format!("{key} = '{value}' {why}; it is used as written, since the store exists"),
                     None => continue,
                 },
-                None => match not_honoured::<C>(key, value, loaded.cpus).filter(|_| self.serves) {
+                None => match not_honoured::<C>(key, value, loaded.cpus).filter(|_| self.is_server) {
                     Some(warning) => warning,
                     None => continue,
                 },
@@ -160,7 +161,7 @@ fn unknown(name: &str, similar: Option<&str>) -> String {
     format!("{} {UNKNOWN}{hint}", name.escape_debug())
 }
 
-/// Adds the likely cause, such as a trailing comment, to what is wrong with a value.
+/// Appends the likely cause, such as a trailing comment, to the error text `why` about `value`.
 pub(super) fn with_cause(value: &str, why: String) -> String {
     if value.contains(['\t', '\n', '\r', '\u{c}']) {
         return format!("{why}; a backslash starts an escape, so write a path with '/'");

@@ -43,12 +43,13 @@ pub fn is_secret(key: &str) -> bool {
 
 /// Returns the value for display, masked if it is a secret.
 pub(super) fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    // The first test is for socksProxyConfig, whose JSON may hold a password.
+    // Search the value for `"password"`, because the JSON of `socksProxyConfig` may hold one.
     let is_in_value = value.contains("\"password\"") || is_url_with_secret(key, value);
     if !value.is_empty() && (is_secret(key) || is_in_value) { HIDDEN } else { value }
 }
 
-/// Such a URL is refused, but the refusal must not print it.
+/// Whether the value is a URL with a secret in its user part or its options. Such a URL is rejected, but the error
+/// message must not print it.
 fn is_url_with_secret(key: &str, value: &str) -> bool {
     let options = value.split_once('?').map_or("", |(_, options)| options).replace("credentials=instance", "");
     (key.ends_with("Url") || key.ends_with("Endpoint")) && (value.contains('@') || is_secret(&options))

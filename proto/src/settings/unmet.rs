@@ -84,7 +84,8 @@ fn asks_by_name(name: &str, text: &str) -> bool {
     (is_switch && has_word(name, ACCESS_WORDS)) || ((is_switch || is_file) && has_word(name, TLS_WORDS))
 }
 
-/// Matches start at a word, so that "ssl" is not found in "accessLog".
+/// Whether a word of `name` starts with one of `words`. A match inside a word does not count, so that "ssl" is not
+/// found in "accessLog".
 fn has_word(name: &str, words: &[&str]) -> bool {
     let (lower, bytes) = (name.to_ascii_lowercase(), name.as_bytes());
     let starts_word = |at: usize| {

@@ -8,7 +8,7 @@ use uringmq_proto::body::{
 };
 use uringmq_proto::fastjson;
 
-fn same<T: DeserializeOwned + Serialize>(name: &str) -> T {
+fn round_trip<T: DeserializeOwned + Serialize>(name: &str) -> T {
     let bytes = golden(name);
     let value: T = body::parse(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
     let again = if name.starts_with("file-") {
@@ -24,27 +24,27 @@ fn same<T: DeserializeOwned + Serialize>(name: &str) -> T {
 
 #[test]
 fn bodies_are_written_as_java_writes_them() {
-    same::<stats::KvTable>("body-kv");
-    same::<stats::TopicList>("body-topic-list");
-    same::<stats::ConsumeStats>("body-consume-stats");
-    same::<stats::TopicStatsTable>("body-topic-stats");
-    same::<stats::ConsumerConnection>("body-consumer-connection");
-    same::<offset::ResetOffsetBody>("body-reset");
-    same::<lock::LockBatchRequest>("body-lock");
-    same::<lock::LockBatchResponse>("body-locked");
-    same::<group::SubscriptionGroupConfig>("body-group");
-    same::<group::SubscriptionGroupWrapper>("body-groups");
-    same::<route::ClusterInfo>("body-cluster");
-    same::<heartbeat::CheckClientRequest>("body-check-client");
-    same::<pop::QueryAssignmentRequest>("body-query-assignment");
-    same::<topic::TopicConfigSerializeWrapper>("file-topics");
-    let offsets = same::<offset::ConsumerOffsetTable>("body-offsets");
-    assert_eq!(offsets, same("file-offsets"));
+    round_trip::<stats::KvTable>("body-kv");
+    round_trip::<stats::TopicList>("body-topic-list");
+    round_trip::<stats::ConsumeStats>("body-consume-stats");
+    round_trip::<stats::TopicStatsTable>("body-topic-stats");
+    round_trip::<stats::ConsumerConnection>("body-consumer-connection");
+    round_trip::<offset::ResetOffsetBody>("body-reset");
+    round_trip::<lock::LockBatchRequest>("body-lock");
+    round_trip::<lock::LockBatchResponse>("body-locked");
+    round_trip::<group::SubscriptionGroupConfig>("body-group");
+    round_trip::<group::SubscriptionGroupWrapper>("body-groups");
+    round_trip::<route::ClusterInfo>("body-cluster");
+    round_trip::<heartbeat::CheckClientRequest>("body-check-client");
+    round_trip::<pop::QueryAssignmentRequest>("body-query-assignment");
+    round_trip::<topic::TopicConfigSerializeWrapper>("file-topics");
+    let offsets = round_trip::<offset::ConsumerOffsetTable>("body-offsets");
+    assert_eq!(offsets, round_trip("file-offsets"));
     assert_eq!(offsets.offset_table["T@g"].get(&0), Some(&12));
 }
 
 #[test]
-fn defaults_are_java_s() {
+fn defaults_match_java() {
     let text = String::from_utf8(golden("body-group")).unwrap();
     assert_eq!(fastjson::to_vec(&group::SubscriptionGroupConfig::new("g")), text.as_bytes());
     let old: group::SubscriptionGroupConfig = body::parse(br#"{"groupName":"g"}"#).unwrap();
@@ -55,8 +55,8 @@ fn defaults_are_java_s() {
 
 #[test]
 fn routes_come_in_two_forms() {
-    let loose = same::<route::TopicRouteData>("body-route-fastjson");
-    let strict = same::<route::TopicRouteData>("body-route-strict");
+    let loose = round_trip::<route::TopicRouteData>("body-route-fastjson");
+    let strict = round_trip::<route::TopicRouteData>("body-route-strict");
     assert_eq!(strict.broker_datas[0].cluster, "c/中\u{1F600}");
     assert_eq!(loose.broker_datas[0].broker_addrs[&0], "10.0.0.1:10911");
     for (version, flag, is_strict) in [(317, false, false), (400, false, false), (401, false, true), (317, true, true)]
@@ -72,7 +72,7 @@ fn routes_come_in_two_forms() {
 
 #[test]
 fn heartbeats_of_java_and_go() {
-    let java = same::<heartbeat::HeartbeatData>("body-heartbeat");
+    let java = round_trip::<heartbeat::HeartbeatData>("body-heartbeat");
     let consumer = &java.consumer_data_set[0];
     assert_eq!(consumer.message_model, heartbeat::MessageModel::Broadcasting);
     assert_eq!(consumer.subscription_data_set[0].code_set, [2598919, 2598920]);
@@ -116,7 +116,7 @@ fn bodies_that_are_missing_or_no_object_say_so() {
 
 #[test]
 fn registrations_plain_and_compressed() {
-    let plain = same::<register::RegisterBrokerBody>("body-register-plain");
+    let plain = round_trip::<register::RegisterBrokerBody>("body-register-plain");
     let zlib = register::RegisterBrokerBody::decode_compressed(&golden("body-register-zlib"), 513).unwrap();
     assert_eq!(zlib.filter_server_list, plain.filter_server_list);
     let (a, b) = (&zlib.topic_config_serialize_wrapper, &plain.topic_config_serialize_wrapper);

@@ -36,7 +36,7 @@ fn decoders() -> BTreeMap<i32, Decode> {
     macro_rules! rows {
         ($($($code:literal)|+ => $header:path;)*) => {$($(
             let decode: Decode = |cmd| <$header>::decode(cmd).map(|header| owned(header.ext()));
-            assert!(all.insert($code, decode).is_none(), "code {} stands twice", $code);
+            assert!(all.insert($code, decode).is_none(), "code {} is listed twice", $code);
         )+)*};
     }
     rows! {
@@ -205,7 +205,7 @@ fn unreadable_fields_are_named() {
 }
 
 #[test]
-fn required_fields_are_missed() {
+fn a_missing_required_field_is_reported() {
     for (code, field) in [
         (11, "consumerGroup"),
         (310, "a (producerGroup)"),
@@ -222,7 +222,7 @@ fn required_fields_are_missed() {
 }
 
 #[test]
-fn a_long_value_is_not_repeated_whole() {
+fn a_long_value_is_truncated_in_the_error() {
     let out = request(31, &[("topic", "T".into()), ("queueId", "x".repeat(70_000).into())]);
     let error = decoders()[&31](&command(&out)).unwrap_err().to_string();
     assert!(error.contains("queueId") && error.len() < 120, "{error}");
@@ -231,7 +231,7 @@ fn a_long_value_is_not_repeated_whole() {
 /// The Go client sends single-letter fields with `SEND_BATCH_MESSAGE` and full names with `SEND_MESSAGE`.
 /// `SEND_MESSAGE` must not accept the letters.
 #[test]
-fn the_code_decides_the_spelling_of_a_send() {
+fn the_request_code_decides_the_field_names_of_a_send() {
     let long = requests().into_iter().find(|(code, _)| *code == 10).unwrap().1;
     let short = requests().into_iter().find(|(code, _)| *code == 320).unwrap().1;
     let (long, short) = (command(&long), command(&short));

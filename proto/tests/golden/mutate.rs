@@ -14,11 +14,11 @@ thread_local! {
 }
 
 /// Wraps the system allocator, and records the largest allocation of each thread.
-struct Noting;
+struct PeakAllocator;
 
 // SAFETY: every call is forwarded unchanged to the system allocator. `LARGEST` is a plain thread-local cell without a
 // destructor.
-unsafe impl GlobalAlloc for Noting {
+unsafe impl GlobalAlloc for PeakAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = LARGEST.try_with(|largest| largest.set(largest.get().max(layout.size())));
         // SAFETY: the caller guarantees that `layout` is valid, and it is forwarded unchanged.
@@ -31,7 +31,7 @@ unsafe impl GlobalAlloc for Noting {
 }
 
 #[global_allocator]
-static NOTING: Noting = Noting;
+static ALLOCATOR: PeakAllocator = PeakAllocator;
 
 /// The SplitMix64 pseudo-random generator.
 struct Random(u64);
@@ -50,18 +50,18 @@ impl Random {
 }
 
 /// Bytes with a special meaning in at least one parser.
-const TELLING: &[u8] =
+const SPECIAL_BYTES: &[u8] =
     &[0, 1, 2, 0x7F, 0x80, 0xFF, b'"', b'\\', b'{', b'}', b'[', b']', b':', b',', b'u', b'-', b'0', 0xC3];
 
 fn damage(random: &mut Random, bytes: &mut Vec<u8>) {
     for _ in 0..1 + random.below(4) {
         let at = random.below(bytes.len());
-        let telling = TELLING[random.below(TELLING.len())];
+        let special = SPECIAL_BYTES[random.below(SPECIAL_BYTES.len())];
         match random.below(6) {
-            _ if bytes.is_empty() => bytes.push(telling),
+            _ if bytes.is_empty() => bytes.push(special),
             0 => bytes[at] ^= 1 << random.below(8),
-            1 => bytes[at] = telling,
-            2 => bytes.insert(at, telling),
+            1 => bytes[at] = special,
+            2 => bytes.insert(at, special),
             3 => drop(bytes.remove(at)),
             4 => bytes.truncate(at),
             _ => {
@@ -138,13 +138,13 @@ fn damaged_compressed_registrations_stay_within_their_limit() {
 }
 
 #[test]
-fn random_bytes_behind_a_good_prefix() {
+fn random_headers_after_a_valid_prefix_cause_no_panic() {
     let mut random = Random(3);
     for round in 0..100_000 {
         let mut bytes = vec![0, 0, 0, 0, 0, 0, 0, 0];
         let header = random.below(80);
         bytes.extend((0..header).map(|_| match random.below(3) {
-            0 => TELLING[random.below(TELLING.len())],
+            0 => SPECIAL_BYTES[random.below(SPECIAL_BYTES.len())],
             1 => random.next() as u8,
             _ => b"\"code\":1,\"opaque\":{}"[random.below(20)],
         }));

@@ -36,7 +36,7 @@ fn records_parse_and_encode_to_the_same_bytes() {
 }
 
 #[test]
-fn a_batch_of_java_s_producer() {
+fn a_batch_from_the_java_producer_round_trips() {
     let bytes = golden("batch");
     let items: Vec<_> = batch_items(&bytes).map(Result::unwrap).collect();
     let seen: Vec<_> = items.iter().map(|i| (i.flag, i.body, property(i.properties, prop::KEYS))).collect();

@@ -21,13 +21,13 @@ const WAITER_BYTES: usize = 2048;
 
 #[derive(Default)]
 pub(crate) struct Backlog {
-    pub(crate) holding: ConnectionUsage,
+    pub(crate) usage: ConnectionUsage,
     /// The size of the buffer that the write task is sending.
     pub(crate) buffer_bytes: Cell<usize>,
     pub(crate) sent_bytes: Cell<u64>,
     reserved_bytes: Cell<usize>,
     /// Waiting reservations, in arrival order. `wanted_bytes` is their total size.
-    pub(crate) line: WaitQueue,
+    pub(crate) queue: WaitQueue,
     wanted_bytes: Cell<usize>,
 }
 
@@ -38,7 +38,7 @@ impl Backlog {
     }
 }
 
-/// Memory for one response. To be dropped once the response is written to its connection.
+/// A reservation of memory for one response. Drop it once the response is written to its connection.
 pub struct Reserved {
     conn: Rc<Conn>,
     bytes: usize,
@@ -66,15 +66,16 @@ impl Drop for PendingReservation<'_> {
 enum Admission {
     Granted,
     /// The reservation must wait until this connection's earlier responses have been sent.
-    Behind,
+    AfterOwnResponses,
     /// The reservation must wait until other connections free memory.
-    Short,
+    OutOfMemory,
 }
 
 impl Conn {
     /// Like [`Conn::reserve`], but returns `None` instead of waiting.
     pub fn try_reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
-        (self.backlog().line.is_empty() && matches!(self.judge(bytes), Admission::Granted)).then(|| self.grant(bytes))
+        let is_granted = self.backlog().queue.is_empty() && matches!(self.admission(bytes), Admission::Granted);
+        is_granted.then(|| self.grant(bytes))
     }
 
     /// Waits until memory for a response of `bytes` can be reserved. Returns `None` if the connection closes first.
@@ -82,17 +83,17 @@ impl Conn {
         let (backlog, shared) = (self.backlog(), self.shared());
         let wanted = PendingReservation(self, bytes.max(WAITER_BYTES));
         backlog.wanted_bytes.set(backlog.wanted_bytes.get() + wanted.1);
-        let (own, mut common) = (backlog.line.waiter(), None);
+        let (own, mut common) = (backlog.queue.waiter(), None);
         poll_fn(|cx| {
             if !self.is_open() {
                 return Poll::Ready(None);
             }
-            match if own.is_first() { self.judge(bytes) } else { Admission::Behind } {
+            match if own.is_first() { self.admission(bytes) } else { Admission::AfterOwnResponses } {
                 Admission::Granted => return Poll::Ready(Some(self.grant(bytes))),
-                Admission::Behind => common = None,
-                Admission::Short => {
-                    shared.responses.account.pool().note_shortage();
-                    common.get_or_insert_with(|| shared.responses.line.waiter()).park(cx);
+                Admission::AfterOwnResponses => common = None,
+                Admission::OutOfMemory => {
+                    shared.responses.account.pool().record_shortage();
+                    common.get_or_insert_with(|| shared.responses.queue.waiter()).park(cx);
                 }
             }
             own.park(cx);
@@ -103,19 +104,22 @@ impl Conn {
         .await
     }
 
-    fn judge(&self, bytes: usize) -> Admission {
+    /// Decides whether a response of `bytes` may be built now. It is granted while the response pool is below half of
+    /// its limit, plus a quarter if this connection holds no response memory, plus another quarter if its peer can be
+    /// expected to read the response.
+    fn admission(&self, bytes: usize) -> Admission {
         let (backlog, account) = (self.backlog(), &self.shared().responses.account);
         let has = self.unsent_bytes() + backlog.reserved_bytes.get();
-        let is_full = backlog.holding.is_stalled();
+        let is_full = backlog.usage.is_stalled();
         if has >= if is_full { SOCKET_BYTES } else { self.limits().out_bytes_high } {
-            return Admission::Behind;
+            return Admission::AfterOwnResponses;
         }
         let will_read = !is_full && (bytes <= SOCKET_BYTES || backlog.sent_bytes.get() >= PROOF_BYTES);
         let quarters = 2 + usize::from(has == 0) + usize::from(will_read);
         match account.is_below(quarters) || (!is_full && has + bytes <= FREE_BYTES) {
             true => Admission::Granted,
-            false if is_full => Admission::Behind,
-            false => Admission::Short,
+            false if is_full => Admission::AfterOwnResponses,
+            false => Admission::OutOfMemory,
         }
     }
 
@@ -128,14 +132,14 @@ impl Conn {
 
     pub(crate) fn count_backlog(&self) {
         let backlog = self.backlog();
-        let made = self.gathered_bytes() + backlog.buffer_bytes.get();
-        let bytes = made + backlog.reserved_bytes.get() + backlog.line.len() * WAITER_BYTES;
-        backlog.holding.set(&self.shared().responses, bytes);
+        let built = self.gathered_bytes() + backlog.buffer_bytes.get();
+        let bytes = built + backlog.reserved_bytes.get() + backlog.queue.len() * WAITER_BYTES;
+        backlog.usage.set(&self.shared().responses, bytes);
     }
 
     pub(crate) fn backlog_shrank(&self) {
         self.count_backlog();
-        self.backlog().line.wake_first();
+        self.backlog().queue.wake_first();
         self.wake_if_paused();
     }
 
@@ -144,7 +148,7 @@ impl Conn {
     pub(crate) fn check_overdraft(&self, written_bytes: usize) {
         let backlog = self.backlog();
         let is_unreserved = written_bytes > WAITER_BYTES && backlog.reserved_bytes.get() == 0;
-        if backlog.holding.is_stalled()
+        if backlog.usage.is_stalled()
             && is_unreserved
             && self.gathered_bytes() > SOCKET_BYTES
             && !self.shared().responses.account.is_below(5)

@@ -17,7 +17,7 @@ const STALL_ROUNDS: u64 = 8;
 #[derive(Default)]
 pub(crate) struct ShardBudget {
     pub(crate) account: Account,
-    pub(crate) line: WaitQueue,
+    pub(crate) queue: WaitQueue,
     shortages_seen: Cell<u64>,
     /// The round until which stalled connections may be evicted because of the latest shortage.
     short_until: Cell<u64>,
@@ -36,14 +36,14 @@ impl ConnectionUsage {
         self.bytes.get()
     }
 
-    pub(crate) fn set(&self, room: &ShardBudget, bytes: usize) {
-        room.account.set(room.account.own() + bytes - self.bytes.replace(bytes));
+    pub(crate) fn set(&self, budget: &ShardBudget, bytes: usize) {
+        budget.account.set(budget.account.own() + bytes - self.bytes.replace(bytes));
     }
 
-    pub(crate) fn stall(&self, room: &ShardBudget, round: u64) {
+    pub(crate) fn stall(&self, budget: &ShardBudget, round: u64) {
         self.stalled_since.set(Some(round));
-        if room.account.used().saturating_sub(self.bytes()) > room.account.limit() {
-            room.account.pool().note_shortage();
+        if budget.account.used().saturating_sub(self.bytes()) > budget.account.limit() {
+            budget.account.pool().record_shortage();
         }
     }
 
@@ -66,7 +66,7 @@ impl ShardBudget {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.account.own() == 0 && self.line.is_empty()
+        self.account.own() == 0 && self.queue.is_empty()
     }
 
     /// During a shortage, closes stalled connections in descending order of bytes held times stall duration. Stops once
@@ -84,7 +84,7 @@ impl ShardBudget {
             (used.saturating_sub(account.limit() / 8 * 3) as f64 / used as f64 * account.own() as f64) as usize;
         table::for_each(conns, |conn| {
             // Stalled output counts too: a peer that reads no responses also keeps its own requests from being read.
-            let rounds = of(conn).stalled_rounds(round).max(conn.backlog().holding.stalled_rounds(round));
+            let rounds = of(conn).stalled_rounds(round).max(conn.backlog().usage.stalled_rounds(round));
             if rounds >= STALL_ROUNDS && of(conn).bytes() > 0 {
                 stalled.push((rounds, conn.clone()));
             }

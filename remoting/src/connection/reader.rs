@@ -3,8 +3,8 @@
 //!
 //! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is
 //! copied. A large frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for
-//! such frames is used, a frame that has to grow waits until all of its rest can be reserved, so that half-read frames
-//! never block each other.
+//! such frames is used, a frame that has to grow waits until memory for all its remaining bytes can be reserved, so
+//! that half-read frames never block each other.
 use super::Conn;
 use crate::Service;
 use futures_lite::future::or;
@@ -59,13 +59,13 @@ impl<'a, S: Service> Reader<'a, S> {
     /// Reads until the connection ends.
     pub(crate) async fn run(mut self) -> End {
         loop {
-            if let Err(end) = self.turn().await {
+            if let Err(end) = self.read_once().await {
                 return end;
             }
         }
     }
 
-    async fn turn(&mut self) -> Result<(), End> {
+    async fn read_once(&mut self) -> Result<(), End> {
         if let Some(pause) = self.conn.take_refusal_pause() {
             self.conn.input().resume();
             Timer::new(pause).await;
@@ -114,7 +114,7 @@ impl<'a, S: Service> Reader<'a, S> {
             }
         })
         .await;
-        let handed = match received(read) {
+        let dispatched = match received(read) {
             Ok(_) if !self.conn.is_open() => Err(End::Closing),
             Ok(got) => {
                 scratch[..kept].copy_from_slice(&self.rest);
@@ -123,9 +123,9 @@ impl<'a, S: Service> Reader<'a, S> {
             Err(end) => Err(end),
         };
         shared.put_scratch(scratch);
-        if handed? == read_bytes {
+        if dispatched? == read_bytes {
             if read_bytes < self.conn.limits().read_bytes {
-                shared.requests.account.pool().note_shortage();
+                shared.requests.account.pool().record_shortage();
             }
             // The socket may always have more data, so yield to avoid starving other connections.
             yield_to_io().await;
@@ -159,17 +159,17 @@ impl<'a, S: Service> Reader<'a, S> {
             }
         }
         self.conn.set_frame_since(None);
-        let handed = self.dispatch_frames(&frame);
+        let dispatched = self.dispatch_frames(&frame);
         drop((frame, whole));
         yield_to_io().await;
-        handed
+        dispatched
     }
 
     /// Waits until memory for the entire rest of a frame can be reserved. One frame per shard is always admitted, which
     /// guarantees progress.
     async fn await_memory(&self) -> Result<ReservedFrame<'a>, End> {
         let conn: &'a Conn = self.conn;
-        let (shared, place) = (conn.shared(), conn.shared().requests.line.waiter());
+        let (shared, place) = (conn.shared(), conn.shared().requests.queue.waiter());
         conn.input().resume();
         poll_fn(|cx| {
             if !conn.is_open() {
@@ -179,7 +179,7 @@ impl<'a, S: Service> Reader<'a, S> {
                 shared.whole_frames.set(shared.whole_frames.get() + 1);
                 return Poll::Ready(Ok(ReservedFrame(conn)));
             }
-            shared.requests.account.pool().note_shortage();
+            shared.requests.account.pool().record_shortage();
             shared.watch();
             place.park(cx);
             // Closing the connection sets this event. Consume earlier notifications, so that this task's waker gets
@@ -192,12 +192,12 @@ impl<'a, S: Service> Reader<'a, S> {
 
     /// Dispatches the complete frames in `buf` until reading must pause, and buffers the remaining bytes.
     fn dispatch_frames(&mut self, buf: &[u8]) -> Result<(), End> {
-        let (mut at, mut handed) = (0, false);
+        let (mut at, mut dispatched) = (0, false);
         self.need = 0;
         self.held_back = false;
         let bytes_max = self.service.frame_bytes_max();
         let outcome = loop {
-            if handed && (!self.conn.is_open() || self.conn.must_pause()) {
+            if dispatched && (!self.conn.is_open() || self.conn.must_pause()) {
                 self.held_back = at < buf.len();
                 break Ok(());
             }
@@ -220,12 +220,12 @@ impl<'a, S: Service> Reader<'a, S> {
                 }
                 Ok(Decoded::Complete { bytes, .. }) => {
                     self.first = false;
-                    handed = true;
+                    dispatched = true;
                     at += bytes;
                 }
             }
         };
-        if handed {
+        if dispatched {
             self.service.on_turn(self.conn);
         }
         outcome?;

@@ -21,7 +21,8 @@ const SPARES_MAX: usize = 16;
 pub(crate) const SPARE_BYTES_MAX: usize = 1024 * 1024;
 /// Without process-wide pools, a shard's response memory limit is this multiple of the per-connection `out_bytes_high`.
 const BACKLOGS_MAX: usize = 16;
-/// How often connections that wait for memory try again. Other cores free memory without sending a message.
+/// How often connections that wait for memory try again. They must poll, because other cores free memory without
+/// notifying this shard.
 const RETRY: Duration = Duration::from_millis(4);
 /// The number of waiters woken at each end of a wait queue. The newest are included so that an earlier flood of waiters
 /// does not delay them.
@@ -39,9 +40,9 @@ pub(crate) struct Shared {
     /// Whether `requests` and `responses` use process-wide pools rather than this shard's own.
     is_common: bool,
     conns: RefCell<Weak<Table>>,
-    watching: Cell<bool>,
+    is_relieving: Cell<bool>,
     round: Cell<u64>,
-    complaints: RefCell<RefusalLog>,
+    fault_log: RefCell<RefusalLog>,
 }
 
 impl Shared {
@@ -89,10 +90,10 @@ impl Shared {
 
     /// Starts [`Shared::relieve_pressure`] unless it is running, and returns the current round.
     pub(crate) fn watch(self: &Rc<Self>) -> u64 {
-        if !self.watching.get()
+        if !self.is_relieving.get()
             && let Some(conns) = self.conns.borrow().upgrade()
         {
-            self.watching.set(true);
+            self.is_relieving.set(true);
             spawn_local(self.clone().relieve_pressure(conns)).detach();
         }
         self.round()
@@ -103,17 +104,17 @@ impl Shared {
         let (requests, responses) = (&self.requests, &self.responses);
         let mut round_began = Instant::now();
         loop {
-            Timer::new(if requests.line.is_empty() && responses.line.is_empty() { ROUND } else { RETRY }).await;
+            Timer::new(if requests.queue.is_empty() && responses.queue.is_empty() { ROUND } else { RETRY }).await;
             if round_began.elapsed() >= ROUND {
                 round_began = Instant::now();
                 let round = self.next_round();
                 requests.relieve(&conns, round, Conn::input, "unread requests");
-                responses.relieve(&conns, round, |conn| &conn.backlog().holding, "unsent responses");
+                responses.relieve(&conns, round, |conn| &conn.backlog().usage, "unsent responses");
             }
-            requests.line.wake_ends(WOKEN);
-            responses.line.wake_ends(WOKEN);
+            requests.queue.wake_ends(WOKEN);
+            responses.queue.wake_ends(WOKEN);
             if requests.is_idle() && responses.is_idle() {
-                self.watching.set(false);
+                self.is_relieving.set(false);
                 return;
             }
         }
@@ -131,7 +132,7 @@ impl Shared {
     /// Logs a rate-limited warning about a connection that was closed because its peer misbehaved.
     pub(crate) fn log_peer_fault(&self, peer: SocketAddr, reason: &str) {
         let line = || format!("{peer} {reason}; connection closed");
-        if let Some(line) = self.complaints.borrow_mut().paced(Instant::now(), line) {
+        if let Some(line) = self.fault_log.borrow_mut().paced(Instant::now(), line) {
             warn!(target: "uringmq_remoting::shared", "{line}");
         }
     }

@@ -29,7 +29,7 @@ pub(crate) async fn run(conn: Rc<Conn>) {
             Err(std::io::ErrorKind::TimedOut.into())
         });
         if let Err(error) = sent.await {
-            debug!(peer = %conn.peer(), %error, "write");
+            debug!(peer = %conn.peer(), %error, "write failed; closing the connection");
             conn.abort();
             break;
         }

@@ -146,7 +146,7 @@ fn connections_are_spread_evenly_even_when_few() {
 }
 
 #[test]
-fn closing_sends_what_waits_first() {
+fn closing_flushes_buffered_output_first() {
     let server = Server::start(1, Limits::default());
     let mut raw = server.connect();
     let body = vec![3; 8 << 20];
@@ -165,7 +165,7 @@ fn closing_sends_what_waits_first() {
 }
 
 #[test]
-fn the_peers_end_is_seen_once() {
+fn a_close_by_the_peer_is_reported_once() {
     let server = Server::start(1, Limits::default());
     let mut raw = server.connect();
     raw.echo(1, b"");
@@ -205,7 +205,7 @@ fn idle_connections_are_closed_and_busy_ones_are_not() {
 }
 
 #[test]
-fn a_frame_that_takes_too_long_is_given_up() {
+fn a_frame_that_arrives_too_slowly_closes_its_connection() {
     let server = Server::start(1, Limits { idle_ms: 300, read_bytes: 4096, ..Limits::default() });
     let mut slow = server.connect();
     let frame = request(ECHO, 1, &[0; 100_000]);

@@ -165,7 +165,7 @@ fn broken_frames_close_only_their_connection() {
 }
 
 #[test]
-fn what_came_before_a_broken_frame_is_handed_over() {
+fn requests_before_a_broken_frame_are_dispatched() {
     let server = Server::start(1, Limits::default());
     let mut raw = server.connect();
     raw.write(&[request(ECHO, 1, b""), vec![255; 20]].concat());

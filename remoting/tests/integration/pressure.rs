@@ -27,7 +27,7 @@ fn send_until_stalled(raw: &mut Client, code: i32, body: &[u8], most: i32) -> (i
 }
 
 #[test]
-fn reading_pauses_while_answers_are_not_taken() {
+fn reading_pauses_while_the_peer_reads_no_responses() {
     let limits = Limits { out_bytes_high: 256 * 1024, ..Limits::default() };
     let server = Server::start(1, limits);
     let (mut raw, mut other) = (server.connect(), server.connect());
@@ -71,7 +71,7 @@ fn a_pause_holds_back_frames_already_read() {
 }
 
 #[test]
-fn reading_pauses_above_the_held_bytes() {
+fn reading_pauses_while_too_many_bytes_are_in_flight() {
     let limits = Limits { held_bytes_high: 500_000, ..Limits::default() };
     let server = Server::start(1, limits);
     let mut raw = server.connect();

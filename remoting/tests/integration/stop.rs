@@ -8,42 +8,42 @@ use uringmq_runtime::spawn_local;
 #[test]
 fn a_gate_drains_when_the_last_pass_is_gone() {
     within(|| async {
-        let (gate, said) = (Gate::new(), Rc::new(RefCell::new(Vec::new())));
-        let say = |what: &'static str| {
-            let said = said.clone();
-            move || said.borrow_mut().push(what)
+        let (gate, steps) = (Gate::new(), Rc::new(RefCell::new(Vec::new())));
+        let record = |what: &'static str| {
+            let steps = steps.clone();
+            move || steps.borrow_mut().push(what)
         };
         let (first, second) = (gate.enter().unwrap(), gate.enter().unwrap());
         let closed = {
-            let (gate, say) = (gate.clone(), say("closed"));
+            let (gate, record) = (gate.clone(), record("closed"));
             spawn_local(async move {
                 gate.closed().await;
-                say();
+                record();
             })
         };
         let drained: Vec<_> = (0..2)
             .map(|_| {
-                let (gate, say) = (gate.clone(), say("drained"));
+                let (gate, record) = (gate.clone(), record("drained"));
                 spawn_local(async move {
                     gate.drained().await;
-                    say();
+                    record();
                 })
             })
             .collect();
         futures_lite::future::yield_now().await;
         drop(first);
         futures_lite::future::yield_now().await;
-        assert!(said.borrow().is_empty() && !gate.is_closed());
+        assert!(steps.borrow().is_empty() && !gate.is_closed());
         gate.close();
         gate.close();
         closed.await;
-        assert_eq!(*said.borrow(), ["closed"]);
+        assert_eq!(*steps.borrow(), ["closed"]);
         assert!(gate.is_closed() && gate.enter().is_none());
         drop(second);
         for task in drained {
             task.await;
         }
-        assert_eq!(*said.borrow(), ["closed", "drained", "drained"]);
+        assert_eq!(*steps.borrow(), ["closed", "drained", "drained"]);
         gate.drained().await;
     });
 }

@@ -17,8 +17,8 @@ pub(super) struct RequestContext<'a> {
     pub(super) sees_passwords: bool,
     /// The name of the user in `innerClientAuthenticationCredentials`, whom requests may not change.
     pub(super) inner: Option<&'a str>,
-    /// A slave accepts a change that is already applied, because mqadmin sends it to the master first, and the slave
-    /// may have replicated it.
+    /// Whether this broker is a slave. A slave accepts a change that is already applied, because mqadmin sends it to
+    /// the master first, and the slave may have replicated it.
     pub(super) is_slave: bool,
 }
 
@@ -50,14 +50,16 @@ fn named<'a>(cmd: &'a OwnedCommand, field: &str, in_body: Option<&'a str>) -> Re
 pub(super) fn read(
     table: &Table,
     cmd: &OwnedCommand,
-    asker: &RequestContext<'_>,
+    context: &RequestContext<'_>,
 ) -> Result<Option<Response>, Response> {
     let filter = |field| cmd.get(field).unwrap_or_default().trim();
     Ok(Some(match cmd.code {
-        request::AUTH_GET_USER => json(table.user(named(cmd, "username", None)?).map(|u| u.info(asker.sees_passwords))),
+        request::AUTH_GET_USER => {
+            json(table.user(named(cmd, "username", None)?).map(|u| u.info(context.sees_passwords)))
+        }
         request::AUTH_LIST_USER => {
             let users = table.sorted().into_iter().filter(|user| user.name().contains(filter("filter")));
-            json(Some(Vec::from_iter(users.map(|user| user.info(asker.sees_passwords)))))
+            json(Some(Vec::from_iter(users.map(|user| user.info(context.sees_passwords)))))
         }
         request::AUTH_GET_ACL => json(subject(table, named(cmd, "subject", None)?)?.acl("")),
         request::AUTH_LIST_ACL => {
@@ -74,16 +76,16 @@ fn subject<'a>(table: &'a Table, subject: &str) -> Result<&'a User, Response> {
     user.map(|user| &**user).ok_or_else(|| refused(format!("The subject of {} is not exist.", echo(subject))))
 }
 
-pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
+pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<(), Response> {
     match cmd.code {
-        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, asker),
+        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, context),
         request::AUTH_DELETE_USER => {
             let name = named(cmd, "username", None)?;
-            table.user(name).map_or(Ok(()), |old| check_change(old, asker))?;
+            table.user(name).map_or(Ok(()), |old| check_change(old, context))?;
             table.users.remove(name);
             Ok(())
         }
-        request::AUTH_DELETE_ACL => delete_acl(table, cmd, asker),
+        request::AUTH_DELETE_ACL => delete_acl(table, cmd, context),
         _ => {
             let acl: AclInfo = body(cmd, "an ACL")?;
             let mut user = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?.clone();
@@ -97,22 +99,22 @@ pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, asker: &RequestConte
     }
 }
 
-fn check_change(old: &User, asker: &RequestContext<'_>) -> Result<(), Response> {
-    if old.is_super && !asker.may_change_supers {
+fn check_change(old: &User, context: &RequestContext<'_>) -> Result<(), Response> {
+    if old.is_super && !context.may_change_supers {
         return Err(refused("The super user can only be update by super user"));
     }
-    match asker.inner == Some(old.name()) {
+    match context.inner == Some(old.name()) {
         true => Err(refused("This user is set by innerClientAuthenticationCredentials; change it there")),
         false => Ok(()),
     }
 }
 
-fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
+fn put_user(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<(), Response> {
     let info: UserInfo = body(cmd, "a user")?;
     let name = named(cmd, "username", info.username.as_deref())?;
     let (old, creates) = (table.user(name).map(|user| &**user), cmd.code == request::AUTH_CREATE_USER);
     match old {
-        Some(_) if creates && !asker.is_slave => return Err(refused("The user is existed")),
+        Some(_) if creates && !context.is_slave => return Err(refused("The user is existed")),
         None if !creates => return Err(refused("The user is not exist")),
         None if table.users.len() >= USERS_MAX => {
             return Err(refused(format!("There are {USERS_MAX} users, the limit")));
@@ -120,20 +122,20 @@ fn put_user(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -
         _ => {}
     }
     let user = User::from_info(name, &info, old).map_err(refused)?;
-    if user.is_super && !old.is_some_and(User::is_super) && !asker.may_change_supers {
+    if user.is_super && !old.is_some_and(User::is_super) && !context.may_change_supers {
         let verb = if creates { "create" } else { "update" };
         return Err(Response::err(response::SYSTEM_ERROR, format!("The super user can only be {verb} by super user")));
     }
     // Let a super user rewrite a protected user unchanged, because `mqadmin copyUser` also sends the users defined in
     // both brokers' configuration files.
-    if let Some(old) = old.filter(|old| **old != user || !asker.may_change_supers) {
-        check_change(old, asker)?;
+    if let Some(old) = old.filter(|old| **old != user || !context.may_change_supers) {
+        check_change(old, context)?;
     }
     table.put(user);
     Ok(())
 }
 
-fn delete_acl(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>) -> Result<(), Response> {
+fn delete_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<(), Response> {
     let mut user = subject(table, named(cmd, "subject", None)?)?.clone();
     let before = user.policies.clone();
     match cmd.get("resource").filter(|text| !text.trim().is_empty()) {
@@ -145,7 +147,7 @@ fn delete_acl(table: &mut Table, cmd: &OwnedCommand, asker: &RequestContext<'_>)
             *policy = Policy::new(kept.cloned().collect()).map_err(refused)?;
         }
     }
-    if user.policies == before && !asker.is_slave {
+    if user.policies == before && !context.is_slave {
         return Err(refused("The acl is not exist."));
     }
     table.put(user);

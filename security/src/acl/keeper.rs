@@ -33,8 +33,8 @@ const FORMAT: u32 = 1;
 /// Limits the stored table so that the user list and the policy list each fit in one response frame.
 const FILE_BYTES_MAX: usize = 15 << 20;
 
-/// This and the next two constants are ACL 1.0 response codes. Later RocketMQ versions reuse the numbers for other
-/// errors.
+/// `ACCOUNT_NOT_UPDATED`, `ACCOUNT_NOT_DELETED` and `WHITE_ADDRESSES_NOT_UPDATED` are ACL 1.0 response codes. Later
+/// RocketMQ versions reuse the numbers for other errors.
 const ACCOUNT_NOT_UPDATED: i32 = 209;
 const ACCOUNT_NOT_DELETED: i32 = 210;
 const WHITE_ADDRESSES_NOT_UPDATED: i32 = 211;
@@ -55,20 +55,21 @@ pub struct Keeper {
     inner: Option<Credentials>,
     authenticates: bool,
     authorizes: bool,
+    /// The request codes of `authenticationWhitelist` and of `authorizationWhitelist`, in that order.
     white_lists: [Vec<i32>; 2],
 }
 
 struct State {
     /// The table's version. It is seeded from the clock, so that versions do not repeat after a restart.
     version: u128,
-    seen: Seen,
+    seen: LastRead,
 }
 
 /// The outcome of the last read of the files of ACL 1.0.
 #[derive(PartialEq)]
-enum Seen {
+enum LastRead {
     Texts(Texts),
-    /// The message is kept so that a lasting failure is logged only once.
+    /// The files could not be read. The error message is kept so that a lasting failure is logged only once.
     Unreadable {
         message: String,
     },
@@ -83,7 +84,7 @@ impl Keeper {
         dir: &Path,
         home: Option<&Path>,
     ) -> Result<Self, AclError> {
-        let place = || match home {
+        let paths = || match home {
             _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
             Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
             None => Err(AclError::NoPlainFile),
@@ -92,23 +93,23 @@ impl Keeper {
         let authenticates = security.authentication || config.plain;
         let keeper = Keeper {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version, seen: Seen::Texts(Texts::new()) }),
+            state: Mutex::new(State { version, seen: LastRead::Texts(Texts::new()) }),
             path: dir.join(FILE_NAME),
-            plain: config.plain.then(place).transpose()?,
+            plain: config.plain.then(paths).transpose()?,
             inner: security.inner().unwrap_or_default().filter(|_| authenticates),
             authenticates,
             authorizes: security.authorization || config.plain,
             white_lists: config.white_lists().ok().filter(|_| security.authentication).unwrap_or_default(),
         };
-        if let Some(place) = &keeper.plain {
-            let texts = place.read()?;
+        if let Some(paths) = &keeper.plain {
+            let texts = paths.read()?;
             texts.iter().filter_map(|(path, _)| exposure(path)).for_each(|warning| warn!("{warning}"));
             let table = Files::parse(&texts)?.table()?;
             if table == Table::default() {
-                warn!("{} has no account, so all clients are refused", place.main.display());
+                warn!("{} has no account, so all clients are refused", paths.main.display());
             }
             keeper.publish_plain(table);
-            keeper.state().seen = Seen::Texts(texts);
+            keeper.state().seen = LastRead::Texts(texts);
             return Ok(keeper);
         }
         let mut table = keeper.read_stored()?;
@@ -122,7 +123,7 @@ impl Keeper {
             );
         }
         if config.migrates {
-            for user in Files::parse(&place()?.read()?)?.table()?.users.into_values() {
+            for user in Files::parse(&paths()?.read()?)?.table()?.users.into_values() {
                 let user = User { white: Default::default(), ..Arc::unwrap_or_clone(user) };
                 table.users.entry(user.name().to_owned()).or_insert_with(|| Arc::new(user));
             }
@@ -224,15 +225,15 @@ impl Keeper {
         if cmd.code == request::AUTH_LIST_USER && cmd.get(VERSION_FIELD) == Some(&version) {
             return Response::ok().with(VERSION_FIELD, version);
         }
-        let asker = RequestContext {
+        let context = RequestContext {
             may_change_supers: by_super || !self.authenticates,
             sees_passwords: by_super,
             inner: self.inner.as_ref().map(Credentials::name),
             is_slave,
         };
-        let outcome = admin::read(&self.table(), cmd, &asker).transpose().unwrap_or_else(|| {
+        let outcome = admin::read(&self.table(), cmd, &context).transpose().unwrap_or_else(|| {
             let mut table = Table::clone(&self.table());
-            admin::change(&mut table, cmd, &asker)?;
+            admin::change(&mut table, cmd, &context)?;
             self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why.to_string()))?;
             Ok(Response::ok())
         });
@@ -265,11 +266,11 @@ impl Keeper {
     /// Reloads the ACL files if they have changed, and returns whether a new table was published. If the files are
     /// invalid, the old table stays in use.
     pub fn reload(&self) -> bool {
-        let Some(place) = &self.plain else { return false };
-        let (mut state, now) = (self.state(), place.read());
+        let Some(paths) = &self.plain else { return false };
+        let (mut state, now) = (self.state(), paths.read());
         let seen = match &now {
-            Ok(texts) => Seen::Texts(texts.clone()),
-            Err(error) => Seen::Unreadable { message: error.to_string() },
+            Ok(texts) => LastRead::Texts(texts.clone()),
+            Err(error) => LastRead::Unreadable { message: error.to_string() },
         };
         if seen == state.seen {
             return false;
@@ -278,7 +279,7 @@ impl Keeper {
         let table = now.and_then(|texts| Files::parse(&texts)?.table()).and_then(|table| {
             // Reject an empty table, because a file can be briefly empty while an editor saves it.
             let is_empty = table == Table::default();
-            if is_empty { Err(AclError::NoAccounts { path: place.main.clone() }) } else { Ok(table) }
+            if is_empty { Err(AclError::NoAccounts { path: paths.main.clone() }) } else { Ok(table) }
         });
         match table.map(|table| self.publish_plain(table)) {
             Ok(()) => info!("ACL files reloaded"),
@@ -292,11 +293,11 @@ impl Keeper {
 
     /// Handles an ACL 1.0 request that changes an account or the global whitelist, or `GET_BROKER_CLUSTER_ACL_INFO`.
     pub fn manage_plain(&self, cmd: &OwnedCommand) -> Response {
-        let Some(place) = &self.plain else {
+        let Some(paths) = &self.plain else {
             return Response::err(response::SYSTEM_ERROR, "ACL 1.0 is off on this broker (aclEnable)");
         };
         let mut state = self.state();
-        let outcome = place.read().and_then(|texts| Files::parse(&texts)).and_then(|mut files| {
+        let outcome = paths.read().and_then(|texts| Files::parse(&texts)).and_then(|mut files| {
             if cmd.code == request::GET_BROKER_CLUSTER_ACL_INFO {
                 return Ok(versions(&files));
             }
@@ -304,7 +305,7 @@ impl Keeper {
             let table = files.table()?;
             changed.into_iter().try_for_each(|index| files.save(index))?;
             self.publish_plain(table);
-            state.seen = Seen::Texts(Texts::new());
+            state.seen = LastRead::Texts(Texts::new());
             Ok(Response::ok())
         });
         outcome.unwrap_or_else(|why| {

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_named_without_the_secret() {
+    fn an_error_names_its_cause_without_the_secret() {
         let account = "accounts:\n- accessKey: RocketMQ\n  secretKey: topsecret\n";
         for (text, why) in [
             (format!("{account}  topicperms: [a=DENY]"), "acl.yml line 4"),

@@ -21,27 +21,28 @@ use uringmq_proto::settings::security::exposure;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
+/// The TLS configurations for accepted and for outgoing connections. `None` means that no TLS is used.
 #[derive(Default)]
-pub(crate) struct Ends {
+pub(crate) struct Configs {
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Option<Arc<ClientConfig>>,
 }
 
 #[derive(Default)]
 pub(crate) struct Contexts {
-    remoting: Ends,
-    replication: Ends,
+    remoting: Configs,
+    replication: Configs,
     pub(crate) grpc: Option<Arc<ServerConfig>>,
     pub(crate) grpc_clients: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) validities: Vec<Validity>,
 }
 
 /// Builds the TLS contexts and starts a thread that reloads them until they are dropped. Unusable files are an error if
-/// TLS is required (`is_promised`); otherwise they only disable TLS. Blocking.
-pub(crate) fn watched(config: &SecurityConfig, is_promised: bool) -> Result<Arc<ArcSwap<Contexts>>, TlsError> {
+/// TLS is required (`is_required`); otherwise they only disable TLS. Blocking.
+pub(crate) fn watched(config: &SecurityConfig, is_required: bool) -> Result<Arc<ArcSwap<Contexts>>, TlsError> {
     let mut seen = contents(config);
     let first = Contexts::build(config).or_else(|why| {
-        if is_promised {
+        if is_required {
             return Err(why);
         }
         warn!("{why}; TLS is off until that is corrected");
@@ -89,7 +90,7 @@ fn contents(c: &SecurityConfig) -> Vec<Option<Vec<u8>>> {
 }
 
 impl Contexts {
-    pub(crate) fn of(&self, purpose: Purpose) -> &Ends {
+    pub(crate) fn of(&self, purpose: Purpose) -> &Configs {
         match purpose {
             Purpose::Remoting => &self.remoting,
             Purpose::Replication => &self.replication,

@@ -76,9 +76,9 @@ pub enum TlsError {
     #[error("tls.server.trustCertPath: {0}")]
     ClientVerifier(#[source] VerifierBuilderError),
 
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     NoRandomness,
     #[error("cannot start the thread that reloads certificates: {0}")]
     ReloadThread(#[source] io::Error),

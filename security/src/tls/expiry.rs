@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 use x509_cert::der::DateTime;
 
-const NOTICE: Duration = Duration::from_secs(14 * 86_400);
+const WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
 /// The validity period of the certificate file that one configuration key names.
 pub(crate) struct Validity {
@@ -43,7 +43,7 @@ impl Validity {
         let state = match UNIX_EPOCH.elapsed().unwrap_or_default() {
             now if now > not_after.unix_duration() => format!("expired at {not_after}"),
             now if now < not_before.unix_duration() => format!("is not valid before {not_before}"),
-            now if now + NOTICE > not_after.unix_duration() => format!("expires at {not_after}"),
+            now if now + WARNING_PERIOD > not_after.unix_duration() => format!("expires at {not_after}"),
             _ => return None,
         };
         Some(format!("{key}: the certificate in {} {state}", path.display()))

@@ -148,7 +148,7 @@ impl Client {
         self.receive_or(|e| panic!("no answer: {e}"))
     }
 
-    /// As `receive`, calling `nudge` whenever nothing comes for a moment.
+    /// As `receive`, calling `nudge` each time that no input arrives for 20 ms.
     pub fn receive_nudging(&mut self, nudge: impl Fn()) -> OwnedCommand {
         self.stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
         let on_error = |e: std::io::Error| {
