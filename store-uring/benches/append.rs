@@ -134,7 +134,7 @@ fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is valid through the call.
     let failed = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
-    assert_eq!(failed, 0, "the clock of the own thread is there");
+    assert_eq!(failed, 0, "failed to read the thread's CPU clock");
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 

@@ -1,6 +1,6 @@
-//! Measures consume queue lookups: the 32 entries of a pull at random offsets, from memory and from files, and lookup
-//! by timestamp. Run with `cargo bench -p uringmq-store --bench lookup`. Under `cargo test` it runs only a few rounds,
-//! to check that it still works.
+//! Measures consume queue lookups: the 32 entries of a pull at random offsets, from memory and from files. Run with
+//! `cargo bench -p uringmq-store --bench lookup`. Under `cargo test` it runs only a few rounds, to check that it still
+//! works.
 use std::path::PathBuf;
 use std::time::Instant;
 use uringmq_proto::types::{PhyOffset, QueueOffset};

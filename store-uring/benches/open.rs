@@ -155,7 +155,7 @@ async fn build(options: &Options, config: &StoreConfig) {
             };
             let len = record::encode(&mut bytes, &new).expect("small") as u32;
             let key = QueueKey { topic: TopicId(queue / 8), queue: queue % 8 };
-            let placed = log.place(key, true, &mut bytes, &[len]).expect("room");
+            let placed = log.place(key, true, &mut bytes, &[len]).expect("enough disk space");
             let walked = dispatch::walk(&bytes, placed.phy, &config.delay_levels_ms, false, |d| {
                 let entry = Entry::new(d.phy, d.bytes, d.tags_code);
                 cq.append(QueueOffset(d.queue_offset), entry);
@@ -168,7 +168,7 @@ async fn build(options: &Options, config: &StoreConfig) {
             n += 1;
         }
         log.write(false).await.expect("writable");
-        while keeper.step().await.expect("room") {}
+        while keeper.step().await.expect("enough disk space") {}
         if log.written().0 >= next_checkpoint {
             next_checkpoint += every;
             log.write(true).await.expect("writable");

@@ -73,11 +73,11 @@ pub struct Appender<I: Io> {
     next: HashMap<QueueKey, u64>,
     /// Undo log of queue offset assignments, oldest first. Applied if a buffered or in-flight batch fails.
     undo: VecDeque<Undo>,
-    air: flight::WritesInFlight,
+    pipeline: flight::WritesInFlight,
     store_timestamp_ms: i64,
     /// Commit log ranges `(from, to)` past the log's end that failed writes may have left bytes in. They must be zeroed
     /// before the next write. Sorted, and each `from` is block-aligned.
-    soiled: Vec<(u64, u64)>,
+    to_zero: Vec<(u64, u64)>,
     ring: Option<ring::Ring>,
 }
 
@@ -121,14 +121,14 @@ struct Shared<I: Io> {
     syncing: Turn,
     /// The commit log offset up to which appends have been submitted to the disk. Writing zeros ahead of the tail must
     /// stay beyond it.
-    busy_to: Cell<u64>,
+    submitted_to: Cell<u64>,
     /// Offset at which warming (writing zeros ahead of the tail) resumes. Earlier blocks are already written or are
     /// left to appends.
     warm_at: Cell<u64>,
     /// Whether the zeroed range ahead of the tail is being extended to `warm_ahead_bytes`.
     warm_refill: Cell<bool>,
     /// Whether the log is idle: nothing has been appended since [`Keeper::note_lull`].
-    lull: Cell<bool>,
+    idle: Cell<bool>,
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
     warming: Cell<Option<(u64, u64)>>,
@@ -174,9 +174,9 @@ impl<I: Io> Appender<I> {
             filling: None,
             next: HashMap::new(),
             undo: VecDeque::new(),
-            air: flight::WritesInFlight::default(),
+            pipeline: flight::WritesInFlight::default(),
             store_timestamp_ms: 0,
-            soiled: Vec::new(),
+            to_zero: Vec::new(),
             ring: None,
         })
     }
@@ -330,8 +330,8 @@ impl<I: Io> Appender<I> {
         }
         shared.open.borrow_mut().clear();
         self.filling = None;
-        self.soiled.clear();
-        for mark in [&shared.min, &shared.written, &shared.durable, &shared.busy_to, &shared.warm_at] {
+        self.to_zero.clear();
+        for mark in [&shared.min, &shared.written, &shared.durable, &shared.submitted_to, &shared.warm_at] {
             mark.set(start.0);
         }
         shared.tail.replace(Some(Vec::new()));
@@ -341,7 +341,7 @@ impl<I: Io> Appender<I> {
 
     fn check_size(&self, bytes: usize, lens: &[u32]) -> Result<(), StoreError> {
         let sum: usize = lens.iter().map(|&len| len as usize).sum();
-        assert!(sum == bytes && bytes > 0, "a run of {bytes} bytes, its records have {sum}");
+        assert!(sum == bytes && bytes > 0, "the run has {bytes} bytes, but its record lengths sum to {sum}");
         let largest = lens.iter().copied().max().unwrap_or(0) as usize;
         if largest > self.shared.record_bytes_max {
             return Err(StoreError::TooLarge { bytes: largest, max: self.shared.record_bytes_max });
@@ -377,10 +377,10 @@ impl<I: Io> Appender<I> {
     /// On any error the whole batch is discarded and its queue offsets are rolled back. After `NoSpace`, partially
     /// written bytes are zeroed and the log stays usable. An I/O error poisons the log.
     pub async fn write(&mut self, durable: bool) -> Result<Written, StoreError> {
-        assert!(self.air.is_empty(), "a batch is written alone");
+        assert!(self.pipeline.is_empty(), "`write` was called while pipelined writes are in flight");
         if self.unwritten() > 0 {
             self.shared.check_poison()?;
-            unreachable!("what the ring has is written by flights, which never take it back");
+            unreachable!("records acknowledged from the ring must be written by pipelined writes, not by `write`");
         }
         let from = self.shared.written.get();
         let done = self.write_batch(durable).await;
@@ -402,7 +402,7 @@ impl<I: Io> Appender<I> {
                 if matches!(e, StoreError::NoSpace(_)) {
                     // Zero the partial write before reporting the failure, so that crash recovery cannot find the
                     // rejected records. If zeroing fails, the next batch retries it.
-                    let _ = self.shared.clean(&mut self.soiled, batch.tail()).await;
+                    let _ = self.shared.zero_failed_writes(&mut self.to_zero, batch.tail()).await;
                 }
                 self.undo_offsets();
                 Err(e)
@@ -415,7 +415,7 @@ impl<I: Io> Appender<I> {
         shared.check_poison()?;
         if let Some(filling) = self.filling.as_mut().filter(|filling| filling.batch.placed() > 0) {
             let end = filling.batch.end();
-            shared.busy_to.set(shared.busy_to.get().max(align_up(end)));
+            shared.submitted_to.set(shared.submitted_to.get().max(align_up(end)));
             for start in filling.batch.parts().iter().map(|part| part.segment_end - shared.segment_bytes) {
                 shared.segment_or_make(start).await?;
             }
@@ -423,13 +423,13 @@ impl<I: Io> Appender<I> {
             if rolls && shared.durable.get() < shared.start_of(shared.written.get()) {
                 shared.sync_to(shared.written.get()).await?; // Keep at most one closed segment unsynced.
             }
-            shared.clean(&mut self.soiled, filling.batch.tail()).await?;
-            shared.write_parts(&mut filling.batch, &mut self.soiled).await?;
+            shared.zero_failed_writes(&mut self.to_zero, filling.batch.tail()).await?;
+            shared.write_parts(&mut filling.batch, &mut self.to_zero).await?;
             if durable {
                 shared.sync_to(end).await?;
             }
             shared.check_poison()?;
-            self.soiled.clear();
+            self.to_zero.clear();
             filling.segment = shared.segment(end - 1).expect("written to just now");
             filling.batch.advance(&filling.segment.file);
             shared.written.set(end);
@@ -470,10 +470,10 @@ impl<I: Io> Shared<I> {
             making: Cell::new(false),
             made: Progress::default(),
             syncing: Turn::default(),
-            busy_to: Cell::new(align_up(end)),
+            submitted_to: Cell::new(align_up(end)),
             warm_at: Cell::new(align_up(end)),
             warm_refill: Cell::new(false),
-            lull: Cell::new(false),
+            idle: Cell::new(false),
             write_bytes_mean: Cell::new(0),
             warming: Cell::new(None),
             warmed: Progress::default(),
@@ -514,8 +514,8 @@ impl<I: Io> Shared<I> {
     async fn clear_scratch_dirs(&self) -> Result<(), StoreError> {
         let at = self.written.get();
         for place in &self.places.all {
-            let names = self.io.list(&place.aside).await.map_err(|e| store_error("list", at, e))?;
-            segment::free(&self.io, names.iter().map(|name| place.aside.join(name)).collect()).await?;
+            let names = self.io.list(&place.scratch).await.map_err(|e| store_error("list", at, e))?;
+            segment::free(&self.io, names.iter().map(|name| place.scratch.join(name)).collect()).await?;
         }
         Ok(())
     }
@@ -584,7 +584,7 @@ impl<I: Io> Shared<I> {
         let kept = (end - block) as usize;
         let at = block - segment.start;
         let mut tail = Vec::new();
-        let mut behind = at;
+        let mut zero_from = at;
         if kept > 0 {
             let mut buf = file.read_at(at, crate::io::ALIGN).await.map_err(fail("read"))?;
             if buf.as_ref().len() < crate::io::ALIGN {
@@ -593,10 +593,10 @@ impl<I: Io> Shared<I> {
             tail.extend_from_slice(&buf.as_ref()[..kept]);
             buf.as_mut()[kept..].fill(0);
             write_all(file, at, buf).await.0.map_err(fail("write"))?;
-            behind += crate::io::ALIGN as u64;
+            zero_from += crate::io::ALIGN as u64;
         }
-        if behind < self.segment_bytes {
-            file.zero_range(behind, self.segment_bytes).await.map_err(fail("zero"))?;
+        if zero_from < self.segment_bytes {
+            file.zero_range(zero_from, self.segment_bytes).await.map_err(fail("zero"))?;
         }
         file.datasync().await.map_err(fail("sync"))?;
         Ok(tail)
@@ -631,12 +631,12 @@ impl<I: Io> Shared<I> {
 
     /// Zeroes and syncs the ranges written by failed batches. The next batch may be shorter, and recovery must not read
     /// the leftover bytes as records.
-    async fn clean(&self, soiled: &mut Vec<(u64, u64)>, tail: &[u8]) -> Result<(), StoreError> {
-        if soiled.is_empty() || bug(Bug::RefusedBatchLeft) {
-            soiled.clear();
+    async fn zero_failed_writes(&self, to_zero: &mut Vec<(u64, u64)>, tail: &[u8]) -> Result<(), StoreError> {
+        if to_zero.is_empty() || bug(Bug::RefusedBatchLeft) {
+            to_zero.clear();
             return Ok(());
         }
-        for &(from, to) in soiled.iter() {
+        for &(from, to) in to_zero.iter() {
             let Some(segment) = self.segment(from) else { continue };
             let fail = |op| move |e| self.poison(store_error(op, from, e));
             let mut at = from - segment.start;
@@ -649,15 +649,15 @@ impl<I: Io> Shared<I> {
             write_zeros(&segment.file, at, to - segment.start).await.map_err(fail("write"))?;
             segment.file.datasync().await.map_err(fail("sync"))?;
         }
-        soiled.clear();
+        to_zero.clear();
         Ok(())
     }
 
-    async fn write_parts(&self, batch: &mut Batch<I::File>, soiled: &mut Vec<(u64, u64)>) -> Result<(), StoreError> {
+    async fn write_parts(&self, batch: &mut Batch<I::File>, to_zero: &mut Vec<(u64, u64)>) -> Result<(), StoreError> {
         for part in batch.parts_mut() {
             let (from, to) = (part.from, part.written_to());
-            let segment = self.segment(from).expect("had before the first write");
-            soiled.push((from, to));
+            let segment = self.segment(from).expect("the segment was created before the first write");
+            to_zero.push((from, to));
             self.write_part(&segment, part, false).await?;
         }
         Ok(())
@@ -670,7 +670,7 @@ impl<I: Io> Shared<I> {
         synced: bool,
     ) -> Result<(), StoreError> {
         let (from, to) = (part.from, part.written_to());
-        self.lull.set(false);
+        self.idle.set(false);
         while self.warming.get().is_some_and(|(warm_from, warm_to)| warm_from < to && from < warm_to) {
             self.warmed.changed().await;
         }
@@ -684,7 +684,7 @@ impl<I: Io> Shared<I> {
 
     /// Syncs every segment with bytes between the durable watermark and `to`.
     async fn sync_to(&self, to: u64) -> Result<(), StoreError> {
-        let _turn = self.syncing.take().await;
+        let _guard = self.syncing.take().await;
         self.check_poison()?;
         if self.durable.get() < to {
             self.sync_segments(to).await?;

@@ -4,8 +4,8 @@
 //! 1. Choose the start. After an unclean shutdown this is the checkpoint's last synced record (L); otherwise it is the
 //!    newest known record. Queue entries for records below L are trusted; the others are truncated and rebuilt. A queue
 //!    with damaged files, or an index that lost a file, moves the start back to the end of its intact part.
-//! 2. Scan the log record by record; [`Recovery::take`] has the rules for each entry. If the scan meets a queue offset
-//!    whose missing predecessors lie before the start, it is repeated from that earlier position.
+//! 2. Scan the log record by record; [`Recovery::dispatch_record`] has the rules for each entry. If the scan meets a
+//!    queue offset whose missing predecessors lie before the start, it is repeated from that earlier position.
 //! 3. Undecodable bytes end the log. Below L they count as damage instead, and are skipped if intact records follow.
 //! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not
 //!    cover, recovery writes a lower checkpoint and marks the store as running. A crash during recovery therefore only
@@ -23,7 +23,7 @@ mod several_dirs;
 
 use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form};
 use crate::derived::dispatch;
-use crate::derived::index::{Index, Lost};
+use crate::derived::index::{Index, IndexDamage};
 use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::recovery::log_scan::{At, Cursor, Segments};
@@ -35,14 +35,14 @@ use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
 use uringmq_proto::types::PhyOffset;
 
-/// Log bytes scanned between flushes of rebuilt entries. `LOOK_EVERY_BYTES` is the distance between checks for a due
-/// progress report.
+/// Log bytes scanned between flushes of rebuilt entries.
 const FLUSH_EVERY_BYTES: u64 = 32 << 20;
-const LOOK_EVERY_BYTES: u64 = 1 << 20;
+/// Log bytes scanned between checks for a due progress report.
+const CHECK_EVERY_BYTES: u64 = 1 << 20;
 /// Queues flushed between checks for a due progress report. Their files are closed before the next group is flushed.
-const LOOK_EVERY_QUEUES: usize = 500;
+const QUEUES_PER_FLUSH: usize = 500;
 /// Interval between progress reports during a long recovery.
-const TELL_EVERY_MS: i64 = 1000;
+const REPORT_EVERY_MS: i64 = 1000;
 
 pub(crate) struct Recovery<'a, I: Io> {
     io: I,
@@ -54,9 +54,9 @@ pub(crate) struct Recovery<'a, I: Io> {
     /// Maps a topic and queue id to an index into `queues`.
     by_name: HashMap<String, HashMap<u32, usize>>,
     index: Option<Index<I>>,
-    /// Records below this commit log offset are already in the key index; it advances during the scan. `keys_from` is
-    /// the offset at which reindexing began.
+    /// Records below this commit log offset are already in the key index; it advances during the scan.
     index_from: u64,
+    /// The commit log offset at which reindexing began.
     keys_from: u64,
     /// The checkpoint as it is on the disk.
     checkpoint: Checkpoint,
@@ -64,9 +64,9 @@ pub(crate) struct Recovery<'a, I: Io> {
     /// Commit log offset at which the current scan started.
     walk_from: u64,
     /// The earlier offset to rescan from, if the current scan found gaps in a queue.
-    deeper: Option<u64>,
+    rescan_from: Option<u64>,
     last_record: Option<(u64, i64)>,
-    told_ms: i64,
+    reported_ms: i64,
     /// Whether the disk is full. Rebuilt entries then stay in memory and are handed to the shards that own the queues.
     full: bool,
     has_kept_ends: bool,
@@ -88,24 +88,25 @@ struct Queue<I: Io> {
     /// Scanned entries, with their queue offsets, that lie below the queue's end. They are held back until the next
     /// record shows whether the topic was recreated or the offset is a duplicate.
     renumbered: Vec<(u64, Entry)>,
-    /// Entries for which there was no room on the disk.
+    /// Rebuilt entries that could not be written because the disk was full.
     pending: Vec<Entry>,
 }
 
 impl<I: Io> Queue<I> {
     /// Whether all of the queue's records have expired, so its end offset is known only from its damaged files.
-    fn has_only_its_end(&self) -> bool {
-        self.max < self.found.gone_to && self.open.is_none()
+    fn is_fully_expired(&self) -> bool {
+        self.max < self.found.expired_to && self.open.is_none()
     }
 }
 
 /// Commit log offsets that guide recovery. The scan starts at `at`. Queue entries for records below `trust_below` are
-/// trusted. An invalid record below `mark` (0 if unknown) is corruption of synced data rather than the end of the log.
+/// trusted. An invalid record below `synced_to` (0 if unknown) is corruption of synced data rather than the end of the
+/// log.
 #[derive(Clone, Copy, Debug)]
 struct Start {
     at: u64,
     trust_below: u64,
-    mark: u64,
+    synced_to: u64,
 }
 
 impl<'a, I: Io> Recovery<'a, I> {
@@ -124,9 +125,9 @@ impl<'a, I: Io> Recovery<'a, I> {
             checkpoint: Checkpoint::default(),
             deleted: Deleted::default(),
             walk_from: 0,
-            deeper: None,
+            rescan_from: None,
             last_record: None,
-            told_ms: 0,
+            reported_ms: 0,
             full: false,
             has_kept_ends: false,
             log_synced: false,
@@ -134,7 +135,7 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     pub async fn run(mut self, mut progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
-        self.told_ms = self.io.now_ms();
+        self.reported_ms = self.io.now_ms();
         self.checkpoint = checkpoint::read_or_nothing(&self.io, &self.config.root).await?;
         self.deleted = deleted_topics::read(&self.io, &self.config.root).await?;
         self.lower_to_cut().await?;
@@ -143,7 +144,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         if self.segments.is_empty() {
             return self.without_log();
         }
-        self.recall_ends().await?;
+        self.load_kept_ends().await?;
         self.compare_queue_ends().await?;
         let start = self.refine_start(start).await?;
         let mut from = self.damaged_queues(start.at).await?;
@@ -153,11 +154,11 @@ impl<'a, I: Io> Recovery<'a, I> {
         from = self.open_index(&start, from).await?;
         let end = loop {
             self.walk_from = from;
-            self.cover(from, start.mark).await?;
+            self.lower_checkpoint(from, start.synced_to).await?;
             self.cut_index().await?;
-            let end = self.walk(from, start.mark, &mut progress).await?;
-            match self.deeper.take() {
-                Some(deeper) if deeper < from => from = deeper,
+            let end = self.walk(from, start.synced_to, &mut progress).await?;
+            match self.rescan_from.take() {
+                Some(rescan_from) if rescan_from < from => from = rescan_from,
                 _ => break end,
             }
             self.queues.iter_mut().for_each(|q| q.waiting = false);
@@ -207,18 +208,18 @@ impl<'a, I: Io> Recovery<'a, I> {
             if matches!(cursor.look().await?, At::Record(_)) && cursor.at() == known {
                 let trust_all = self.clean || bug(Bug::EntriesTrustedAfterCrash);
                 let trust_below = if trust_all { u64::MAX } else { known };
-                return Ok(Start { at: known, trust_below, mark: known + 1 });
+                return Ok(Start { at: known, trust_below, synced_to: known + 1 });
             }
             self.report.note(format!("no record at checkpoint offset {known}; scanning its segment from the start"));
         }
         if self.clean && known == 0 {
             // The checkpoint has no offset. Start at the log's beginning for now; `refine_start` then moves the start
             // to the newest record in any consume queue.
-            return Ok(Start { at: min, trust_below: u64::MAX, mark: 0 });
+            return Ok(Start { at: min, trust_below: u64::MAX, synced_to: 0 });
         }
         let at = self.segment_to_start_at(&mut cursor, known).await?;
-        let mark = if known > 0 { known + 1 } else { 0 };
-        Ok(Start { at, trust_below: if self.clean { u64::MAX } else { at }, mark })
+        let synced_to = if known > 0 { known + 1 } else { 0 };
+        Ok(Start { at, trust_below: if self.clean { u64::MAX } else { at }, synced_to })
     }
 
     /// Returns the start of the newest segment whose first record is known to be synced, or else of the oldest segment.
@@ -326,24 +327,24 @@ impl<'a, I: Io> Recovery<'a, I> {
         let Some(newest) = self.queues.iter().filter_map(|q| q.last_phy).max() else {
             return Ok(Start { at: if self.queues.is_empty() { self.segments.min() } else { start.at }, ..start });
         };
-        let mark = start.mark.max(newest + 1);
+        let synced_to = start.synced_to.max(newest + 1);
         if self.checkpoint.logics_phy.0 > 0 || self.was_interrupted() {
-            return Ok(Start { mark, ..start });
+            return Ok(Start { synced_to, ..start });
         }
         let mut cursor = Cursor::new(self.io.clone(), self.segments, newest);
-        let stands = newest >= self.segments.min()
+        let is_record = newest >= self.segments.min()
             && newest < self.segments.limit()
             && matches!(cursor.look().await?, At::Record(_))
             && cursor.at() == newest;
-        let at = if stands { newest } else { self.segment_to_start_at(&mut cursor, newest).await? };
-        Ok(Start { at, mark, ..start })
+        let at = if is_record { newest } else { self.segment_to_start_at(&mut cursor, newest).await? };
+        Ok(Start { at, synced_to, ..start })
     }
 
     async fn open_index(&mut self, start: &Start, from: u64) -> Result<u64, StoreError> {
         if !self.config.index_enabled {
             return Ok(from);
         }
-        let (index, Lost { replay_from, notes }) = Index::open_checked(self.io.clone(), self.config).await?;
+        let (index, IndexDamage { replay_from, notes }) = Index::open_checked(self.io.clone(), self.config).await?;
         notes.into_iter().for_each(|note| self.report.note(note));
         self.index = Some(index);
         self.index_from = start.at;
@@ -369,13 +370,13 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     /// Lowers the checkpoint if needed, so that after a crash the next recovery scans from `from` or earlier and still
-    /// knows that the log was synced below `mark`.
-    async fn cover(&mut self, from: u64, mark: u64) -> Result<(), StoreError> {
+    /// knows that the log was synced below `synced_to`.
+    async fn lower_checkpoint(&mut self, from: u64, synced_to: u64) -> Result<(), StoreError> {
         let root = &self.config.root;
         let lower = from < self.checkpoint.logics_phy.0
             || (self.checkpoint.logics_phy.0 == 0 && self.time_start_may_exceed(from));
         if lower {
-            let known = self.checkpoint.logics_phy.0.max(mark.saturating_sub(1));
+            let known = self.checkpoint.logics_phy.0.max(synced_to.saturating_sub(1));
             self.checkpoint.lowered_from = self.checkpoint.lowered_from.max(PhyOffset(known));
             self.checkpoint.logics_phy = PhyOffset(from);
             self.checkpoint.logics_ms = 0;
@@ -400,12 +401,17 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     /// Scans the log from `from`, dispatching each record, and returns the log's end offset. Corruption below the
-    /// synced offset `mark` is skipped.
-    async fn walk(&mut self, from: u64, mark: u64, progress: &mut impl FnMut(Progress)) -> Result<u64, StoreError> {
+    /// synced offset `synced_to` is skipped.
+    async fn walk(
+        &mut self,
+        from: u64,
+        synced_to: u64,
+        progress: &mut impl FnMut(Progress),
+    ) -> Result<u64, StoreError> {
         let segments = self.segments;
         let mut cursor = Cursor::new(self.io.clone(), segments, from);
-        let (mut flushed, mut looked) = (from, from);
-        let mut told = from;
+        let (mut flushed, mut checked_at) = (from, from);
+        let mut reported_at = from;
         self.report.scanned_from = from;
         self.report.records = 0;
         self.report.damaged.clear();
@@ -413,12 +419,12 @@ impl<'a, I: Io> Recovery<'a, I> {
         loop {
             if let Some(end) = self.ordered_end().filter(|end| cursor.at() >= *end) {
                 cursor.seek(end);
-                self.note_ordered_cut();
+                self.report_ordered_cut();
                 break;
             }
             let bytes = match cursor.look().await? {
                 At::Record(_)
-                    if !self.clean && cursor.at() >= mark && cursor.is_torn() && !bug(Bug::TornRecordKept) =>
+                    if !self.clean && cursor.at() >= synced_to && cursor.is_torn() && !bug(Bug::TornRecordKept) =>
                 {
                     self.cut_log(cursor.at(), "its last sectors are missing");
                     break;
@@ -427,7 +433,7 @@ impl<'a, I: Io> Recovery<'a, I> {
                 At::End => break,
                 At::Bad(what) => {
                     let bad = cursor.at();
-                    if self.is_damage(bad, mark, &mut cursor).await? {
+                    if self.is_damage(bad, synced_to, &mut cursor).await? {
                         let to = cursor.at();
                         self.report.note(format!(
                             "log {bad}..{to}: {what}; skipped the damaged range and kept the records around it"
@@ -443,12 +449,12 @@ impl<'a, I: Io> Recovery<'a, I> {
             let at = cursor.at();
             let record = cursor.record();
             let d = dispatch::of_record(&record, PhyOffset(at), &self.config.delay_levels_ms);
-            self.take(d).await?;
+            self.dispatch_record(d).await?;
             if self.config.light_queues && !bug(Bug::LightQueuesForgotten) {
                 let mut lights = Vec::new();
                 dispatch::light_places(&d, |light| lights.push(light));
                 for light in lights {
-                    self.take(light).await?;
+                    self.dispatch_record(light).await?;
                 }
             }
             self.last_record = Some((at, record.store_timestamp_ms));
@@ -458,12 +464,12 @@ impl<'a, I: Io> Recovery<'a, I> {
                 flushed = at;
                 self.flush().await?;
             }
-            if at - looked >= LOOK_EVERY_BYTES {
-                looked = at;
+            if at - checked_at >= CHECK_EVERY_BYTES {
+                checked_at = at;
                 let passed_ms = self.progress_due();
                 if let Some(passed_ms) = passed_ms {
-                    let bytes_per_s = (at - told) * 1000 / passed_ms;
-                    told = at;
+                    let bytes_per_s = (at - reported_at) * 1000 / passed_ms;
+                    reported_at = at;
                     let (from, to) = (PhyOffset(from), PhyOffset(segments.limit()));
                     progress(Progress { at: PhyOffset(at), from, to, bytes_per_s });
                 }
@@ -476,22 +482,22 @@ impl<'a, I: Io> Recovery<'a, I> {
 
     /// Whether the invalid bytes at `bad` are corruption to skip: they were synced, and an intact record follows. If
     /// so, the cursor is left at that record.
-    async fn is_damage(&self, bad: u64, mark: u64, cursor: &mut Cursor<'_, I>) -> Result<bool, StoreError> {
-        let synced = bad < mark || bad <= self.checkpoint.lowered_from.0 && self.checkpoint.lowered_from.0 > 0;
+    async fn is_damage(&self, bad: u64, synced_to: u64, cursor: &mut Cursor<'_, I>) -> Result<bool, StoreError> {
+        let synced = bad < synced_to || bad <= self.checkpoint.lowered_from.0 && self.checkpoint.lowered_from.0 > 0;
         Ok(synced && !bug(Bug::DamageEndsLog) && cursor.find_next().await?)
     }
 
     /// If a progress report is due, returns the ms since the previous report and restarts the interval.
     fn progress_due(&mut self) -> Option<u64> {
         let now_ms = self.io.now_ms();
-        let passed_ms = now_ms - self.told_ms;
-        (passed_ms >= TELL_EVERY_MS).then(|| {
-            self.told_ms = now_ms;
+        let passed_ms = now_ms - self.reported_ms;
+        (passed_ms >= REPORT_EVERY_MS).then(|| {
+            self.reported_ms = now_ms;
             passed_ms as u64
         })
     }
 
-    fn note_ordered_cut(&mut self) {
+    fn report_ordered_cut(&mut self) {
         let Some(cut) = self.report.ordered_cut.clone() else { return };
         let kept = cut.kept.as_ref().map_or(String::new(), |kept| format!(", kept in {kept}"));
         let (bytes, records) = (cut.end - cut.at, cut.records);

@@ -13,7 +13,7 @@ use uringmq_proto::types::PhyOffset;
 
 /// Safety margin, in slots. After a long downtime, timer processing resumes at most the wheel's span minus this margin
 /// in the past.
-const SLOTS_SPARED: i64 = 60;
+const MARGIN_SLOTS: i64 = 60;
 
 /// The location and layout of the timer's files.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub async fn open<I: Io>(
     log_end: PhyOffset,
 ) -> Result<TimerStore<I>, StoreError> {
     let now_ms = floor_ms(io.now_ms(), files.precision_ms);
-    let oldest_ms = now_ms - (SLOTS_TOTAL - SLOTS_SPARED) * files.precision_ms;
+    let oldest_ms = now_ms - (SLOTS_TOTAL - MARGIN_SLOTS) * files.precision_ms;
     // `read_ms` is the time up to which wheel slots were processed. If it is in the future, the clock was set back:
     // clamp it, or timers due before it would never fire. Allow one slot ahead, because a clean shutdown saves the end
     // of the current slot.
@@ -226,7 +226,7 @@ mod tests {
         store.wheel.add(unit.slot_ms(), at, 1);
     }
     /// Returns the pending timers: each slot's delay in seconds and its message numbers, newest first.
-    fn hanging(store: &TimerStore<SimIo>) -> Vec<(i64, Vec<u64>)> {
+    fn pending(store: &TimerStore<SimIo>) -> Vec<(i64, Vec<u64>)> {
         let (mut all, mut from) = (Vec::new(), 0);
         while let Some((time, slot)) = store.wheel.next_from(from) {
             let mut chain = Vec::new();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_and_not_flushed_is_found_by_the_log() {
+    fn timers_missing_from_the_wheel_file_are_recovered_from_the_timer_log() {
         let io = disk(1);
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         assert_eq!((store.last, store.wheel.is_empty()), (None, true));
@@ -256,35 +256,35 @@ mod tests {
                 block_on(store.wheel.flush()).unwrap();
             }
         }
-        let want = hanging(&store);
+        let want = pending(&store);
         assert_eq!(want.iter().map(|(_, chain)| chain.len()).sum::<usize>(), 100);
         let later = io.after_kill();
         let again = start(&later, TimerCheck::default(), EVERYTHING);
-        assert_eq!(hanging(&again), want);
+        assert_eq!(pending(&again), want);
         assert_eq!(again.last.map(|(_, unit)| unit.phy.0), Some(9900));
         // With a flushed wheel, recovery from the checkpoint's `log_at` finds all timers.
         let check = TimerCheck { log_at: again.log.end() as i64, ..TimerCheck::default() };
         block_on(again.wheel.flush()).unwrap();
-        assert_eq!(hanging(&start(&later.after_kill(), check, EVERYTHING)), want);
+        assert_eq!(pending(&start(&later.after_kill(), check, EVERYTHING)), want);
     }
 
     #[test]
-    fn what_the_log_lost_is_taken_off_the_wheel() {
+    fn timers_of_lost_messages_are_removed_from_the_wheel() {
         let io = disk(2);
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..30).for_each(|n| add(&store, n, n as i64 % 3));
         block_on(store.wheel.flush()).unwrap();
         // The commit log ends in the middle of message 24.
         let again = start(&io.after_kill(), TimerCheck::default(), PhyOffset(2450));
-        let all: Vec<u64> = hanging(&again).into_iter().flat_map(|(_, chain)| chain).collect();
+        let all: Vec<u64> = pending(&again).into_iter().flat_map(|(_, chain)| chain).collect();
         assert_eq!((all.len(), all.iter().max()), (24, Some(&23)));
         add(&again, 24, 1);
-        assert_eq!(hanging(&start(&io.after_kill(), TimerCheck::default(), EVERYTHING)).len(), 3);
+        assert_eq!(pending(&start(&io.after_kill(), TimerCheck::default(), EVERYTHING)).len(), 3);
     }
 
     /// Startup scans only the units after the timer checkpoint, however many timers are pending, and loses none.
     #[test]
-    fn a_start_reads_only_what_the_saved_progress_does_not_cover() {
+    fn startup_scans_only_the_units_after_the_checkpoint() {
         let io = disk(4);
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..500).for_each(|n| add(&store, n, n as i64 % 11));
@@ -292,28 +292,28 @@ mod tests {
         block_on(store.wheel.flush()).unwrap();
         let check = TimerCheck { log_at: store.log.end() as i64, ..TimerCheck::default() };
         let again = start(&io.after_kill(), check, EVERYTHING);
-        assert_eq!((again.walked, hanging(&again), again.log.end()), (0, hanging(&store), store.log.end()));
+        assert_eq!((again.walked, pending(&again), again.log.end()), (0, pending(&store), store.log.end()));
         assert_eq!(again.last.map(|(_, unit)| unit.phy.0), Some(49_900));
         (500..507).for_each(|n| add(&store, n, n as i64 % 11));
         let again = start(&io.after_kill(), check, EVERYTHING);
-        assert_eq!((again.walked, hanging(&again)), (7, hanging(&store)));
+        assert_eq!((again.walked, pending(&again)), (7, pending(&store)));
         assert_eq!(again.last.map(|(_, unit)| unit.phy.0), Some(50_600));
         // If the commit log also lost the records of checkpointed units, those units are scanned too.
         let cut = start(&io.after_kill(), check, PhyOffset(49_850));
         assert_eq!(cut.last.map(|(_, unit)| unit.phy.0), Some(49_700));
-        assert!(hanging(&cut).iter().all(|(_, chain)| chain.iter().all(|n| *n <= 497)));
+        assert!(pending(&cut).iter().all(|(_, chain)| chain.iter().all(|n| *n <= 497)));
         // Without the wheel file, the whole timer log is scanned.
         let bare = io.after_kill();
         block_on(bare.remove(Path::new("/s/timerwheel"))).unwrap();
         let again = start(&bare, check, EVERYTHING);
-        assert_eq!((again.walked, hanging(&again)), (507, hanging(&store)));
+        assert_eq!((again.walked, pending(&again)), (507, pending(&store)));
         // A checkpoint position that is not on a unit boundary is not trusted.
         let odd = TimerCheck { log_at: check.log_at - 7, ..check };
-        assert_eq!(hanging(&start(&io.after_kill(), odd, EVERYTHING)), hanging(&store));
+        assert_eq!(pending(&start(&io.after_kill(), odd, EVERYTHING)), pending(&store));
     }
 
     #[test]
-    fn what_was_read_is_not_read_again() {
+    fn processed_slots_are_not_loaded_again() {
         let io = disk(3);
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..10).for_each(|n| add(&store, n, n as i64));
@@ -321,10 +321,10 @@ mod tests {
         let read = |read_ms| TimerCheck { read_ms, ..TimerCheck::default() };
         let later = io.after_kill();
         later.set_now_ms(NOW + 5000);
-        let left = hanging(&start(&later, read(floor_ms(NOW, 1000) + 4000), EVERYTHING));
+        let left = pending(&start(&later, read(floor_ms(NOW, 1000) + 4000), EVERYTHING));
         assert_eq!(left.iter().map(|(slot, _)| *slot).collect::<Vec<_>>(), [4, 5, 6, 7, 8, 9]);
-        for (noted, want) in [(0, NOW - 604_740_500), (NOW + 1_000_000, NOW + 500), (i64::MAX, NOW + 500)] {
-            assert_eq!(start(&io.after_kill(), read(noted), EVERYTHING).read_ms, want, "{noted}");
+        for (saved, want) in [(0, NOW - 604_740_500), (NOW + 1_000_000, NOW + 500), (i64::MAX, NOW + 500)] {
+            assert_eq!(start(&io.after_kill(), read(saved), EVERYTHING).read_ms, want, "{saved}");
         }
     }
 
@@ -353,29 +353,29 @@ mod tests {
             Ok(synced)
         };
         for seed in 0..6 {
-            let calm = disk(seed);
-            work(&calm).unwrap();
-            for crash_at in 0..calm.operations() {
+            let fault_free = disk(seed);
+            work(&fault_free).unwrap();
+            for crash_at in 0..fault_free.operations() {
                 let io = disk(seed);
                 io.set_faults(Faults::crash_at(crash_at));
                 assert!(work(&io).is_err());
                 let after = io.after_crash();
                 let found = start(&after, TimerCheck::default(), EVERYTHING);
-                let all: usize = hanging(&found).iter().map(|(_, chain)| chain.len()).sum();
+                let all: usize = pending(&found).iter().map(|(_, chain)| chain.len()).sum();
                 assert_eq!(all as u64, found.last.map_or(0, |(_, unit)| unit.phy.0 / 100 + 1), "{seed} {crash_at}");
             }
         }
     }
 
     #[test]
-    fn a_cut_takes_off_what_hangs_of_the_messages_behind_it() {
+    fn truncation_removes_the_timers_of_truncated_messages() {
         let io = disk(9);
         let path = Path::new("/s/timercheck");
         // Truncation also succeeds on a store that never ran timers.
         block_on(cut(&io, &files(), path, PhyOffset(0), 0)).unwrap();
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..60).for_each(|n| add(&store, n, 5 + n as i64 % 7));
-        let (want, kept_to) = (hanging(&store), store.log.end() as i64);
+        let (want, kept_to) = (pending(&store), store.log.end() as i64);
         (60..90).for_each(|n| add(&store, n, 5 + n as i64 % 9));
         block_on(store.wheel.flush()).unwrap();
         let (queue_offset, log_at) = (90, store.log.end() as i64);
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!((check.queue_offset, check.master_queue_offset, check.log_at), (60, 60, kept_to));
         // The removed timers stay gone even after new records reuse their commit log offsets.
         let store = start(&io.after_crash(), check, EVERYTHING);
-        assert_eq!(hanging(&store), want);
+        assert_eq!(pending(&store), want);
         assert_eq!(store.last.map(|(_, unit)| unit.phy.0), Some(5900));
     }
 }

@@ -128,14 +128,14 @@ impl<F: File> Batch<F> {
     }
 
     fn last(&self) -> &Part<F> {
-        self.parts.last().expect("there is always one")
+        self.parts.last().expect("a batch has at least one part")
     }
 
     /// Returns the commit log offset at which the next records, `bytes` long in total, will start. If they would leave
     /// fewer than 8 bytes in the segment, first closes it with a blank record and starts the next. The caller has
     /// checked that they fit an empty segment.
     pub(crate) fn make_room(&mut self, file: &F, bytes: usize) -> u64 {
-        let last = self.parts.last_mut().expect("there is always one");
+        let last = self.parts.last_mut().expect("a batch has at least one part");
         let rest = last.segment_end - last.at();
         if (bytes + BLANK_BYTES_MIN) as u64 > rest {
             assert!(rest >= BLANK_BYTES_MIN as u64, "a record reached into the last 8 bytes of a segment");
@@ -150,14 +150,14 @@ impl<F: File> Batch<F> {
     }
 
     pub(crate) fn push(&mut self, file: &F, records: &[u8]) {
-        self.parts.last_mut().expect("there is always one").push(file, records);
+        self.parts.last_mut().expect("a batch has at least one part").push(file, records);
         self.placed += records.len();
     }
 
     /// Appends raw bytes replicated from another log, continuing in the next segment whenever one fills up.
     pub(crate) fn push_copy(&mut self, file: &F, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let last = self.parts.last_mut().expect("there is always one");
+            let last = self.parts.last_mut().expect("a batch has at least one part");
             let rest = last.segment_end - last.at();
             if rest == 0 {
                 let from = last.segment_end;
@@ -186,8 +186,8 @@ impl<F: File> Batch<F> {
     /// buffer that starts with a copy of the last partial 4 KiB block. With `whole_blocks`, that block is left out of
     /// the returned part, so only the next write stores it.
     pub(crate) fn detach_part(&mut self, file: &F, whole_blocks: bool) -> Part<F> {
-        let mut part = self.parts.pop().expect("there is always one");
-        assert!(self.parts.is_empty(), "a batch that rolls is written alone");
+        let mut part = self.parts.pop().expect("a batch has at least one part");
+        assert!(self.parts.is_empty(), "a batch that spans segments cannot be pipelined");
         let from = align_down(part.at());
         let rest = (from - part.from) as usize..part.fill;
         self.size_next_buffer();
@@ -231,7 +231,7 @@ impl<F: File> Batch<F> {
 
     /// Returns the buffered bytes from commit log offset `at` onward. The batch must not span segments.
     pub(crate) fn bytes_from(&self, at: u64) -> &[u8] {
-        assert!(self.parts.len() == 1, "a batch that rolls has no bytes in one piece");
+        assert!(self.parts.len() == 1, "the batch must not span segments");
         &self.parts[0].bytes()[(at - self.parts[0].from) as usize..]
     }
 

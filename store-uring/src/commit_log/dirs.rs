@@ -88,8 +88,8 @@ impl LogDirs {
     /// because startup empties scratch directories. Returns the nested directory and `<log>`.
     pub fn clash(&self) -> Option<(&Path, &Path)> {
         self.all.iter().find_map(|owner| {
-            let asides = asides(owner);
-            let within = self.all.iter().find(|dir| asides.iter().any(|aside| dir.starts_with(aside)))?;
+            let scratch_dirs = scratch_dirs(owner);
+            let within = self.all.iter().find(|dir| scratch_dirs.iter().any(|scratch| dir.starts_with(scratch)))?;
             Some((within.as_path(), owner.as_path()))
         })
     }
@@ -103,7 +103,7 @@ impl fmt::Display for LogDirs {
 
 /// Returns the two possible locations of the scratch directory, which holds segments while they are created or deleted:
 /// the sibling `<log>-next` and the child `<log>/next`.
-pub(crate) fn asides(log: &Path) -> [PathBuf; 2] {
+pub(crate) fn scratch_dirs(log: &Path) -> [PathBuf; 2] {
     let mut beside = log.file_name().unwrap_or_default().to_owned();
     beside.push("-next");
     [log.with_file_name(beside), log.join("next")]

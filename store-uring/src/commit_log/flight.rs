@@ -58,7 +58,7 @@ impl<I: Io> Flight<I> {
 impl<I: Io> Appender<I> {
     /// Returns the number of pipelined writes that were started and not yet passed to `land`.
     pub fn in_flight(&self) -> usize {
-        self.air.flights
+        self.pipeline.flights
     }
 
     /// Whether the current batch can start as a pipelined write. If not, the caller waits for all writes in flight. If
@@ -69,8 +69,8 @@ impl<I: Io> Appender<I> {
             return false;
         };
         let one_segment = batch.parts().len() == 1 && !batch.kept_to().is_multiple_of(self.shared.segment_bytes);
-        let free = !self.air.holds_tail || bug(Bug::BlockInTwoWrites);
-        one_segment && free && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
+        let free = !self.pipeline.holds_tail || bug(Bug::BlockInTwoWrites);
+        one_segment && free && self.to_zero.is_empty() && self.shared.poisoned.get().is_none()
     }
 
     /// Returns the end offset of the current batch, rounded down to a block boundary.
@@ -87,18 +87,18 @@ impl<I: Io> Appender<I> {
     /// With `synced`, the write is on stable storage when it completes. It advances the durable watermark only if all
     /// earlier bytes are durable too.
     pub fn start(&mut self, whole_to: Option<PhyOffset>, synced: bool) -> Flight<I> {
-        assert!(self.may_start(), "asked for before");
+        assert!(self.may_start(), "`start` requires `may_start`");
         let shared = self.shared.clone();
-        let Filling { batch, segment } = self.filling.as_mut().expect("there is something to start");
+        let Filling { batch, segment } = self.filling.as_mut().expect("`may_start` found a batch");
         let to = whole_to.map_or(batch.end(), |to| to.0);
-        assert!(shared.written.get() < to && to <= batch.end(), "{to} is no end of a run in this batch");
+        assert!(shared.written.get() < to && to <= batch.end(), "offset {to} is outside the unwritten batch");
         let part = batch.detach_part(&segment.file, whole_to.is_some());
-        shared.busy_to.set(shared.busy_to.get().max(part.written_to()));
-        self.air.flights += 1;
-        self.air.holds_tail = whole_to.is_none();
+        shared.submitted_to.set(shared.submitted_to.get().max(part.written_to()));
+        self.pipeline.flights += 1;
+        self.pipeline.holds_tail = whole_to.is_none();
         let segment = segment.clone();
         if bug(Bug::RingReleasedBeforeWrite) {
-            self.land_in_ring(to, false);
+            self.finish_ring_write(to, false);
         }
         Flight { shared, segment, part, to, synced }
     }
@@ -106,8 +106,8 @@ impl<I: Io> Appender<I> {
     /// Applies the result of a pipelined write to the watermarks. Results must be passed in submission order. An error
     /// voids this write and all later ones: wait for those to finish, then call [`Appender::give_up`].
     pub fn land(&mut self, landed: Landed) -> Result<Written, StoreError> {
-        self.air.flights -= 1;
-        self.land_in_ring(landed.to, landed.wrote.is_err() || self.shared.poisoned.get().is_some());
+        self.pipeline.flights -= 1;
+        self.finish_ring_write(landed.to, landed.wrote.is_err() || self.shared.poisoned.get().is_some());
         landed.wrote?;
         self.shared.check_poison()?;
         let from = self.shared.written.replace(landed.to);
@@ -115,8 +115,8 @@ impl<I: Io> Appender<I> {
         if landed.synced && (self.shared.durable.get() >= from || bug(Bug::SyncedWriteVouchesForAll)) {
             self.shared.durable.set(self.shared.durable.get().max(landed.to));
         }
-        if self.air.is_empty() {
-            self.air.holds_tail = false;
+        if self.pipeline.is_empty() {
+            self.pipeline.holds_tail = false;
         }
         let still = self.undo.partition_point(|undo| undo.at < landed.to);
         self.undo.drain(..still);
@@ -129,12 +129,12 @@ impl<I: Io> Appender<I> {
     /// pipelined write has failed with `e` and all later writes have finished. After `NoSpace`, the discarded range is
     /// zeroed and the log stays usable.
     pub async fn give_up(&mut self, e: &StoreError) {
-        self.air = WritesInFlight::default();
+        self.pipeline = WritesInFlight::default();
         self.undo_offsets();
         let shared = self.shared.clone();
         let written = shared.written.get();
         let segment_end = shared.start_of(written) + shared.segment_bytes;
-        self.soiled.push((align_down(written), shared.busy_to.get().min(segment_end)));
+        self.to_zero.push((align_down(written), shared.submitted_to.get().min(segment_end)));
         let Some(segment) = self.filling.take().map(|filling| filling.segment) else { return };
         match shared.tail_on_disk(&segment, written).await {
             Ok(tail) => {
@@ -142,7 +142,7 @@ impl<I: Io> Appender<I> {
                 if matches!(e, StoreError::NoSpace(_)) {
                     // Zero the discarded records before the failure is reported, so that crash recovery cannot find
                     // them.
-                    let _ = shared.clean(&mut self.soiled, batch.tail()).await;
+                    let _ = shared.zero_failed_writes(&mut self.to_zero, batch.tail()).await;
                 }
                 self.filling = Some(Filling { batch, segment });
             }

@@ -59,12 +59,12 @@ impl<I: Io> Keeper<I> {
     /// Marks the log as idle. Until the next append, `step` finishes zeroing ahead of the tail, because doing so delays
     /// no appends.
     pub fn note_lull(&self) {
-        self.shared.lull.set(true);
+        self.shared.idle.set(true);
     }
 
     /// Whether the log has been marked idle since the last append.
     pub fn in_lull(&self) -> bool {
-        self.shared.lull.get()
+        self.shared.idle.get()
     }
 
     /// Writes one chunk of zeros ahead of the tail if needed, and returns whether it did.
@@ -78,11 +78,11 @@ impl<I: Io> Keeper<I> {
             return Ok(false);
         };
         let to = align_down(written + shared.warm_ahead_bytes).min(last);
-        let busy_to = shared.busy_to.get();
-        if shared.warm_at.get() < busy_to {
+        let submitted_to = shared.submitted_to.get();
+        if shared.warm_at.get() < submitted_to {
             // Appends have passed the end of the zeroed range. Resume zeroing two batches ahead of them, so that the
             // next appends do not wait for an overlapping write of zeros.
-            shared.warm_at.set(busy_to + align_up(2 * shared.batch_bytes_max as u64));
+            shared.warm_at.set(submitted_to + align_up(2 * shared.batch_bytes_max as u64));
         }
         let from = shared.warm_at.get();
         if from >= to {
@@ -93,7 +93,7 @@ impl<I: Io> Keeper<I> {
             shared.warm_refill.set(true);
         }
         let streaming = shared.write_bytes_mean.get() >= STREAMING_BYTES;
-        let due = (shared.warm_refill.get() && !streaming) || (shared.lull.get() && to - from >= WARM_PIECE_BYTES);
+        let due = (shared.warm_refill.get() && !streaming) || (shared.idle.get() && to - from >= WARM_PIECE_BYTES);
         if !due || shared.warming.get().is_some() {
             return Ok(false);
         }
@@ -101,7 +101,7 @@ impl<I: Io> Keeper<I> {
         let to = to.min(from + WARM_PIECE_BYTES).min(segment.start + shared.segment_bytes);
         self.warm_piece(&segment, from, to).await?;
         if from / UNSYNCED_BYTES_MAX != to / UNSYNCED_BYTES_MAX {
-            let _turn = shared.syncing.take().await;
+            let _guard = shared.syncing.take().await;
             shared.sync_segment(&segment).await?;
         }
         Ok(true)

@@ -46,7 +46,7 @@ pub(crate) struct Verified {
 
 impl Verified {
     /// Handles missing segments: fails startup, or only records a warning if the operator has accepted the loss.
-    pub(crate) fn lacks(&mut self, root: &Path, path: &Path, what: String) -> Result<(), StoreError> {
+    pub(crate) fn report_missing(&mut self, root: &Path, path: &Path, what: String) -> Result<(), StoreError> {
         if self.accepts_loss {
             self.notes.push(format!("{}: {what}; continuing because {ACCEPT_LOSS} exists", path.display()));
             return Ok(());
@@ -59,7 +59,7 @@ impl Verified {
         Err(StoreError::Refused { path: path.to_owned(), what })
     }
 
-    fn judge(&mut self, root: &Path, dirs: &LogDirs, known: &[Known], listings: &Listings) -> Result<(), StoreError> {
+    fn check(&mut self, root: &Path, dirs: &LogDirs, known: &[Known], listings: &Listings) -> Result<(), StoreError> {
         let present: HashSet<&PathBuf> = dirs.all().iter().filter_map(|dir| listings.get(dir)).flatten().collect();
         for Known { path, marker } in known {
             let (path, marker) = (PathBuf::from(path), PathBuf::from(marker));
@@ -83,10 +83,10 @@ impl Verified {
                     }
                 }
             };
-            self.lacks(root, &path, what)?;
+            self.report_missing(root, &path, what)?;
         }
         for dir in dirs.read_only().iter().filter(|dir| !listings.contains_key(*dir)) {
-            self.lacks(root, dir, "this directory of readOnlyCommitLogStorePaths is missing".to_owned())?;
+            self.report_missing(root, dir, "this directory of readOnlyCommitLogStorePaths is missing".to_owned())?;
         }
         // If the log does not start at offset 0, an empty directory may be an unmounted disk that holds the older
         // segments. It may also just be newly configured, so warn instead of failing.
@@ -150,7 +150,7 @@ pub(crate) async fn verify<I: Io>(io: &I, root: &Path, dirs: &LogDirs) -> Result
     }
     let accepts_loss = io.metadata(&root.join(ACCEPT_LOSS)).await.is_ok();
     let mut verified = Verified { recorded: !known.is_empty(), accepts_loss, notes: Vec::new() };
-    verified.judge(root, dirs, &known, &listings)?;
+    verified.check(root, dirs, &known, &listings)?;
     Ok(Some(verified))
 }
 
@@ -183,7 +183,7 @@ pub fn verify_blocking(root: &Path, dirs: &LogDirs) -> Result<Vec<String>, Store
         add(&mut listings, dirs, dir, names)?;
     }
     let mut verified = Verified { accepts_loss: root.join(ACCEPT_LOSS).exists(), ..Verified::default() };
-    verified.judge(root, dirs, &known, &listings)?;
+    verified.check(root, dirs, &known, &listings)?;
     Ok(verified.notes)
 }
 

@@ -6,7 +6,7 @@
 //! changing its file for seven seconds.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 use crate::StoreError;
-use crate::commit_log::dirs::asides;
+use crate::commit_log::dirs::scratch_dirs;
 use crate::commit_log::segment::parse_name;
 use std::fs::OpenOptions;
 use std::io;
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 /// Number of newest segments in which a killed process may still have writes in flight. It appends to the active
 /// segment and writes zeros to the next one or two.
-const WRITTEN_MAX: usize = 4;
+const WRITTEN_SEGMENTS_MAX: usize = 4;
 /// A wait of at least this long is logged.
-const TELL_FROM: Duration = Duration::from_millis(100);
+const LOGGED_WAIT_MIN: Duration = Duration::from_millis(100);
 
 /// Blocks until no write by an earlier process to this log's segments is in flight. Call it after taking the store lock
 /// and before reading the log. File contents, sizes and modification times are unchanged.
@@ -29,16 +29,16 @@ const TELL_FROM: Duration = Duration::from_millis(100);
 pub fn wait(commit_log_dir: &Path) -> Result<(), StoreError> {
     let begun = Instant::now();
     let mut files = segments_of(commit_log_dir)?;
-    files.drain(..files.len().saturating_sub(WRITTEN_MAX));
-    for aside in asides(commit_log_dir) {
-        files.extend(segments_of(&aside)?);
+    files.drain(..files.len().saturating_sub(WRITTEN_SEGMENTS_MAX));
+    for scratch in scratch_dirs(commit_log_dir) {
+        files.extend(segments_of(&scratch)?);
     }
     for path in files {
         if let Err(e) = wait_for(&path) {
             tracing::debug!(file = %path.display(), error = %e, "failed to wait for late writes; skipping this file");
         }
     }
-    if begun.elapsed() >= TELL_FROM {
+    if begun.elapsed() >= LOGGED_WAIT_MIN {
         let ms = begun.elapsed().as_millis() as u64;
         tracing::warn!(ms, "waited for in-flight writes of the previous process that used this store");
     }
@@ -77,7 +77,7 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn files_stay_as_they_are() {
+    fn waiting_changes_neither_contents_nor_modification_times() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().to_owned();
         let log = dir.join("commitlog");

@@ -296,14 +296,14 @@ impl<I: Io> LogReader<I> {
         let buf = read.map_err(|e| store_error("read", from, e))?;
         let range = (at.0 - from) as usize..(to.0 - from) as usize;
         match buf.as_ref().len() < range.end {
-            true => Err(self.ends_before(at.0)),
+            true => Err(self.short_read_error(at.0)),
             false => Ok(Stretch { buf: Rc::new(buf), range }),
         }
     }
 
     /// Returns the error for a short read. It is not corruption if the segment has expired, because deletion truncates
     /// a file that may still be open.
-    fn ends_before(&self, at: u64) -> StoreError {
+    fn short_read_error(&self, at: u64) -> StoreError {
         match self.min.get() > at {
             true => StoreError::OutOfRange(PhyOffset(at)),
             false => StoreError::Corrupt { at: PhyOffset(at), what: "the segment file ends before this offset" },
@@ -320,11 +320,11 @@ impl<I: Io> LogReader<I> {
     /// Drops the cached blocks whose end offset satisfies `ends_in`, except those with a read in flight.
     fn drop_blocks(&self, ends_in: impl Fn(u64) -> bool) {
         self.slots.borrow_mut().retain(|_, slot| {
-            let goes = slot.loading.is_none() && slot.to().is_some_and(&ends_in);
-            if goes {
+            let is_dropped = slot.loading.is_none() && slot.to().is_some_and(&ends_in);
+            if is_dropped {
                 self.cached_bytes.set(self.cached_bytes.get() - slot.bytes());
             }
-            !goes
+            !is_dropped
         });
     }
 
@@ -389,13 +389,13 @@ impl<I: Io> LogReader<I> {
         slot.used = self.uses.get();
         if !slot.touched {
             slot.touched = true;
-            self.note_ahead(&slots, key, limit);
+            self.queue_read_ahead(&slots, key, limit);
         }
         Some(stretch)
     }
 
     /// Queues the blocks after `key` for read-ahead if access looks sequential.
-    fn note_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
+    fn queue_read_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
         if !self.follows(slots, key) {
             return;
         }
@@ -408,7 +408,7 @@ impl<I: Io> LogReader<I> {
         }
         let mut ahead = self.ahead.borrow_mut();
         for at in next.take(blocks).filter(|at| *at < limit && !slots.contains_key(at)) {
-            if ahead.iter().all(|noted| noted.at != at) {
+            if ahead.iter().all(|queued| queued.at != at) {
                 if ahead.len() == AHEAD_MAX {
                     ahead.pop_front();
                 }
@@ -449,7 +449,7 @@ impl<I: Io> LogReader<I> {
         let buf = read.map_err(|e| store_error("read", from, e))?;
         let to = to.min(from + buf.as_ref().len() as u64);
         if at >= to {
-            return Err(self.ends_before(at));
+            return Err(self.short_read_error(at));
         }
         self.keep(key, Piece { from, to, buf: Rc::new(buf) });
         drop(loading);
@@ -496,8 +496,8 @@ impl<I: Io> LogReader<I> {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.get_mut(&key) else { return };
         let before = slot.bytes();
-        let goes_on = slot.to().is_some_and(|to| piece.from <= to);
-        slot.pieces.retain(|old| goes_on && old.from < piece.from);
+        let continues = slot.to().is_some_and(|to| piece.from <= to);
+        slot.pieces.retain(|old| continues && old.from < piece.from);
         slot.pieces.push(piece);
         self.cached_bytes.set(self.cached_bytes.get() + slot.bytes() - before);
     }

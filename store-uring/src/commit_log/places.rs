@@ -1,6 +1,6 @@
 //! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither
 //! needs any I/O.
-use crate::commit_log::dirs::{LogDirs, asides};
+use crate::commit_log::dirs::{LogDirs, scratch_dirs};
 use crate::commit_log::retention::Room;
 use crate::io::{Io, Metadata, Open, Space};
 use crate::{StoreConfig, StoreError, file_failed};
@@ -9,38 +9,38 @@ use std::path::{Path, PathBuf};
 
 /// One directory of the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct SegmentDir {
     pub(crate) log: PathBuf,
     /// Scratch directory for segments being created or deleted. Renames require it to be on the log's file system, so
     /// it is a sibling of the log directory, or a child if that is a mount point (the Apache broker skips
     /// subdirectories).
-    pub(crate) aside: PathBuf,
+    pub(crate) scratch: PathBuf,
 }
 
-impl Place {
-    /// Describes a directory for reading only. No I/O is done, so `aside` may not be the real scratch directory.
-    fn of(log: &Path) -> Place {
-        let [beside, _] = asides(log);
-        Place { aside: beside, log: log.to_owned() }
+impl SegmentDir {
+    /// Describes a directory for reading only. No I/O is done, so `scratch` may not be the real scratch directory.
+    fn of(log: &Path) -> SegmentDir {
+        let [beside, _] = scratch_dirs(log);
+        SegmentDir { scratch: beside, log: log.to_owned() }
     }
 
     /// Creates and syncs the log directory, and selects a scratch directory on the same file system.
-    pub(crate) async fn make<I: Io>(io: &I, log: &Path) -> io::Result<Place> {
-        let [beside, inside] = asides(log).map(|aside| Place { aside, log: log.to_owned() });
+    pub(crate) async fn make<I: Io>(io: &I, log: &Path) -> io::Result<SegmentDir> {
+        let [beside, inside] = scratch_dirs(log).map(|scratch| SegmentDir { scratch, log: log.to_owned() });
         io.create_dir(&beside.log).await?;
         for known in [&inside, &beside] {
             // Reuse an existing scratch directory only if it is on the log's mount, as renames require. The log may
             // have been moved to another disk.
-            if io.metadata(&known.aside).await.is_ok_and(|found| found.is_dir)
-                && io.same_mount(&known.aside, &known.log).await
+            if io.metadata(&known.scratch).await.is_ok_and(|found| found.is_dir)
+                && io.same_mount(&known.scratch, &known.log).await
             {
                 return Ok(known.clone());
             }
         }
         let tried = async {
-            io.create_dir(&beside.aside).await?;
-            io.rename(&beside.aside, &inside.aside).await?;
-            io.rename(&inside.aside, &beside.aside).await
+            io.create_dir(&beside.scratch).await?;
+            io.rename(&beside.scratch, &inside.scratch).await?;
+            io.rename(&inside.scratch, &beside.scratch).await
         };
         let place = match tried.await {
             Ok(()) => beside,
@@ -50,8 +50,8 @@ impl Place {
                     return Err(e);
                 }
                 // The sibling directory failed the rename test, so use a subdirectory of the log instead.
-                let _ = io.remove_dir(&beside.aside).await;
-                io.create_dir(&inside.aside).await?;
+                let _ = io.remove_dir(&beside.scratch).await;
+                io.create_dir(&inside.scratch).await?;
                 inside
             }
         };
@@ -85,7 +85,7 @@ pub async fn spaces<I: Io>(io: &I, dirs: &LogDirs) -> Vec<io::Result<Space>> {
 /// `<dir>/next` nor `<dir>-next` exists. Startup created one of these, so their absence indicates an unmounted disk.
 async fn space_of<I: Io>(io: &I, dir: &Path) -> io::Result<Space> {
     io.metadata(dir).await?;
-    let [beside, inside] = asides(dir);
+    let [beside, inside] = scratch_dirs(dir);
     if io.metadata(&inside).await.is_err() {
         io.metadata(&beside).await?;
     }
@@ -95,7 +95,7 @@ async fn space_of<I: Io>(io: &I, dir: &Path) -> io::Result<Space> {
 /// All directories of the log, the writable ones first.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentDirs {
-    pub(crate) all: Vec<Place>,
+    pub(crate) all: Vec<SegmentDir>,
     writable: usize,
 }
 
@@ -103,10 +103,10 @@ impl SegmentDirs {
     /// Lists the configured directories for reading only, without creating them.
     pub(crate) fn of(config: &StoreConfig) -> SegmentDirs {
         let dirs = config.log_dirs();
-        SegmentDirs { all: dirs.all().iter().map(|dir| Place::of(dir)).collect(), writable: dirs.writable().len() }
+        SegmentDirs { all: dirs.all().iter().map(|dir| SegmentDir::of(dir)).collect(), writable: dirs.writable().len() }
     }
 
-    /// Prepares every directory for writing with [`Place::make`].
+    /// Prepares every directory for writing with [`SegmentDir::make`].
     pub(crate) async fn make<I: Io>(io: &I, dirs: &LogDirs) -> Result<SegmentDirs, StoreError> {
         if dirs.writable().is_empty() {
             let what = "no commit log directory is writable".to_owned();
@@ -114,7 +114,7 @@ impl SegmentDirs {
         }
         let mut all = Vec::new();
         for dir in dirs.all() {
-            all.push(Place::make(io, dir).await.map_err(|e| file_failed("create directories for", dir, e))?);
+            all.push(SegmentDir::make(io, dir).await.map_err(|e| file_failed("create directories for", dir, e))?);
             if dirs.are_several() {
                 // A killed process may have added or removed a segment without syncing this directory. Sync it, or a
                 // crash could undo that change but keep a later one in another directory.
@@ -124,16 +124,16 @@ impl SegmentDirs {
         Ok(SegmentDirs { all, writable: dirs.writable().len() })
     }
 
-    /// The directory, if the log has just one.
-    pub(crate) fn only(&self) -> Option<&Place> {
+    /// Returns the log's directory if there is only one.
+    pub(crate) fn only(&self) -> Option<&SegmentDir> {
         self.all.first().filter(|_| self.all.len() == 1)
     }
 
-    pub(crate) async fn open<I: Io>(&self, io: &I, start: u64, how: Open) -> io::Result<(&Place, I::File)> {
+    pub(crate) async fn open<I: Io>(&self, io: &I, start: u64, how: Open) -> io::Result<(&SegmentDir, I::File)> {
         self.search(io, start, async |path| io.open(path, how).await).await
     }
 
-    pub(crate) async fn find<I: Io>(&self, io: &I, start: u64) -> io::Result<(&Place, Metadata)> {
+    pub(crate) async fn find<I: Io>(&self, io: &I, start: u64) -> io::Result<(&SegmentDir, Metadata)> {
         self.search(io, start, async |path| io.metadata(path).await).await
     }
 
@@ -144,7 +144,7 @@ impl SegmentDirs {
         io: &I,
         start: u64,
         attempt: impl AsyncFn(&Path) -> io::Result<T>,
-    ) -> io::Result<(&Place, T)> {
+    ) -> io::Result<(&SegmentDir, T)> {
         if let Some(place) = self.only() {
             return Ok((place, attempt(&place.segment(start)).await?));
         }
@@ -169,7 +169,13 @@ impl SegmentDirs {
 
     /// Returns the directories to try for the new segment at `start`, in order; never empty. Directories with enough
     /// free space come first, round-robin. The others follow, emptiest first.
-    pub(crate) async fn choose<I: Io>(&self, io: &I, start: u64, bytes: u64, room: Room) -> io::Result<Vec<&Place>> {
+    pub(crate) async fn choose<I: Io>(
+        &self,
+        io: &I,
+        start: u64,
+        bytes: u64,
+        room: Room,
+    ) -> io::Result<Vec<&SegmentDir>> {
         if let Some(place) = self.only() {
             return Ok(vec![place]);
         }
@@ -178,22 +184,22 @@ impl SegmentDirs {
         if let Ok((place, _)) = self.find(io, start).await {
             return Ok(vec![place]);
         }
-        let (mut roomy, mut short, mut failed) = (Vec::new(), Vec::new(), None);
+        let (mut preferred, mut short, mut failed) = (Vec::new(), Vec::new(), None);
         for place in &self.all[..self.writable] {
             match space_of(io, &place.log).await {
-                Ok(space) if room.is_in(space) && space.free_bytes >= bytes => roomy.push(place),
+                Ok(space) if room.is_in(space) && space.free_bytes >= bytes => preferred.push(place),
                 Ok(space) => short.push((space.used_percent(), place)),
                 Err(e) => failed = Some(unavailable(&place.log, &e)),
             }
         }
-        let turns = [roomy.len(), short.len()].map(|dirs| (start / bytes) as usize % dirs.max(1));
-        roomy.rotate_left(turns[0]);
-        short.rotate_left(turns[1]); // The sort is stable, so equally full directories are also used round-robin.
+        let rotations = [preferred.len(), short.len()].map(|dirs| (start / bytes) as usize % dirs.max(1));
+        preferred.rotate_left(rotations[0]);
+        short.rotate_left(rotations[1]); // The sort is stable, so equally full directories are also used round-robin.
         short.sort_by_key(|(used, _)| *used);
-        roomy.extend(short.into_iter().map(|(_, place)| place));
+        preferred.extend(short.into_iter().map(|(_, place)| place));
         match failed {
-            Some(e) if roomy.is_empty() => Err(e),
-            _ => Ok(roomy),
+            Some(e) if preferred.is_empty() => Err(e),
+            _ => Ok(preferred),
         }
     }
 }

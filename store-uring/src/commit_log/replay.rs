@@ -65,8 +65,8 @@ pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Resul
         what: format!("unreadable: {e}; remove the file to start without the ring's messages"),
     })?;
     let region = io.open_region(&path, root).map_err(|e| {
-        let cure = format!("remove {} to start without its messages", marker_path(root).display());
-        StoreError::Refused { path: path.clone(), what: format!("cannot open the ring: {e}; {cure}") }
+        let remedy = format!("remove {} to start without its messages", marker_path(root).display());
+        StoreError::Refused { path: path.clone(), what: format!("cannot open the ring: {e}; {remedy}") }
     })?;
     let outcome = match region.map(|region| Ring::found(region, path.clone())) {
         None => Replay::Gone(path),

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_kept_for_root_are_neither_used_nor_free() {
+    fn blocks_reserved_for_root_are_neither_used_nor_free() {
         let space = Space::of_blocks(4096, 1000, 500, 100);
         assert_eq!(space, Space { total_bytes: 600 * 4096, free_bytes: 100 * 4096 });
         assert_eq!(space.used_percent(), 84, "500 of 600, rounded up");
@@ -240,27 +240,27 @@ mod tests {
     }
 
     #[test]
-    fn expired_segments_go_at_the_hour_only() {
+    fn expired_segments_are_deleted_only_at_the_configured_hours() {
         assert_eq!(removed(&policy(), &[100, 72, 71], 4, 10, false), (2, false));
         assert_eq!(removed(&policy(), &[100, 72, 71], 23, 10, false), (2, false));
         assert_eq!(removed(&policy(), &[100, 72, 71], 5, 10, false), (0, false));
     }
 
     #[test]
-    fn a_young_segment_shields_older_looking_ones_behind_it() {
+    fn deletion_stops_at_the_first_unexpired_segment() {
         assert_eq!(removed(&policy(), &[100, 1, 100], 4, 10, false), (1, false));
         assert_eq!(removed(&policy(), &[1, 100], 4, 10, false), (0, false));
     }
 
     #[test]
-    fn disk_use_and_request_need_no_hour() {
+    fn high_disk_usage_or_a_request_deletes_at_any_hour() {
         assert_eq!(removed(&policy(), &[100, 1], 5, 75, false), (0, false));
         assert_eq!(removed(&policy(), &[100, 1], 5, 76, false), (1, false));
         assert_eq!(removed(&policy(), &[100, 1], 5, 10, true), (1, false));
     }
 
     #[test]
-    fn force_takes_unexpired_ones_unless_switched_off() {
+    fn forced_deletion_removes_unexpired_segments_unless_disabled() {
         assert_eq!(removed(&policy(), &[3, 2, 1], 5, 85, false), (0, false));
         assert_eq!(removed(&policy(), &[3, 2, 1], 5, 86, false), (3, false));
         assert_eq!(removed(&policy(), &[3, 2, 1], 5, 91, false), (3, false), "first it is cleaned");
@@ -273,13 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn at_most_a_batch_goes_at_once() {
+    fn one_pass_deletes_at_most_files_max_segments() {
         assert_eq!(removed(&policy(), &[100; 25], 4, 10, false), (10, false));
         assert_eq!(removed(&policy(), &[], 4, 99, true), (0, true));
     }
 
     #[test]
-    fn watermarks_in_bytes_count_beside_the_ratios() {
+    fn free_byte_thresholds_apply_in_addition_to_the_ratios() {
         let closed = closed(&[3, 2]);
         let watched = Policy { force_free_bytes: 300, full_free_bytes: 100, ..policy() };
         for (used, forced) in [(70, false), (71, true), (90, true)] {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_with_room_decides_even_if_its_ratio_is_higher() {
+    fn a_disk_with_enough_free_bytes_is_preferred_despite_higher_usage() {
         let (small, large) = (Space { total_bytes: 100, free_bytes: 90 }, Space { total_bytes: 1000, free_bytes: 400 });
         assert_eq!(policy().roomiest([large, small]), Some(small));
         assert_eq!(Policy { force_free_bytes: 100, ..policy() }.roomiest([small, large]), Some(large));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn no_space_forces_and_early_topics_have_their_own_ratio() {
+    fn no_space_forces_deletion_and_early_refusal_has_its_own_ratio() {
         let closed = closed(&[3, 2]);
         let short = Situation { no_space: true, ..situation(&closed, 5, 10) };
         assert_eq!(decide(&policy(), &short), Decision { remove: 1, forced: true, over: false, early: false });
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hours_left_follow_the_last_hour() {
+    fn time_until_full_is_estimated_from_the_last_hour() {
         let mut rate = FillRate::default();
         assert_eq!(rate.hours_to(1000), None);
         rate.sample(0, 100);

@@ -198,7 +198,7 @@ impl<I: Io> Appender<I> {
         let segment = self.shared.start_of(written);
         let in_segment = written > segment && end + BLANK_BYTES_MIN as u64 <= segment + self.shared.segment_bytes;
         let in_ring = end - written + BLOCK <= ring.capacity() || (bug(Bug::RingOverrun) && bytes as u64 <= BLOCK);
-        in_segment && in_ring && self.soiled.is_empty() && self.shared.poisoned.get().is_none()
+        in_segment && in_ring && self.to_zero.is_empty() && self.shared.poisoned.get().is_none()
     }
 
     /// Copies the records added to the batch since the last call into the shared-memory ring, where they survive a
@@ -225,7 +225,7 @@ impl<I: Io> Appender<I> {
     /// Frees the shared-memory ring up to log offset `to` once the disk write has succeeded. The records are already
     /// acknowledged and cannot be rejected, so any failure, even a full disk, disables writes. The next startup then
     /// replays them from the ring.
-    pub(super) fn land_in_ring(&mut self, to: u64, failed: bool) {
+    pub(super) fn finish_ring_write(&mut self, to: u64, failed: bool) {
         let Some(ring) = self.ring.as_mut().filter(|ring| to <= ring.end) else { return };
         if !failed || bug(Bug::RingDroppedAtFailedWrite) {
             ring.release(to);

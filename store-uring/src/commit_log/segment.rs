@@ -4,7 +4,7 @@
 //! segment is created in a sibling directory and renamed into place at full length, and an expired segment is renamed
 //! out before it is truncated.
 pub(crate) use crate::commit_log::places::name;
-use crate::commit_log::places::{Place, SegmentDirs};
+use crate::commit_log::places::{SegmentDir, SegmentDirs};
 use crate::commit_log::retention::Room;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, Access, File, Io, Open, write_all};
@@ -72,18 +72,18 @@ pub(crate) async fn make<I: Io>(
 ) -> Result<Segment<I::File>, StoreError> {
     let mut failures = Vec::new();
     for place in places.choose(io, start, bytes, room).await.map_err(|e| store_error("open", start, e))? {
-        let aside = place.aside.join(name(start));
-        let file = match allocate(io, &aside, bytes).await {
+        let scratch = place.scratch.join(name(start));
+        let file = match allocate(io, &scratch, bytes).await {
             Ok(file) => file,
             Err((op, e)) => {
                 // Free the partly allocated space. If removal fails, the next startup deletes the file.
-                let _ = io.remove(&aside).await;
+                let _ = io.remove(&scratch).await;
                 failures.push((place, store_error(op, start, e)));
                 continue;
             }
         };
-        if let Err(e) = io.rename(&aside, &place.segment(start)).await {
-            let _ = io.remove(&aside).await;
+        if let Err(e) = io.rename(&scratch, &place.segment(start)).await {
+            let _ = io.remove(&scratch).await;
             return Err(store_error("rename", start, e));
         }
         if !bug(Bug::NoDirectorySync) {
@@ -113,17 +113,17 @@ async fn allocate<I: Io>(io: &I, path: &Path, bytes: u64) -> Result<I::File, (&'
 
 /// Replaces a missing segment with a sparse file holding one blank record, which all readers skip. The file gets the
 /// modification time of the previous segment, which must be in `place`, so that it does not hold up retention.
-pub(crate) async fn make_blank<I: Io>(io: &I, place: &Place, start: u64, bytes: u64) -> io::Result<()> {
-    let aside = place.aside.join(name(start));
-    let file = io.open(&aside, Open { access: Access::Create, direct: true }).await?;
+pub(crate) async fn make_blank<I: Io>(io: &I, place: &SegmentDir, start: u64, bytes: u64) -> io::Result<()> {
+    let scratch = place.scratch.join(name(start));
+    let file = io.open(&scratch, Open { access: Access::Create, direct: true }).await?;
     file.set_len(0).await?;
     file.set_len(bytes).await?;
     let mut head = file.buffer(ALIGN);
     head.as_mut()[..8].copy_from_slice(&(bytes << 32 | u64::from(MAGIC_BLANK)).to_be_bytes());
     write_all(&file, 0, head).await.0?;
-    io.set_modified(&aside, io.metadata(&place.segment(start - bytes)).await?.modified_ms).await?;
+    io.set_modified(&scratch, io.metadata(&place.segment(start - bytes)).await?.modified_ms).await?;
     file.sync().await?;
-    io.rename(&aside, &place.segment(start)).await?;
+    io.rename(&scratch, &place.segment(start)).await?;
     io.sync_dir(&place.log).await
 }
 
@@ -165,15 +165,15 @@ pub(crate) async fn move_to_scratch<I: Io>(
     };
     let mut taken = Vec::new();
     for place in holders {
-        let aside = place.aside.join(name(start));
-        match io.rename(&place.segment(start), &aside).await {
+        let scratch = place.scratch.join(name(start));
+        match io.rename(&place.segment(start), &scratch).await {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(store_error("rename", start, e)),
             _ => {}
         }
         if !bug(Bug::RemovalWithoutDirectorySync) {
             io.sync_dir(&place.log).await.map_err(|e| store_error("sync directory", start, e))?;
         }
-        taken.push(aside);
+        taken.push(scratch);
     }
     Ok(taken)
 }

@@ -29,6 +29,7 @@ pub const DIR: &str = "compacted";
 /// Size limit for the cached block. Only a block that contains a large message exceeds it.
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 
+/// The compaction store of one queue: the messages of a compaction topic that outlive the commit log's retention.
 pub struct Kept<I: Io> {
     io: I,
     dir: PathBuf,
@@ -37,7 +38,7 @@ pub struct Kept<I: Io> {
     runs: RefCell<Vec<Rc<Run>>>,
     /// Async lock held while reading a message file or changing `runs`, because compaction may replace a file under the
     /// same name.
-    turn: Turn,
+    lock: Turn,
     cached: RefCell<Option<Cached>>,
     destroyed: Cell<bool>,
 }
@@ -81,7 +82,7 @@ impl<I: Io> Kept<I> {
             dir: root.join(DIR).join(topic).join(queue.to_string()),
             form,
             runs: RefCell::default(),
-            turn: Turn::default(),
+            lock: Turn::default(),
             cached: RefCell::default(),
             destroyed: Cell::new(false),
         }
@@ -161,7 +162,7 @@ impl<I: Io> Kept<I> {
 
     /// Returns the first block of stored messages that has one at or after queue offset `offset`.
     async fn block_from(&self, offset: u64) -> Result<Option<Rc<Block>>, StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let found = {
             let runs = self.runs.borrow();
             let later = &runs[runs.partition_point(|run| run.span.to <= offset)..];
@@ -199,7 +200,7 @@ impl<I: Io> Kept<I> {
     /// in that range that the file lacks are treated as having no message.
     pub async fn add(&self, draft: Draft<I>, to: u64) -> Result<(), StoreError> {
         let (unfinished, run) = draft.finish(to, true).await?;
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let name = run.span.name();
         self.rename(&unfinished, &name).await?;
         if let Err(e) = self.sync_dir().await {
@@ -215,7 +216,7 @@ impl<I: Io> Kept<I> {
     async fn replace(&self, name: &str, run: Run) -> Result<(), StoreError> {
         let new_name = run.span.name();
         let replaced = {
-            let _turn = self.turn.take().await;
+            let _guard = self.lock.take().await;
             self.rename(name, &new_name).await?;
             self.list(run)
         };
@@ -263,7 +264,7 @@ impl<I: Io> Kept<I> {
     /// Removes all files, because the topic is deleted. Nothing can be added afterwards.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.destroyed.set(true);
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         self.runs.take();
         let names = names_in(&self.io, &self.dir).await?;
         for name in &names {

@@ -60,7 +60,7 @@ pub struct ConsumeQueue<I: Io> {
     /// The queue's `consumequeue_ext` files, or `None` if the queue neither reads nor writes them.
     extension: Option<Extension<I>>,
     /// Async lock held while modifying the queue's files.
-    turn: Turn,
+    lock: Turn,
     state: RefCell<State<I::File>>,
 }
 
@@ -160,7 +160,7 @@ impl<F: File> State<F> {
     fn bounds(&self) -> Bounds {
         Bounds { min: QueueOffset(self.min_offset), max: QueueOffset(self.max_offset), first: self.min, end: self.max }
     }
-    fn touched(&mut self, start: u64) {
+    fn mark_unsynced(&mut self, start: u64) {
         if !self.unsynced.contains(&start) {
             self.unsynced.push(start);
         }
@@ -216,7 +216,7 @@ impl<I: Io> ConsumeQueue<I> {
             reader: None,
             chunks: VecDeque::new(),
         };
-        ConsumeQueue { io, form, dir, file_bytes, extension: None, turn: Turn::default(), state: RefCell::new(state) }
+        ConsumeQueue { io, form, dir, file_bytes, extension: None, lock: Turn::default(), state: RefCell::new(state) }
     }
     /// Creates a queue like `of_form`, with `pending` as its last entries. Recovery could not write these on a full
     /// disk, so the next flush writes them.
@@ -225,7 +225,7 @@ impl<I: Io> ConsumeQueue<I> {
         {
             let mut s = queue.state.borrow_mut();
             s.recent.extend(pending);
-            s.written = bounds.end.checked_sub(pending.len() as u64).expect("each has its slot");
+            s.written = bounds.end.checked_sub(pending.len() as u64).expect("every pending entry has a slot");
         }
         queue
     }
@@ -417,7 +417,7 @@ impl<I: Io> ConsumeQueue<I> {
     }
     /// Writes pending entries to the files, without sync. One flush at a time per queue.
     pub async fn flush(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let size = self.form.entry_bytes();
         loop {
             let (from, start) = {
@@ -442,7 +442,7 @@ impl<I: Io> ConsumeQueue<I> {
                 }
                 buf
             };
-            self.state.borrow_mut().touched(start);
+            self.state.borrow_mut().mark_unsynced(start);
             let at = from * size as u64 - start;
             write_all(&*file, at, buf).await.0.map_err(|e| self.failed("write", start, e))?;
             let mut s = self.state.borrow_mut();
@@ -453,7 +453,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// Syncs the files written since the last sync, and their directory if it changed. After a failed file sync, every
     /// later call returns `Poisoned`: entries may have been lost, and the next startup rebuilds them.
     pub async fn sync(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         if self.state.borrow().failed {
             let at = PhyOffset(self.state.borrow().written * self.form.entry_bytes() as u64);
             return Err(StoreError::Poisoned { op: "sync of a queue", at });
@@ -515,7 +515,7 @@ impl<I: Io> ConsumeQueue<I> {
         // Clear the unsynced flags before the sync, so that concurrent writes set them again.
         let mut taken = Vec::with_capacity(unsynced.len());
         for q in &unsynced {
-            let _turn = q.turn.take().await;
+            let _guard = q.lock.take().await;
             let mut s = q.state.borrow_mut();
             let extension = q.extension.as_ref().map(Extension::take_unsynced);
             taken.push((std::mem::take(&mut s.unsynced), s.names_unsynced, s.dir_made, extension));
@@ -525,10 +525,10 @@ impl<I: Io> ConsumeQueue<I> {
         if synced.is_err() {
             for (q, (files, names, made, extension)) in unsynced.iter().zip(taken) {
                 if let (Some(of), Some(taken)) = (&q.extension, extension) {
-                    of.give_back(taken);
+                    of.restore_unsynced(taken);
                 }
                 let mut s = q.state.borrow_mut();
-                files.into_iter().for_each(|start| s.touched(start));
+                files.into_iter().for_each(|start| s.mark_unsynced(start));
                 s.names_unsynced |= names;
                 s.dir_made |= made;
                 s.failed = true;
@@ -539,7 +539,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// Drops the entries that point below `log_min`, the commit log's new start: raises the queue's minimum offset and
     /// deletes the files that hold only such entries.
     pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let starts = self.file_starts().await?;
         let mut first_kept = 0;
         let size = self.form.entry_bytes() as u64;
@@ -590,7 +590,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// only: no other operation may be in progress. The next `sync` also covers the directories, which a killed process
     /// may have left unsynced.
     pub async fn cut(&self, max: QueueOffset) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let end = match self.state.borrow().bounds() {
             bounds if bounds.max == max => Some(bounds.end),
             _ if self.form == Form::Plain => Some(max.0),
@@ -631,7 +631,7 @@ impl<I: Io> ConsumeQueue<I> {
                 // Punch a hole instead of truncating and extending. After a crash, a file of the wrong size is treated
                 // as corrupt and fully rebuilt.
                 file.punch_hole(at - start, self.file_bytes).await.map_err(|e| self.failed("zero", start, e))?;
-                self.state.borrow_mut().touched(start);
+                self.state.borrow_mut().mark_unsynced(start);
             }
             break;
         }
@@ -641,13 +641,13 @@ impl<I: Io> ConsumeQueue<I> {
     /// flushes wait for it. If it fails, later syncs return `Poisoned`, because the files may still hold entries of
     /// `former`.
     pub async fn succeed(&self, former: &Self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         former.destroy().await.inspect_err(|_| self.state.borrow_mut().failed = true)
     }
     /// Deletes all of the queue's files, when its topic is deleted. Entries appended afterwards are never written.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.state.borrow_mut().destroyed = true;
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         for start in self.file_starts().await? {
             self.remove_file(start).await?;
         }
@@ -792,7 +792,7 @@ impl<I: Io> ConsumeQueue<I> {
             let last = file.read_at((before - ENTRY_BYTES) as u64, ENTRY_BYTES).await;
             let last = last.map_err(|e| self.failed("read", start, e))?;
             if Entry::decode(last.as_ref()).is_none() {
-                self.state.borrow_mut().touched(start);
+                self.state.borrow_mut().mark_unsynced(start);
                 self.write_holes(&file, start, before).await?;
             }
         }

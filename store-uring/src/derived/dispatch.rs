@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_vectors_of_apache() {
+    fn tag_codes_match_apaches() {
         let code = |tags: &str| tags_code("T", &format!("TAGS\u{1}{tags}\u{2}"), 9, &LEVELS);
         assert_eq!(code("TagA"), 2_598_919);
         assert_eq!(code("a"), 97);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_says_in_which_light_queues_it_is() {
+    fn light_queues_are_taken_from_the_record_properties() {
         let places = |topic: &str, queues: &str, offsets: &str| {
             let properties = format!(
                 "INNER_MULTI_DISPATCH\u{1}{queues}\u{2}INNER_MULTI_QUEUE_OFFSET\u{1}{offsets}\u{2}TAGS\u{1}a\u{2}"
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_record_is_coded_by_its_time() {
+    fn the_tag_code_of_a_delayed_record_is_its_delivery_time() {
         let code = |delay: &str, levels: &[u64]| {
             tags_code(SCHEDULE_TOPIC, &format!("DELAY\u{1}{delay}\u{2}TAGS\u{1}a\u{2}"), 100, levels)
         };
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_gives_whole_records_and_stops_at_a_cut_one() {
+    fn walk_yields_whole_records_and_stops_at_an_incomplete_one() {
         let base = 5000;
         let mut log = record("T", "TAGS\u{1}A\u{2}", 0, 7, base);
         let second = base + log.len() as u64;

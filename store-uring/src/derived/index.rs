@@ -31,7 +31,7 @@ pub struct Index<I: Io> {
     dir: PathBuf,
     layout: Layout,
     enabled: bool,
-    turn: Turn,
+    lock: Turn,
     state: RefCell<State>,
     /// The name and open handle of the index file most recently loaded or written.
     file: RefCell<Option<(u64, Rc<I::File>)>>,
@@ -71,7 +71,7 @@ impl State {
 
 /// Damage found by [`Index::open`]: the records from `replay_from` onward must be indexed again.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct IndexDamage {
     pub replay_from: Option<PhyOffset>,
     pub notes: Vec<String>,
 }
@@ -83,13 +83,13 @@ impl<I: Io> Index<I> {
     }
     /// Like `open`, but also reports damage. A corrupt file and all newer files are ignored, and `cut` later deletes
     /// them.
-    pub(crate) async fn open_checked(io: I, config: &StoreConfig) -> Result<(Self, Lost), StoreError> {
+    pub(crate) async fn open_checked(io: I, config: &StoreConfig) -> Result<(Self, IndexDamage), StoreError> {
         let index = Index {
             io,
             dir: config.root.join("index"),
             layout: Layout { slots: config.index_slots.max(1), items: config.index_items.max(2) },
             enabled: config.index_enabled,
-            turn: Turn::default(),
+            lock: Turn::default(),
             state: RefCell::default(),
             file: RefCell::default(),
             // The previous process may have been killed before it synced the directory.
@@ -99,7 +99,7 @@ impl<I: Io> Index<I> {
             synced_ms: Cell::new(0),
             bad: RefCell::default(),
         };
-        let mut lost = Lost::default();
+        let mut lost = IndexDamage::default();
         if index.enabled {
             index.load(&mut lost).await?;
         }
@@ -115,7 +115,7 @@ impl<I: Io> Index<I> {
         if s.newest.as_ref().is_none_or(Table::is_full) {
             self.roll(&mut s);
         }
-        let table = s.newest.as_mut().expect("made above when it was missing");
+        let table = s.newest.as_mut().expect("created above if it was missing");
         if phy.0 >= table.header.end_phy {
             table.put(hash, phy.0, store_timestamp_ms);
         }
@@ -200,14 +200,14 @@ impl<I: Io> Index<I> {
     pub fn has_header(&self) -> bool {
         self.state.borrow().newest.as_ref().is_some_and(|table| table.synced.is_some())
     }
-    /// The memory of the items that are not written yet.
+    /// Returns the size in bytes of the items that are buffered but not yet written.
     pub fn unwritten_bytes(&self) -> usize {
         let s = self.state.borrow();
         s.full.iter().chain(&s.newest).map(|t| (t.header.count - t.items_from()) as usize * ITEM_BYTES).sum()
     }
     /// Writes the buffered items and drops them from memory. Does not guarantee durability.
     pub async fn flush(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         for name in self.names_where(|t| t.items_from() < t.header.count) {
             self.write_items(name).await?;
         }
@@ -223,7 +223,7 @@ impl<I: Io> Index<I> {
     /// that the headers will have. Save it as the checkpoint's `index_ms` before `commit`, because the Apache broker
     /// deletes index files that end later than the checkpoint.
     pub async fn prepare(&self) -> Result<i64, StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         let mut end_ms = self.synced_ms.get();
         if bug(Bug::CheckpointBeforeIndexSync) {
             return Ok(end_ms);
@@ -239,7 +239,7 @@ impl<I: Io> Index<I> {
     }
     /// Second phase of `sync`: writes and syncs the headers for the items that `prepare` persisted.
     pub async fn commit(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         for name in self.names_where(|t| t.prepared.is_some()) {
             self.sync_header(name).await?;
         }
@@ -257,7 +257,7 @@ impl<I: Io> Index<I> {
     }
     /// Removes files wholly below `log_min`.
     pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         loop {
             let oldest = self.state.borrow().closed.first().copied();
             match oldest {
@@ -276,7 +276,7 @@ impl<I: Io> Index<I> {
     /// Deletes corrupt files and durably removes the items of all records at or after `phy`. Only for recovery, before
     /// any `put`.
     pub(crate) async fn cut(&self, phy: PhyOffset) -> Result<(), StoreError> {
-        let turn = self.turn.take().await;
+        let lock = self.lock.take().await;
         let bad = self.bad.take();
         for name in bad {
             self.remove_file(name).await?;
@@ -290,7 +290,7 @@ impl<I: Io> Index<I> {
                 break;
             }
             if header.count > 1 {
-                self.unput_from(phy).await?;
+                self.remove_items_from(phy).await?;
             }
             let emptied = self.state.borrow().newest.as_ref().is_some_and(|t| t.header.count == 1);
             let before = self.state.borrow_mut().closed.pop();
@@ -313,7 +313,7 @@ impl<I: Io> Index<I> {
                 None => break,
             }
         }
-        drop(turn);
+        drop(lock);
         self.sync().await
     }
     /// Records that the log is indexed up to the record at `phy`, even if no record had a key. The offset goes into the
@@ -326,7 +326,7 @@ impl<I: Io> Index<I> {
         if s.newest.is_none() {
             self.roll(&mut s);
         }
-        let table = s.newest.as_mut().expect("made above when it was missing");
+        let table = s.newest.as_mut().expect("created above if it was missing");
         if table.header.count == 1 {
             table.header = Header::after(store_timestamp_ms.max(0), phy.0);
         }
@@ -393,10 +393,10 @@ impl<I: Io> Index<I> {
         let s = self.state.borrow();
         s.full.iter().chain(&s.newest).filter(|t| wanted(t)).map(|t| t.name).collect()
     }
-    /// Runs `f` on the in-memory state of index file `name`. The caller must hold the `turn` lock, which keeps that
+    /// Runs `f` on the in-memory state of index file `name`. The caller must hold `Index::lock`, which keeps that
     /// state from being removed.
     fn with<T>(&self, name: u64, f: impl FnOnce(&mut Table) -> T) -> T {
-        f(self.state.borrow_mut().table(name).expect("tables leave only by this turn"))
+        f(self.state.borrow_mut().table(name).expect("the lock keeps the table in memory"))
     }
     /// Writes the items that were buffered for index file `name` when the call began.
     async fn write_items(&self, name: u64) -> Result<(), StoreError> {
@@ -468,7 +468,7 @@ impl<I: Io> Index<I> {
 
 /// Loading and truncation, which must happen before the first `put`.
 impl<I: Io> Index<I> {
-    async fn load(&self, lost: &mut Lost) -> Result<(), StoreError> {
+    async fn load(&self, lost: &mut IndexDamage) -> Result<(), StoreError> {
         let names = match self.io.list(&self.dir).await {
             Ok(names) => names,
             Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
@@ -585,10 +585,10 @@ impl<I: Io> Index<I> {
         Ok(())
     }
     /// Removes the items with a commit log offset of `phy` or higher from the newest table, newest first.
-    async fn unput_from(&self, phy: PhyOffset) -> Result<(), StoreError> {
+    async fn remove_items_from(&self, phy: PhyOffset) -> Result<(), StoreError> {
         let (name, count) = {
             let s = self.state.borrow();
-            let table = s.newest.as_ref().expect("only called with one");
+            let table = s.newest.as_ref().expect("the caller checked for a table");
             (table.name, table.header.count)
         };
         let mut items = Items { index: self, name, file: None, block: None, last: count };
@@ -597,7 +597,7 @@ impl<I: Io> Index<I> {
         while let Some(this) = item.filter(|item| item.phy >= phy.0) {
             item = if number > 1 { items.item(number - 1).await? } else { None };
             let mut s = self.state.borrow_mut();
-            s.newest.as_mut().expect("only called with one").pop_item(&this, item.as_ref());
+            s.newest.as_mut().expect("the caller checked for a table").pop_item(&this, item.as_ref());
             number -= 1;
         }
         Ok(())

@@ -208,7 +208,7 @@ impl Table {
         }
         pages
     }
-    /// The item, if it is in memory.
+    /// Returns item `number` if it is still in memory.
     pub fn item(&self, number: u32) -> Option<Item> {
         let index = number.checked_sub(self.chunks_from)? as usize;
         self.chunks.get(index / CHUNK_ITEMS)?.get(index % CHUNK_ITEMS).map(Item::decode)
@@ -253,7 +253,7 @@ impl Table {
     /// Removes `item`, which must be the newest. `before` is the preceding item, if any.
     pub fn pop_item(&mut self, item: &Item, before: Option<&Item>) {
         let number = self.header.count - 1;
-        assert!(self.chunks.is_empty() && number > 0, "only what is in the file is taken out");
+        assert!(self.chunks.is_empty() && number > 0, "only written items can be removed");
         let slot = self.layout.slot_of(item.hash) as usize;
         if self.slots[slot] == number {
             self.slots[slot] = if item.previous < number { item.previous } else { 0 };

@@ -36,7 +36,7 @@ pub(super) fn append(file: RawFd, ranges: &[(u64, usize)], out: &mut Vec<u8>) {
 /// Reads `ranges` into `to` with one `preadv2` each. Returns the number of leading ranges that were read completely.
 fn read_each(file: RawFd, ranges: &[(u64, usize)], mut to: &mut [MaybeUninit<u8>]) -> usize {
     let read = |&&(at, bytes): &&(u64, usize)| {
-        let part = to.split_off_mut(..bytes).expect("room for all ranges");
+        let part = to.split_off_mut(..bytes).expect("the buffer has space for all ranges");
         let part = libc::iovec { iov_base: part.as_mut_ptr().cast(), iov_len: bytes };
         // SAFETY: `part` describes memory that is borrowed mutably for this call.
         unsafe { libc::preadv2(file, &part, 1, at as i64, libc::RWF_NOWAIT) == bytes as isize }
@@ -54,7 +54,7 @@ fn read_together(
 ) -> Option<usize> {
     let ring = slot.as_mut()?;
     for (index, &(at, bytes)) in (0..).zip(ranges) {
-        let part = to.split_off_mut(..bytes).expect("room for all ranges");
+        let part = to.split_off_mut(..bytes).expect("the buffer has space for all ranges");
         let read = opcode::Read::new(types::Fd(file), part.as_mut_ptr().cast(), bytes as u32);
         let read = read.offset(at).rw_flags(libc::RWF_NOWAIT).build().user_data(index);
         // SAFETY: `part` is borrowed until this function returns. By then each read has completed, or was never

@@ -20,7 +20,7 @@ pub enum MemoryFilesystem {
 }
 
 impl MemoryFilesystem {
-    /// Returns `None` if `path` is on any other filesystem. Blocks.
+    /// Returns `None` if `path` is on any other filesystem. The call blocks.
     pub fn of(path: &Path) -> io::Result<Option<Self>> {
         Ok(match statfs(path)?.filesystem_type() {
             TMPFS_MAGIC => Some(Self::Tmpfs),
@@ -31,7 +31,7 @@ impl MemoryFilesystem {
 }
 
 /// Keeps the files of these devices (`st_dev`) buffered. A filesystem may accept `O_DIRECT` and then refuse the writes,
-/// which only a trial shows. Calls after the first do nothing.
+/// which only a test write reveals. Calls after the first do nothing.
 pub fn keep_buffered(devices: Vec<u64>) {
     let _ = BUFFERED_DEVICES.set(devices);
 }

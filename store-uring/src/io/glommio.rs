@@ -81,7 +81,7 @@ impl OpLog {
         let mut text = String::new();
         for op in self.0.borrow().iter() {
             let name = op.file.file_name().map_or("-".into(), |name| name.to_string_lossy());
-            writeln!(text, "{:?} {name} {} {}", op.kind, op.at, op.bytes).expect("a String takes all");
+            writeln!(text, "{:?} {name} {} {}", op.kind, op.at, op.bytes).expect("writing to a String cannot fail");
         }
         text
     }
@@ -400,12 +400,12 @@ impl File for GlommioFile {
     }
 
     async fn write_at(&self, at: u64, buf: GlommioBuf) -> (io::Result<usize>, GlommioBuf) {
-        let noted = self.log.is_some() && buf.as_ref().iter().any(|byte| *byte != 0);
-        if noted {
+        let is_traced = self.log.is_some() && buf.as_ref().iter().any(|byte| *byte != 0);
+        if is_traced {
             self.note(OpKind::WriteStart, at, buf.as_ref().len() as u64);
         }
         let (wrote, buf) = self.kind.write_at(at, buf).await;
-        if let (Ok(bytes), true) = (&wrote, noted) {
+        if let (Ok(bytes), true) = (&wrote, is_traced) {
             self.note(OpKind::WriteEnd, at, *bytes as u64);
         }
         (wrote, buf)
@@ -597,7 +597,7 @@ impl AsMut<[u8]> for GlommioBuf {
         }
         match &mut self.0 {
             Memory::Bytes(vec) => vec,
-            Memory::Dma(dma) => Rc::get_mut(dma).expect("looked at above").as_bytes_mut(),
+            Memory::Dma(dma) => Rc::get_mut(dma).expect("not shared, as checked above").as_bytes_mut(),
             Memory::Pages(pages) => pages.as_mut(),
             Memory::Read(_) => unreachable!("replaced by a copy above"),
         }

@@ -55,7 +55,7 @@ impl Region for Mapped {
 
     fn publish(&mut self, at: usize, value: u64) {
         let word = self.0[at..at + 8].as_mut_ptr().cast::<u64>();
-        assert!(word.is_aligned(), "a word at {at}");
+        assert!(word.is_aligned(), "position {at} is not 8-byte aligned");
         // SAFETY: the eight bytes are inside the mapping, aligned, and borrowed exclusively for this call.
         unsafe { AtomicU64::from_ptr(word) }.store(value.to_le(), Ordering::SeqCst);
     }

@@ -26,7 +26,7 @@ mod tests {
     use uringmq_proto::types::PhyOffset;
 
     #[test]
-    fn all_are_run_some_at_a_time_and_the_first_error_is_told() {
+    fn all_operations_run_with_bounded_concurrency_and_an_error_is_returned() {
         for count in [0, 1, WIDTH, 3 * WIDTH + 1] {
             let (running, most, done) = (Cell::new(0), Cell::new(0), Cell::new(0));
             let operation = |n: usize| {

@@ -2,13 +2,14 @@
 use std::cell::Cell;
 use uringmq_base::wake::Progress;
 
+/// An async lock for the tasks of one thread.
 #[derive(Default, Debug)]
 pub struct Turn {
     taken: Cell<bool>,
     freed: Progress,
 }
 
-/// A lock guard. Dropping it releases the lock.
+/// The guard of a [`Turn`] lock. Dropping it releases the lock.
 pub struct Taken<'a>(&'a Turn);
 
 impl Turn {

@@ -118,11 +118,11 @@ pub(crate) async fn fits<I: Io>(
         return Ok(Err(format!("the log now spans {}..{}", segments.min(), segments.limit())));
     }
     let mut cursor = Cursor::new(io.clone(), segments, order.last);
-    let stays = match cursor.look().await? {
+    let last_matches = match cursor.look().await? {
         At::Record(bytes) if cursor.at() == order.last => order.last + bytes as u64 == order.at,
         _ => false,
     };
-    if !stays {
+    if !last_matches {
         return Ok(Err(format!("no record at {} ends at the truncation point", order.last)));
     }
     cursor.seek(order.at);

@@ -16,7 +16,7 @@ impl<I: Io> Recovery<'_, I> {
         for i in 0..self.queues.len() {
             self.cut_at_log_end(i, end).await?;
         }
-        self.keep_ends().await?;
+        self.save_kept_ends().await?;
         for i in 0..self.queues.len() {
             self.preserve_end_offset(i).await?;
             let q = &self.queues[i];
@@ -29,13 +29,13 @@ impl<I: Io> Recovery<'_, I> {
         self.flush().await?;
         let open: Vec<_> = self.queues.iter().filter_map(|q| q.open.as_ref()).collect();
         ConsumeQueue::sync_many(&self.io, &self.config.root, &open).await?;
-        self.forget_ends().await?;
+        self.remove_kept_ends().await?;
         for q in &mut self.queues {
             if let Some(open) = q.open.take() {
                 q.bounds = open.bounds();
                 q.pending = open.pending();
-                if q.found.gone_to > q.bounds.min.0 {
-                    (q.bounds.min, q.bounds.first) = open.place_of(QueueOffset(q.found.gone_to)).await?;
+                if q.found.expired_to > q.bounds.min.0 {
+                    (q.bounds.min, q.bounds.first) = open.place_of(QueueOffset(q.found.expired_to)).await?;
                 }
             }
         }
@@ -69,13 +69,13 @@ impl<I: Io> Recovery<'_, I> {
     /// entry just before its old end offset.
     async fn preserve_end_offset(&mut self, i: usize) -> Result<(), StoreError> {
         let q = &self.queues[i];
-        let gone_to = q.found.gone_to;
-        if !q.has_only_its_end() {
+        let expired_to = q.found.expired_to;
+        if !q.is_fully_expired() {
             return Ok(());
         }
-        self.report.note(format!("{}: no records left in the log; continuing at offset {gone_to}", q.found.name()));
-        self.restart(i, gone_to - 1).await?;
-        self.append(i, gone_to - 1, Entry::hole(PhyOffset(0))).await?;
+        self.report.note(format!("{}: no records left in the log; continuing at offset {expired_to}", q.found.name()));
+        self.restart(i, expired_to - 1).await?;
+        self.append(i, expired_to - 1, Entry::hole(PhyOffset(0))).await?;
         self.queues[i].last_phy = None;
         Ok(())
     }
@@ -87,7 +87,7 @@ impl<I: Io> Recovery<'_, I> {
         if q.last_phy.is_none_or(|last| last < end) {
             return Ok(());
         }
-        assert!(q.open.is_none(), "what the walk appended lies below the end");
+        assert!(q.open.is_none(), "entries appended by the scan must lie below the log's end");
         let (form, from, to) = (q.found.form, q.bounds.first, q.bounds.end);
         let kind = (form, self.config.file_bytes_of(form));
         let mut files = QueueFiles::list(&self.io, self.dir(i), kind, &mut Vec::new()).await?;

@@ -18,7 +18,7 @@ impl<I: Io> Recovery<'_, I> {
 
     /// Loads the end offsets saved by an interrupted recovery, and applies them to queues that have no entry pointing
     /// to a record.
-    pub(super) async fn recall_ends(&mut self) -> Result<(), StoreError> {
+    pub(super) async fn load_kept_ends(&mut self) -> Result<(), StoreError> {
         let Some(text) = json_table::read(&self.io, &self.kept_ends_path()).await? else { return Ok(()) };
         self.has_kept_ends = true;
         for (topic, queues) in serde_json::from_slice::<Ends>(&text).unwrap_or_default() {
@@ -29,7 +29,7 @@ impl<I: Io> Recovery<'_, I> {
                 let i = known.unwrap_or_else(|| self.add_queue(missing()));
                 let q = &mut self.queues[i];
                 if q.last_phy.is_none() {
-                    q.found.gone_to = q.found.gone_to.max(end);
+                    q.found.expired_to = q.found.expired_to.max(end);
                 }
             }
         }
@@ -38,10 +38,10 @@ impl<I: Io> Recovery<'_, I> {
 
     /// Saves the end offsets of queues whose records have all expired. Must run before their files are replaced. A full
     /// disk does not fail startup.
-    pub(super) async fn keep_ends(&mut self) -> Result<(), StoreError> {
+    pub(super) async fn save_kept_ends(&mut self) -> Result<(), StoreError> {
         let mut ends = Ends::new();
-        for q in self.queues.iter().filter(|q| q.has_only_its_end()) {
-            ends.entry(q.found.topic.clone()).or_default().insert(q.found.queue, q.found.gone_to);
+        for q in self.queues.iter().filter(|q| q.is_fully_expired()) {
+            ends.entry(q.found.topic.clone()).or_default().insert(q.found.queue, q.found.expired_to);
         }
         if ends.is_empty() {
             return Ok(());
@@ -55,7 +55,7 @@ impl<I: Io> Recovery<'_, I> {
 
     /// Deletes the saved end offsets once the new queue files are written. Syncs the file system first, because an
     /// earlier recovery may have written those files and been killed before syncing them.
-    pub(super) async fn forget_ends(&self) -> Result<(), StoreError> {
+    pub(super) async fn remove_kept_ends(&self) -> Result<(), StoreError> {
         if !self.has_kept_ends {
             return Ok(());
         }

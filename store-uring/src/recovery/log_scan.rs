@@ -2,7 +2,7 @@
 //! record after damage. Used by recovery only.
 use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::patch::UNREADABLE;
-use crate::commit_log::places::Place;
+use crate::commit_log::places::SegmentDir;
 use crate::commit_log::segment;
 use crate::io::{ALIGN, Access, File, Io, Open, is_unreadable};
 use crate::{StoreConfig, StoreError, file_failed};
@@ -93,7 +93,7 @@ impl Segments {
             files.pop();
         }
         if !clean {
-            fill_up(io, config.segment_bytes, &mut files, notes).await?;
+            pad_truncated_segment(io, config.segment_bytes, &mut files, notes).await?;
         }
         let mut paths = BTreeMap::new();
         for (start, path, bytes) in files {
@@ -162,7 +162,7 @@ async fn bridge_gaps<I: Io>(
                 starts.clear();
             } else {
                 let filled = async {
-                    let place = Place::make(io, &dir).await?;
+                    let place = SegmentDir::make(io, &dir).await?;
                     for missing in (last + bytes..start).step_by(bytes as usize) {
                         segment::make_blank(io, &place, missing, bytes).await?;
                         paths.insert(missing, place.segment(missing));
@@ -190,7 +190,7 @@ async fn bridge_gaps<I: Io>(
 /// Pads a truncated segment to full size if no later segment has data. Segments are synced at full size before use, so
 /// a short file was either truncated or created with another configured size. It counts as truncated if another file
 /// has the configured size, or if its own size is not block-aligned.
-async fn fill_up<I: Io>(
+async fn pad_truncated_segment<I: Io>(
     io: &I,
     segment_bytes: u64,
     files: &mut [SegmentFile],
@@ -344,7 +344,7 @@ impl<'a, I: Io> Cursor<'a, I> {
         let base = self.buf[(self.at - self.buf_at) as usize..].as_ptr() as usize;
         let topic = record.topic.as_ptr() as usize - base;
         let properties = topic + record.topic.len() + size_of::<i16>();
-        let lacks = |from: usize, to: usize| {
+        let has_zero_sector = |from: usize, to: usize| {
             let (mut from, end) = (self.at + from as u64, self.at + to as u64);
             while from < end {
                 let to = (from - from % SECTOR_BYTES + SECTOR_BYTES).min(end);
@@ -356,7 +356,7 @@ impl<'a, I: Io> Cursor<'a, I> {
             }
             false
         };
-        lacks(topic, topic + record.topic.len()) || lacks(properties, record.bytes)
+        has_zero_sector(topic, topic + record.topic.len()) || has_zero_sector(properties, record.bytes)
     }
     /// Whether the `At::End` that `look` returned is the blank record that closes the last segment.
     pub fn is_at_blank(&self) -> bool {
@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_anywhere_costs_the_records_it_is_in() {
+    fn corruption_loses_only_the_affected_record() {
         let (_, starts, end) = log();
         for (i, start) in starts.iter().enumerate().take(starts.len() - 1) {
             for inside in [3, 6, 30] {
@@ -627,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_lost_its_end_is_filled_up_after_an_unclean_stop_only() {
+    fn a_truncated_segment_is_padded_only_after_an_unclean_stop() {
         let path = |n: usize| {
             Path::new("/s/commitlog").join(crate::derived::consume_queue::file_name((n * SEGMENT_BYTES) as u64))
         };
@@ -669,7 +669,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_sector_behind_the_body_is_seen() {
+    fn a_missing_sector_after_the_body_is_detected() {
         let (io, ..) = log();
         let segments = segments(&io);
         for body in (0..600).step_by(7) {

@@ -13,11 +13,11 @@ use uringmq_proto::types::PhyOffset;
 impl<I: Io> Recovery<'_, I> {
     /// Marks a queue as damaged if its files end before the offset saved at the last clean shutdown.
     pub(super) async fn compare_queue_ends(&mut self) -> Result<(), StoreError> {
-        let noted = match queue_ends::read(&self.io, &self.config.root, &self.checkpoint).await? {
-            Some(noted) if self.clean => noted,
+        let saved_ends = match queue_ends::read(&self.io, &self.config.root, &self.checkpoint).await? {
+            Some(saved_ends) if self.clean => saved_ends,
             _ => return Ok(()),
         };
-        for (topic, queues) in noted {
+        for (topic, queues) in saved_ends {
             for (queue, max) in queues {
                 let known = self.by_name.get(&topic).and_then(|queues| queues.get(&queue)).copied();
                 let form = self.form_of(&topic, false);

@@ -30,7 +30,7 @@ pub(crate) struct QueueFound {
     pub bad_files: Vec<PathBuf>,
     /// The queue offset up to which the entries in `bad_files` point to expired records. These entries cannot be
     /// rebuilt from the log, but the rebuilt queue must still reach this offset, so that offsets are not reused.
-    pub gone_to: u64,
+    pub expired_to: u64,
 }
 
 impl QueueFound {
@@ -91,7 +91,7 @@ pub(crate) async fn scan<I: Io>(
             };
             let mut files = QueueFiles::list(io, dir.join(&queue), (form, file_bytes), notes).await?;
             let mut queue = files.find_readable(name, number, trust).await?;
-            queue.gone_to = files.gone_to(&queue.bad_files, trust).await?;
+            queue.expired_to = files.expired_to(&queue.bad_files, trust).await?;
             found.push(queue);
         }
     }
@@ -313,8 +313,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         Ok(Bounds { min: QueueOffset(min.min(max)), max: QueueOffset(max), first, end })
     }
     /// Returns the queue offset up to which the entries in the damaged `bad_files` point to expired records
-    /// ([`QueueFound::gone_to`]). Relies on file names and entry positions even if a file's size is wrong.
-    async fn gone_to(&self, bad_files: &[PathBuf], trust: Trust) -> Result<u64, StoreError> {
+    /// ([`QueueFound::expired_to`]). Relies on file names and entry positions even if a file's size is wrong.
+    async fn expired_to(&self, bad_files: &[PathBuf], trust: Trust) -> Result<u64, StoreError> {
         let mut to = 0;
         for path in bad_files {
             let Some(start) = path.file_name().and_then(|name| file_start(Path::new(name))) else { continue };

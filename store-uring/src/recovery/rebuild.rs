@@ -1,5 +1,5 @@
 //! Puts the records that recovery scans into the consume queues and the key index.
-use super::{LOOK_EVERY_QUEUES, Queue, Recovery};
+use super::{QUEUES_PER_FLUSH, Queue, Recovery};
 use crate::StoreError;
 use crate::derived;
 use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, Form};
@@ -18,7 +18,7 @@ impl<I: Io> Recovery<'_, I> {
     /// Adds one scanned record to the key index and its consume queue. A record at or before the queue's last commit
     /// log offset already has its entry. Otherwise, a queue offset equal to the queue's end is appended, a lower one
     /// suggests that the topic was recreated, and a higher one means that entries are missing.
-    pub(super) async fn take(&mut self, d: Dispatch<'_>) -> Result<(), StoreError> {
+    pub(super) async fn dispatch_record(&mut self, d: Dispatch<'_>) -> Result<(), StoreError> {
         if let Some(index) = &self.index
             && d.phy.0 >= self.index_from
         {
@@ -38,8 +38,8 @@ impl<I: Io> Recovery<'_, I> {
         let entry = d.entry(q.found.form);
         // If the previous record restarted at queue offset 0 and this one follows it, the topic was recreated. Do not
         // append it to the old queue, even if that happens to end at the same offset.
-        let next_life = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
-        if d.queue_offset == q.max && !next_life {
+        let is_recreated = matches!(q.renumbered[..], [(0, first)] if first.count as u64 == d.queue_offset);
+        if d.queue_offset == q.max && !is_recreated {
             self.drop_renumbered(i);
             return self.append(i, d.queue_offset, entry).await;
         }
@@ -84,9 +84,9 @@ impl<I: Io> Recovery<'_, I> {
         let appended = open.append(QueueOffset(at), entry);
         assert_eq!(appended, Appended::Done, "queue {}/{} at {at}", q.found.topic, q.found.queue);
         if !entry.is_hole() {
-            // `gone_to` is the queue offset below which, according to the damaged files, all records have expired. This
-            // record still exists, so a higher value came from a deleted topic of the same name.
-            q.found.gone_to = q.found.gone_to.min(at);
+            // `expired_to` is the queue offset below which, according to the damaged files, all records have expired.
+            // This record still exists, so a higher value came from a deleted topic of the same name.
+            q.found.expired_to = q.found.expired_to.min(at);
         }
         q.max = at + entry.count as u64;
         q.last_phy = Some(entry.phy.0);
@@ -104,7 +104,7 @@ impl<I: Io> Recovery<'_, I> {
         let reach = known_to.unwrap_or(min);
         if reach < self.walk_from {
             q.waiting = true;
-            self.deeper = Some(self.deeper.map_or(reach, |d| d.min(reach)));
+            self.rescan_from = Some(self.rescan_from.map_or(reach, |d| d.min(reach)));
             self.report.note(format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
             return Ok(());
         }
@@ -218,13 +218,13 @@ impl<I: Io> Recovery<'_, I> {
     async fn flush_all(&mut self) -> Result<(), StoreError> {
         let dirty = |q: &Queue<I>| q.open.as_ref().is_some_and(ConsumeQueue::dirty);
         let dirty: Vec<usize> = (0..self.queues.len()).filter(|i| dirty(&self.queues[*i])).collect();
-        for (n, piece) in dirty.chunks(LOOK_EVERY_QUEUES).enumerate() {
+        for (n, piece) in dirty.chunks(QUEUES_PER_FLUSH).enumerate() {
             let open: Vec<_> = piece.iter().filter_map(|i| self.queues[*i].open.as_ref()).collect();
             derived::flush_queues(&open, 1, open.len()).await?;
             open.iter().for_each(|queue| queue.close_idle());
             if self.progress_due().is_some() {
                 tracing::info!(
-                    written = n * LOOK_EVERY_QUEUES + piece.len(),
+                    written = n * QUEUES_PER_FLUSH + piece.len(),
                     of = dirty.len(),
                     "writing rebuilt consume queues"
                 );

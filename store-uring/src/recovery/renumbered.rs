@@ -12,8 +12,8 @@ impl<I: Io> Recovery<'_, I> {
     /// record follows. The new records then replace the old entries.
     pub(super) async fn renumber(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         let q = &mut self.queues[i];
-        let goes_on = q.renumbered.last().is_some_and(|(last, entry)| last + entry.count as u64 == at);
-        if !goes_on {
+        let continues = q.renumbered.last().is_some_and(|(last, entry)| last + entry.count as u64 == at);
+        if !continues {
             self.drop_renumbered(i);
             self.queues[i].renumbered.push((at, entry));
             return Ok(());

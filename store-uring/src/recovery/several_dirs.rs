@@ -61,7 +61,7 @@ async fn check_gaps<I: Io>(
         let end = start + config.segment_bytes;
         if has_records && *next > end {
             let what = format!("segments from {end} to {next} are missing{}", unused_dirs(config, files));
-            verified.lacks(&config.root, &names(config), what)?;
+            verified.report_missing(&config.root, &names(config), what)?;
         }
     }
     Ok(())
@@ -76,7 +76,7 @@ pub(super) async fn check_end<I: Io>(
 ) -> Result<(), StoreError> {
     let Some(last) = segments.starts().last() else { return Ok(()) };
     let (limit, synced) = (segments.limit(), checkpoint::read_or_nothing(io, &config.root).await?.logics_phy.0);
-    let sign = if synced >= limit {
+    let evidence = if synced >= limit {
         format!("the checkpoint names a record at {synced}")
     } else if !verified.recorded && is_closed(io, segments, *last).await? {
         // A full last segment suggests that the next one is missing, but a crash during a roll looks the same. So rely
@@ -86,8 +86,8 @@ pub(super) async fn check_end<I: Io>(
         return Ok(());
     };
     let files = segment_files(io, &config.log_dirs(), &mut Vec::new()).await?;
-    let what = format!("{sign}, but the segments from {limit} on are missing{}", unused_dirs(config, &files));
-    verified.lacks(&config.root, &names(config), what)
+    let what = format!("{evidence}, but the segments from {limit} on are missing{}", unused_dirs(config, &files));
+    verified.report_missing(&config.root, &names(config), what)
 }
 
 async fn is_closed<I: Io>(io: &I, segments: &Segments, start: u64) -> Result<bool, StoreError> {

@@ -179,7 +179,7 @@ mod tests {
     };
 
     #[test]
-    fn the_bytes_are_those_of_apache() {
+    fn the_bytes_match_apaches_format() {
         let io = disk(1, Faults::none());
         block_on(write(&io, Path::new(ROOT), &SOME)).unwrap();
         let bytes = io.contents(Path::new("/s/checkpoint")).unwrap();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_nothing_for_recovery_alone() {
+    fn only_recovery_treats_an_unreadable_checkpoint_as_empty() {
         let io = disk(1, Faults::none());
         block_on(write(&io, Path::new(ROOT), &SOME)).unwrap();
         assert!(io.make_unreadable(Path::new("/s/checkpoint"), 0, 512));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_recovery_lowered_is_known_until_the_queues_are_synced_again() {
+    fn lowered_from_is_kept_until_the_queues_are_synced_again() {
         let io = disk(1, Faults::none());
         let lowered = Checkpoint { logics_ms: 0, lowered_from: PhyOffset(0x1234), ..SOME };
         block_on(write(&io, Path::new(ROOT), &lowered)).unwrap();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_running_mark_is_durable_when_made_and_when_removed() {
+    fn the_abort_file_is_created_and_removed_durably() {
         for seed in 0..20 {
             let io = disk(seed, Faults::none());
             let root = Path::new(ROOT);

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_fits_its_table_and_a_backup_but_no_later_table() {
+    fn a_journal_applies_to_its_table_or_a_backup_but_not_to_a_newer_table() {
         for (mut table, fits) in [(after(2), true), (after(1), true), (Topics::default(), true), (after(9), false)] {
             let expected = if fits {
                 (Replayed::Applied { changes: 4, damaged: 0 }, after(6))

@@ -50,8 +50,8 @@ pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreEr
     let tmp = beside(path, ".tmp");
     let modified_ms = write_synced(io, &tmp, text, !bug(Bug::TableRenamedBeforeSync)).await?;
     let before = keep_previous(io, path).await?;
-    let mark = TableChecksums { now: Content::of(text, modified_ms), before };
-    mark.write(io, path).await?;
+    let sums = TableChecksums { now: Content::of(text, modified_ms), before };
+    sums.write(io, path).await?;
     put(io, &tmp, path).await
 }
 
@@ -80,11 +80,12 @@ async fn put<I: Io>(io: &I, tmp: &Path, path: &Path) -> Result<(), StoreError> {
 /// instead. Returns the fingerprint to record for the backup.
 async fn keep_previous<I: Io>(io: &I, path: &Path) -> Result<Content, StoreError> {
     let backup = beside(path, ".bak");
-    let mark = TableChecksums::read(io, path).await?;
-    let decayed = |text: &[u8], meta: &Metadata| mark.is_some_and(|mark| mark.judge(text, meta) == Verdict::Decayed);
+    let sums = TableChecksums::read(io, path).await?;
+    let is_corrupt =
+        |text: &[u8], meta: &Metadata| sums.is_some_and(|sums| sums.compare(text, meta) == Verdict::Corrupt);
     if let Some(Ok(previous)) = read_or_fault(io, path).await? {
         let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
-        if !decayed(&previous, &meta) {
+        if !is_corrupt(&previous, &meta) {
             let backup_tmp = beside(path, ".bak.tmp");
             write_synced(io, &backup_tmp, &previous, true).await?;
             io.rename(&backup_tmp, &backup).await.map_err(|e| failed("rename", &backup_tmp, e))?;
@@ -92,9 +93,9 @@ async fn keep_previous<I: Io>(io: &I, path: &Path) -> Result<Content, StoreError
         }
     }
     let Some(Ok(kept)) = read_or_fault(io, &backup).await? else { return Ok(Content::default()) };
-    Ok(match mark {
+    Ok(match sums {
         // The backup is corrupt too. Keep its original checksum, so that a later load still detects that.
-        Some(mark) if !mark.knows(&kept) => mark.before,
+        Some(sums) if !sums.knows(&kept) => sums.before,
         _ => Content::of(&kept, 0),
     })
 }
@@ -125,7 +126,7 @@ struct Fault<T> {
     parsed: Option<T>,
     /// Whether the file's size and modification time match its `.sum` file, so UringMQ wrote it. Otherwise another
     /// program may have replaced the backup too, so the backup's checksum is not verified.
-    ours: bool,
+    is_own: bool,
 }
 
 /// Calls [`load_or`] with `Broken::Refuse`, so it fails if neither the table nor its backup is usable.
@@ -145,15 +146,15 @@ pub async fn load_or<I: Io, T>(
     broken: Broken,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, StoreError> {
-    let mark = TableChecksums::read(io, path).await?;
-    let main = main_file(io, path, mark, &parse).await?;
+    let sums = TableChecksums::read(io, path).await?;
+    let main = main_file(io, path, sums, &parse).await?;
     let fault = match main {
         Some(Ok(table)) => return Ok(Some(table)),
         Some(Err(fault)) => Some(fault),
         None => None,
     };
-    let mark = mark.filter(|_| fault.as_ref().is_some_and(|fault| fault.ours));
-    let backup = backup_file(io, path, mark, &parse).await?;
+    let sums = sums.filter(|_| fault.as_ref().is_some_and(|fault| fault.is_own));
+    let backup = backup_file(io, path, sums, &parse).await?;
     match (backup, fault) {
         (Some(Ok(table)), None) => {
             tracing::warn!(path = %path.display(), "table is missing, its backup is used");
@@ -172,44 +173,44 @@ pub async fn load_or<I: Io, T>(
 async fn main_file<I: Io, T>(
     io: &I,
     path: &Path,
-    mark: Option<TableChecksums>,
+    sums: Option<TableChecksums>,
     parse: &impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, path).await? else { return Ok(None) };
     let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
-    let ours = mark.is_some_and(|mark| mark.is_of(&meta));
+    let is_own = sums.is_some_and(|sums| sums.is_of(&meta));
     let parsed = text.and_then(|text| parse(&text).map(|table| (table, text)));
     let (table, text) = match parsed {
-        Err(what) => return Ok(Some(Err(Fault { what, parsed: None, ours }))),
+        Err(what) => return Ok(Some(Err(Fault { what, parsed: None, is_own }))),
         Ok(parsed) => parsed,
     };
-    Ok(Some(match mark.map_or(Verdict::Fine, |mark| mark.judge(&text, &meta)) {
+    Ok(Some(match sums.map_or(Verdict::Fine, |sums| sums.compare(&text, &meta)) {
         Verdict::Fine => Ok(table),
         Verdict::Foreign => {
             tracing::warn!(path = %path.display(), "table was written by another program since the last save; using it as is");
             Ok(table)
         }
-        Verdict::Decayed => {
+        Verdict::Corrupt => {
             let what = "checksum mismatch, although the file was not modified since it was saved".to_owned();
-            Err(Fault { what, parsed: Some(table), ours })
+            Err(Fault { what, parsed: Some(table), is_own })
         }
     }))
 }
 
-/// Loads the table's `.bak` file. If `mark` is given, the contents must match one of its checksums.
+/// Loads the table's `.bak` file. If `sums` is given, the contents must match one of its checksums.
 async fn backup_file<I: Io, T>(
     io: &I,
     path: &Path,
-    mark: Option<TableChecksums>,
+    sums: Option<TableChecksums>,
     parse: &impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Found<T>, StoreError> {
     let Some(text) = read_or_fault(io, &beside(path, ".bak")).await? else { return Ok(None) };
     let parsed = text.and_then(|text| parse(&text).map(|table| (table, text)));
     let unknown = "checksum does not match the saved one";
     Ok(Some(match parsed {
-        Err(what) => Err(Fault { what, parsed: None, ours: false }),
-        Ok((table, text)) if mark.is_none_or(|mark| mark.knows(&text)) => Ok(table),
-        Ok((table, _)) => Err(Fault { what: unknown.to_owned(), parsed: Some(table), ours: false }),
+        Err(what) => Err(Fault { what, parsed: None, is_own: false }),
+        Ok((table, text)) if sums.is_none_or(|sums| sums.knows(&text)) => Ok(table),
+        Ok((table, _)) => Err(Fault { what: unknown.to_owned(), parsed: Some(table), is_own: false }),
     }))
 }
 
@@ -246,9 +247,9 @@ async fn move_away<I: Io>(io: &I, path: &Path) -> Result<PathBuf, StoreError> {
 }
 
 fn refused(path: &Path, what: String) -> StoreError {
-    let cure = "restore one of the two files (to use a hand-edited one, remove its .sum file), or set startWithoutBrokenTables=true \
-                for one start";
-    StoreError::Refused { path: path.to_owned(), what: format!("{what}; {cure}") }
+    let remedy = "restore one of the two files (to use a hand-edited one, remove its .sum file), or set \
+                startWithoutBrokenTables=true for one start";
+    StoreError::Refused { path: path.to_owned(), what: format!("{what}; {remedy}") }
 }
 
 /// Like `read`, but returns a media error as the inner error, so that it is handled like corrupt contents.
@@ -318,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_main_file_gives_way_to_its_backup() {
+    fn the_backup_is_used_if_the_main_file_is_broken() {
         let broken: [&[u8]; 5] = [b"", &[0; 600], b"{\"a\":", b"[1] rubbish", b"\xFF\xFE"];
         for text in broken {
             let io = disk(1);
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_decayed_is_not_blessed_by_a_save_that_must_keep_it() {
+    fn a_corrupt_backup_is_still_detected_after_a_save_that_keeps_it() {
         let io = disk(1);
         for text in ["[1]", "[2]", "[3]"] {
             put(&io, text).unwrap();
@@ -373,12 +374,12 @@ mod tests {
     #[test]
     fn a_crash_anywhere_leaves_the_last_table_or_the_one_before() {
         for seed in 0..10 {
-            let calm = disk(seed);
-            put(&calm, "[1]").unwrap();
-            put(&calm, "[2]").unwrap();
-            let before = calm.operations();
-            put(&calm, "[3]").unwrap();
-            for crash_at in before..calm.operations() {
+            let fault_free = disk(seed);
+            put(&fault_free, "[1]").unwrap();
+            put(&fault_free, "[2]").unwrap();
+            let before = fault_free.operations();
+            put(&fault_free, "[3]").unwrap();
+            for crash_at in before..fault_free.operations() {
                 let io = disk(seed);
                 io.set_faults(Faults::crash_at(crash_at));
                 put(&io, "[1]").unwrap();
@@ -395,7 +396,7 @@ mod tests {
         }
     }
 
-    const MARK: &str = "/s/config/topics.json.sum";
+    const SUM_FILE: &str = "/s/config/topics.json.sum";
 
     /// Returns a disk on which the table was saved twice, one second apart.
     fn saved_twice() -> SimIo {
@@ -411,13 +412,13 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_never_makes_another_table() {
+    fn a_table_with_a_flipped_bit_is_never_loaded() {
         for bit in 0..6 * 8 {
             let io = saved_twice();
             flip(&io, PATH, bit);
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([17]), "bit {bit} of the table");
             put(&io, "[99]").unwrap();
-            assert_eq!(io.contents(Path::new(BACKUP)).unwrap(), b"[17]", "what decayed is not kept as the backup");
+            assert_eq!(io.contents(Path::new(BACKUP)).unwrap(), b"[17]", "a corrupt file is not kept as the backup");
             flip(&io, PATH, bit % 32);
             assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([17]), "and again");
 
@@ -430,8 +431,8 @@ mod tests {
         }
         for bit in 0..111 * 8 {
             let io = saved_twice();
-            flip(&io, MARK, bit);
-            assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([2345]), "bit {bit} of the mark");
+            flip(&io, SUM_FILE, bit);
+            assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([2345]), "bit {bit} of the .sum file");
         }
         for bit in 0..4 * 8 {
             let io = saved_twice();
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_wrote_is_used() {
+    fn a_table_written_by_another_program_is_used() {
         for text in ["[2344]", "[1, 2, 3]"] {
             let io = saved_twice();
             // Simulate an edit by another program, which changes the modification time but not always the size.
@@ -459,14 +460,14 @@ mod tests {
             assert_eq!(get(&io).unwrap().unwrap(), found, "a backup that another made");
         }
         let io = saved_twice();
-        assert!(io.make_unreadable(Path::new(MARK), 0, 512));
+        assert!(io.make_unreadable(Path::new(SUM_FILE), 0, 512));
         assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([2345]));
-        block_on(io.remove(Path::new(MARK))).unwrap();
+        block_on(io.remove(Path::new(SUM_FILE))).unwrap();
         assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([2345]));
     }
 
     #[test]
-    fn with_both_bad_only_the_operators_word_lets_it_start() {
+    fn a_broken_table_and_backup_fail_the_load_unless_the_operator_allows_it() {
         let parse = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).map_err(|e| e.to_string());
         let without = |io: &SimIo| block_on(load_or(io, Path::new(PATH), Broken::StartWithout, parse)).unwrap();
         let io = saved_twice();
@@ -478,7 +479,7 @@ mod tests {
         assert_eq!(without(&io), None);
         for path in [PATH, BACKUP] {
             assert_eq!(io.contents(Path::new(path)), None);
-            assert_eq!(io.contents(&beside(Path::new(path), ".broken")).unwrap(), b"{", "kept for who can mend it");
+            assert_eq!(io.contents(&beside(Path::new(path), ".broken")).unwrap(), b"{", "kept for manual repair");
         }
         put(&io, "[3]").unwrap();
         assert_eq!(get(&io).unwrap().unwrap(), serde_json::json!([3]));
@@ -491,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_costs_nothing_that_was_saved() {
+    fn a_save_on_a_full_disk_keeps_the_previous_table() {
         let io = disk(1);
         put(&io, "[1]").unwrap();
         io.set_faults(Faults { capacity_bytes: Some(512), ..Faults::none() });

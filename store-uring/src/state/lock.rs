@@ -154,7 +154,7 @@ fn set_lock(file: &File, kind: libc::c_int) -> io::Result<()> {
 
 /// Builds the error for a store that is already locked. The holder's pid is available for Apache's POSIX record lock,
 /// but not for UringMQ's open-file-description lock.
-fn refused(path: &Path, file: &File, cure: &str) -> StoreError {
+fn refused(path: &Path, file: &File, remedy: &str) -> StoreError {
     let mut lock = first_byte(libc::F_WRLCK);
     // SAFETY: the descriptor is open while `file` lives, and the call writes only to `lock`.
     let asked = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_GETLK, &mut lock) };
@@ -163,7 +163,7 @@ fn refused(path: &Path, file: &File, cure: &str) -> StoreError {
     } else {
         "another process".to_owned()
     };
-    let what = format!("{holder} has this store open; {cure}");
+    let what = format!("{holder} has this store open; {remedy}");
     StoreError::Refused { path: path.to_owned(), what }
 }
 
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_share_it_and_write_nothing() {
+    fn readers_share_the_lock_and_write_nothing() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("store");
         std::fs::create_dir_all(&dir).unwrap();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_lock_as_javas_is_seen_and_named() {
+    fn a_posix_record_lock_is_detected_and_its_holder_named() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("store");
         std::fs::create_dir_all(&dir).unwrap();

@@ -42,29 +42,29 @@ pub async fn write<'a, I: Io>(
     for (topic, queue, max) in queues.into_iter().filter(|(_, _, max)| max.0 > 0) {
         ends.entry(topic.to_owned()).or_default().insert(queue, max.0);
     }
-    let marks = SavedQueueEnds {
+    let saved = SavedQueueEnds {
         physic_ms: checkpoint.physic_ms,
         logics_ms: checkpoint.logics_ms,
         index_ms: checkpoint.index_ms,
         logics_phy: checkpoint.logics_phy.0,
         queues: ends,
     };
-    let text = serde_json::to_vec(&marks).expect("strings and numbers");
+    let text = serde_json::to_vec(&saved).expect("strings and numbers");
     json_table::save(io, &path(root), &text).await
 }
 
 /// Loads the saved queue ends. Returns `None` if they are missing, corrupt, or belong to a different checkpoint.
 pub(crate) async fn read<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<Option<Ends>, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<SavedQueueEnds>(text).map_err(|e| e.to_string());
-    let marks = match json_table::load(io, &path(root), parse).await {
-        Ok(marks) => marks,
+    let saved = match json_table::load(io, &path(root), parse).await {
+        Ok(saved) => saved,
         Err(StoreError::Refused { path, what }) => {
             tracing::warn!(path = %path.display(), what, "failed to load the saved consume queue ends; ignoring them");
             None
         }
         Err(e) => return Err(e),
     };
-    Ok(marks
+    Ok(saved
         .filter(|m| {
             (m.physic_ms, m.logics_ms, m.index_ms, m.logics_phy)
                 == (checkpoint.physic_ms, checkpoint.logics_ms, checkpoint.index_ms, checkpoint.logics_phy.0)

@@ -71,7 +71,7 @@ pub(crate) enum Verdict {
     /// The contents differ because another program rewrote the file.
     Foreign,
     /// The contents differ although size and modification time are unchanged, which indicates corruption.
-    Decayed,
+    Corrupt,
 }
 
 fn path_of(table: &Path) -> PathBuf {
@@ -104,15 +104,15 @@ impl TableChecksums {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(file_failed("open", &path, e)),
         };
-        let mark = match file.read_at(0, LINE_BYTES).await {
+        let sums = match file.read_at(0, LINE_BYTES).await {
             Ok(line) => TableChecksums::decode(line.as_ref()),
             Err(e) if is_unreadable(&e) => None,
             Err(e) => return Err(file_failed("read", &path, e)),
         };
-        if mark.is_none() {
+        if sums.is_none() {
             tracing::warn!(path = %path.display(), "table checksum file is unreadable; ignoring it");
         }
-        Ok(mark)
+        Ok(sums)
     }
 
     /// Writes and syncs the checksum file of `table`.
@@ -122,10 +122,10 @@ impl TableChecksums {
     }
 
     /// Checks the contents and metadata of the main table file against the saved versions.
-    pub fn judge(&self, text: &[u8], meta: &Metadata) -> Verdict {
+    pub fn compare(&self, text: &[u8], meta: &Metadata) -> Verdict {
         match self.knows(text) {
             true => Verdict::Fine,
-            false if self.is_of(meta) => Verdict::Decayed,
+            false if self.is_of(meta) => Verdict::Corrupt,
             false => Verdict::Foreign,
         }
     }
@@ -147,37 +147,37 @@ mod tests {
 
     const META: Metadata = Metadata { bytes: 3, modified_ms: 1_700_000_000_123, is_dir: false };
 
-    fn mark() -> TableChecksums {
+    fn sums() -> TableChecksums {
         TableChecksums { now: Content::of(b"[2]", META.modified_ms), before: Content::of(b"[10]", 5) }
     }
 
     #[test]
-    fn the_line_comes_back_and_a_flipped_bit_voids_it() {
-        let line = mark().encode();
+    fn the_checksum_line_round_trips_and_a_flipped_bit_invalidates_it() {
+        let line = sums().encode();
         assert_eq!(line.len(), LINE_BYTES);
-        assert_eq!(TableChecksums::decode(line.as_bytes()), Some(mark()));
-        let empty = TableChecksums { now: mark().now, before: Content::default() };
+        assert_eq!(TableChecksums::decode(line.as_bytes()), Some(sums()));
+        let empty = TableChecksums { now: sums().now, before: Content::default() };
         assert_eq!(TableChecksums::decode(empty.encode().as_bytes()), Some(empty));
         for bit in 0..(LINE_BYTES - 1) * 8 {
             let mut flipped = line.clone().into_bytes();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let read = TableChecksums::decode(&flipped);
             // Flipping the case of a hex digit does not change its value.
-            assert!(read.is_none() || read == Some(mark()), "bit {bit}");
+            assert!(read.is_none() || read == Some(sums()), "bit {bit}");
         }
         assert_eq!(TableChecksums::decode(&line.as_bytes()[..LINE_BYTES - 1]), None);
         assert_eq!(TableChecksums::decode(&[0; 4096]), None);
     }
 
     #[test]
-    fn decay_is_another_content_in_the_file_that_was_saved() {
-        assert_eq!(mark().judge(b"[2]", &META), Verdict::Fine);
-        assert_eq!(mark().judge(b"[2]", &Metadata { modified_ms: 9, ..META }), Verdict::Fine, "copied");
-        assert_eq!(mark().judge(b"[10]", &Metadata { bytes: 4, ..META }), Verdict::Fine, "the one before");
-        assert_eq!(mark().judge(b"[3]", &META), Verdict::Decayed);
-        assert_eq!(mark().judge(b"[3]", &Metadata { modified_ms: 9, ..META }), Verdict::Foreign);
-        assert_eq!(mark().judge(b"[20]", &Metadata { bytes: 4, ..META }), Verdict::Foreign);
-        let none = TableChecksums { now: mark().now, before: Content::default() };
-        assert_eq!(none.judge(b"", &Metadata { bytes: 0, modified_ms: 0, is_dir: false }), Verdict::Foreign);
+    fn changed_contents_with_unchanged_metadata_count_as_corrupt() {
+        assert_eq!(sums().compare(b"[2]", &META), Verdict::Fine);
+        assert_eq!(sums().compare(b"[2]", &Metadata { modified_ms: 9, ..META }), Verdict::Fine, "copied");
+        assert_eq!(sums().compare(b"[10]", &Metadata { bytes: 4, ..META }), Verdict::Fine, "the one before");
+        assert_eq!(sums().compare(b"[3]", &META), Verdict::Corrupt);
+        assert_eq!(sums().compare(b"[3]", &Metadata { modified_ms: 9, ..META }), Verdict::Foreign);
+        assert_eq!(sums().compare(b"[20]", &Metadata { bytes: 4, ..META }), Verdict::Foreign);
+        let none = TableChecksums { now: sums().now, before: Content::default() };
+        assert_eq!(none.compare(b"", &Metadata { bytes: 0, modified_ms: 0, is_dir: false }), Verdict::Foreign);
     }
 }

@@ -127,7 +127,7 @@ pub struct TimerLog<I: Io> {
     unwritten: RefCell<Vec<(u64, Vec<u8>)>>,
     /// Start positions of the files written since their last sync.
     unsynced: RefCell<Vec<u64>>,
-    turn: Turn,
+    lock: Turn,
 }
 
 fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
@@ -162,7 +162,7 @@ impl<I: Io> TimerLog<I> {
             end: Cell::new(first),
             unwritten: RefCell::default(),
             unsynced: RefCell::default(),
-            turn: Turn::default(),
+            lock: Turn::default(),
         })
     }
 
@@ -208,7 +208,7 @@ impl<I: Io> TimerLog<I> {
 
     /// Writes the buffered units, without syncing. After a failure, the next call retries them.
     pub async fn write(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         loop {
             let next = {
                 let mut unwritten = self.unwritten.borrow_mut();
@@ -238,11 +238,11 @@ impl<I: Io> TimerLog<I> {
             let to = at - start + (i * PIECE_BYTES) as u64;
             write_all(&file, to, buf).await.0.map_err(|e| failed("write", &path, e))?;
         }
-        self.note_unsynced(start);
+        self.mark_unsynced(start);
         Ok(())
     }
 
-    fn note_unsynced(&self, start: u64) {
+    fn mark_unsynced(&self, start: u64) {
         let mut unsynced = self.unsynced.borrow_mut();
         if !unsynced.contains(&start) {
             unsynced.push(start);
@@ -258,7 +258,7 @@ impl<I: Io> TimerLog<I> {
 
     /// Syncs all units written before the call.
     pub async fn sync(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         loop {
             let Some(start) = self.unsynced.borrow().first().copied() else { return Ok(()) };
             let path = self.path(start);
@@ -338,7 +338,7 @@ impl<I: Io> TimerLog<I> {
                     }
                     end = at;
                     // A killed process may have left this file unsynced, so include it in the next sync.
-                    self.note_unsynced(start);
+                    self.mark_unsynced(start);
                 }
             }
             start += self.file_bytes;
@@ -401,7 +401,7 @@ impl<I: Io> TimerLog<I> {
 
     /// Deletes the oldest files whose units all point below commit log offset `min`. The newest file is always kept.
     pub async fn retire(&self, min: PhyOffset) -> Result<(), StoreError> {
-        let _turn = self.turn.take().await;
+        let _guard = self.lock.take().await;
         loop {
             let first = self.first.get();
             if first + self.file_bytes > self.start(self.end.get()) {
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_synced_has_its_name_also_after_a_kill_in_the_middle() {
+    fn a_synced_file_survives_a_power_failure_even_after_an_earlier_kill() {
         let io = disk(1);
         let made = log(&io, 520);
         made.append(&unit(1, None));
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_ends_where_it_is_told_and_clears_what_is_behind() {
+    fn recovery_ends_at_the_first_rejected_unit_and_clears_the_rest() {
         let io = disk(2);
         let small = log(&io, 179);
         for n in 0..5 {
@@ -568,12 +568,12 @@ mod tests {
         assert_eq!(cut.end(), 104);
         assert!(io.contents(Path::new("/s/timerlog/00000000000000000179")).is_none());
         let first = io.contents(Path::new("/s/timerlog/00000000000000000000")).unwrap();
-        assert!(first[104..].iter().all(|b| *b == 0), "an old unit behind a new one would be taken for a newer");
+        assert!(first[104..].iter().all(|b| *b == 0), "a stale unit after the end would be read as a new one");
         assert_eq!(cut.append(&unit(7, None)), 104);
         block_on(cut.write()).unwrap();
         let last = log(&io, 179);
         block_on(last.recover(500, |_, _| true)).unwrap();
-        assert_eq!(last.end(), 500 - 500 % 179, "a walk from behind the end finds none, and cuts there");
+        assert_eq!(last.end(), 500 - 500 % 179, "a scan from past the end finds no unit, and truncates there");
     }
 
     #[test]
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn files_below_the_log_go_and_the_newest_stays() {
+    fn expired_files_are_deleted_except_the_newest() {
         let io = disk(3);
         let small = log(&io, 179);
         for n in 0..9 {

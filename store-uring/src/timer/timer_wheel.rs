@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn flushes_keep_what_lies_between() {
+    fn a_flush_preserves_the_slots_between_the_changed_ones() {
         let io = disk();
         let wheel = open(&io, 0);
         let times = [5_000, 6_000, 9_000, 200_000, 1_209_599_000, 1_209_600_000, 1_209_603_000];
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_behind_the_log_is_dropped() {
+    fn a_slot_that_points_past_the_timer_log_is_dropped() {
         let wheel = open(&disk(), 0);
         wheel.add(1000, 52, 1);
         wheel.add(2000, 104, 1);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_flush_is_made_up_for() {
+    fn a_failed_flush_is_retried() {
         let io = disk();
         let wheel = open(&io, 0);
         wheel.add(1000, 7, 1);

@@ -65,7 +65,7 @@ fn check(io: &SimIo, model: &Model, what: &str) -> Vec<String> {
 }
 
 #[test]
-fn queue_files_of_every_wrong_kind_are_built_again() {
+fn queue_files_are_rebuilt_after_any_kind_of_damage() {
     type Damage = fn(&SimIo);
     let damages: [(&str, Damage); 14] = [
         ("a zero-filled next file", |io| io.plant(&queue_file(4), &[0; FILE_BYTES])),
@@ -110,7 +110,7 @@ fn queue_files_of_every_wrong_kind_are_built_again() {
 /// Queue B/1 has no records near the log's end, so only `queueEnds.json`, saved at the clean shutdown, reveals that it
 /// lost entries.
 #[test]
-fn an_idle_queue_that_lost_entries_is_built_again_after_a_clean_stop() {
+fn an_idle_queue_that_lost_entries_is_rebuilt_after_a_clean_stop() {
     type Damage = fn(&SimIo);
     let damages: [(&str, Damage); 5] = [
         ("its last file missing", |io| block_on(io.remove(&idle_file(1))).unwrap()),
@@ -134,11 +134,11 @@ fn an_idle_queue_that_lost_entries_is_built_again_after_a_clean_stop() {
     }
     let (io, model) = prepared(true);
     io.plant(&PathBuf::from("/s/config/queueEnds.json"), b"{");
-    check(&io, &model, "unreadable marks");
+    check(&io, &model, "unreadable queueEnds.json");
 }
 
 #[test]
-fn queues_of_another_file_size_are_built_again() {
+fn queues_of_another_file_size_are_rebuilt() {
     for clean in [true, false] {
         for merged in [2, 4] {
             let (io, model) = prepared(clean);
@@ -154,7 +154,7 @@ fn queues_of_another_file_size_are_built_again() {
 }
 
 #[test]
-fn missing_derived_directories_and_checkpoints_are_no_matter() {
+fn missing_queues_index_and_checkpoint_are_rebuilt() {
     let removals: [&[&str]; 6] = [
         &["/s/consumequeue"],
         &["/s/index"],
@@ -185,22 +185,23 @@ fn missing_derived_directories_and_checkpoints_are_no_matter() {
 /// The checkpoint covers the whole log, so recovery has to notice the missing queues without scanning their older
 /// records.
 #[test]
-fn queues_that_are_gone_as_a_whole_are_built_again_after_a_kill() {
-    for (lost, told) in [("consumequeue", "no queue is left"), ("consumequeue/A", "A/0: missing, though it was synced")]
+fn missing_queue_directories_are_rebuilt_after_a_kill() {
+    for (lost, expected_note) in
+        [("consumequeue", "no queue is left"), ("consumequeue/A", "A/0: missing, though it was synced")]
     {
         let (io, model) = prepared(true);
         block_on(checkpoint::mark_running(&io, Path::new("/s"))).unwrap();
         let lost = Path::new("/s").join(lost);
         io.paths().iter().filter(|path| path.starts_with(&lost)).for_each(|path| io.lose(path));
-        let notes = check(&io, &model, told);
-        assert!(notes.iter().any(|note| note.contains(told)), "{notes:?}");
+        let notes = check(&io, &model, expected_note);
+        assert!(notes.iter().any(|note| note.contains(expected_note)), "{notes:?}");
     }
 }
 
 /// Simulates a power failure that leaves a queue's first file empty and its second full of entries for records that
 /// never reached the disk.
 #[test]
-fn a_queue_of_which_nothing_got_to_the_disk_begins_at_0() {
+fn a_queue_whose_records_never_reached_the_disk_begins_at_0() {
     let (io, mut model) = prepared(false);
     let new = Path::new("/s/consumequeue/New/0");
     io.plant(&new.join(format!("{:020}", 0)), &[]);
@@ -215,7 +216,7 @@ fn a_queue_of_which_nothing_got_to_the_disk_begins_at_0() {
 }
 
 #[test]
-fn strangers_among_the_files_are_ignored_and_named() {
+fn unknown_files_are_ignored_and_reported() {
     let (io, model) = prepared(true);
     for path in ["commitlog/abc", "consumequeue/A/0/.DS_Store", "consumequeue/A/x/y", "consumequeue/z", "index/q"] {
         io.plant(&PathBuf::from("/s").join(path), b"?");
@@ -227,7 +228,7 @@ fn strangers_among_the_files_are_ignored_and_named() {
 }
 
 #[test]
-fn damage_below_the_mark_is_stepped_over_and_told() {
+fn damage_below_the_checkpoint_is_skipped_and_reported() {
     for clean in [true, false] {
         let (io, model) = prepared(clean);
         // Losing the first queue file forces a scan of the whole log. The checkpoint still shows how far the log was
@@ -257,7 +258,7 @@ fn damage_below_the_mark_is_stepped_over_and_told() {
 /// Recovery lowers the checkpoint before it scans past the damage. If it then crashes at any operation, the next
 /// recovery must still not mistake the damage for the log's end.
 #[test]
-fn damage_is_still_stepped_over_when_the_recovery_was_crashed() {
+fn damage_is_still_skipped_after_a_crash_during_recovery() {
     for clean in [true, false] {
         let (io, model) = prepared(clean);
         block_on(io.remove(&queue_file(0))).unwrap();
@@ -290,7 +291,7 @@ fn damage_is_still_stepped_over_when_the_recovery_was_crashed() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_appends_go_on() {
+fn a_torn_tail_is_truncated_and_appends_continue() {
     for garbage in 0..4 {
         let (io, model) = prepared(false);
         let log = PathBuf::from("/s/commitlog/00000000000000008192");
@@ -361,7 +362,7 @@ fn a_missing_middle_segment_is_reported_and_both_sides_are_served() {
 }
 
 #[test]
-fn what_left_with_old_segments_is_neither_missed_nor_served() {
+fn expired_messages_are_neither_reported_as_lost_nor_served() {
     for clean in [true, false] {
         for trimmed in [true, false] {
             let (io, model) = prepared(false);
@@ -410,7 +411,7 @@ fn queues_without_a_log_are_refused() {
 }
 
 #[test]
-fn a_topic_made_again_is_numbered_from_its_second_life() {
+fn a_recreated_topic_keeps_its_new_queue_offsets() {
     let (io, _) = prepared(true);
     block_on(async {
         let mut store = Store::open(io.clone(), config()).await.unwrap();
@@ -438,7 +439,7 @@ fn record_in(io: &SimIo, log: &Path, n: usize) -> u64 {
 }
 
 #[test]
-fn a_block_of_the_log_that_cannot_be_read_costs_the_records_in_it_below_the_mark() {
+fn an_unreadable_block_below_the_checkpoint_loses_only_its_records() {
     for clean in [true, false] {
         let (io, model) = prepared(clean);
         block_on(io.remove(&queue_file(0))).unwrap(); // Forces a scan of the whole log.
@@ -462,7 +463,7 @@ fn a_block_of_the_log_that_cannot_be_read_costs_the_records_in_it_below_the_mark
 }
 
 #[test]
-fn a_block_of_the_log_that_cannot_be_read_cuts_it_above_the_mark() {
+fn an_unreadable_block_above_the_checkpoint_truncates_the_log() {
     let (io, model) = prepared(false);
     // Append records that the checkpoint does not cover.
     block_on(async {
@@ -490,14 +491,14 @@ fn a_block_of_the_log_that_cannot_be_read_cuts_it_above_the_mark() {
 }
 
 #[test]
-fn derived_files_that_cannot_be_read_are_built_again() {
+fn unreadable_derived_files_are_rebuilt() {
     type Damage = fn(&SimIo);
     let damages: [(&str, Damage); 6] = [
         ("the last queue file", |io| assert!(io.make_unreadable(&queue_file(3), 0, 1))),
         ("the first queue file", |io| assert!(io.make_unreadable(&queue_file(0), 0, 1))),
         ("an idle queue's file", |io| assert!(io.make_unreadable(&idle_file(1), 0, 1))),
         ("the checkpoint", |io| assert!(io.make_unreadable(Path::new("/s/checkpoint"), 0, 1))),
-        ("the marks of the queues' ends", |io| {
+        ("queueEnds.json", |io| {
             io.make_unreadable(Path::new("/s/config/queueEnds.json"), 0, 1);
         }),
         ("the index", |io| {
@@ -517,7 +518,7 @@ fn derived_files_that_cannot_be_read_are_built_again() {
 
 /// An idle queue whose records have all expired must keep its next offset, which only its damaged files still record.
 #[test]
-fn a_damaged_queue_without_records_keeps_its_number() {
+fn a_damaged_queue_without_records_keeps_its_next_offset() {
     type Damage = fn(&SimIo);
     let damages: [(&str, Damage); 3] = [
         ("short", |io| io.plant(&idle_file(1), &io.contents(&idle_file(1)).unwrap()[..60])),
@@ -558,7 +559,7 @@ fn a_damaged_queue_without_records_keeps_its_number() {
 /// A deleted topic's queue must not be rebuilt, although its records are still in the log and the checkpoint may point
 /// to one. A queue that is missing without a recorded deletion was lost, and must be rebuilt.
 #[test]
-fn a_deleted_queue_stays_away_and_its_next_life_begins_at_0() {
+fn a_deleted_queue_is_not_rebuilt_and_a_recreated_one_begins_at_0() {
     for (clean, deleted) in [(true, true), (false, true), (true, false), (false, false)] {
         for remade in [0, 1, 5] {
             let io = SimIo::new(1, Faults::none());
@@ -603,7 +604,7 @@ fn a_deleted_queue_stays_away_and_its_next_life_begins_at_0() {
 
 /// A deletion offset past the log's end would make recovery attribute a recreated topic's records to the deleted topic.
 #[test]
-fn positions_of_deleted_topics_never_lie_behind_the_end() {
+fn deletion_offsets_are_clamped_to_the_end_of_the_log() {
     let io = SimIo::new(1, Faults::none());
     block_on(async {
         let mut store = Store::open(io.clone(), config()).await.unwrap();

@@ -33,22 +33,22 @@ async fn prepared(clean: bool) -> (SimIo, Model) {
     (io.after_kill(), model)
 }
 
-async fn leave_room(io: &SimIo, bytes: u64) {
+async fn leave_free(io: &SimIo, bytes: u64) {
     let space = io.space(Path::new("/")).await.unwrap();
     let used = space.total_bytes - space.free_bytes;
     io.set_faults(Faults { capacity_bytes: Some(used + bytes), ..Faults::none() });
 }
 
 #[test]
-fn it_serves_all_and_heals() {
+fn a_store_opened_on_a_full_disk_serves_everything_and_recovers() {
     for clean in [true, false] {
         let (base, model) = block_on(prepared(clean));
         let mut was_full = 0;
-        for room in (0..24).map(|n| n * 512).chain([1 << 20]) {
-            let what = format!("clean {clean}, room for {room} bytes");
+        for free in (0..24).map(|n| n * 512).chain([1 << 20]) {
+            let what = format!("clean {clean}, room for {free} bytes");
             block_on(async {
                 let io = base.after_kill();
-                leave_room(&io, room).await;
+                leave_free(&io, free).await;
                 let store = Store::open(io.clone(), config()).await.unwrap_or_else(|e| panic!("{what}: {e}"));
                 assert_eq!(store.read_all().await, model, "{what}");
                 was_full += store.opened.queues.iter().any(|q| !q.pending.is_empty()) as u32;
@@ -56,7 +56,7 @@ fn it_serves_all_and_heals() {
 
                 // Restart again with no free space, after a kill and after a power failure.
                 for io in [io.after_kill(), io.after_crash()] {
-                    leave_room(&io, 0).await;
+                    leave_free(&io, 0).await;
                     let mut store =
                         Store::open(io.clone(), config()).await.unwrap_or_else(|e| panic!("{what}, again: {e}"));
                     assert_eq!(store.read_all().await, model, "{what}, again");
@@ -85,6 +85,6 @@ fn it_serves_all_and_heals() {
                 }
             });
         }
-        assert!(was_full > 1, "it was tried {was_full} times only");
+        assert!(was_full > 1, "the disk was full in only {was_full} runs");
     }
 }

@@ -88,7 +88,7 @@ fn a_copy_in_random_pieces_is_the_same_log() {
 
 /// After a crash, the log ends at a record or segment boundary, and replication resumes from there.
 #[test]
-fn a_copy_goes_on_after_kills_and_power_cuts() {
+fn replication_resumes_after_kills_and_power_cuts() {
     for seed in seeds() {
         block_on(async {
             let source = master(seed).await;
@@ -109,9 +109,9 @@ fn a_copy_goes_on_after_kills_and_power_cuts() {
                 let filler =
                     end > to && end % SEGMENT_BYTES == 0 && source[to as usize..end as usize].iter().all(|b| *b == 0);
                 assert!(end <= to || filler, "seed {seed}, round {round}: end {end}, copied {to}");
-                let sure = if killed { to } else { durable };
-                let whole = last_record_end(&source, sure);
-                assert!(end >= whole, "seed {seed}, round {round}: end {end}, {whole} is sure");
+                let required = if killed { to } else { durable };
+                let whole = last_record_end(&source, required);
+                assert!(end >= whole, "seed {seed}, round {round}: end {end}, but {whole} must survive");
             }
             let mut log = open(&io, &config, 0, end).await;
             copy(&mut log, &source, source.len() as u64, &mut random).await.unwrap();
@@ -143,7 +143,7 @@ fn last_record_end(source: &[u8], to: u64) -> u64 {
 }
 
 #[test]
-fn an_empty_log_can_begin_where_a_segment_does() {
+fn an_empty_log_can_start_at_any_segment_boundary() {
     block_on(async {
         let source = master(7).await;
         let (io, config, mut random) = (SimIo::new(1, Faults::none()), config("/s"), Random::new(5));

@@ -132,7 +132,7 @@ fn recorded_operations_show_write_then_sync() {
 }
 
 #[test]
-fn a_synced_flight_writes_by_a_descriptor_that_syncs() {
+fn a_synced_pipelined_write_uses_an_o_dsync_descriptor() {
     let dir = Dir::new("synced");
     let root = dir.0.clone();
     run(move || async move {
@@ -163,7 +163,7 @@ fn a_synced_flight_writes_by_a_descriptor_that_syncs() {
 }
 
 #[test]
-fn removal_under_a_reader_is_an_error_or_the_same_bytes() {
+fn a_read_during_segment_removal_fails_or_returns_the_right_bytes() {
     let dir = Dir::new("removal");
     let root = dir.0.clone();
     run(move || async move {
@@ -196,7 +196,7 @@ fn removal_under_a_reader_is_an_error_or_the_same_bytes() {
             }
         }
         removing.await;
-        assert!(gone > 0, "the removal was met");
+        assert!(gone > 0, "no read raced with the removal");
         assert_eq!(std::fs::read_dir(root.join("commitlog-next")).unwrap().count(), 0);
     });
 }
@@ -239,7 +239,7 @@ fn a_name_removed_while_it_is_opened_is_an_error() {
 }
 
 #[test]
-fn both_kinds_of_file_do_what_the_seam_says() {
+fn direct_and_buffered_files_follow_the_io_contract() {
     let dir = Dir::new("seam");
     let root = dir.0.clone();
     run(move || async move {

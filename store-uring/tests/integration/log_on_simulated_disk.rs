@@ -44,9 +44,9 @@ struct Model {
 }
 
 impl Model {
-    /// Asserts that `found` is a prefix of the placed records, with at least `sure` of them.
-    fn check(&self, found: &[(u64, Vec<u8>)], sure: usize, why: &str) {
-        assert!(found.len() >= sure, "{why}: {} records, {sure} are sure", found.len());
+    /// Asserts that `found` is a prefix of the placed records, with at least `required` of them.
+    fn check(&self, found: &[(u64, Vec<u8>)], required: usize, why: &str) {
+        assert!(found.len() >= required, "{why}: {} records, but {required} must survive", found.len());
         let all: Vec<_> = self.written.iter().chain(&self.pending).collect();
         assert!(found.len() <= all.len(), "{why}: {} records, {} were placed", found.len(), all.len());
         for (index, record) in found.iter().enumerate() {
@@ -78,7 +78,7 @@ async fn place_run<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut
     }
     if !log.fits(bytes.len()) {
         match random.below(2) == 0 {
-            true => fly(log, model, random).await,
+            true => write_pipelined(log, model, random).await,
             false => write(log, model, random).await,
         }
     }
@@ -107,14 +107,14 @@ fn place_bytes<I: Io>(log: &mut Appender<I>, model: &mut Model, queue: u32, mut 
 }
 
 /// Writes the placed records with up to two concurrent pipelined writes. Does nothing if the batch cannot be pipelined.
-async fn fly<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Random) {
+async fn write_pipelined<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Random) {
     if !log.may_start() {
         return;
     }
     let whole_to = log.whole_blocks_to().0;
     let first_to = model.run_ends.iter().copied().filter(|end| log.written().0 < *end && *end <= whole_to).max();
     let first = log.start(first_to.map(PhyOffset), random.below(2) == 0);
-    assert_eq!(log.may_start(), log.pending(), "only its carried end");
+    assert_eq!(log.may_start(), log.pending(), "only the remainder of the batch can follow");
     for seed in 0..random.below(4) {
         let bytes = record(1, seed, 92 + random.below(6000) as usize);
         let len = bytes.len() as u32;
@@ -154,7 +154,7 @@ async fn write<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Ran
     let durable = random.below(3) == 0;
     let keeper_first = random.below(2) == 0;
     let keeper = log.keeper();
-    let beside = async {
+    let background = async {
         for _ in 0..random.below(6) {
             keeper.step().await.unwrap();
         }
@@ -163,8 +163,8 @@ async fn write<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Ran
         }
     };
     let written = match keeper_first {
-        true => join(beside, log.write(durable)).await.1,
-        false => join(log.write(durable), beside).await.0,
+        true => join(background, log.write(durable)).await.1,
+        false => join(log.write(durable), background).await.0,
     };
     let written = written.unwrap();
     model.written.append(&mut model.pending);
@@ -204,7 +204,7 @@ fn random_appends_survive_every_kind_of_reopen() {
                         model.restart(found);
                     }
                     2..=7 => write(&mut log, &mut model, &mut random).await,
-                    8..=12 => fly(&mut log, &mut model, &mut random).await,
+                    8..=12 => write_pipelined(&mut log, &mut model, &mut random).await,
                     _ => place_run(&mut log, &mut model, &mut random).await,
                 }
             }
@@ -212,7 +212,7 @@ fn random_appends_survive_every_kind_of_reopen() {
             let found = scan(disk.clone(), &config, 0).await;
             model.check(&found.records, model.written.len(), &format!("seed {seed}, end"));
             assert_eq!(found.end, log.written().0);
-            assert!(found.zeros_behind, "seed {seed}: what stands behind the end must never be taken for a record");
+            assert!(found.zeros_behind, "seed {seed}: only zeros may follow the end of the log");
         });
     }
 }
@@ -222,9 +222,9 @@ fn a_crash_at_any_operation_keeps_what_was_durable() {
     let config = config("/store");
     // Appends records until the disk crashes. Returns the number acknowledged, and all records placed.
     async fn workload(disk: &SimIo, config: &StoreConfig) -> (usize, Vec<(u64, Vec<u8>)>) {
-        let (mut sure, mut all) = (0, Vec::new());
+        let (mut required, mut all) = (0, Vec::new());
         let Ok(mut log) = Appender::open(disk.clone(), config, PhyOffset(0), PhyOffset(0)).await else {
-            return (sure, all);
+            return (required, all);
         };
         for seed in 0..28 {
             let Ok(placed) = place_one(&mut log, 0, seed, 1000 + 211 * seed as usize) else { break };
@@ -237,20 +237,20 @@ fn a_crash_at_any_operation_keeps_what_was_durable() {
             if written.is_err() {
                 break;
             }
-            sure = all.len();
+            required = all.len();
         }
-        (sure, all)
+        (required, all)
     }
-    let calm = SimIo::new(7, Faults::none());
-    let (sure, all) = block_on(workload(&calm, &config));
-    assert!(sure == 27 && all.last().unwrap().0 > SEGMENT_BYTES, "the workload rolls");
-    for crash_at in 0..calm.operations() {
+    let fault_free = SimIo::new(7, Faults::none());
+    let (required, all) = block_on(workload(&fault_free, &config));
+    assert!(required == 27 && all.last().unwrap().0 > SEGMENT_BYTES, "the workload rolls");
+    for crash_at in 0..fault_free.operations() {
         let disk = SimIo::new(7, Faults::crash_at(crash_at));
-        let (sure, all) = block_on(workload(&disk, &config));
+        let (required, all) = block_on(workload(&disk, &config));
         let disk = disk.after_crash();
-        let model = Model { written: all, durable: sure, ..Model::default() };
+        let model = Model { written: all, durable: required, ..Model::default() };
         let (mut log, found) = block_on(reopen(&disk, &config));
-        model.check(&found, sure, &format!("crash at {crash_at}"));
+        model.check(&found, required, &format!("crash at {crash_at}"));
         // The recovered log accepts new records and keeps the old ones.
         block_on(async {
             let more = place_one(&mut log, 0, 99, 500).unwrap();
@@ -263,7 +263,7 @@ fn a_crash_at_any_operation_keeps_what_was_durable() {
 }
 
 #[test]
-fn what_a_kill_left_is_durable_once_the_log_is_open_again() {
+fn reopening_after_a_kill_makes_the_log_durable() {
     for seed in seeds() {
         block_on(async {
             let config = config("/store");
@@ -349,7 +349,7 @@ fn store_times_never_step_back() {
 }
 
 #[test]
-fn garbage_behind_the_end_never_becomes_records() {
+fn stale_bytes_past_the_end_never_become_records() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());
@@ -381,7 +381,7 @@ fn garbage_behind_the_end_never_becomes_records() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_batch_and_heals() {
+fn a_full_disk_rejects_the_batch_and_appends_resume_once_space_is_free() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults { capacity_bytes: Some(SEGMENT_BYTES + 20_000), ..Faults::none() });
@@ -445,7 +445,7 @@ fn a_failed_write_or_sync_stops_writes() {
                     Ok(_) => kept.push(placed),
                     Err(e) => break e,
                 }
-                assert!(kept.len() < 100, "no fault was met");
+                assert!(kept.len() < 100, "the fault was never triggered");
             };
             assert!(matches!(failed, StoreError::Io { op: failed, .. } if failed == op), "{failed}");
             assert_eq!(log.written().0, 300 * kept.len() as u64);
@@ -465,7 +465,7 @@ fn a_failed_write_or_sync_stops_writes() {
 }
 
 #[test]
-fn a_flight_that_fails_stops_writes_and_takes_back_what_is_in_the_air() {
+fn a_failed_pipelined_write_stops_writes_and_rolls_back_those_in_flight() {
     for failing in [0, 1] {
         block_on(async {
             let config = config("/store");
@@ -506,7 +506,7 @@ fn a_flight_that_fails_stops_writes_and_takes_back_what_is_in_the_air() {
 }
 
 #[test]
-fn a_failure_among_sixteen_flights_keeps_those_that_landed_and_leaves_no_gap() {
+fn a_failure_among_sixteen_pipelined_writes_keeps_earlier_ones_and_leaves_no_gap() {
     for failing in 0..16 {
         block_on(async {
             let (config, disk) = (config("/store"), SimIo::new(1, Faults::none()));
@@ -537,29 +537,29 @@ fn a_failure_among_sixteen_flights_keeps_those_that_landed_and_leaves_no_gap() {
 }
 
 #[test]
-fn a_synced_flight_is_durable_where_all_before_it_is() {
+fn a_synced_pipelined_write_is_durable_only_if_all_earlier_writes_are() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());
         let mut log = open_empty(&disk, &config).await;
         place_one(&mut log, 0, 9, 300).unwrap();
         log.write(true).await.unwrap(); // The first write to a segment cannot be pipelined.
-        let mut fly = async |seed, synced| {
+        let mut write_pipelined = async |seed, synced| {
             let record = place_one(&mut log, 0, seed, 3_000).unwrap();
             let landed = log.start(None, synced).run().await;
             (record, log.land(landed).unwrap(), log.keeper())
         };
         let syncs = disk.counts().syncs;
-        let (first, written, keeper) = fly(0, true).await;
+        let (first, written, keeper) = write_pipelined(0, true).await;
         assert!(written.durable && keeper.durable() == written.to);
         assert_eq!(disk.counts().syncs, syncs + 1, "its own");
-        let (_, written, _) = fly(1, false).await;
+        let (_, written, _) = write_pipelined(1, false).await;
         assert!(!written.durable);
         // A synchronous write does not make the preceding unsynced write durable.
-        let (_, written, keeper) = fly(2, true).await;
+        let (_, written, keeper) = write_pipelined(2, true).await;
         assert!(!written.durable && keeper.durable().0 == first.0 + 3_000);
         assert_eq!(keeper.sync().await.unwrap(), written.to);
-        let (last, written, _) = fly(3, true).await;
+        let (last, written, _) = write_pipelined(3, true).await;
         assert!(written.durable);
         for choice in 0..20 {
             let found = reopen(&disk.after_crash_of(choice), &config).await.1;
@@ -569,7 +569,7 @@ fn a_synced_flight_is_durable_where_all_before_it_is() {
 }
 
 #[test]
-fn a_synced_flight_whose_sync_fails_stops_writes() {
+fn a_pipelined_write_whose_sync_fails_stops_writes() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());
@@ -640,7 +640,7 @@ fn segments_have_their_full_length_whenever_they_are_in_the_log() {
 }
 
 #[test]
-fn what_a_half_written_refused_batch_left_is_cleaned_before_the_next() {
+fn a_partly_written_rejected_batch_is_zeroed_before_the_next() {
     const ENOSPC: i32 = 28;
     block_on(async {
         let config = config("/store");
@@ -677,7 +677,7 @@ fn what_a_half_written_refused_batch_left_is_cleaned_before_the_next() {
 }
 
 #[test]
-fn a_write_waits_for_the_warming_it_meets() {
+fn an_append_waits_for_an_overlapping_write_of_zeros() {
     for turns in 0..40 {
         block_on(async {
             let config = StoreConfig { segment_bytes: 1 << 20, warm_ahead_bytes: 1 << 20, ..config("/store") };
@@ -699,7 +699,7 @@ fn a_write_waits_for_the_warming_it_meets() {
 }
 
 #[test]
-fn warming_syncs_its_zeros_and_rests_while_the_log_streams() {
+fn warming_syncs_its_zeros_and_pauses_during_large_writes() {
     block_on(async {
         let config = StoreConfig {
             segment_bytes: 64 << 20,
@@ -732,9 +732,9 @@ fn warming_syncs_its_zeros_and_rests_while_the_log_streams() {
                 place_one(&mut log, 0, seed, 16_000).unwrap();
                 log.write(false).await.unwrap();
             }
-            assert_eq!(warmed().await.0, 0, "more than half of the stretch is left");
+            assert_eq!(warmed().await.0, 0, "more than half of the zeroed range is left");
             keeper.note_lull();
-            assert_eq!(warmed().await.0, 2, "a lull makes up for what was used");
+            assert_eq!(warmed().await.0, 2, "an idle log is zeroed ahead again");
         }
     });
 }
@@ -765,7 +765,7 @@ fn a_log_directory_on_its_own_filesystem_holds_its_next_segments() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_heals_with_its_tail() {
+fn a_log_opened_on_a_full_disk_keeps_its_last_block_when_appends_resume() {
     const ENOSPC: i32 = 28;
     block_on(async {
         let config = config("/store");

@@ -55,7 +55,7 @@ fn segment(config: &StoreConfig, start: u64) -> PathBuf {
 }
 
 #[test]
-fn every_record_in_any_order_with_any_cache() {
+fn records_are_read_correctly_in_any_order_with_any_cache_size() {
     for seed in seeds().take(12) {
         let mut random = Random::new(seed);
         let config = StoreConfig { read_cache_bytes: [1, 600 * 1024, 64 << 20][seed as usize % 3], ..large_segments() };
@@ -80,7 +80,7 @@ fn every_record_in_any_order_with_any_cache() {
 }
 
 #[test]
-fn a_tail_reader_follows_the_mark() {
+fn a_tail_reader_follows_the_written_watermark() {
     block_on(async {
         let config = large_segments();
         let disk = SimIo::new(1, Faults::none());
@@ -210,7 +210,7 @@ fn a_dropped_read_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn damage_is_reported_with_its_place() {
+fn damage_is_reported_with_its_offset() {
     block_on(async {
         let config = large_segments();
         let disk = SimIo::new(1, Faults::none());
@@ -238,7 +238,7 @@ fn damage_is_reported_with_its_place() {
 }
 
 #[test]
-fn a_read_error_is_told_and_not_kept() {
+fn a_read_error_is_returned_and_not_cached() {
     block_on(async {
         let config = large_segments();
         let disk = SimIo::new(1, Faults::none());
@@ -267,7 +267,7 @@ fn a_read_error_is_told_and_not_kept() {
 }
 
 #[test]
-fn a_block_that_cannot_be_read_costs_its_neighbours_nothing() {
+fn an_unreadable_block_does_not_affect_neighbouring_records() {
     block_on(async {
         let config = large_segments();
         let disk = SimIo::new(1, Faults::none());
@@ -311,7 +311,7 @@ fn removed_segments_are_out_of_range() {
 }
 
 #[test]
-fn ranges_are_cut_at_the_segment_and_the_limit() {
+fn a_range_read_stops_at_the_segment_end_and_at_the_limit() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());
@@ -330,7 +330,7 @@ fn ranges_are_cut_at_the_segment_and_the_limit() {
 }
 
 #[test]
-fn stretches_from_anywhere_are_the_log_by_one_read_each() {
+fn read_stretch_returns_the_log_from_any_offset_with_one_read() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());

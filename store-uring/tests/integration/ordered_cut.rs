@@ -110,7 +110,7 @@ async fn check(io: &SimIo, kept: &Model, what: &str) {
 }
 
 #[test]
-fn what_is_behind_the_place_was_never_stored() {
+fn truncated_records_look_as_if_they_were_never_stored() {
     for seed in seeds(3) {
         for clean in [true, false] {
             for keep in [1, 2, 17, 33, 34, 50, RECORDS - 1] {
@@ -129,13 +129,13 @@ fn what_is_behind_the_place_was_never_stored() {
 }
 
 #[test]
-fn power_may_fail_at_any_moment_of_it() {
+fn truncation_survives_a_power_failure_at_any_operation() {
     for (seed, clean, keep) in [(1, true, 20), (2, false, 45), (3, true, 63)] {
         let (io, all) = block_on(prepared(seed, clean));
         let (whole, kept) = (model(&all), model(&all[..keep]));
         let crashes = Rc::new(RefCell::new(Vec::new()));
-        let noted = crashes.clone();
-        io.watch(Rc::new(move |crashed| noted.borrow_mut().push(crashed)));
+        let seen = crashes.clone();
+        io.watch(Rc::new(move |crashed| seen.borrow_mut().push(crashed)));
         block_on(order(&io, &all, keep));
         let ordering = crashes.borrow().len();
         drop(block_on(Store::open(io.clone(), config())).unwrap());
@@ -158,7 +158,7 @@ fn power_may_fail_at_any_moment_of_it() {
 }
 
 #[test]
-fn what_is_cut_is_kept_to_the_byte() {
+fn the_truncated_bytes_are_saved_to_a_file() {
     block_on(async {
         let (io, all) = prepared(6, false).await;
         let (at, end) = (all[20].to, all.last().unwrap().to);
@@ -176,7 +176,7 @@ fn what_is_cut_is_kept_to_the_byte() {
 /// A truncation request can go stale if the Apache broker or an older UringMQ, which ignore it, has changed the log
 /// since.
 #[test]
-fn an_order_about_another_log_is_dropped() {
+fn a_stale_truncation_request_is_dropped() {
     block_on(async {
         let (io, all) = prepared(5, false).await;
         let root = Path::new(ROOT);

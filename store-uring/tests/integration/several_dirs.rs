@@ -87,7 +87,7 @@ fn writable_directories_take_turns_and_segments_expire_in_all() {
 }
 
 #[test]
-fn equally_full_directories_take_turns_when_none_has_room() {
+fn equally_full_directories_take_turns_when_all_are_short_of_space() {
     block_on(async {
         let io = SimIo::new(1, Faults::none());
         let mut store = Store::open(io.clone(), in_dirs("/a,/b", "")).await.unwrap();
@@ -129,7 +129,7 @@ fn an_unmounted_directory_is_refused_by_name_whichever_segments_it_has() {
 }
 
 #[test]
-fn without_a_record_the_segments_show_what_is_missing() {
+fn missing_segments_are_detected_without_the_list_of_directories() {
     block_on(async {
         let (io, model) = written(&[("/a", "", 1), ("/b", "/a", 3), ("/c", "/a,/b", 5)]).await;
         forget_dirs(&io).await;
@@ -244,7 +244,7 @@ fn an_accepted_loss_counts_for_one_start_and_the_disk_may_return() {
 }
 
 #[test]
-fn after_an_accepted_loss_of_the_newest_segments_the_log_goes_on() {
+fn appends_resume_after_an_accepted_loss_of_the_newest_segments() {
     block_on(async {
         let (io, mut model) = written(&[("/a", "", 1), ("/b", "/a", 3)]).await;
         move_all(&io, "/b", "/away").await;

@@ -47,7 +47,7 @@ impl Density {
     }
 
     /// Records that a consumer requested this range of the log.
-    pub fn note(&mut self, bytes: Range<u64>, now_ms: i64) {
+    pub fn count_request(&mut self, bytes: Range<u64>, now_ms: i64) {
         let (mut page, end) = (bytes.start / ALIGN as u64, bytes.end.div_ceil(ALIGN as u64));
         while page < end {
             let (number, first) = (page / BLOCK_PAGES, page % BLOCK_PAGES);
@@ -91,7 +91,7 @@ mod tests {
     fn after_reading(read: u64) -> Density {
         let mut density = Density::new(64 << 20);
         for at in (0..read).flat_map(|queue| (queue * 1200..END).step_by(64 * 1200)) {
-            density.note(at..at + 1200, 0);
+            density.count_request(at..at + 1200, 0);
         }
         density
     }
@@ -110,9 +110,9 @@ mod tests {
     #[test]
     fn one_large_message_or_many_groups_on_one_queue_are_not_dense() {
         let mut density = Density::new(64 << 20);
-        density.note(0..4 << 20, 0);
+        density.count_request(0..4 << 20, 0);
         for at in (0..100).flat_map(|_| (0..END).step_by(64 * 1200)) {
-            density.note(at..at + 1200, 0);
+            density.count_request(at..at + 1200, 0);
         }
         assert!(!density.is_dense(END / 2, 0));
     }

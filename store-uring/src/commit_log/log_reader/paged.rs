@@ -48,7 +48,7 @@ impl<I: Io> LogReader<I> {
     /// whole blocks pays off.
     pub fn note_demand(&self, records: &[Extent]) {
         let (mut density, now_ms) = (self.density.borrow_mut(), self.io.now_ms());
-        records.chunk_by(adjoins).for_each(|run| density.note(range_of(run), now_ms));
+        records.chunk_by(adjoins).for_each(|run| density.count_request(range_of(run), now_ms));
     }
 
     /// Whether consumers want nearly all of the log around `at`, so that whole blocks should be read.

@@ -24,7 +24,7 @@ pub(super) const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
 pub(super) const UNFINISHED: &str = ".tmp";
 const NEW: &str = ".new";
 const MAGIC: &[u8; 4] = b"UMC1";
-const FENCE_BYTES: usize = 16;
+const INDEX_ENTRY_BYTES: usize = 16;
 const TRAILER_BYTES: usize = 12;
 
 /// The queue offset range and compaction state of a message file, as encoded in its name.
@@ -60,7 +60,7 @@ struct BlockIndexEntry {
 
 pub(super) struct Run {
     pub span: Span,
-    fences: Rc<[BlockIndexEntry]>,
+    block_index: Rc<[BlockIndexEntry]>,
 }
 
 fn damaged(path: &Path) -> StoreError {
@@ -94,22 +94,22 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 fn list_start(end: &[u8], length: u64) -> Option<u64> {
     let trailer = end.last_chunk::<TRAILER_BYTES>().filter(|trailer| trailer.ends_with(MAGIC))?;
     let blocks = u64::from(u32::from_be_bytes(number(trailer, 0)));
-    length.checked_sub(blocks * FENCE_BYTES as u64 + TRAILER_BYTES as u64)
+    length.checked_sub(blocks * INDEX_ENTRY_BYTES as u64 + TRAILER_BYTES as u64)
 }
 
 /// Parses the block index from `end`, the file's contents from position `list_at` onward. Returns `None` if it is
 /// corrupt.
-fn fences_of(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> {
+fn parse_block_index(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> {
     let (list, last) = end.split_last_chunk::<8>()?;
     let mut at = 0;
-    let fences = list.chunks_exact(FENCE_BYTES).map(|fence| {
-        let bytes = u32::from_be_bytes(number(fence, 8));
-        let (end, crc) = (u64::from_be_bytes(number(fence, 0)), u32::from_be_bytes(number(fence, 12)));
+    let block_index = list.chunks_exact(INDEX_ENTRY_BYTES).map(|entry| {
+        let bytes = u32::from_be_bytes(number(entry, 8));
+        let (end, crc) = (u64::from_be_bytes(number(entry, 0)), u32::from_be_bytes(number(entry, 12)));
         at += u64::from(bytes);
         BlockIndexEntry { end, at: at - u64::from(bytes), bytes, crc }
     });
-    let fences = fences.collect();
-    (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(fences)
+    let block_index = block_index.collect();
+    (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(block_index)
 }
 
 /// Whether `name` is that of a compaction topic's message file: `<from>-<to>`, optionally followed by `.new`.
@@ -122,8 +122,8 @@ pub fn records_of(file: &[u8]) -> Option<&[u8]> {
     let list_at = list_start(file, file.len() as u64)?;
     let (records, list) = file.split_at(list_at as usize);
     let matches =
-        |fence: &BlockIndexEntry| crc32fast::hash(&records[fence.at as usize..][..fence.bytes as usize]) == fence.crc;
-    fences_of(list, list_at)?.iter().all(matches).then_some(records)
+        |entry: &BlockIndexEntry| crc32fast::hash(&records[entry.at as usize..][..entry.bytes as usize]) == entry.crc;
+    parse_block_index(list, list_at)?.iter().all(matches).then_some(records)
 }
 
 impl Run {
@@ -134,46 +134,46 @@ impl Run {
         let trailer = read_at(&file, &path, length.saturating_sub(TRAILER_BYTES as u64), TRAILER_BYTES).await?;
         let list_at = list_start(&trailer, length).ok_or_else(|| damaged(&path))?;
         let list = read_at(&file, &path, list_at, (length - list_at) as usize).await?;
-        Ok(Run { span, fences: fences_of(&list, list_at).ok_or_else(|| damaged(&path))? })
+        Ok(Run { span, block_index: parse_block_index(&list, list_at).ok_or_else(|| damaged(&path))? })
     }
 
     /// Returns a copy of this file's metadata marked as compacted, for use once all older messages with the same keys
     /// are removed.
     pub fn compacted(&self) -> Run {
-        Run { span: Span { is_new: false, ..self.span }, fences: self.fences.clone() }
+        Run { span: Span { is_new: false, ..self.span }, block_index: self.block_index.clone() }
     }
 
     /// Returns the total size of the run's records.
     pub fn bytes(&self) -> u64 {
-        self.fences.last().map_or(0, |last| last.at + u64::from(last.bytes))
+        self.block_index.last().map_or(0, |last| last.at + u64::from(last.bytes))
     }
 
     pub fn blocks(&self) -> usize {
-        self.fences.len()
+        self.block_index.len()
     }
 
     /// Returns the index of the file's first block that has a message at or after queue offset `offset`.
     pub fn block_from(&self, offset: u64) -> Option<usize> {
-        Some(self.fences.partition_point(|fence| fence.end <= offset)).filter(|index| *index < self.fences.len())
+        Some(self.block_index.partition_point(|entry| entry.end <= offset)).filter(|index| *index < self.blocks())
     }
 
     pub async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
         let path = dir.join(self.span.name());
-        Ok(Reader { file: open(io, &path, Access::Read).await?, path, fences: &self.fences })
+        Ok(Reader { file: open(io, &path, Access::Read).await?, path, block_index: &self.block_index })
     }
 }
 
 pub(super) struct Reader<'a, F> {
     file: F,
     path: PathBuf,
-    fences: &'a [BlockIndexEntry],
+    block_index: &'a [BlockIndexEntry],
 }
 
 impl<F: File> Reader<'_, F> {
     pub async fn block(&self, index: usize) -> Result<Block, StoreError> {
-        let fence = self.fences[index];
-        let records = read_at(&self.file, &self.path, fence.at, fence.bytes as usize).await?;
-        if crc32fast::hash(&records) != fence.crc {
+        let entry = self.block_index[index];
+        let records = read_at(&self.file, &self.path, entry.at, entry.bytes as usize).await?;
+        if crc32fast::hash(&records) != entry.crc {
             return Err(damaged(&self.path));
         }
         let (mut starts, mut at) = (Vec::new(), 0);
@@ -184,7 +184,7 @@ impl<F: File> Reader<'_, F> {
             starts.push((record.queue_offset as u64, at..at + record.bytes));
             at += record.bytes;
         }
-        Ok(Block { end: fence.end, records, starts })
+        Ok(Block { end: entry.end, records, starts })
     }
 }
 
@@ -236,7 +236,7 @@ pub struct Draft<I: Io> {
     from: u64,
     end: u64,
     block: Vec<u8>,
-    fences: Vec<BlockIndexEntry>,
+    block_index: Vec<BlockIndexEntry>,
     written: u64,
     synced: u64,
 }
@@ -246,7 +246,8 @@ impl<I: Io> Draft<I> {
         let path = dir.join(format!("{from:020}{UNFINISHED}"));
         let file = open(io, &path, Access::Create).await?;
         file.set_len(0).await.map_err(|e| file_failed("truncate", &path, e))?;
-        Ok(Draft { file, path, form, from, end: from, block: Vec::new(), fences: Vec::new(), written: 0, synced: 0 })
+        let (block, block_index) = (Vec::new(), Vec::new());
+        Ok(Draft { file, path, form, from, end: from, block, block_index, written: 0, synced: 0 })
     }
 
     /// Returns the queue offset just after the last message added.
@@ -275,7 +276,7 @@ impl<I: Io> Draft<I> {
         let block = std::mem::take(&mut self.block);
         if !block.is_empty() {
             let (bytes, crc) = (block.len() as u32, crc32fast::hash(&block));
-            self.fences.push(BlockIndexEntry { end: self.end, at: self.written, bytes, crc });
+            self.block_index.push(BlockIndexEntry { end: self.end, at: self.written, bytes, crc });
         }
         self.write(&block).await
     }
@@ -306,19 +307,19 @@ impl<I: Io> Draft<I> {
     /// renames the file.
     pub(super) async fn finish(mut self, to: u64, is_new: bool) -> Result<(String, Run), StoreError> {
         self.end_block().await?;
-        let mut list = Vec::with_capacity(self.fences.len() * FENCE_BYTES + TRAILER_BYTES);
-        for fence in &self.fences {
-            list.extend(fence.end.to_be_bytes());
-            list.extend(fence.bytes.to_be_bytes());
-            list.extend(fence.crc.to_be_bytes());
+        let mut list = Vec::with_capacity(self.block_index.len() * INDEX_ENTRY_BYTES + TRAILER_BYTES);
+        for entry in &self.block_index {
+            list.extend(entry.end.to_be_bytes());
+            list.extend(entry.bytes.to_be_bytes());
+            list.extend(entry.crc.to_be_bytes());
         }
-        list.extend((self.fences.len() as u32).to_be_bytes());
+        list.extend((self.block_index.len() as u32).to_be_bytes());
         list.extend(crc32fast::hash(&list).to_be_bytes());
         list.extend(MAGIC);
         self.write(&list).await?;
         self.sync().await?;
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let span = Span { from: self.from, to: to.max(self.end), is_new };
-        Ok((name, Run { span, fences: self.fences.into() }))
+        Ok((name, Run { span, block_index: self.block_index.into() }))
     }
 }

@@ -150,7 +150,7 @@ fn copy_and_compact(kept: &Kept<SimIo>, history: &[Row], durable: &mut u64) -> R
 }
 
 #[test]
-fn no_crash_loses_a_value_or_brings_one_back() {
+fn no_crash_loses_a_value_or_restores_a_deleted_one() {
     let history = history();
     for operation in 0.. {
         let (io, mut durable) = (disk(operation), 0);

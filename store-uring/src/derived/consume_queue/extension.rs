@@ -137,7 +137,7 @@ pub(super) struct Unsynced {
     names: bool,
 }
 
-/// The files of one queue's extension. Modifying them requires the queue's async lock (`turn`).
+/// The files of one queue's extension. Modifying them requires the queue's async lock.
 pub(super) struct Extension<I: Io> {
     io: I,
     pub place: Place,
@@ -183,7 +183,7 @@ impl<I: Io> Extension<I> {
             let file = self.io.open(&self.path(start), WRITE).await.map_err(|e| self.failed("open", start, e))?;
             let cleared = file.punch_hole(end - start, self.place.file_bytes).await;
             cleared.map_err(|e| self.failed("zero", start, e))?;
-            self.state.borrow_mut().touched(start);
+            self.state.borrow_mut().mark_unsynced(start);
         }
         let mut s = self.state.borrow_mut();
         s.chunks.clear();
@@ -204,7 +204,7 @@ impl<I: Io> Extension<I> {
     /// Encodes `units` and assigns them addresses from the append position onward, without changing any state.
     pub fn plan<'u>(&self, units: impl Iterator<Item = &'u Unit>) -> Plan {
         let file_bytes = self.place.file_bytes;
-        let mut at = self.state.borrow().end.expect("begun before");
+        let mut at = self.state.borrow().end.expect("`begin` has set the append position");
         let mut plan = Plan { addresses: Vec::new(), pieces: vec![(at, Vec::new())], end: at };
         for unit in units {
             let length = unit.bytes() as u64;
@@ -234,7 +234,7 @@ impl<I: Io> Extension<I> {
             let file = self.writer(start).await?;
             let mut buf = file.buffer(bytes.len());
             buf.as_mut().copy_from_slice(bytes);
-            self.state.borrow_mut().touched(start);
+            self.state.borrow_mut().mark_unsynced(start);
             write_all(&*file, at - start, buf).await.0.map_err(|e| self.failed("write", start, e))?;
         }
         self.state.borrow_mut().end = Some(plan.end);
@@ -354,7 +354,7 @@ impl<I: Io> Extension<I> {
         }
         let outcome = self.sync_files(&files, names).await;
         if outcome.is_err() {
-            self.give_back(Unsynced { files, names });
+            self.restore_unsynced(Unsynced { files, names });
         }
         outcome
     }
@@ -383,9 +383,9 @@ impl<I: Io> Extension<I> {
     }
 
     /// Marks the changes from `take_unsynced` as unsynced again, after the sync failed.
-    pub fn give_back(&self, unsynced: Unsynced) {
+    pub fn restore_unsynced(&self, unsynced: Unsynced) {
         let mut s = self.state.borrow_mut();
-        unsynced.files.into_iter().for_each(|start| s.touched(start));
+        unsynced.files.into_iter().for_each(|start| s.mark_unsynced(start));
         s.unsynced.names |= unsynced.names;
     }
 
@@ -468,7 +468,7 @@ impl<I: Io> Extension<I> {
 }
 
 impl<F: File> State<F> {
-    fn touched(&mut self, start: u64) {
+    fn mark_unsynced(&mut self, start: u64) {
         if !self.unsynced.files.contains(&start) {
             self.unsynced.files.push(start);
         }

@@ -83,7 +83,7 @@ fn with_units(range: std::ops::Range<u64>) -> Vec<(u64, Option<i64>, Option<u32>
 }
 
 #[test]
-fn the_bytes_are_those_of_apache() {
+fn the_bytes_match_apaches_format() {
     let io = disk();
     let q = queue(&io, 0, 0);
     let unit = Unit { tags_code: 97, stored_ms: 0x0102, map: [1, 2, 255, 0].into() };
@@ -107,7 +107,7 @@ fn addresses_are_below_every_tag() {
 }
 
 #[test]
-fn units_go_over_files_and_are_read_from_memory_and_from_there() {
+fn units_span_files_and_are_read_from_memory_and_from_disk() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..25);
@@ -134,7 +134,7 @@ fn units_go_over_files_and_are_read_from_memory_and_from_there() {
 }
 
 #[test]
-fn a_start_goes_on_behind_the_newest_unit() {
+fn after_a_restart_units_are_appended_after_the_newest_one() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..4);
@@ -161,7 +161,7 @@ fn a_start_goes_on_behind_the_newest_unit() {
 }
 
 #[test]
-fn where_no_entry_tells_units_go_to_a_file_of_their_own() {
+fn units_start_a_new_file_if_no_entry_references_one() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..2);
@@ -178,7 +178,7 @@ fn where_no_entry_tells_units_go_to_a_file_of_their_own() {
 }
 
 #[test]
-fn a_lost_unit_leaves_its_entry() {
+fn an_entry_stays_readable_when_its_unit_is_lost() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..5);
@@ -194,7 +194,7 @@ fn a_lost_unit_leaves_its_entry() {
 }
 
 #[test]
-fn trims_and_removals_take_the_units_along() {
+fn trimming_or_destroying_a_queue_deletes_its_units() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..25);
@@ -225,7 +225,7 @@ fn a_sync_of_many_queues_covers_the_units() {
 
 /// Whichever write of a flush fails, the next flush writes all units and entries.
 #[test]
-fn a_flush_that_failed_is_made_again() {
+fn a_failed_flush_can_be_retried() {
     let mut failed = 0;
     for write in 0..12 {
         let io = disk();

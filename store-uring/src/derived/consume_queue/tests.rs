@@ -41,7 +41,7 @@ fn names(io: &SimIo) -> Vec<String> {
 }
 
 #[test]
-fn the_bytes_are_those_of_apache() {
+fn the_bytes_match_apaches_format() {
     let io = disk();
     let q = queue(&io, 12, 12);
     let one = Entry::new(PhyOffset(0x0102_0304_0506), 101, 2_598_919);
@@ -61,7 +61,7 @@ fn the_bytes_are_those_of_apache() {
 }
 
 #[test]
-fn lower_is_known_and_higher_is_a_gap() {
+fn append_reports_a_lower_offset_as_known_and_a_higher_as_a_gap() {
     let q = queue(&disk(), 0, 0);
     fill(&q, 0..3);
     assert_eq!(q.append(QueueOffset(2), entry(2)), Appended::Known);
@@ -115,7 +115,7 @@ fn memory_is_bounded_when_flushed() {
 }
 
 #[test]
-fn appends_go_on_while_a_flush_is_under_way() {
+fn appends_continue_during_a_flush() {
     let io = SimIo::new(1, Faults { yielding: true, ..Faults::none() });
     io.plant_dir(Path::new("/s/consumequeue"));
     let q = queue(&io, 0, 0);
@@ -197,7 +197,7 @@ fn trim_pending(q: &ConsumeQueue<SimIo>) -> u64 {
 }
 
 #[test]
-fn a_cut_leaves_zeros_behind() {
+fn truncation_zeroes_the_removed_entries() {
     let io = disk();
     for at in [0, 1, 9, 10, 11, 20, 24, 25] {
         let q = queue(&io, 0, 0);
@@ -240,7 +240,7 @@ fn a_destroyed_queue_stays_gone() {
 }
 
 #[test]
-fn failures_are_told_and_nothing_is_lost() {
+fn io_errors_are_returned_and_lose_no_entries() {
     let io = disk();
     let q = queue(&io, 0, 0);
     fill(&q, 0..5);
@@ -252,12 +252,12 @@ fn failures_are_told_and_nothing_is_lost() {
     io.set_faults(Faults { sync_error_at: Some(0), ..Faults::none() });
     block_on(q.flush()).unwrap();
     assert!(matches!(block_on(q.sync()), Err(StoreError::File { op: "sync", .. })));
-    assert!(matches!(block_on(q.sync()), Err(StoreError::Poisoned { .. })), "no later sync may claim it");
+    assert!(matches!(block_on(q.sync()), Err(StoreError::Poisoned { .. })), "no later sync may succeed");
     assert_eq!(drain(&q), (0..5).map(entry).collect::<Vec<_>>());
 }
 
 #[test]
-fn many_are_synced_at_once() {
+fn many_queues_are_synced_with_one_operation() {
     for seed in 0..10 {
         let io = SimIo::new(seed, Faults::none());
         io.plant_dir(Path::new("/s/consumequeue"));
@@ -283,7 +283,7 @@ fn many_are_synced_at_once() {
         all.iter().for_each(|q| block_on(q.flush()).unwrap());
         io.set_faults(Faults { sync_error_at: Some(1), ..Faults::none() });
         assert!(block_on(ConsumeQueue::sync_many(&io, Path::new("/s"), &all)).is_err());
-        assert!(matches!(block_on(all[7].sync()), Err(StoreError::Poisoned { .. })), "no later sync may claim it");
+        assert!(matches!(block_on(all[7].sync()), Err(StoreError::Poisoned { .. })), "no later sync may succeed");
     }
 }
 
@@ -307,7 +307,7 @@ fn read_batches(q: &ConsumeQueue<SimIo>, from: u64) -> Vec<Entry> {
 }
 
 #[test]
-fn the_bytes_of_a_batch_entry_are_those_of_apache() {
+fn a_batch_entry_matches_apaches_format() {
     let io = disk();
     let q = batches(&io, &[3]);
     assert_eq!(q.append(QueueOffset(3), batch(1, 5)), Appended::Done);
@@ -359,7 +359,7 @@ fn every_offset_leads_to_the_entry_that_holds_it() {
 }
 
 #[test]
-fn a_batch_queue_is_trimmed_and_cut_at_whole_entries() {
+fn a_batch_queue_is_trimmed_and_truncated_at_whole_entries() {
     let io = disk();
     let q = batches(&io, &[4; 35]);
     block_on(q.flush()).unwrap();
@@ -379,7 +379,7 @@ fn a_batch_queue_is_trimmed_and_cut_at_whole_entries() {
 }
 
 #[test]
-fn what_is_synced_has_its_names_up_to_the_stores_root() {
+fn sync_makes_all_directories_up_to_the_store_root_durable() {
     for form in Form::ALL {
         let io = SimIo::new(1, Faults::none());
         io.plant_dir(Path::new("/s"));

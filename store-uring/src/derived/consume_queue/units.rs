@@ -40,7 +40,7 @@ impl<I: Io> ConsumeQueue<I> {
     }
     /// Like [`ConsumeQueue::append`], but also stores the entry's extension unit.
     pub fn append_with(&self, at: QueueOffset, entry: Entry, unit: Unit) -> Appended {
-        assert!(self.makes_units(), "units are written by the configuration");
+        assert!(self.makes_units(), "extension units require enableConsumeQueueExt");
         let appended = self.append(at, entry);
         if appended == Appended::Done {
             self.state.borrow_mut().units.push_back((at.0, unit));

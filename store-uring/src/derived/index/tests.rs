@@ -51,7 +51,7 @@ fn random(state: &mut u64) -> u64 {
 }
 
 #[test]
-fn the_bytes_are_those_of_apache() {
+fn the_bytes_match_apaches_format() {
     let io = disk(1);
     let config = config(5_000_000, 100);
     let index = open(&io, &config);
@@ -105,7 +105,7 @@ fn queries_stop_at_times_and_at_the_maximum() {
 }
 
 #[test]
-fn a_record_is_given_once_and_two_with_one_key_both() {
+fn a_query_returns_each_matching_record_once() {
     let index = open(&disk(1), &config(50, 1000));
     for (phy, keys) in [(10, &[1u32, 2, 1][..]), (20, &[1]), (30, &[2])] {
         keys.iter().for_each(|key| index.put(*key, PhyOffset(phy), T0));
@@ -131,7 +131,7 @@ fn times_out_of_order_are_clamped() {
 
 /// Compares random operations on 20 keys with an in-memory model. The files are small, so the index rolls often.
 #[test]
-fn random_work_agrees_with_a_list() {
+fn random_operations_match_a_model() {
     for seed in 0..20u64 {
         let io = SimIo::new(seed, Faults { yielding: true, ..Faults::none() });
         io.plant_dir(Path::new("/s/index"));
@@ -170,7 +170,7 @@ fn random_work_agrees_with_a_list() {
 }
 
 #[test]
-fn puts_go_on_while_a_sync_is_under_way() {
+fn puts_continue_during_a_sync() {
     for seed in 0..10u64 {
         let io = SimIo::new(seed, Faults { yielding: true, ..Faults::none() });
         io.plant_dir(Path::new("/s/index"));
@@ -204,7 +204,7 @@ fn puts_go_on_while_a_sync_is_under_way() {
 }
 
 #[test]
-fn what_is_cut_can_be_put_again() {
+fn truncated_keys_can_be_indexed_again() {
     let io = disk(1);
     let config = config(5, 20);
     let index = open(&io, &config);
@@ -236,7 +236,7 @@ fn what_is_cut_can_be_put_again() {
 
 /// After a crash at any operation, truncating at the last synced record and reindexing the rest restores every key.
 #[test]
-fn a_crash_anywhere_loses_no_key_of_what_was_synced() {
+fn a_crash_at_any_operation_loses_no_synced_key() {
     let config = config(5, 30);
     let put = |index: &Index<SimIo>, from: u64, to: u64| {
         for phy in from..to {
@@ -257,9 +257,9 @@ fn a_crash_anywhere_loses_no_key_of_what_was_synced() {
         synced
     };
     for seed in 0..6 {
-        let calm = disk(seed);
-        assert_eq!(work(&calm), 48);
-        for crash_at in 0..calm.operations() {
+        let fault_free = disk(seed);
+        assert_eq!(work(&fault_free), 48);
+        for crash_at in 0..fault_free.operations() {
             let io = disk(seed);
             io.set_faults(Faults::crash_at(crash_at));
             let synced = work(&io);
@@ -300,7 +300,7 @@ fn damaged_files_are_removed_with_the_newer_ones() {
     };
     let check = |io: &SimIo| block_on(Index::open_checked(io.clone(), &config)).unwrap();
     let (io, _) = prepare();
-    assert_eq!(check(&io).1, Lost::default());
+    assert_eq!(check(&io).1, IndexDamage::default());
     type Damage = fn(&[u8]) -> Vec<u8>;
     let damages: [Damage; 6] = [
         |_| vec![],
@@ -331,7 +331,7 @@ fn damaged_files_are_removed_with_the_newer_ones() {
 }
 
 #[test]
-fn old_files_go_with_the_log() {
+fn trim_deletes_files_below_the_start_of_the_log() {
     let io = disk(1);
     let config = config(5, 20);
     let index = open(&io, &config);
@@ -348,7 +348,7 @@ fn old_files_go_with_the_log() {
 }
 
 #[test]
-fn names_go_up_even_when_the_clock_does_not() {
+fn file_names_increase_even_if_the_clock_steps_back() {
     let io = disk(1);
     let config = config(5, 3);
     let index = open(&io, &config);
@@ -377,7 +377,7 @@ fn a_disabled_index_has_no_files_and_no_answers() {
 }
 
 #[test]
-fn a_failed_sync_is_never_claimed_later() {
+fn after_a_failed_sync_all_later_syncs_fail() {
     let io = disk(1);
     let index = open(&io, &config(5, 20));
     index.put(1, PhyOffset(1), T0);

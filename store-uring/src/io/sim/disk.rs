@@ -123,14 +123,14 @@ impl Disk {
             self.live.values().filter_map(|n| if let Node::File(i) = n { Some(*i) } else { None }).collect();
         linked.iter().map(|i| self.inodes[i].used()).sum()
     }
-    pub(super) fn room_for(&self, more: u64) -> io::Result<()> {
+    pub(super) fn check_space(&self, more: u64) -> io::Result<()> {
         match self.faults.capacity_bytes {
             Some(capacity) if self.used() + more > capacity => Err(io::Error::from_raw_os_error(libc::ENOSPC)),
             _ => Ok(()),
         }
     }
     pub(super) fn write(&mut self, id: u64, at: u64, bytes: &[u8]) -> io::Result<usize> {
-        let stops = self.begin()?;
+        let crashes = self.begin()?;
         let this = self.writes;
         self.writes += 1;
         let failure = match Some(this) {
@@ -143,7 +143,7 @@ impl Disk {
         let fresh =
             sectors.clone().filter(|s| *s * SECTOR as u64 >= inode.allocated && !inode.live.contains_key(s)).count()
                 as u64;
-        self.room_for(fresh * SECTOR as u64)?;
+        self.check_space(fresh * SECTOR as u64)?;
         let mut count = bytes.len();
         if self.faults.short_write_every.is_some_and(|n| this % n == n - 1) && count > SECTOR {
             let whole = count / SECTOR;
@@ -154,7 +154,7 @@ impl Disk {
             let pos = at + done as u64;
             let off = (pos % SECTOR as u64) as usize;
             let n = (SECTOR - off).min(count - done);
-            let torn = (stops || failure.is_some()) && self.random().is_multiple_of(2);
+            let torn = (crashes || failure.is_some()) && self.random().is_multiple_of(2);
             if !torn {
                 let inode = self.inode(id);
                 inode.patch(pos / SECTOR as u64, off, &bytes[done..done + n]);
@@ -165,7 +165,7 @@ impl Disk {
         let now = self.now_ms;
         self.inode(id).modified_ms = now;
         match failure {
-            _ if stops => Err(crashed()),
+            _ if crashes => Err(crashed()),
             Some(failure) => Err(failure),
             None => Ok(count),
         }
@@ -269,9 +269,9 @@ impl Disk {
         }
         self.inodes.retain(|id, _| linked.contains(id));
     }
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn restart_process(&mut self) {
         for id in self.ids() {
-            self.inode(id).begin_anew();
+            self.inode(id).restart_process();
         }
     }
     /// Simulates `syncfs`: makes all files and directory changes durable, unless a crash or sync error is injected.
@@ -299,8 +299,8 @@ impl Disk {
     }
     /// Sets the file's length. With `allocate`, reserves blocks for `bytes` instead, and never shrinks the file.
     pub(super) fn resize(&mut self, id: u64, bytes: u64, allocate: bool) -> io::Result<()> {
-        let stops = self.begin()?;
-        if stops && self.random().is_multiple_of(2) {
+        let crashes = self.begin()?;
+        if crashes && self.random().is_multiple_of(2) {
             return Err(crashed());
         }
         if allocate {
@@ -308,7 +308,7 @@ impl Disk {
             let new = inode.allocated..bytes;
             let inside = inode.live.keys().filter(|s| new.contains(&(**s * SECTOR as u64))).count() as u64;
             let more = bytes.next_multiple_of(SECTOR as u64).saturating_sub(inode.allocated);
-            self.room_for(more.saturating_sub(inside * SECTOR as u64))?;
+            self.check_space(more.saturating_sub(inside * SECTOR as u64))?;
             let inode = self.inode(id);
             inode.allocated = inode.allocated.max(bytes.next_multiple_of(SECTOR as u64));
             inode.bytes = inode.bytes.max(bytes);
@@ -317,7 +317,7 @@ impl Disk {
         }
         let now = self.now_ms;
         self.inode(id).modified_ms = now;
-        if stops { Err(crashed()) } else { Ok(()) }
+        if crashes { Err(crashed()) } else { Ok(()) }
     }
     pub(super) fn new_inode(&mut self) -> u64 {
         let id = self.next_inode;

@@ -99,7 +99,7 @@ impl Inode {
     /// Models a process restart. Direct writes whose sync failed become pending again, because they reached the device,
     /// and a later flush covers all earlier writes (NVMe base specification, Flush). Buffered writes stay lost, because
     /// the kernel has marked their pages clean.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn restart_process(&mut self) {
         if !self.forgotten || !self.direct {
             return;
         }

@@ -143,7 +143,7 @@ impl SimIo {
     /// but still not durable.
     pub fn after_kill(&self) -> SimIo {
         let next = self.copy();
-        next.disk.borrow_mut().begin_anew();
+        next.disk.borrow_mut().restart_process();
         next
     }
     fn copy(&self) -> SimIo {
@@ -225,7 +225,7 @@ impl SimIo {
     pub fn paths(&self) -> Vec<PathBuf> {
         self.disk.borrow().live.keys().map(PathBuf::from).collect()
     }
-    async fn turn(&self) {
+    async fn maybe_yield(&self) {
         let yielding = self.disk.borrow().faults.yielding;
         yield_once(yielding).await;
     }
@@ -235,7 +235,7 @@ impl Io for SimIo {
     type File = SimFile;
 
     async fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
-        self.turn().await;
+        self.maybe_yield().await;
         let path = clean(path);
         let disk = self.disk.borrow();
         let found = match disk.node(&path) {
@@ -262,7 +262,7 @@ impl Io for SimIo {
         Ok(SimFile { disk: self.disk.clone(), inode, how })
     }
     async fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        self.turn().await;
+        self.maybe_yield().await;
         let dir = clean(dir);
         let disk = self.disk.borrow();
         if disk.node(&dir)? != Node::Dir {
@@ -272,7 +272,7 @@ impl Io for SimIo {
         Ok(names.map(|(name, _)| PathBuf::from(name)).collect())
     }
     async fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.turn().await;
+        self.maybe_yield().await;
         let disk = self.disk.borrow();
         Ok(match disk.node(&clean(path))? {
             Node::Dir => Metadata { bytes: 4096, modified_ms: disk.now_ms, is_dir: true },
@@ -283,7 +283,7 @@ impl Io for SimIo {
         })
     }
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let path = clean(path);
         let disk = self.disk.borrow();
         let mut missing = Vec::new();
@@ -302,7 +302,7 @@ impl Io for SimIo {
         Ok(())
     }
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let (from, to) = (clean(from), clean(to));
         Self::operate(&self.disk, |disk| {
             disk.node(&from)?;
@@ -311,7 +311,7 @@ impl Io for SimIo {
         })
     }
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let path = clean(path);
         Self::operate(&self.disk, |disk| match disk.node(&path)? {
             Node::Dir => Err(io::Error::from_raw_os_error(libc::EISDIR)),
@@ -319,7 +319,7 @@ impl Io for SimIo {
         })
     }
     async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let path = clean(path);
         Self::operate(&self.disk, |disk| match disk.node(&path)? {
             Node::File(_) => Err(io::Error::from_raw_os_error(libc::ENOTDIR)),
@@ -330,7 +330,7 @@ impl Io for SimIo {
         })
     }
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let dir = clean(dir);
         Self::operate(&self.disk, |disk| {
             if disk.node(&dir)? != Node::Dir {
@@ -344,7 +344,7 @@ impl Io for SimIo {
         })
     }
     async fn sync_all(&self, dir: &Path) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         let dir = clean(dir);
         Self::operate(&self.disk, |disk| {
             disk.node(&dir)?;
@@ -352,7 +352,7 @@ impl Io for SimIo {
         })
     }
     async fn space(&self, _path: &Path) -> io::Result<Space> {
-        self.turn().await;
+        self.maybe_yield().await;
         let disk = self.disk.borrow();
         let total_bytes = disk.faults.capacity_bytes.unwrap_or(1 << 40);
         Ok(Space { total_bytes, free_bytes: total_bytes.saturating_sub(disk.used()) })
@@ -363,7 +363,7 @@ impl Io for SimIo {
 }
 
 impl SimFile {
-    async fn turn(&self) {
+    async fn maybe_yield(&self) {
         let yielding = self.disk.borrow().faults.yielding;
         yield_once(yielding).await;
     }
@@ -397,7 +397,7 @@ impl File for SimFile {
     }
     async fn write_at(&self, at: u64, buf: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         self.check(at, buf.len());
-        self.turn().await;
+        self.maybe_yield().await;
         if let Err(e) = self.check_writable() {
             return (Err(e), buf);
         }
@@ -412,13 +412,13 @@ impl File for SimFile {
     async fn write_synced_at(&self, at: u64, buf: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         let (wrote, buf) = self.write_at(at, buf).await;
         let Ok(bytes) = wrote else { return (wrote, buf) };
-        self.turn().await;
+        self.maybe_yield().await;
         let synced = self.operate(|disk| disk.sync_range(self.inode, at, bytes as u64));
         (synced.map(|()| bytes), buf)
     }
     async fn read_at(&self, at: u64, bytes: usize) -> io::Result<Vec<u8>> {
         self.check(at, bytes);
-        self.turn().await;
+        self.maybe_yield().await;
         let mut disk = self.disk.borrow_mut();
         if disk.crashed {
             return Err(crashed());
@@ -436,24 +436,24 @@ impl File for SimFile {
         Ok(out)
     }
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         self.resize(bytes, true)
     }
     async fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         self.resize(bytes, false)
     }
     async fn len(&self) -> io::Result<u64> {
-        self.turn().await;
+        self.maybe_yield().await;
         let disk = self.disk.borrow();
         if disk.crashed { Err(crashed()) } else { Ok(disk.file(self.inode).bytes) }
     }
     async fn datasync(&self) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         self.operate(|disk| disk.sync(self.inode))
     }
     async fn sync(&self) -> io::Result<()> {
-        self.turn().await;
+        self.maybe_yield().await;
         self.operate(|disk| disk.sync(self.inode))
     }
 }

@@ -27,7 +27,7 @@ fn synced_bytes_and_names_survive_a_power_cut() {
 }
 
 #[test]
-fn unsynced_sectors_and_names_are_a_matter_of_the_seed() {
+fn the_seed_decides_which_unsynced_sectors_and_names_survive() {
     let (mut lost_name, mut old, mut new, mut mixed) = (0, 0, 0, 0);
     for seed in 0..100 {
         let io = SimIo::new(seed, Faults::none());
@@ -53,7 +53,7 @@ fn unsynced_sectors_and_names_are_a_matter_of_the_seed() {
 }
 
 #[test]
-fn a_rename_is_whole_or_not_at_all() {
+fn a_rename_is_atomic() {
     let mut seen = HashSet::new();
     for seed in 0..50 {
         let io = SimIo::new(seed, Faults::none());
@@ -70,7 +70,7 @@ fn a_rename_is_whole_or_not_at_all() {
 }
 
 #[test]
-fn the_numbered_faults_happen() {
+fn configured_faults_are_injected() {
     let io = SimIo::new(7, Faults { write_error_at: Some(1), capacity_bytes: Some(4096), ..Faults::none() });
     block_on(async {
         let file = put(&io, "/a", &[1; 512]).await.unwrap();
@@ -97,7 +97,7 @@ fn the_numbered_faults_happen() {
 }
 
 #[test]
-fn what_a_failed_sync_left_in_the_device_is_brought_by_one_of_the_next_process() {
+fn the_next_process_can_sync_direct_writes_whose_sync_failed() {
     for direct in [true, false] {
         let io = SimIo::new(7, Faults { sync_error_at: Some(0), ..Faults::none() });
         let how = Open { access: Access::Write, direct };

@@ -13,21 +13,21 @@ use uringmq_store::io::sim::SimIo;
 use uringmq_store::log_reader::LogReader;
 use uringmq_store::open::RepairReport;
 
-/// Recovers the store and checks it against `model`, whose first `sure` records must have survived. Returns the opened
-/// store and its record count, including expired records.
-pub async fn judge(io: SimIo, plan: &Plan, model: &Model, sure: usize, what: &str) -> (Machine, usize) {
+/// Recovers the store and checks it against `model`, whose first `required` records must have survived. Returns the
+/// opened store and its record count, including expired records.
+pub async fn judge(io: SimIo, plan: &Plan, model: &Model, required: usize, what: &str) -> (Machine, usize) {
     judge_index_times(&io, &plan.config.root, what);
     let opened = Machine::open(io.clone(), &plan.config).await;
     let machine = opened.unwrap_or_else(|e| panic!("{what}: does not open: {e}"));
-    let told = ReportOnPanic(&machine.opened.report, machine.opened.min.0, machine.opened.end.0);
-    let count = judge_log(&machine, model, sure, what);
+    let on_panic = ReportOnPanic(&machine.opened.report, machine.opened.min.0, machine.opened.end.0);
+    let count = judge_log(&machine, model, required, what);
     judge_damage(&machine, model, count, what);
     judge_queues(&machine, model, count, what).await;
     judge_index(&machine, model, count, what).await;
     judge_tables(&io, model, what).await;
     let claimed = checkpoint::read(&io, &plan.config.root).await.expect("readable").logics_phy;
-    assert!(claimed < machine.opened.end || claimed.0 == 0, "{what}: the checkpoint names {claimed}, behind the end");
-    drop(told);
+    assert!(claimed < machine.opened.end || claimed.0 == 0, "{what}: the checkpoint at {claimed} is past the end");
+    drop(on_panic);
     (machine, count)
 }
 
@@ -74,7 +74,7 @@ fn segments(io: &SimIo, dirs: &[PathBuf], segment_bytes: u64, what: &str) -> BTr
 
 /// Scans the segments as Apache's recovery would. Asserts that the records match the model in order, followed only by
 /// zeros, and returns their count.
-fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize {
+fn judge_log(machine: &Machine, model: &Model, required: usize, what: &str) -> usize {
     let (min, end) = (machine.opened.min.0, machine.opened.end.0);
     assert!(min <= model.floor, "{what}: the log begins at {min}, nothing above {} was removed", model.floor);
     let first = model.log.partition_point(|sent| sent.phy < min);
@@ -104,7 +104,7 @@ fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize
                 }
                 _ => {
                     let zeros = file[inside..].iter().all(|b| *b == 0);
-                    assert!(zeros, "{what}: bytes behind the end at {at} could become a record");
+                    assert!(zeros, "{what}: bytes past the end at {at} could become a record");
                     break 'walk;
                 }
             }
@@ -112,9 +112,9 @@ fn judge_log(machine: &Machine, model: &Model, sure: usize, what: &str) -> usize
         }
     }
     assert_eq!(at, end, "{what}: recovery says the log ends at {end}");
-    assert!(count >= sure, "{what}: {count} records of {sure} acknowledged ones, the log ends at {end}");
+    assert!(count >= required, "{what}: {count} records of {required} acknowledged ones, the log ends at {end}");
     for (start, file) in files.range(at.next_multiple_of(bytes).max(at + 1)..) {
-        assert!(file.iter().all(|b| *b == 0), "{what}: segment {start} behind the end {end} is not zeros");
+        assert!(file.iter().all(|b| *b == 0), "{what}: segment {start} past the end {end} is not zeros");
     }
     count
 }
@@ -128,13 +128,13 @@ fn judge_damage(machine: &Machine, model: &Model, count: usize, what: &str) {
             stored().filter(|sent| sent.phy < *to && *from < sent.phy + sent.bytes.len() as u64).peekable();
         assert_eq!(inside.peek().map(|sent| sent.phy), Some(*from), "{what}: damage at {from}..{to}");
         let whole = inside.find(|sent| !model.bad.contains(&sent.phy));
-        assert_eq!(whole, None, "{what}: whole, and told as damage at {from}..{to}");
+        assert_eq!(whole, None, "{what}: an intact record is reported as damage at {from}..{to}");
     }
     for sent in stored().filter(|sent| model.bad.contains(&sent.phy) && sent.phy >= report.scanned_from) {
-        let told = report.damaged.iter().any(|(from, to)| (from..to).contains(&&sent.phy));
+        let reported = report.damaged.iter().any(|(from, to)| (from..to).contains(&&sent.phy));
         // Corruption in the log's last block can disappear, because the next append rewrites that block from memory.
         let healed = || stored_bytes(machine, sent.phy, sent.bytes.len()) == sent.bytes;
-        assert!(told || healed(), "{what}: the bad record at {} was scanned and is not told", sent.phy);
+        assert!(reported || healed(), "{what}: corrupt record at {} was scanned but not reported", sent.phy);
     }
 }
 
@@ -231,7 +231,7 @@ async fn judge_index(machine: &Machine, model: &Model, count: usize, what: &str)
             sent.phy
         );
         let behind = found.iter().find(|phy| **phy >= machine.opened.end);
-        assert_eq!(behind, None::<&PhyOffset>, "{what}: key {} leads behind the end", sent.key);
+        assert_eq!(behind, None::<&PhyOffset>, "{what}: key {} points past the end", sent.key);
     }
 }
 
@@ -241,7 +241,7 @@ async fn judge_tables(io: &SimIo, model: &Model, what: &str) {
     for (n, table) in model.tables.iter().enumerate() {
         let loaded = load_table(io, n).await;
         let version = loaded.unwrap_or_else(|e| panic!("{what}: {e}")).unwrap_or(0);
-        let right = table.right();
+        let right = table.valid_versions();
         assert!(right.contains(&version), "{what}: table {n} has version {version}, of {right:?}");
     }
 }

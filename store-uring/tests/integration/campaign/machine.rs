@@ -29,7 +29,7 @@ use uringmq_store::{StoreConfig, StoreError, checkpoint, deleted_topics, dispatc
 pub const SHARDS: usize = 2;
 const READ_BYTES: usize = 64 * 1024;
 /// Salt that makes the random choices for pipelined writes independent of those that generate records.
-const FLIGHTS: u64 = 0x5bd1_e995_7a31_44c7;
+const PIPELINE_SALT: u64 = 0x5bd1_e995_7a31_44c7;
 
 pub struct Machine {
     pub io: SimIo,
@@ -172,18 +172,18 @@ impl Machine {
             }
             ends.push(self.place(&mut run, model)?);
         }
-        if let Err(e) = self.fly(&ends, &mut Random::new(shape_seed ^ FLIGHTS), model).await {
+        if let Err(e) = self.write_pipelined(&ends, &mut Random::new(shape_seed ^ PIPELINE_SALT), model).await {
             return Err(self.refused(e, shape_seed, model));
         }
         let wait = plan.sync_flush && !random.one_in(6);
         let at_once = random.one_in(2);
         let keeper = self.log.keeper();
-        let mut beside_random = Random::new(random.next());
+        let mut background_random = Random::new(random.next());
         let first = random.one_in(2);
         let (log, queues, index) = (&mut self.log, &self.queues, &self.index);
-        let beside = async {
-            for _ in 0..beside_random.below(4) {
-                match beside_random.below(6) {
+        let background = async {
+            for _ in 0..background_random.below(4) {
+                match background_random.below(6) {
                     0 => drop(keeper.sync().await),
                     1 => {
                         for queue in queues.values() {
@@ -197,8 +197,8 @@ impl Machine {
         };
         let write = log.write(wait && at_once);
         let written = match first {
-            true => join(beside, write).await.1,
-            false => join(write, beside).await.0,
+            true => join(background, write).await.1,
+            false => join(write, background).await.0,
         };
         if let Err(e) = written {
             return Err(self.refused(e, shape_seed, model));
@@ -226,7 +226,12 @@ impl Machine {
 
     /// Half of the time, writes the placed records with pipelined writes: two concurrent ones if the first covers only
     /// whole blocks. `ends` has the end offset of each placed run. Any remainder is left for `write`.
-    async fn fly(&mut self, ends: &[u64], random: &mut Random, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    async fn write_pipelined(
+        &mut self,
+        ends: &[u64],
+        random: &mut Random,
+        model: &Rc<RefCell<Model>>,
+    ) -> Result<(), StoreError> {
         if random.one_in(2) || !self.log.may_start() {
             return Ok(());
         }
@@ -276,7 +281,7 @@ impl Machine {
     pub async fn delete(&mut self, topic: &str, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
         model.borrow_mut().deleting = Some(topic.to_owned());
-        self.settle().await?;
+        self.dispatch_all().await?;
         let ids: Vec<QueueId> = self.queues.keys().filter(|id| id.0 == topic).cloned().collect();
         for id in ids {
             self.queues[&id].destroy().await?;
@@ -298,23 +303,23 @@ impl Machine {
 
     /// Flips a bit in a table's main, backup or checksum file. At most one of the three is corrupt at a time, so the
     /// table stays recoverable.
-    pub fn decay(&self, random: &mut Random, model: &Rc<RefCell<Model>>) {
+    pub fn corrupt_table(&self, random: &mut Random, model: &Rc<RefCell<Model>>) {
         let n = random.below(TABLES as u64) as usize;
-        let part = random.pick(&[Part::Main, Part::Main, Part::Backup, Part::Mark]);
+        let part = random.pick(&[Part::Main, Part::Main, Part::Backup, Part::Checksum]);
         let table = &mut model.borrow_mut().tables[n];
-        if table.decayed.is_some() || table.saved == 0 || (table.kept == 0 && part != Part::Mark) {
+        if table.corrupted.is_some() || table.saved == 0 || (table.kept == 0 && part != Part::Checksum) {
             return;
         }
         let ending = match part {
             Part::Main => "",
             Part::Backup => ".bak",
-            Part::Mark => ".sum",
+            Part::Checksum => ".sum",
         };
         let path = table_path(n);
         let path = path.with_file_name(format!("{}{ending}", path.file_name().expect("a name").to_string_lossy()));
         let bytes = self.io.contents(&path).map_or(0, |text| text.len() as u64);
         if bytes > 0 && self.io.flip_bit(&path, random.below(bytes), random.below(8) as u8) {
-            table.decayed = Some(part);
+            table.corrupted = Some(part);
         }
     }
 
@@ -336,14 +341,14 @@ impl Machine {
         let mut run = Run { id, numbered, bytes: Vec::new(), lens: Vec::new(), keys: Vec::new(), messages, lights };
         let margin = if run.lights.is_empty() { 300 } else { 450 };
         for i in 0..count {
-            let room = (most - run.bytes.len()) / (count - i);
+            let free_bytes = (most - run.bytes.len()) / (count - i);
             let body = match shape.below(20) {
-                0 => room.saturating_sub(margin), // The largest body that fits.
+                0 => free_bytes.saturating_sub(margin), // The largest body that fits.
                 1..=3 => shape.below(4096) as usize,
                 4 => 0,
                 _ => shape.below(400) as usize,
             };
-            let body = body.min(room.saturating_sub(margin));
+            let body = body.min(free_bytes.saturating_sub(margin));
             let name = format!("{:010}-{serial:08}-{i}", random.below(1 << 30));
             self.encode(&mut run, &name, body, shape);
         }
@@ -498,7 +503,7 @@ impl Machine {
         Ok(())
     }
 
-    pub async fn settle(&mut self) -> Result<(), StoreError> {
+    pub async fn dispatch_all(&mut self) -> Result<(), StoreError> {
         for shard in 0..SHARDS {
             while self.shards[shard].at < self.readable {
                 self.dispatch(shard).await?;
@@ -557,7 +562,7 @@ impl Machine {
     }
 
     /// Simulates forced retention: deletes the oldest segment, then the queue and index files that point into it.
-    pub async fn retain(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub async fn run_retention(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         let keeper = self.log.keeper();
         let Some((oldest, _)) = keeper.closed_segments().await?.first().copied() else { return Ok(()) };
         let synced = checkpoint::read(&self.io, &self.config.root).await?.logics_phy;
@@ -577,7 +582,7 @@ impl Machine {
     /// Shuts the store down cleanly.
     pub async fn stop(mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
-        self.settle().await?;
+        self.dispatch_all().await?;
         self.checkpoint(model).await?;
         if let Some(ring) = self.log.detach_ring() {
             ring.remove(&self.io, &self.config.root).await?;

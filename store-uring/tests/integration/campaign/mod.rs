@@ -43,7 +43,7 @@ fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
     let began = Instant::now();
     let worker = |first: bool| {
         let mut totals = Totals::default();
-        let mut told = Instant::now();
+        let mut reported = Instant::now();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= to || time.is_some_and(|time| began.elapsed() >= time) {
@@ -51,8 +51,8 @@ fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
             }
             let seed = if (16..DIRS_SEEDS).contains(&seed) && seed % 16 < 4 { DIRS_SEEDS + seed } else { seed };
             totals.add(run::run(if seed.is_multiple_of(2) { seed } else { RING_SEEDS + seed }));
-            if first && told.elapsed() >= REPORT_EVERY {
-                told = Instant::now();
+            if first && reported.elapsed() >= REPORT_EVERY {
+                reported = Instant::now();
                 println!("after {} s, one core of several: {totals}", began.elapsed().as_secs());
             }
         }
@@ -85,19 +85,20 @@ fn replays_seed_18_with_changed_settings() {
     run::run(18);
 }
 
-/// A recovery crashed between lowering the checkpoint and marking the store as running, and the next one crashed too.
+/// Regression: a recovery crashed between lowering the checkpoint and marking the store as running, and the next one
+/// crashed too.
 #[test]
 fn replays_seed_60_with_changed_settings() {
     run::run(60);
 }
 
-/// Index headers were written under a checkpoint that was not yet durable.
+/// Regression: index headers were written under a checkpoint that was not yet durable.
 #[test]
 fn replays_seed_61_with_changed_settings() {
     run::run(61);
 }
 
-/// A recovery crashed while it replaced the files of a queue whose records had all expired.
+/// Regression: a recovery crashed while it replaced the files of a queue whose records had all expired.
 #[test]
 fn replays_seed_2000001() {
     run::run(2_000_001);
@@ -110,13 +111,13 @@ fn replays_seed_1000113() {
     run::run(1_000_113);
 }
 
-/// The first block of the oldest segment was unreadable, in a log with several directories.
+/// Regression: the first block of the oldest segment was unreadable, in a log with several directories.
 #[test]
 fn replays_seed_500048() {
     run::run(500_048);
 }
 
-/// A recovery replaced the files of a queue whose only record was not synced, and then the power failed.
+/// Regression: a recovery replaced the files of a queue whose only record was not synced, and then the power failed.
 #[test]
 fn replays_seed_500128() {
     run::run(500_128);

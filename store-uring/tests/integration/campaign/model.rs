@@ -48,7 +48,7 @@ pub struct Table {
     /// The backup holds this version or a later one. If 0, there may be no backup.
     pub kept: u64,
     /// The file of this table that is currently corrupted by a bit flip, if any.
-    pub decayed: Option<Part>,
+    pub corrupted: Option<Part>,
 }
 
 /// One of a table's three files: the table itself, its backup or its checksum file.
@@ -56,7 +56,7 @@ pub struct Table {
 pub enum Part {
     Main,
     Backup,
-    Mark,
+    Checksum,
 }
 
 impl Table {
@@ -67,11 +67,11 @@ impl Table {
             self.kept = self.saved;
         }
         self.saved = self.tried;
-        self.decayed = self.decayed.filter(|part| *part == Part::Backup && !kept);
+        self.corrupted = self.corrupted.filter(|part| *part == Part::Backup && !kept);
     }
     /// Returns the versions that loading the table may correctly yield.
-    pub fn right(&self) -> std::ops::RangeInclusive<u64> {
-        let least = if self.decayed == Some(Part::Main) { self.kept } else { self.saved };
+    pub fn valid_versions(&self) -> std::ops::RangeInclusive<u64> {
+        let least = if self.corrupted == Some(Part::Main) { self.kept } else { self.saved };
         least..=self.tried
     }
 }
@@ -120,7 +120,7 @@ impl Model {
         self.log.truncate(self.written);
     }
     /// Whether the topic of the n-th record was deleted since.
-    pub fn is_dead(&self, n: usize) -> bool {
+    pub fn is_deleted(&self, n: usize) -> bool {
         self.deleted.get(&self.log[n].topic).is_some_and(|older| n < *older)
     }
     /// The next offset of a queue.
@@ -129,7 +129,7 @@ impl Model {
         if let Some((_, at)) = lights.find(|(of, _)| of == id) {
             return at + 1;
         }
-        let alive = self.log.iter().enumerate().rev().filter(|(n, _)| !self.is_dead(*n));
+        let alive = self.log.iter().enumerate().rev().filter(|(n, _)| !self.is_deleted(*n));
         let placed = alive.filter_map(|(_, sent)| Some((sent.at.as_ref()?, sent.count)));
         let mut of_queue = placed.filter(|((of, _), _)| of == id);
         of_queue.next().map_or(0, |((_, at), count)| at + count as u64)
@@ -145,7 +145,7 @@ impl Model {
                 entries.push(sent.light_entry(*at));
             }
             if let Some((id, at)) = &sent.at
-                && !self.is_dead(n)
+                && !self.is_deleted(n)
             {
                 let entries = queues.entry(id.clone()).or_default();
                 let next = entries.last().map_or(0, Entry::end);

@@ -154,13 +154,14 @@ pub enum Step {
     Checkpoint,
     SaveTable,
     Retain,
-    Keep,
+    /// One step of log maintenance: prepare the next segment or write zeros ahead of the tail.
+    Maintain,
     /// Schedule an I/O error or a full disk, or free the disk again.
     Fault,
     /// Flip a bit in a table, its backup or its checksum file.
-    Decay,
+    CorruptTable,
     /// Corrupt part of the synced log.
-    Rot,
+    CorruptLog,
     /// Delete a topic. The next send to it recreates it.
     Delete,
     Stop,
@@ -177,14 +178,14 @@ impl Step {
             42..=46 => Step::Checkpoint,
             47..=49 => Step::SaveTable,
             50..=52 => Step::Retain,
-            53..=55 => Step::Keep,
+            53..=55 => Step::Maintain,
             56..=59 => Step::Fault,
             60 => Step::Stop,
             61 | 62 => Step::Kill,
             63 => Step::CutPower,
-            64 | 65 => Step::Decay,
+            64 | 65 => Step::CorruptTable,
             66 | 67 => Step::Delete,
-            _ => Step::Rot,
+            _ => Step::CorruptLog,
         }
     }
 }

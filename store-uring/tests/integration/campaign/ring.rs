@@ -25,12 +25,12 @@ impl Machine {
         model: &Rc<RefCell<Model>>,
     ) -> Result<(), StoreError> {
         self.io.advance_ms(random.pick(&[0, 1, 1500]));
-        if !self.keep_runs(random, model)? {
+        if !self.append_to_ring(random, model)? {
             return self.send(plan, random, model).await;
         }
         if random.one_in(3) {
             let flight = self.log.start(None, false);
-            self.keep_runs(random, model)?;
+            self.append_to_ring(random, model)?;
             let landed = flight.run().await;
             self.readable = self.log.land(landed)?.to.0;
         }
@@ -38,7 +38,7 @@ impl Machine {
     }
 
     /// Generates a few runs of records and copies those that fit into the ring. Returns false if none did.
-    fn keep_runs(&mut self, random: &mut Random, model: &Rc<RefCell<Model>>) -> Result<bool, StoreError> {
+    fn append_to_ring(&mut self, random: &mut Random, model: &Rc<RefCell<Model>>) -> Result<bool, StoreError> {
         let mut shape = Random::new(random.next());
         for n in 0..1 + random.below(4) {
             let mut run = self.make_run(&mut shape, random, model, n);

@@ -1,5 +1,5 @@
 //! Simulates corruption of data at rest. In the log, bits flip and blocks become unreadable below the synced offset.
-//! Before a start, consume queue and index files disappear.
+//! Before a start, a consume queue file may disappear.
 use super::machine::Machine;
 use super::model::{Model, Sent};
 use super::plan::{ROOT, Random, segment_path};
@@ -17,7 +17,7 @@ const CHECKED_HEAD_BYTES: u64 = 8;
 
 impl Machine {
     /// Corrupts a random record or block below the checkpoint, if any is eligible.
-    pub fn rot(&self, random: &mut Random, model: &RefCell<Model>) {
+    pub fn corrupt_log(&self, random: &mut Random, model: &RefCell<Model>) {
         let model = &mut model.borrow_mut();
         let synced = PhyOffset(model.checkpointed);
         match random.one_in(3) {
@@ -33,7 +33,7 @@ impl Machine {
     }
 
     fn flip_bit_of_record(&self, random: &mut Random, model: &mut Model, synced: PhyOffset) {
-        let all: Vec<usize> = (0..model.log.len()).filter(|n| may_go(model, *n, synced)).collect();
+        let all: Vec<usize> = (0..model.log.len()).filter(|n| may_corrupt(model, *n, synced)).collect();
         if all.is_empty() {
             return;
         }
@@ -55,7 +55,7 @@ impl Machine {
         let in_block = |sent: &Sent, at: u64| sent.phy < at + block && at < sent.phy + sent.bytes.len() as u64;
         let all = (self.opened.min.0..synced.0).step_by(ALIGN).filter(|at| {
             let mut inside = model.log.iter().enumerate().filter(|(_, sent)| in_block(sent, *at)).peekable();
-            inside.peek().is_some() && inside.all(|(n, _)| may_go(model, n, synced))
+            inside.peek().is_some() && inside.all(|(n, _)| may_corrupt(model, n, synced))
         });
         let all: Vec<u64> = all.collect();
         if all.is_empty() {
@@ -85,7 +85,7 @@ pub fn lose_queue_file(io: &SimIo, random: &mut Random) {
 
 /// Whether record `n` may be corrupted: it is below `synced`, and a later durable record of its queue still determines
 /// the queue's next offset.
-fn may_go(model: &Model, n: usize, synced: PhyOffset) -> bool {
+fn may_corrupt(model: &Model, n: usize, synced: PhyOffset) -> bool {
     let sent = &model.log[n];
     let later = |queue: &_| {
         let known = model.log[n + 1..model.durable.max(n + 1)].iter();

@@ -13,10 +13,10 @@ use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 
 const STEPS: usize = 70;
-/// At one in this many crash points, recovery itself is crashed at every operation. At one in `GO_ON_EVERY`, the
+/// At one in this many crash points, recovery itself is crashed at every operation. At one in `CONTINUE_EVERY`, the
 /// recovered store continues with sends, a clean shutdown and a restart.
-const AGAIN_EVERY: u64 = 96;
-const GO_ON_EVERY: u64 = 8;
+const CRASH_RECOVERY_EVERY: u64 = 96;
+const CONTINUE_EVERY: u64 = 8;
 
 /// Counters that summarize a campaign's coverage.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,7 +72,7 @@ struct CrashChecker {
 pub fn run(seed: u64) -> Totals {
     let mut random = Random::new(seed.wrapping_mul(0x9E37_79B9));
     let plan = Plan::new(&mut random, seed);
-    let court = Rc::new(CrashChecker {
+    let checker = Rc::new(CrashChecker {
         plan: RefCell::new(plan.clone()),
         model: Rc::default(),
         totals: RefCell::default(),
@@ -85,11 +85,11 @@ pub fn run(seed: u64) -> Totals {
         io.plant_dir(&plan.config.commit_log_dir);
     }
     let changes = (!super::ONCE_FAILED.contains(&seed)).then(|| Random::new(seed ^ 0xC0A6_6E5E));
-    let mut life = Scenario { court: court.clone(), plan, random, changes, io, armed: false };
-    block_on(life.run(seed));
-    let mut totals = court.totals.borrow_mut();
+    let mut scenario = Scenario { checker: checker.clone(), plan, random, changes, io, has_faults: false };
+    block_on(scenario.run(seed));
+    let mut totals = checker.totals.borrow_mut();
     totals.seeds = 1;
-    totals.records = court.model.borrow().log.len() as u64;
+    totals.records = checker.model.borrow().log.len() as u64;
     *totals
 }
 
@@ -110,29 +110,29 @@ impl CrashChecker {
         let model = self.model.borrow().clone();
         let killed = format!("{what}, killed");
         let (machine, _) = judge(crashed.after_kill(), &self.plan(), &model, model.written, &killed).await;
-        if point % GO_ON_EVERY == 1 {
-            self.go_on(machine, &model, &killed).await;
+        if point % CONTINUE_EVERY == 1 {
+            self.check_continues(machine, &model, &killed).await;
         }
         for choice in 0..2 {
             let cut = format!("{what}, power cut {choice}");
             let (machine, _) = judge(crashed.after_crash_of(choice), &self.plan(), &model, model.durable, &cut).await;
-            if point % GO_ON_EVERY == 1 + choice {
-                self.go_on(machine, &model, &cut).await;
+            if point % CONTINUE_EVERY == 1 + choice {
+                self.check_continues(machine, &model, &cut).await;
             }
         }
-        if point.is_multiple_of(AGAIN_EVERY) {
-            let by_cut = (point / AGAIN_EVERY).is_multiple_of(2);
-            let (left, sure) = match by_cut {
+        if point.is_multiple_of(CRASH_RECOVERY_EVERY) {
+            let power_cut = (point / CRASH_RECOVERY_EVERY).is_multiple_of(2);
+            let (left, required) = match power_cut {
                 true => (crashed.after_crash(), model.durable),
                 false => (crashed.after_kill(), model.written),
             };
-            self.crash_recovery(left, &model, sure, by_cut, &what).await;
+            self.crash_recovery(left, &model, required, power_cut, &what).await;
         }
     }
 
-    /// Crashes recovery at each of its operations, and checks that a second recovery succeeds. `by_cut` selects power
-    /// failures rather than kills.
-    async fn crash_recovery(&self, left: SimIo, model: &Model, sure: usize, by_cut: bool, what: &str) {
+    /// Crashes recovery at each of its operations, and checks that a second recovery succeeds. `power_cut` selects
+    /// power failures rather than kills.
+    async fn crash_recovery(&self, left: SimIo, model: &Model, required: usize, power_cut: bool, what: &str) {
         let copies: Rc<RefCell<Vec<SimIo>>> = Rc::default();
         let seen = copies.clone();
         left.watch(Rc::new(move |copy| seen.borrow_mut().push(copy)));
@@ -141,8 +141,8 @@ impl CrashChecker {
         left.unwatch();
         for (n, copy) in copies.take().into_iter().enumerate() {
             let what = format!("{what}, and at {n} of its recovery");
-            let again = if by_cut { copy.after_crash_of(n as u64) } else { copy.after_kill() };
-            judge(again, &self.plan(), model, sure, &what).await;
+            let again = if power_cut { copy.after_crash_of(n as u64) } else { copy.after_kill() };
+            judge(again, &self.plan(), model, required, &what).await;
             let mut totals = self.totals.borrow_mut();
             totals.recovery_crash_points += 1;
             totals.recoveries += 1;
@@ -150,7 +150,7 @@ impl CrashChecker {
     }
 
     /// Checks that a recovered store accepts sends, shuts down cleanly, and still has every record after a restart.
-    async fn go_on(&self, mut machine: Machine, before: &Model, what: &str) {
+    async fn check_continues(&self, mut machine: Machine, before: &Model, what: &str) {
         if before.deleting.is_some() {
             return; // The queue offsets of a partly deleted topic are undefined.
         }
@@ -178,7 +178,7 @@ impl CrashChecker {
 }
 
 struct Scenario {
-    court: Rc<CrashChecker>,
+    checker: Rc<CrashChecker>,
     plan: Plan,
     random: Random,
     /// Random source for setting changes between restarts. `None` for the `ONCE_FAILED` seeds, so that they reproduce
@@ -187,7 +187,7 @@ struct Scenario {
     io: SimIo,
     /// Whether faults have been injected since the last startup, so errors are expected. A component whose sync failed
     /// keeps failing until a restart.
-    armed: bool,
+    has_faults: bool,
 }
 
 impl Scenario {
@@ -196,41 +196,41 @@ impl Scenario {
         for step_number in 0..STEPS {
             let step = Step::next(&mut self.random);
             let what = format!("seed {seed}, step {step_number} {step:?}");
-            *self.court.doing.borrow_mut() = what.clone();
-            self.court.totals.borrow_mut().steps += 1;
+            *self.checker.doing.borrow_mut() = what.clone();
+            self.checker.totals.borrow_mut().steps += 1;
             let poisoned = machine.log.keeper().poisoned().is_some();
             machine = match step {
                 Step::Kill => self.restart(machine, false, what).await,
                 Step::CutPower => self.restart(machine, true, what).await,
                 _ if poisoned => self.restart(machine, step_number % 2 == 0, what).await,
-                Step::Stop => match machine.stop(&self.court.model).await {
+                Step::Stop => match machine.stop(&self.checker.model).await {
                     Ok(()) => {
                         let machine = self.start(format!("{what}, start")).await;
                         assert!(machine.opened.clean, "{what}");
                         machine
                     }
                     Err(e) => {
-                        self.met(e, &what);
+                        self.count_error(e, &what);
                         self.start(format!("{what}, start")).await
                     }
                 },
                 _ => match self.step(&mut machine, step).await {
                     Ok(()) => machine,
                     Err(e) => {
-                        self.met(e, &what);
-                        let half_deleted = self.court.model.borrow().deleting.is_some();
+                        self.count_error(e, &what);
+                        let half_deleted = self.checker.model.borrow().deleting.is_some();
                         if half_deleted { self.restart(machine, step_number % 2 == 0, what).await } else { machine }
                     }
                 },
             };
         }
         let machine = self.restart(machine, false, format!("seed {seed}, last start")).await;
-        let model = self.court.model.borrow().clone();
+        let model = self.checker.model.borrow().clone();
         judge(machine.io.after_kill(), &self.plan, &model, model.log.len(), &format!("seed {seed}, end")).await;
     }
 
     async fn step(&mut self, machine: &mut Machine, step: Step) -> Result<(), StoreError> {
-        let model = self.court.model.clone();
+        let model = self.checker.model.clone();
         let shard = self.random.below(super::machine::SHARDS as u64) as usize;
         match step {
             Step::Send if self.plan.ring_bytes.is_some() && !self.plan.sync_flush => {
@@ -238,7 +238,7 @@ impl Scenario {
             }
             // Skipped with a ring, because replay would mistake corruption near the log's end for another broker's
             // writes.
-            Step::Rot if self.plan.ring_bytes.is_some() => Ok(()),
+            Step::CorruptLog if self.plan.ring_bytes.is_some() => Ok(()),
             Step::Send => machine.send(&self.plan, &mut self.random, &model).await,
             Step::Dispatch => machine.dispatch(shard).await,
             Step::Flush => machine.flush(shard).await,
@@ -247,30 +247,30 @@ impl Scenario {
                 let table = self.random.below(TABLES as u64) as usize;
                 machine.save_table(table, &model).await
             }
-            Step::Retain => machine.retain(&model).await,
-            Step::Keep => machine.log.keeper().step().await.map(drop),
+            Step::Retain => machine.run_retention(&model).await,
+            Step::Maintain => machine.log.keeper().step().await.map(drop),
             Step::Fault if self.plan.faults && machine.log.unwritten() > 0 => {
                 let next = Some(self.io.counts().writes);
                 let (write_error_at, write_no_space_at) = self.random.pick(&[(next, None), (None, next)]);
-                self.armed = true;
-                self.io.set_faults(Faults { write_error_at, write_no_space_at, ..self.calm() });
+                self.has_faults = true;
+                self.io.set_faults(Faults { write_error_at, write_no_space_at, ..self.base_faults() });
                 machine.write_behind().await
             }
             Step::Fault if self.fault().await => {
                 // Send twice, so that the second batch lands where the rejected one left its bytes.
                 if let Err(e) = machine.send(&self.plan, &mut self.random, &model).await {
-                    self.met(e, "a send to a disk that is full for a moment");
+                    self.count_error(e, "a send to a disk that is full for a moment");
                 }
-                self.io.set_faults(self.calm());
+                self.io.set_faults(self.base_faults());
                 machine.send(&self.plan, &mut self.random, &model).await
             }
             Step::Fault => Ok(()),
-            Step::Decay => {
-                machine.decay(&mut self.random, &model);
+            Step::CorruptTable => {
+                machine.corrupt_table(&mut self.random, &model);
                 Ok(())
             }
-            Step::Rot => {
-                machine.rot(&mut self.random, &model);
+            Step::CorruptLog => {
+                machine.corrupt_log(&mut self.random, &model);
                 Ok(())
             }
             Step::Delete => {
@@ -282,19 +282,19 @@ impl Scenario {
     }
 
     /// Counts an error, and asserts that a fault was injected to cause it.
-    fn met(&self, e: StoreError, what: &str) {
-        assert!(self.armed, "{what}: {e}");
-        self.court.totals.borrow_mut().errors_met += 1;
+    fn count_error(&self, e: StoreError, what: &str) {
+        assert!(self.has_faults, "{what}: {e}");
+        self.checker.totals.borrow_mut().errors_met += 1;
     }
 
-    fn calm(&self) -> Faults {
+    fn base_faults(&self) -> Faults {
         Faults { yielding: self.plan.yielding, short_write_every: self.plan.short_write_every, ..Faults::none() }
     }
 
     /// Schedules a random fault, or clears all faults. Returns true if the next batch is set up to hit a full disk.
     async fn fault(&mut self) -> bool {
-        let mut faults = self.calm();
-        if !self.plan.faults || (self.armed && self.random.one_in(2)) {
+        let mut faults = self.base_faults();
+        if !self.plan.faults || (self.has_faults && self.random.one_in(2)) {
             self.io.set_faults(faults);
             return false;
         }
@@ -312,27 +312,27 @@ impl Scenario {
             }
             _ => {
                 let space = self.io.space(std::path::Path::new("/")).await.expect("not crashed");
-                let room = self.random.pick(&[0, 512, 4096, 12_288, 40_960]);
-                faults.capacity_bytes = Some(space.total_bytes - space.free_bytes + room);
+                let free_bytes = self.random.pick(&[0, 512, 4096, 12_288, 40_960]);
+                faults.capacity_bytes = Some(space.total_bytes - space.free_bytes + free_bytes);
             }
         }
-        self.armed = true;
+        self.has_faults = true;
         self.io.set_faults(faults);
         refused
     }
 
-    async fn restart(&mut self, machine: Machine, by_cut: bool, what: String) -> Machine {
+    async fn restart(&mut self, machine: Machine, power_cut: bool, what: String) -> Machine {
         drop(machine);
-        self.io = if by_cut { self.io.after_crash() } else { self.io.after_kill() };
-        let is_whole = self.court.model.borrow().deleting.is_none();
-        if self.plan.ring_bytes.is_some() && !by_cut && is_whole && self.random.one_in(3) {
-            super::ring::run_other_broker(&self.io, &self.plan, &mut self.random, &self.court.model).await;
+        self.io = if power_cut { self.io.after_crash() } else { self.io.after_kill() };
+        let is_whole = self.checker.model.borrow().deleting.is_none();
+        if self.plan.ring_bytes.is_some() && !power_cut && is_whole && self.random.one_in(3) {
+            super::ring::run_other_broker(&self.io, &self.plan, &mut self.random, &self.checker.model).await;
         }
         if self.random.one_in(4) {
             lose_queue_file(&self.io, &mut self.random);
         }
-        if by_cut {
-            let mut model = self.court.model.borrow_mut();
+        if power_cut {
+            let mut model = self.checker.model.borrow_mut();
             model.written = model.durable;
         }
         self.start(what).await
@@ -341,30 +341,30 @@ impl Scenario {
     /// Checks a copy of the disk against the model, then opens the store with crash point checking enabled.
     async fn start(&mut self, what: String) -> Machine {
         self.io.unwatch();
-        self.armed = false;
+        self.has_faults = false;
         if let Some(changes) = &mut self.changes {
             self.plan.change(changes);
-            *self.court.plan.borrow_mut() = self.plan.clone();
+            *self.checker.plan.borrow_mut() = self.plan.clone();
         }
         let io = self.io.after_kill();
         let (_, count) = {
-            let model = self.court.model.borrow().clone();
+            let model = self.checker.model.borrow().clone();
             judge(io, &self.plan, &model, model.written, &what).await
         };
-        *self.court.doing.borrow_mut() = what.clone();
-        self.io.set_faults(self.calm());
-        let court = self.court.clone();
-        self.io.watch(Rc::new(move |crashed| block_on(court.crash(crashed))));
+        *self.checker.doing.borrow_mut() = what.clone();
+        self.io.set_faults(self.base_faults());
+        let checker = self.checker.clone();
+        self.io.watch(Rc::new(move |crashed| block_on(checker.crash(crashed))));
         let machine = Machine::open(self.io.clone(), &self.plan.config).await;
-        self.court.model.borrow_mut().found(count);
+        self.checker.model.borrow_mut().found(count);
         let mut machine = machine.unwrap_or_else(|e| panic!("{what}: {e}"));
-        machine.forget_checkpoints_above(machine.opened.covered, &self.court.model);
+        machine.forget_checkpoints_above(machine.opened.covered, &self.checker.model);
         if let Some(bytes) = self.plan.ring_bytes.filter(|_| !self.plan.sync_flush) {
             machine.attach_ring(bytes).await.unwrap_or_else(|e| panic!("{what}: {e}"));
         }
-        let deleting = self.court.model.borrow().deleting.clone();
+        let deleting = self.checker.model.borrow().deleting.clone();
         if let Some(topic) = deleting {
-            let deleted = machine.delete(&topic, &self.court.model).await;
+            let deleted = machine.delete(&topic, &self.checker.model).await;
             deleted.unwrap_or_else(|e| panic!("{what}, deleting {topic} again: {e}"));
         }
         machine

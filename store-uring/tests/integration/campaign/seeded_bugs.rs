@@ -53,7 +53,7 @@ fn every_seeded_bug_is_caught() {
     for two in bugs.chunks(2) {
         let hunts: Vec<_> = two.iter().map(|bug| (*bug, hunt(*bug))).collect();
         for (bug, hunt) in hunts {
-            if hunt.join().expect("it catches all").is_none() {
+            if hunt.join().expect("the thread catches every panic").is_none() {
                 missed.push(bug);
             }
         }

@@ -74,7 +74,7 @@ impl Io for Refusing {
 }
 
 /// Yields to other futures once.
-async fn turn() {
+async fn yield_once() {
     let mut first = true;
     poll_fn(|_| if std::mem::take(&mut first) { Poll::Pending } else { Poll::Ready(()) }).await;
 }
@@ -88,7 +88,7 @@ impl File for RefusingFile {
         let bytes: &[u8] = buf.as_ref();
         if bytes.iter().all(|byte| *byte == 0) {
             for _ in 0..self.io.zeros_take.get() {
-                turn().await;
+                yield_once().await;
             }
         }
         match self.io.fault.get() {
