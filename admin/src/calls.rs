@@ -14,10 +14,11 @@ use uringmq_monitor::report::Scope;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Access {
-    /// Viewing names, settings and figures.
+    /// Viewing names, settings and statistics.
     Look,
     /// Reading messages.
     Read,
+    /// Changing the cluster, which includes sending messages.
     Change,
 }
 

@@ -42,7 +42,7 @@ use uringmq_security::signature::Credentials;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 const NAMESRV_PORT: u16 = 9876;
-/// Further warnings are dropped until the kept ones are taken.
+/// The maximum number of recorded warnings. Further ones are dropped until [`Cluster::take_problems`] is called.
 const PROBLEMS_MAX: usize = 100;
 
 /// Why a command failed, in words for the operator.
@@ -99,7 +99,7 @@ pub struct Cluster {
     pub(crate) namesrv: Vec<String>,
     transport: Arc<Transport>,
     credentials: Option<Credentials>,
-    /// The address whose rights the brokers are to apply, instead of this host's.
+    /// The client address that brokers use for ACL decisions instead of this host's; see [`Cluster::act_for`].
     acts_for: Option<SocketAddr>,
     /// How long to wait for each response.
     pub timeout: Cell<Duration>,
@@ -128,14 +128,14 @@ impl Cluster {
         }
     }
 
-    /// Makes the brokers judge requests as if they came from `address`. That takes a super user's credentials in the
-    /// transport, as a broker has them for its peers.
+    /// Makes the brokers authorize requests as if they came from `address`. The transport must hold a super user's
+    /// credentials, as a broker's transport does for requests to other brokers.
     pub fn act_for(&mut self, address: IpAddr) {
         self.acts_for = Some((address, 0).into());
     }
 
     /// Records a warning for the operator, such as why a result is incomplete. Duplicates are dropped.
-    pub(crate) fn note(&self, problem: String) {
+    pub(crate) fn warn(&self, problem: String) {
         let mut problems = self.problems.borrow_mut();
         if problems.len() < PROBLEMS_MAX && !problems.contains(&problem) {
             problems.push(problem);
@@ -157,7 +157,7 @@ impl Cluster {
             if answer.code != response::SUCCESS {
                 let why = answer.remark.unwrap_or_default();
                 return Err(io::Error::other(format!(
-                    "the user's rights depend on the address, which it did not accept: {why}"
+                    "the user's rights depend on the client address, which the broker refused to apply: {why}"
                 )));
             }
         }
@@ -248,12 +248,12 @@ impl Cluster {
     pub fn brokers(&self) -> Outcome<Vec<Broker>> {
         match (self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]), &self.fallback) {
             (Err(failure), Some(own)) => {
-                self.note(format!("{}; only this broker is shown", failure.text));
+                self.warn(format!("{}; only this broker is shown", failure.text));
                 Ok(Broker::all_of(own).collect())
             }
             (answer, _) => {
                 let info: ClusterInfo = parse(&answer?)?;
-                self.note_gone(None);
+                self.warn_of_missing(None);
                 Ok(info.broker_addr_table.values().flat_map(Broker::all_of).collect())
             }
         }
@@ -287,7 +287,7 @@ impl Cluster {
             response::TOPIC_NOT_EXIST,
             self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic.into())]),
         )?;
-        self.note_gone(Some(topic));
+        self.warn_of_missing(Some(topic));
         let missing =
             || Failure { text: format!("topic {topic} does not exist"), code: Some(response::TOPIC_NOT_EXIST) };
         parse(&found.ok_or_else(missing)?)
@@ -336,7 +336,7 @@ pub(crate) fn number(answer: &OwnedCommand, field: &str) -> Outcome<i64> {
     answer
         .get(field)
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| format!("a response has no number {field}").into())
+        .ok_or_else(|| format!("a response has no number in {field}").into())
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub(crate) fn parse(text: &str) -> Option<i64> {
     };
     if let Ok(number) = text.parse::<i64>() {
         return match text.len() {
-            // As ms, 14 digits would lie after the year 2286, so a wrong date is refused.
+            // As ms, 14 digits would lie after the year 2286, so an invalid date is rejected rather than read as ms.
             14 => local(text, "%Y%m%d%H%M%S"),
             8 if text.starts_with("20") => local(&format!("{text}000000"), "%Y%m%d%H%M%S").or(Some(number)),
             _ if SECONDS.contains(&number) => Some(number * 1000),

@@ -95,7 +95,7 @@ export function listPage({ title, call, key, columns, isSystem, create }) {
     );
   };
   filter.oninput = system.onchange = () => update(all);
-  const controls = actions(filter, el("label", { className: "check" }, system, t("Include the system's own")), create);
+  const controls = actions(filter, el("label", { className: "check" }, system, t("Include system entries")), create);
   return { title, nodes: [card(null, controls, rows)], call, update };
 }
 
@@ -110,7 +110,7 @@ const STAGES = {
   back: t("Passing back to the connection's core"),
   answer: t("Writing the responses"),
   dispatch: t("Adding to the queues"),
-  wake: t("Waking held pulls"),
+  wake: t("Waking long-polling pulls"),
 };
 const micros = numeric((value) => (value < 1000 ? `${value.toFixed(0)} µs` : `${(value / 1000).toFixed(1)} ms`));
 /** @type {Show} */
@@ -129,7 +129,7 @@ function stagesOf(node) {
       ["p99", "1", micros],
       ["p99.9", "2", micros],
       [t("Max"), "3", micros],
-      [t("p99, compared"), "share", bar],
+      [t("p99, relative"), "share", bar],
     ],
     node.unready ?? (node.nowTime ? t("Nothing was sent yet.") : t("Only UringMQ brokers report their latency.")),
     measured.map((row) => ({

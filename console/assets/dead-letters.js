@@ -34,7 +34,7 @@ async function askToRedrive(query) {
   const content = [
     note(
       query.target === "topic"
-        ? t("They go to their topics, so all groups get them again.")
+        ? t("They go to their original topics, so all groups get them again.")
         : t("Only this group gets them again."),
     ),
     note(t("Left out because they were redriven before: {}.", count(before))),
@@ -77,7 +77,7 @@ export function deadLetters(fields) {
   const [status, list] = [statusLine(), el("div")];
   const target = select([
     ["group", t("This group only")],
-    ["topic", t("Its topic, for all groups")],
+    ["topic", t("Original topic, for all groups")],
   ]);
   /** @type {Show} */
   const resend = (id, letter) => {

@@ -26,7 +26,7 @@ const yesOrNo = (value) =>
 /** @type {(kind: Kind, settings: Row) => Inputs} */
 function inputsOf(kind, settings) {
   const present = Object.entries(settings.attributes ?? {}).map(([name, value]) => `${name}=${value}`);
-  const label = present.length ? t("Changes of the attributes {}", present.join(", ")) : t("Attributes");
+  const label = present.length ? t("Attribute changes (current: {})", present.join(", ")) : t("Attributes");
   const attributes = el("input", {
     placeholder: kind === "topic" ? "+message.type=FIFO,-reserve.time" : "+name=value,-name",
   });

@@ -117,7 +117,7 @@ export function group({ name }) {
     button(t("Reset offsets"), () => status.report(() => resetOffsets(name, topics))),
     button(t("Edit"), () => status.report(async () => edit("group", name, await api("settings", { group: name })))),
     toDeadLetters(name, t("Dead letters")),
-    el("a", { href: href("waiting", { topic: `%RETRY%${name}` }) }, t("Waiting retries")),
+    el("a", { href: href("waiting", { topic: `%RETRY%${name}` }) }, t("Pending retries")),
   );
   const charts = el(
     "div",

@@ -114,7 +114,7 @@ function progressOf(message, { groups, events }) {
   const waits = el(
     "a",
     { href: href("waiting", { topic: message.realTopic, id: message.id }) },
-    t("It is held for topic {}.", message.realTopic),
+    t("It has not reached topic {} yet.", message.realTopic),
   );
   return [
     el("h3", {}, t("Groups")),
@@ -156,7 +156,7 @@ export function details(message, charset) {
     [t("Id"), message.id],
     [t("Offset id"), message.offsetId],
     [t("Topic"), link("topic")(message.realTopic ?? message.topic, message)],
-    [t("Place"), t("{}, queue {}, offset {}", message.broker, message.queue, message.offset)],
+    [t("Location"), t("{}, queue {}, offset {}", message.broker, message.queue, message.offset)],
     [t("Sent at"), t("{} from {}", time(message.bornTime), message.bornHost)],
     [t("Stored at"), time(message.storeTime)],
     [t("Retries"), count(message.reconsumeTimes)],

@@ -80,7 +80,7 @@ export function topic({ name }) {
     figures.replaceChildren(
       ...tiles([
         [t("Messages in per second, last minute"), rate(total.inRate)],
-        [t("Sent since the start"), count(total.inTotal)],
+        [t("Sent since broker start"), count(total.inTotal)],
         [t("Stored"), count(total.stored)],
         [t("Lag of all groups"), count(total.lag ?? 0)],
       ]),

@@ -60,13 +60,13 @@ export function waiting(fields) {
   /** @type {Show} */
   const actionOf = (kind, row) =>
     kind === "timer"
-      ? action("recall", t("Recall"), t("Cancel this message for good?"), t("The message was recalled."), row)
+      ? action("recall", t("Recall"), t("Cancel this message permanently?"), t("The message was recalled."), row)
       : kind === "discarded" &&
         action(
           "recheck",
           t("Check again"),
-          t("Ask its producers again? They may commit it."),
-          t("Its checks were resumed."),
+          t("Check this transaction again? A producer may commit it."),
+          t("Transaction checks were resumed."),
           row,
         );
   /** @type {Column[]} */
@@ -92,7 +92,7 @@ export function waiting(fields) {
           [t("Discarded transactions"), count(found.discarded), found.discarded > 0],
         ]),
       );
-      list.replaceChildren(card(t("The first that are due"), table(columns, t("Nothing waits."), found.messages)));
+      list.replaceChildren(card(t("Messages due first"), table(columns, t("No waiting messages."), found.messages)));
     } catch (error) {
       list.replaceChildren(card(null, failure(error)));
     }

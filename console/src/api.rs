@@ -21,7 +21,7 @@ use uringmq_security::acl::Keeper;
 use uringmq_security::signature::Credentials;
 
 const FORM_BYTES_MAX: usize = 8 * 1024;
-/// The limit for a user who has logged in. An import sends whole messages.
+/// The maximum size of a POST body from a logged-in user. It is large because an import uploads whole messages.
 const UPLOAD_BYTES_MAX: usize = 16 << 20;
 /// The fields that are left out of the log, because they hold messages.
 const CONTENTS: [&str; 3] = ["body", "lines", "properties"];
@@ -39,8 +39,9 @@ fn internal_error(error: LoginError) -> Refusal {
 pub(crate) async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
     let refuse = |(status, why): Refusal| replies::reply(status, JSON, json!({"error": why}).to_string().into());
     let (head, body) = request.into_parts();
-    // A large body is read only with a permit, which limits the memory. Only a user who has logged in can hold one so.
-    let acquire = async || port.calls.clone().acquire_owned().await.expect("it is never closed");
+    // A large body is read only while holding a permit, which bounds memory. Only a logged-in user gets the permit this
+    // early, so that a slow anonymous upload cannot block other calls.
+    let acquire = async || port.calls.clone().acquire_owned().await.expect("the semaphore is never closed");
     let may_upload = head.method == Method::POST && port.sessions.user(token(&head), Instant::now()).is_some();
     let (permit, bytes_max) =
         if may_upload { (Some(acquire().await), UPLOAD_BYTES_MAX) } else { (None, FORM_BYTES_MAX) };
@@ -144,10 +145,10 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
     }
     let result = call.run(&cluster, form);
     if call.access() == Access::Change {
-        let cut =
+        let truncate =
             |(name, value): (&String, &String)| (name.clone(), String::from_iter(value.chars().take(LOGGED_CHARS_MAX)));
-        let fields =
-            BTreeMap::from_iter(form.iter().filter(|(name, _)| !CONTENTS.contains(&name.as_str())).take(16).map(cut));
+        let logged = form.iter().filter(|(name, _)| !CONTENTS.contains(&name.as_str()));
+        let fields = BTreeMap::from_iter(logged.take(16).map(truncate));
         let (user, error) = (user.as_ref().map(Credentials::name), result.as_ref().err().map(|failure| &failure.text));
         let outcome = if error.is_none() { "changed from the console" } else { "change from the console failed" };
         info!(user, peer = %peer.ip, call = name, ?fields, error, "{outcome}");
@@ -162,7 +163,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
     Ok(answer)
 }
 
-/// Whether the brokers must be told the user's own address, because they would otherwise judge by the console's.
+/// Whether the user's permissions depend on the client address. The console must then pass that address to the brokers,
+/// which would otherwise see the console's address.
 fn depends_on_address(users: &Keeper, user: &Credentials) -> bool {
     let table = users.table();
     table.user(user.name()).is_none_or(|user| table.depends_on_address(user))

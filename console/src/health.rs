@@ -17,9 +17,9 @@ pub(crate) async fn query_status(server: &Watch, wants_metrics: bool) -> Result<
     if !server.has_started() {
         return Err("the server is starting".to_owned());
     }
-    let patience = if wants_metrics { SURVEY_MAX } else { HEALTH_MAX };
-    let seen = timeout(patience, server.ask(wants_metrics)).await.ok().flatten();
-    seen.ok_or_else(|| format!("the server has not responded for {} s", patience.as_secs()))
+    let limit = if wants_metrics { SURVEY_MAX } else { HEALTH_MAX };
+    let seen = timeout(limit, server.ask(wants_metrics)).await.ok().flatten();
+    seen.ok_or_else(|| format!("the server has not responded for {} s", limit.as_secs()))
 }
 
 fn verdict(fault: Option<String>) -> Reply {
@@ -46,7 +46,7 @@ pub(crate) async fn ready(port: &Port) -> Reply {
 }
 
 pub(crate) async fn metrics(port: Arc<Port>) -> Reply {
-    let permit = port.scrapes.clone().acquire_owned().await.expect("it is never closed");
+    let permit = port.scrapes.clone().acquire_owned().await.expect("the semaphore is never closed");
     let mut all = Vec::new();
     for server in &port.settings.servers {
         match query_status(server, true).await {

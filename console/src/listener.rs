@@ -36,16 +36,16 @@ pub(crate) async fn accept(socket: std::net::TcpListener, port: Arc<Port>) {
         pause: ACCEPT_PAUSE,
         log_failure: |error| warn!(%error, "failed to accept an HTTP connection"),
     };
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let (place, port) = (places.clone().acquire_owned().await, port.clone());
+        let (permit, port) = (permits.clone().acquire_owned().await, port.clone());
         let (socket, peer) = acceptor.next().await;
         tokio::spawn(async move {
             let served = timeout(EXCHANGE_MAX, serve(socket, peer.ip().to_canonical(), port)).await;
             if let Err(error) = served.unwrap_or_else(|late| Err(late.into())) {
                 debug!(%peer, %error, "HTTP connection failed");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }

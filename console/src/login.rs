@@ -69,7 +69,7 @@ impl Password {
         Ok(Credentials::new(USER, text.trim()))
     }
 
-    /// Whether `given` may use the console. With ACL any user may, because the brokers judge each request.
+    /// Whether `given` may use the console. With ACL any user may, because the brokers authorize each request.
     pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, LoginError> {
         if users.authenticates() {
             Ok(users.table().logged_in(given).is_some())
@@ -88,7 +88,7 @@ pub(crate) async fn prepare(port: Arc<Port>) {
                 .console
                 .iter()
                 .filter_map(|password| password.credentials().err())
-                .for_each(|why| warn!("nobody can log in to the console: {why}"))
+                .for_each(|why| warn!("failed to prepare the console password; logins will fail: {why}"))
         };
         tokio::task::spawn_blocking(write);
     }

@@ -14,9 +14,9 @@ unsafe extern "C" {
     fn mi_option_set(option: c_int, value: c_long);
 }
 
-/// With tiered storage, makes the allocator return freed pages soon. By default it keeps them for a second, in which
-/// uploads free about 100 MiB. Call this before other threads start.
-pub fn fit_to(config: &BrokerConfig) {
+/// With tiered storage, makes the allocator return freed pages soon. By default it keeps them for a second, during
+/// which uploads free about 100 MiB. Call this before other threads start.
+pub fn tune_for(config: &BrokerConfig) {
     if config.get("tieredStoreUrl", 1).is_some_and(|url| !url.is_empty()) {
         // SAFETY: the call stores a number in mimalloc's table of options, which has this index.
         unsafe { mi_option_set(PURGE_DELAY, SHORT_DELAY_MS) };
@@ -32,11 +32,11 @@ mod tests {
         fn mi_option_get(option: c_int) -> c_long;
     }
 
-    /// An upgrade of mimalloc could move the option. Its default tells it from its neighbours.
+    /// An upgrade of mimalloc could change the option's index. Checking its default of 1000 ms would detect that.
     #[test]
     fn only_a_tier_shortens_the_purge_delay() {
         for (text, expected_ms) in [("", 1000), ("tieredStoreUrl=file:///tier", SHORT_DELAY_MS)] {
-            fit_to(&BrokerConfig::from_text(None, text, None, &Machine::this()).unwrap().0);
+            tune_for(&BrokerConfig::from_text(None, text, None, &Machine::this()).unwrap().0);
             // SAFETY: the call reads a number from mimalloc's table of options.
             assert_eq!(unsafe { mi_option_get(PURGE_DELAY) }, expected_ms);
         }

@@ -22,13 +22,13 @@ pub fn check_file(file: &Path) -> Vec<Check> {
         Err(error) => checks.push(Check::fail("commit log", error.to_string(), "")),
     }
     checks.extend(of_backend(config.io_backend, config.shard_count(machine.cpus)));
-    checks.push(judged("open files", Ok(start_checks::open_files())));
+    checks.push(to_check("open files", Ok(start_checks::open_files())));
     for dir in dirs.all() {
         // Do not create a missing directory. Test its nearest existing ancestor, which is on the same filesystem.
         let existing = dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
         let subject =
             if dirs.are_several() { format!("direct I/O in {}", dir.display()) } else { "direct I/O".to_owned() };
-        checks.push(judged(&subject, start_checks::buffered_writes(config.io_backend, existing)));
+        checks.push(to_check(&subject, start_checks::buffered_writes(config.io_backend, existing)));
     }
     checks
 }
@@ -44,13 +44,13 @@ fn of_backend(choice: IoBackend, shards: usize) -> Vec<Check> {
         (Backend::Epoll, None) => vec![Check::ok(SUBJECT, "is not needed, because ioBackend is epoll".to_owned())],
         (Backend::IoUring, _) => {
             let advice = selection.locked_memory_advice().map(str::to_owned);
-            vec![judged(SUBJECT, Ok(None)), judged("locked memory", Ok(advice))]
+            vec![to_check(SUBJECT, Ok(None)), to_check("locked memory", Ok(advice))]
         }
     }
 }
 
 /// Turns the outcome of a startup check, which may be a warning, into a finding.
-fn judged(subject: &str, outcome: Result<Option<String>, StartError>) -> Check {
+fn to_check(subject: &str, outcome: Result<Option<String>, StartError>) -> Check {
     match outcome {
         Ok(None) => Check::ok(subject, "is sufficient".to_owned()),
         Ok(Some(warning)) => Check::warn(subject, warning, ""),

@@ -61,7 +61,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
-    allocator::fit_to(&config);
+    allocator::tune_for(&config);
     if config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
@@ -71,9 +71,9 @@ pub fn broker(args: BrokerArgs) -> i32 {
         Err(error) => return refuse("broker", &error),
     };
     let (name, namesrv) = (config.broker_name.clone(), config.to_namesrv_text());
-    let ip = config.clone();
+    let for_ready = config.clone();
     let ready = move |addr: SocketAddr| {
-        let listens = ip.broker_addr(addr.port());
+        let listens = for_ready.broker_addr(addr.port());
         let with = if namesrv.is_empty() { String::new() } else { format!(" and name server is {namesrv}") };
         announce(&format!(
             "The broker[{name}, {listens}] boot success. serializeType=JSON{with}\nuringmq ready: broker {name} at {listens}\n"
@@ -169,7 +169,7 @@ fn controller_inside(config: ControllerConfig, stop: StopHandle) -> JoinHandle<i
         stop.request();
         status
     };
-    std::thread::Builder::new().name("controller".to_owned()).spawn(run).expect("a thread")
+    std::thread::Builder::new().name("controller".to_owned()).spawn(run).expect("cannot start the controller")
 }
 
 pub fn controller(args: ControllerArgs) -> i32 {
@@ -213,7 +213,7 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
         }
         let mut namesrv = reader.config().namesrv_addr.0.clone();
         if namesrv.is_empty() {
-            namesrv.push(NAMESRV_DEFAULT.parse::<HostPort>().expect("a right address"));
+            namesrv.push(NAMESRV_DEFAULT.parse::<HostPort>().expect("the default address is valid"));
             reader.set("namesrvAddr", NAMESRV_DEFAULT, Place::Default)?;
         }
         let namesrv = args.namesrv_port.map(|port| {
@@ -244,8 +244,8 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
         return 0;
     }
     let config = loaded.config;
-    allocator::fit_to(&config);
-    let (namesrv, gateway) = (beside(&config), Gateway::of(&config, false));
+    allocator::tune_for(&config);
+    let (namesrv, gateway) = (namesrv_config(&config), Gateway::of(&config, false));
     let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
     let (stop, console) = match watching::start(watching::http_of_broker(&config, inside)) {
         Ok((stop, http)) => (stop, http.filter(|_| config.console.is_enabled)),
@@ -292,7 +292,7 @@ fn startup_banner(
 /// Returns the configuration of the in-process NameServer, which uses the port of the first address in `namesrvAddr`.
 /// It listens on all interfaces, unless `bindAddress` restricts the broker and the host is that address or loopback.
 /// Its files are kept under the broker's store.
-fn beside(broker: &BrokerConfig) -> NamesrvConfig {
+fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
     let first = &broker.namesrv_addr.0[0];
     let host = if first.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { first.host.parse().ok() };
     let bound = broker.listen_addr().ip();
@@ -332,8 +332,9 @@ mod tests {
 
     #[test]
     fn the_name_server_beside_listens_where_the_broker_looks() {
-        let beside =
-            |addr: &str| beside(&broker(&format!("storePathRootDir=/d\nnamesrvAddr={addr}"))).listen_addr().to_string();
+        let beside = |addr: &str| {
+            namesrv_config(&broker(&format!("storePathRootDir=/d\nnamesrvAddr={addr}"))).listen_addr().to_string()
+        };
         assert_eq!(beside("127.0.0.1:19876"), "0.0.0.0:19876");
         assert_eq!(beside("[::1]:9876"), "[::]:9876");
         assert_eq!(beside("127.0.0.1:19876\nbindAddress=127.0.0.1"), "127.0.0.1:19876");
@@ -348,7 +349,7 @@ mod tests {
     #[test]
     fn the_sample_configuration_serves_routes_on_all_interfaces() {
         let sample = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/broker.conf")).unwrap();
-        assert_eq!(beside(&broker(&sample)).listen_addr().to_string(), "0.0.0.0:9876");
+        assert_eq!(namesrv_config(&broker(&sample)).listen_addr().to_string(), "0.0.0.0:9876");
     }
 
     #[test]
@@ -356,7 +357,7 @@ mod tests {
         let config = broker(STANDALONE);
         assert_eq!(config.store_root, Path::new("uringmq-data"));
         assert_eq!(config.commit_log_dir, Path::new("uringmq-data/commitlog"));
-        let namesrv = super::beside(&config);
+        let namesrv = super::namesrv_config(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));
         let text = startup_banner(
             "127.0.0.1:9876",

@@ -17,7 +17,8 @@ use uringmq_proto::message::prop;
 
 const STEP_TIME: Duration = Duration::from_secs(2);
 
-/// One step of a redrive. The page repeats it with the cursor, and paces the steps.
+/// Runs one step of a redrive. The console page calls again with the returned cursor, and limits the rate by pausing
+/// between the calls.
 pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
     let (filter, begun) = (form.filter()?, Instant::now());
     let most =
@@ -31,7 +32,8 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
     Ok(result)
 }
 
-/// Returns the new offsets, and the time in ms, so that the reset after a preview goes to the same place.
+/// Resets a group's offsets, or previews the reset. The result includes the target time in ms, so that a relative time
+/// such as `1h` means the same instant in the preview and in the reset that follows it.
 pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
     let (group, topic) = (form.need("group")?, form.need("topic")?);
     let timestamp_ms = form.parsed("time", time::FORMS, resets::parse_target)?.ok_or("the field time is missing")?;
@@ -46,7 +48,8 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
     Ok(json!({"time": timestamp_ms, "queues": cluster.reset(&cluster.holders(topic, None)?, &header, is_dry_run)?}))
 }
 
-/// The masters that have the topic or group. With `create`, all masters of the cluster, none of which may have it.
+/// Returns the masters that have the topic or group in the form's field `name`. If the field `create` is true, returns
+/// all masters of the cluster instead, and fails if one of them already has that topic or group.
 fn masters(cluster: &Cluster, form: &Form<'_>, has_it: impl Fn(&str) -> Outcome<bool>) -> Outcome<Vec<Broker>> {
     let (name, creates) = (form.need("name")?, form.flag("create")? == Some(true));
     let only = creates
@@ -78,7 +81,7 @@ fn on_each<T>(masters: Vec<Broker>, change: impl Fn(&str) -> Outcome<T>) -> Outc
     Ok(done)
 }
 
-/// Changes only the settings that the form has.
+/// Creates or updates a topic. Settings that are not in the form keep their values.
 pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (name, queues) = (form.need("name")?, |field| form.number(field, 0..=i32::MAX));
     let (read, write, perm) = (queues("readQueueNums")?, queues("writeQueueNums")?, form.number("perm", 0..=7)?);
@@ -96,11 +99,11 @@ pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
             &done.iter().map(|(broker, (_, config))| (broker.clone(), config.write_queue_nums)).collect(),
         )?;
     }
-    done.values().filter_map(|(remark, _)| remark.clone()).for_each(|remark| cluster.note(remark));
+    done.values().filter_map(|(remark, _)| remark.clone()).for_each(|remark| cluster.warn(remark));
     Ok(json!(Vec::from_iter(done.keys())))
 }
 
-/// Changes only the settings that the form has.
+/// Creates or updates a consumer group. Settings that are not in the form keep their values.
 pub(super) fn save_group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (name, retries) = (form.need("name")?, form.number("retryMaxTimes", 0..=i32::MAX)?);
     let (enabled, orderly) = (form.flag("consumeEnable")?, form.flag("consumeMessageOrderly")?);
@@ -116,7 +119,7 @@ pub(super) fn save_group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!(Vec::from_iter(on_each(masters, |address| cluster.edit_group(address, &edit))?.keys())))
 }
 
-/// `properties` has one `NAME=VALUE` on each line.
+/// Sends one message. The field `properties` has one `NAME=VALUE` on each line.
 pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let delay = form.number("delay", 1..=i32::MAX)?.map(|seconds| seconds.to_string());
     let mut pairs =
@@ -129,7 +132,8 @@ pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!(Sender::new(cluster, form.need("topic")?, None, None)?.send(&properties, body.as_bytes())?))
 }
 
-/// Checks or sends a part of an export, which begins at the line `firstLine`.
+/// Imports some lines of an export file, or only validates them if the field `check` is true. The field `firstLine` is
+/// the number of the first of these lines in the file, for error messages.
 pub(super) fn import(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (first, only_checks) =
         (form.number("firstLine", 1..=i32::MAX)?.unwrap_or(1), form.flag("check")? == Some(true));

@@ -46,7 +46,8 @@ pub(super) fn dead_letters(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value>
     browse(cluster, &names::dlq_topic(form.need("group")?), form.time("from")?, None)
 }
 
-/// Reads one page of the topic `topic`, or of the dead letters of `group`. Returns the rest of the scan too.
+/// Reads one page of the topic in the field `topic`, or of the dead letters of the group in the field `group`. Also
+/// returns which dead letters were redriven, and the scan, whose cursor leads to the next page.
 fn page<'a>(
     cluster: &'a Cluster,
     form: &Form<'_>,
@@ -90,8 +91,9 @@ pub(super) fn export(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     )
 }
 
-/// The messages of a stored batch share their offset id, so `offset` selects one.
-fn the_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
+/// Looks up the message that the form names. The messages of a stored batch share one offset id, so the field `offset`
+/// selects one of them by its queue offset.
+fn find_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
     let offset = form.parsed("offset", "a queue offset", |text| text.parse().ok())?;
     let found = cluster.find_by_id(form.need("topic")?, None, form.need("id")?)?;
     let found = found.into_iter().find(|message| offset.is_none_or(|offset: i64| offset == message.offset));
@@ -99,11 +101,11 @@ fn the_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
 }
 
 pub(super) fn body(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    Ok(BASE64_STANDARD.encode(the_message(cluster, form)?.body()).into())
+    Ok(BASE64_STANDARD.encode(find_message(cluster, form)?.body()).into())
 }
 
 pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (message, topic) = (the_message(cluster, form)?, form.get("traceTopic").unwrap_or(names::TRACE_TOPIC));
+    let (message, topic) = (find_message(cluster, form)?, form.get("traceTopic").unwrap_or(names::TRACE_TOPIC));
     let events = unless(TOPIC_NOT_EXIST, cluster.trace(topic, &message.id(), ALWAYS, 64))?.unwrap_or_default();
     let groups = if message.real_topic().is_some() { Vec::new() } else { cluster.states_of(&message)? };
     Ok(json!({"events": events, "groups": groups}))

@@ -15,7 +15,8 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CHANGE_WAIT_SECONDS, ChangeControllerMembers, CleanBrokerData, ElectMaster};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// The time that the leader may need for a change of members, in addition to its wait for the new controller.
+/// The time that the leading controller may need for a membership change, in addition to the `--wait` seconds in which
+/// a new controller catches up.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
@@ -23,7 +24,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 pub(super) enum Command {
     /// Show the controllers and their leader
     GetControllerMetaData(Controller),
-    /// Show which controllers vote, respond and have the log
+    /// Show which controllers are voters, are reachable and have the Raft log
     GetControllerMembers(Controller),
     /// Add a controller to the group
     AddController(AddControllerArgs),
@@ -134,7 +135,7 @@ pub(super) struct NewController {
     /// The new controller, as n3-HOST:PORT; it must be running
     #[arg(short = 'p', long)]
     peer: String,
-    /// Seconds for the new controller to get the log and the heartbeats [default: 30]
+    /// Seconds to wait until the new controller has the Raft log and the brokers' heartbeats [default: 30]
     #[arg(long, value_parser = within(1..=600i64))]
     wait: Option<Parsed<i64>>,
     /// Add it even if some live brokers send it no heartbeats
@@ -340,7 +341,7 @@ fn check_removal(cluster: &Cluster, args: &CleanBrokerMetadataArgs, ids: &str) -
     })?;
     let all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
     for id in ids.iter().filter(|id| all.clone().all(|replica| replica.broker_id != **id)) {
-        cluster.note(format!("{name} has no replica {id}"));
+        cluster.warn(format!("{name} has no replica {id}"));
     }
     let is_last = !group.in_sync_replicas.is_empty()
         && group.in_sync_replicas.iter().all(|replica| ids.contains(&replica.broker_id))

@@ -55,7 +55,7 @@ impl Selection {
 pub(super) struct ListArgs {
     #[command(flatten)]
     selection: Selection,
-    /// Leave out those that were redriven
+    /// Leave out the dead letters that were redriven
     #[arg(long)]
     pending: bool,
     #[command(flatten)]
@@ -67,7 +67,7 @@ pub(super) struct ListArgs {
 pub(super) struct ExportArgs {
     #[command(flatten)]
     selection: Selection,
-    /// Leave out those that were redriven
+    /// Leave out the dead letters that were redriven
     #[arg(long)]
     pending: bool,
     /// A new file [default: standard output]
@@ -80,19 +80,19 @@ pub(super) struct ExportArgs {
 pub(super) struct RedriveArgs {
     #[command(flatten)]
     selection: Selection,
-    /// The most messages per second
+    /// The maximum number of messages per second
     #[arg(long, value_parser = within(1..=1_000_000u32))]
     rate: Option<Parsed<u32>>,
-    /// Stop after this many
+    /// Stop after this many messages
     #[arg(short = 'l', long, value_parser = within(1..=u64::MAX))]
     limit: Option<Parsed<u64>>,
     /// Only count what would be sent
     #[arg(long)]
     dry_run: bool,
-    /// Send to each message's first topic, for all its groups; needed for groups that pull in order
+    /// Send to each message's original topic, so that all its groups get it; needed for groups that pull in order
     #[arg(long)]
     to_topic: bool,
-    /// Also send those that were redriven before
+    /// Also send the dead letters that were redriven before
     #[arg(long)]
     again: bool,
 }
@@ -126,7 +126,7 @@ fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()
     redrive.run(|redrive| {
         bar.set_position(redrive.scan.scanned);
         if std::mem::replace(&mut paced, redrive.tally.redriven) != redrive.tally.redriven {
-            // Time that was lost to a stall is not made up by a burst.
+            // Keep `due` at most one pause in the past, so that a stall is not followed by a burst above `--rate`.
             due = (due + pause).max(Instant::now() - pause);
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }

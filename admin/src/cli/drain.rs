@@ -48,11 +48,11 @@ struct Status {
     halves: i64,
     unread: u64,
     /// The remaining messages by topic and group, largest count first.
-    left: Vec<Left>,
+    left: Vec<Backlog>,
 }
 
 #[derive(Serialize)]
-struct Left {
+struct Backlog {
     topic: Arc<str>,
     group: Option<Arc<str>>,
     messages: u64,
@@ -79,6 +79,7 @@ fn master(cluster: &Cluster, name: &str) -> Result<Broker> {
     }
 }
 
+/// Counts what is left on the broker group. If `draining` is given, first stops (true) or resumes (false) new sends.
 fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result<Status> {
     let master = master(cluster, &args.broker_name)?;
     let ask = |draining| cluster.ok(&master.address, request::DRAIN_BROKER, &DrainBroker { draining }.ext(), b"");
@@ -88,13 +89,13 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
     let count = |field| Ok::<_, Error>(number(&before, field)?.max(number(&after, field)?));
     let (timers, delayed, halves) = (count("timers")?, count("delayed")?, count("halves")?);
     let is_draining = |response: &OwnedCommand| response.get("draining") == Some("true");
-    let mut left = left_in(&report);
+    let mut left = backlogs_in(&report);
     let sum =
-        |is_wanted: fn(&Left) -> bool| left.iter().filter(|row| is_wanted(row)).map(|row| row.messages).sum::<u64>();
+        |is_wanted: fn(&Backlog) -> bool| left.iter().filter(|row| is_wanted(row)).map(|row| row.messages).sum::<u64>();
     let retries = sum(|row| row.group.is_some() && row.topic.starts_with(names::RETRY_PREFIX));
     let (lag, unread) = (sum(|row| row.group.is_some()) - retries, sum(|row| row.group.is_none()));
     if report.omitted > 0 {
-        cluster.note(format!("the broker left out {} rows, so more may be unread", report.omitted));
+        cluster.warn(format!("the broker's report omits {} rows, so more may be unread", report.omitted));
     }
     let is_empty = lag + retries == 0 && timers + delayed + halves + count("appending")? == 0;
     let draining = is_draining(&before) && is_draining(&after);
@@ -104,19 +105,18 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
     Ok(Status { draining, safe_to_stop, lag, retries, timers, delayed, halves, unread, left })
 }
 
-fn left_in(report: &Report) -> Vec<Left> {
-    let is_of_users =
+fn backlogs_in(report: &Report) -> Vec<Backlog> {
+    let is_user_topic =
         |topic: &str| !uringmq_monitor::report::is_system_topic(topic, &report.node.cluster, &report.node.name);
-    let lags = report
-        .subscriptions
-        .iter()
-        .filter_map(|row| Some(Left { topic: row.topic.clone(), group: Some(row.group.clone()), messages: row.lag? }));
+    let lags = report.subscriptions.iter().filter_map(|row| {
+        Some(Backlog { topic: row.topic.clone(), group: Some(row.group.clone()), messages: row.lag? })
+    });
     let consumed = HashSet::<Arc<str>>::from_iter(lags.clone().map(|row| row.topic));
     // Attribute a retry topic to its group even if the group has not committed an offset on it yet.
-    let unread = report.topics.iter().filter(|topic| !consumed.contains(&topic.name)).map(|topic| Left {
+    let unread = report.topics.iter().filter(|topic| !consumed.contains(&topic.name)).map(|topic| Backlog {
         topic: topic.name.clone(),
         group: topic.name.strip_prefix(names::RETRY_PREFIX).map(Arc::from),
         messages: topic.stored,
     });
-    lags.chain(unread).filter(|row| row.messages > 0 && is_of_users(&row.topic)).collect()
+    lags.chain(unread).filter(|row| row.messages > 0 && is_user_topic(&row.topic)).collect()
 }

@@ -23,7 +23,7 @@ const PREVIEW_CHARS: usize = 48;
 pub(super) enum Command {
     /// Search a topic by body, tag, key or SQL92, page by page or live
     Find(Box<FindArgs>),
-    /// Show what has become of a message in each group
+    /// Show a message's state in each group, such as waiting, committed, retrying or dead
     MessageState(MessageArgs),
 }
 
@@ -32,7 +32,7 @@ impl Command {
         match self {
             Self::Find(args) => find(cluster, args, out),
             Self::MessageState(args) => {
-                let message = the_message(cluster, &args.topic, &args.msg_id)?;
+                let message = find_message(cluster, &args.topic, &args.msg_id)?;
                 if message.real_topic().is_some() {
                     return Err(Error::Usage("the message is not in its topic, so no group has it; see waiting list"));
                 }
@@ -53,7 +53,7 @@ pub(super) struct MessageArgs {
     pub msg_id: String,
 }
 
-fn the_message(cluster: &Cluster, topic: &str, id: &str) -> Result<Message> {
+fn find_message(cluster: &Cluster, topic: &str, id: &str) -> Result<Message> {
     let found = cluster.find_by_id(topic, None, id.trim())?.into_iter().next();
     found.ok_or_else(|| Error::NoMessageWithId { topic: topic.to_owned(), id: id.to_owned() })
 }
@@ -101,10 +101,10 @@ impl FilterArgs {
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct PageArgs {
-    /// The most messages to show [default: 20]
+    /// The maximum number of messages to show [default: 20]
     #[arg(short = 'l', long, value_parser = within(1..=100_000usize))]
     limit: Option<Parsed<usize>>,
-    /// The most messages to read in search of them [default: 100000]
+    /// The maximum number of messages to read for one page [default: 100000]
     #[arg(long, value_parser = within(1..=u64::MAX))]
     scan: Option<Parsed<u64>>,
     /// Continue where the last page ended; give the same other flags
@@ -145,7 +145,8 @@ fn text_of(message: &Message, filter: &Filter) -> String {
     filter.charset.unwrap_or(UTF_8).decode_without_bom_handling(&message.body()).0.into_owned()
 }
 
-/// Indents the text itself if it is JSON, because parsing it would round long numbers and drop repeated names.
+/// Indents `text` if it is JSON. It works on the characters, because parsing and printing the value again would round
+/// long numbers and drop repeated member names.
 fn indented(text: String) -> String {
     if serde_json::from_str::<serde::de::IgnoredAny>(&text).is_err() {
         return text;
@@ -274,7 +275,7 @@ pub(super) struct FindArgs {
     /// Start with the oldest message, which --from implies
     #[arg(long)]
     oldest_first: bool,
-    /// Show matching messages as they arrive, until --limit is reached or without an end
+    /// Show matching messages as they arrive; with --limit, stop after that many
     #[arg(short = 'f', long, conflicts_with_all = ["cursor", "to", "scan"])]
     follow: bool,
 }
@@ -282,7 +283,7 @@ pub(super) struct FindArgs {
 fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
     let filter = args.filter.get()?;
     if let Some(id) = &args.msg_id {
-        return args.page.show(out, &[the_message(cluster, &args.topic, id)?], &filter, &|_| None);
+        return args.page.show(out, &[find_message(cluster, &args.topic, id)?], &filter, &|_| None);
     }
     let order = match args.follow {
         true => Order::Live,

@@ -358,7 +358,7 @@ pub(super) struct ConsumeMessageArgs {
     /// From this offset; needs -i
     #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
     offset: Option<Parsed<i64>>,
-    /// Pull in the name of this group
+    /// Pull as this consumer group
     #[arg(id = "consumerGroup", short = 'g', long)]
     consumer_group: Option<String>,
     #[arg(id = "beginTimestamp", short = 's', long, value_parser = time_ms(), help = time::FORMS)]

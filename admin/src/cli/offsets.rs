@@ -3,7 +3,7 @@ use super::error::{Error, Result};
 use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
 use super::targets::server_at;
-use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Moved, OFFSET_BY_TIME, parse_target};
+use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, QueueReset, OFFSET_BY_TIME, parse_target};
 use crate::cluster::{Cluster, number, unless};
 use crate::time;
 use clap::{Args, Subcommand};
@@ -70,7 +70,7 @@ pub(super) struct ResetOffsetByTimeArgs {
     dry_run: bool,
 }
 
-fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<Moved>> {
+fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<QueueReset>> {
     let (queue, offset) = (args.queue.get()?, args.offset.get()?);
     if (queue.is_some() && args.broker.is_none()) || (offset.is_some() && queue.is_none()) {
         return Err(Error::Usage("-o needs -q, and -q needs -b"));
@@ -117,7 +117,7 @@ pub(super) struct SkipAccumulatedMessageArgs {
     dry_run: bool,
 }
 
-fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<Moved>> {
+fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<QueueReset>> {
     let header = ResetConsumerOffset {
         group: &args.group,
         topic: &args.topic,

@@ -58,7 +58,8 @@ fn checked_hosts(text: &str) -> std::result::Result<String, String> {
 }
 
 impl Connection {
-    /// Fills in from `saved` what is not given. The options of one identity are taken together or not at all.
+    /// Returns these options, completed from the profile `saved`. Options that belong together (the user and password
+    /// file, the client certificate and key, the CA and hosts) all come from the same source.
     pub fn or(&self, saved: &Self) -> Self {
         let user = if self.credentials.is_some() || self.user.is_some() { self } else { saved };
         let key = if self.tls_cert.is_some() { self } else { saved };
@@ -87,7 +88,7 @@ impl Connection {
         all
     }
 
-    /// `namesrv` applies if these options name none.
+    /// Creates the cluster client. `namesrv` is used only if these options name no NameServer.
     pub fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
         let (credentials, transport) = (self.credentials()?, self.transport()?);
         Ok(Cluster::new(self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT), transport, credentials))

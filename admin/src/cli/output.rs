@@ -11,7 +11,8 @@ pub(super) struct Output<'a> {
     /// The client whose problems are printed as warnings.
     pub cluster: &'a Cluster,
     pub is_json: bool,
-    /// The last warnings that were printed. A command that runs for long meets the same ones again.
+    /// The previous set of warnings. A long-running command gets the same warnings repeatedly, and prints only new
+    /// ones.
     pub warned: RefCell<Vec<String>>,
 }
 
@@ -71,6 +72,6 @@ pub(super) fn write_body(body: &[u8], end: &[u8]) -> Result<()> {
 /// left parts on some servers.
 pub(super) fn warn_unless<T>(cluster: &Cluster, found: Result<T>) {
     if let Err(error) = found {
-        cluster.note(error.to_string());
+        cluster.warn(error.to_string());
     }
 }

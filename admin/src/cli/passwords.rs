@@ -12,7 +12,7 @@ pub(super) fn from_file(flag: &'static str, path: &str) -> Result<String> {
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
-/// Asks on the terminal without an echo. `flag` is the alternative to name if there is no terminal.
+/// Prompts for a password on the terminal, without echo. Without a terminal, the error suggests the option `flag`.
 pub(super) fn ask(prompt: &str, flag: &'static str) -> Result<String> {
     let terminal = Term::stderr();
     let typed = terminal.is_term().then(|| terminal.write_str(prompt).and_then(|()| terminal.read_secure_line()).ok());

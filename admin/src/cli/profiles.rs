@@ -67,7 +67,7 @@ impl Command {
             Action::Delete { name } => _ = all.remove(name).ok_or_else(|| Error::UnknownProfile(name.clone()))?,
         }
         let path = path().ok_or(Error::Usage("neither HOME nor XDG_CONFIG_HOME is set"))?;
-        let text = serde_json::to_string_pretty(&all).expect("texts") + "\n";
+        let text = serde_json::to_string_pretty(&all).expect("profiles are serializable") + "\n";
         uringmq_security::write_private(&path, text.as_bytes()).map_err(|cause| Error::File { path, cause })?;
         out.finish(all)
     }

@@ -17,7 +17,7 @@ use uringmq_proto::message::prop;
 
 const POLL: Duration = Duration::from_millis(100);
 /// How often `consume` commits offsets and looks for new queues.
-const UPKEEP: Duration = Duration::from_secs(1);
+const REFRESH: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -137,7 +137,7 @@ pub(super) struct ConsumeArgs {
     /// Wait for more messages
     #[arg(short = 'f', long)]
     follow: bool,
-    /// Resume at this group's offsets, and commit them; it must have no other members
+    /// Resume at this group's offsets, and commit them; the group must have no connected consumers
     #[arg(short = 'g', long)]
     group: Option<String>,
     /// first, now, or a time such as 1h or '2026-01-31 08:00:00' [default: first]
@@ -177,11 +177,11 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         opened => opened?,
     }
     out.print_warnings();
-    let (mut left, mut kept_up) = (args.count.get_or(i64::MAX)?, Instant::now());
+    let (mut left, mut refreshed) = (args.count.get_or(i64::MAX)?, Instant::now());
     while left > 0 {
         let mut step = || {
-            if kept_up.elapsed() >= UPKEEP {
-                kept_up = Instant::now();
+            if refreshed.elapsed() >= REFRESH {
+                refreshed = Instant::now();
                 // Read newly added queues from their start, since all their messages are new.
                 unless(response::TOPIC_NOT_EXIST, reader.open_all(None, Start::First))?;
                 out.print_warnings();
@@ -199,7 +199,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
             // Retry, because the cause may be a restart or a failover.
             Err(failure) if args.follow && failure.code.is_none_or(|code| code == response::SYSTEM_BUSY) => {
                 eprintln!("warning: {}; trying again", visible(&failure.text));
-                sleep(UPKEEP);
+                sleep(REFRESH);
             }
             Err(failure) => return Err(failure.into()),
         }

@@ -48,17 +48,17 @@ pub(super) struct RewindArgs {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Of<T> {
+struct PerBroker<T> {
     broker_name: String,
     address: String,
     #[serde(flatten)]
     result: T,
 }
 
-/// The part of a status that fits into a table.
+/// The fields of a [`TierStatus`] that fit into a table row.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Brief {
+struct StatusRow {
     location: String,
     uploads: bool,
     stored_bytes: u64,
@@ -74,8 +74,8 @@ struct Rewound {
     dropped_bytes: i64,
 }
 
-fn of<T>(broker: &Broker, result: T) -> Of<T> {
-    Of { broker_name: broker.name.clone(), address: broker.address.clone(), result }
+fn of<T>(broker: &Broker, result: T) -> PerBroker<T> {
+    PerBroker { broker_name: broker.name.clone(), address: broker.address.clone(), result }
 }
 
 impl Command {
@@ -86,7 +86,7 @@ impl Command {
                 let all = tiered(cluster, selection.broker_name.as_deref())?.into_iter();
                 match out.is_json {
                     true => out.finish(Vec::from_iter(all.map(|(broker, status)| of(&broker, status)))),
-                    false => out.finish(Vec::from_iter(all.map(|(broker, status)| of(&broker, brief(status))))),
+                    false => out.finish(Vec::from_iter(all.map(|(broker, status)| of(&broker, row_of(status))))),
                 }
             }
             Action::Verify(selection) => {
@@ -113,13 +113,14 @@ impl Command {
     }
 }
 
-fn brief(status: TierStatus) -> Brief {
+fn row_of(status: TierStatus) -> StatusRow {
     let TierStatus { location, stored_bytes, lag_bytes, problem, .. } = status;
     let (uploads, lag_seconds, snapshot_time) = (status.is_writer, status.lag_ms / 1000, status.snapshot_ms);
-    Brief { location, uploads, stored_bytes, lag_bytes, lag_seconds, snapshot_time, problem }
+    StatusRow { location, uploads, stored_bytes, lag_bytes, lag_seconds, snapshot_time, problem }
 }
 
-/// The brokers that have a tier, with its status. One that does not respond is noted as a warning.
+/// Returns the brokers that have tiered storage, each with its tier status. A broker that does not respond causes a
+/// warning, or an error if no broker reports a tier.
 fn tiered(cluster: &Cluster, name: Option<&str>) -> Result<Vec<(Broker, TierStatus)>> {
     let mut brokers = cluster.brokers()?;
     brokers.retain(|broker| name.is_none_or(|name| broker.name == name));
@@ -131,17 +132,17 @@ fn tiered(cluster: &Cluster, name: Option<&str>) -> Result<Vec<(Broker, TierStat
         match cluster.tier_status(&broker.address) {
             Ok(status) if status.location.is_empty() => {}
             Ok(status) => all.push((broker, status)),
-            Err(error) => failure.replace(error).into_iter().for_each(|earlier| cluster.note(earlier.text)),
+            Err(error) => failure.replace(error).into_iter().for_each(|earlier| cluster.warn(earlier.text)),
         }
     }
     if all.is_empty() {
         return Err(failure.map_or(Error::NoTier, Error::Request));
     }
-    failure.into_iter().for_each(|failure| cluster.note(failure.text));
+    failure.into_iter().for_each(|failure| cluster.warn(failure.text));
     Ok(all)
 }
 
-/// The masters of the groups that have a tier. Fails unless each group has one.
+/// Returns the masters of the broker groups that have tiered storage. Fails if such a group has no master.
 fn masters(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
     let (masters, slaves): (Vec<_>, Vec<_>) =
         tiered(cluster, name)?.into_iter().map(|(broker, _)| broker).partition(|broker| broker.id == 0);

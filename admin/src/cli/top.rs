@@ -37,7 +37,7 @@ pub(super) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result
         }
         let reports = match cluster.reports(&Scope::All) {
             Err(failure) if index > 0 => {
-                cluster.note(failure.text);
+                cluster.warn(failure.text);
                 Vec::new()
             }
             reports => reports?,

@@ -21,7 +21,7 @@ pub(super) enum Action {
     List(ListArgs),
     /// Cancel a timer message; needs recallMessageEnable on the broker
     Recall(MessageArgs),
-    /// Ask the producers of a discarded transaction again
+    /// Resume the checks of a transaction that was discarded after its last check
     Recheck(MessageArgs),
 }
 
@@ -37,7 +37,7 @@ pub(super) struct ListArgs {
     /// List only one kind: timer, delayed, half or discarded
     #[arg(long, value_parser = Parser::new(waiting::KINDS, waiting::kind))]
     kind: Option<Parsed<WaitingKind>>,
-    /// The most messages to list [default: 20]
+    /// The maximum number of messages to list [default: 20]
     #[arg(short = 'l', long, value_parser = within(0..=100_000usize))]
     limit: Option<Parsed<usize>>,
 }
@@ -50,7 +50,7 @@ impl Command {
                 let (id, kind, listed_max) = (args.msg_id.as_deref(), args.kind.get()?, args.limit.get_or(20)?);
                 let mut found =
                     cluster.waiting(Query { id, kind, listed_max, pages_max: usize::MAX, ..Query::of(&args.topic) })?;
-                // The handles are too wide for a table.
+                // Recall handles are too wide for a table.
                 found.messages.iter_mut().filter(|_| !out.is_json).for_each(|row| row.message.recall_handle = None);
                 out.finish(found)
             }

@@ -59,8 +59,8 @@ pub(super) fn report(cluster: &Cluster, broker: &Broker, scope: &Scope) -> Outco
 fn node(cluster: &Cluster, broker: &Broker) -> Outcome<Node> {
     let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
     let text = |key: &str| info.get(key).map_or("", String::as_str);
-    let figure = |key: &str| text(key).split(' ').next().and_then(|first| first.parse::<f64>().ok()).unwrap_or(0.0);
-    let traffic = |total, rate| Traffic { messages: figure(total) as u64, rate: figure(rate), ..Traffic::default() };
+    let number = |key: &str| text(key).split(' ').next().and_then(|first| first.parse::<f64>().ok()).unwrap_or(0.0);
+    let traffic = |total, rate| Traffic { messages: number(total) as u64, rate: number(rate), ..Traffic::default() };
     Ok(Node {
         cluster: broker.cluster.clone(),
         name: broker.name.clone(),
@@ -68,10 +68,10 @@ fn node(cluster: &Cluster, broker: &Broker) -> Outcome<Node> {
         address: broker.address.clone(),
         role: if broker.id == 0 { "MASTER" } else { "SLAVE" }.to_owned(),
         version: text("brokerVersionDesc").to_owned(),
-        start_time: figure("bootTimestamp") as i64,
+        start_time: number("bootTimestamp") as i64,
         sent: traffic("msgPutTotalTodayNow", "putTps"),
         delivered: traffic("msgGetTotalTodayNow", "getTransferredTps"),
-        disks: vec![Disk { path: "the commit log".to_owned(), used: figure("commitLogDiskRatio"), ..Disk::default() }],
+        disks: vec![Disk { path: "the commit log".to_owned(), used: number("commitLogDiskRatio"), ..Disk::default() }],
         replication: cluster.get(&broker.address, request::GET_BROKER_HA_STATUS, &[]).unwrap_or_default(),
         ..Node::default()
     })

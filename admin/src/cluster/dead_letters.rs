@@ -1,4 +1,5 @@
-//! A group's dead letters: which were sent again, and sending the others.
+//! Redrives a group's dead letters, which means sending them again. A UringMQ broker stores a mark for each redriven
+//! dead letter, so that a later redrive skips it.
 use super::filter::Filter;
 use super::messages::Message;
 use super::scan::{Order, Scan};
@@ -13,11 +14,12 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::DeadLetterQueue;
 use uringmq_proto::names;
 
-/// Progress is stored after this many letters or this time, so an interrupted redrive repeats no more.
+/// A redrive saves its marks after this many dead letters, or after `BATCH_TIME`. This limits the duplicates that
+/// follow an interruption.
 pub(crate) const BATCH: u64 = 100;
 const BATCH_TIME: Duration = Duration::from_secs(1);
 
-/// A set of queue offsets, as ranges from the key to before the value. They neither overlap nor touch.
+/// A set of queue offsets. Each map entry is the half-open range `key..value`; the ranges neither overlap nor touch.
 #[derive(Default)]
 pub(crate) struct Offsets(BTreeMap<u64, u64>);
 
@@ -41,12 +43,12 @@ impl Offsets {
     }
 }
 
-/// Dead letters, by broker name and queue.
+/// The queue offsets of redriven dead letters, by broker name and queue id.
 #[derive(Default)]
 pub(crate) struct Marks(HashMap<(String, i32), Offsets>);
 
 impl Marks {
-    /// Fetches the letters that were redriven, for the queues of `scan`.
+    /// Fetches the offsets of the redriven dead letters in the queues of `scan`.
     pub fn of(cluster: &Cluster, group: &str, scan: &Scan<'_>) -> Outcome<Self> {
         let mut all = HashMap::new();
         for (broker, queue) in scan.queues() {
@@ -55,14 +57,15 @@ impl Marks {
         Ok(Marks(all))
     }
 
-    /// `None` if the letter's broker keeps no marks.
+    /// Whether the dead letter was redriven, or `None` if its broker does not record that.
     pub fn has(&self, letter: &Message) -> Option<bool> {
         self.0.get(&(letter.broker.clone(), letter.queue)).map(|offsets| offsets.contains(letter.offset as u64))
     }
 }
 
 impl Cluster {
-    /// Returns `None` for a broker that keeps no marks, such as Apache's.
+    /// Fetches the offsets of the redriven dead letters in one queue. Returns `None` if the broker does not record
+    /// them, like the Apache broker.
     pub(crate) fn redriven(&self, broker: &Broker, group: &str, queue_id: i32) -> Outcome<Option<Offsets>> {
         let (mut offsets, mut next) = (Offsets::default(), Some(0));
         while let Some(from) = next {
@@ -115,7 +118,7 @@ impl Cluster {
         let mut offsets = Offsets::default();
         offsets.add(letter.offset as u64, letter.offset as u64 + 1);
         if let Err(failure) = self.mark_redriven(group, &(letter.broker.clone(), letter.queue), &offsets) {
-            self.note(format!("the dead letter was sent, but is not marked as redriven: {}", failure.text));
+            self.warn(format!("the dead letter was sent, but is not marked as redriven: {}", failure.text));
         }
         Ok(result)
     }
@@ -124,17 +127,17 @@ impl Cluster {
         if !to_topic {
             return self.retry_sender(letter, group);
         }
-        let unfit = |text: String| Failure { text, code: Some(response::TOPIC_NOT_EXIST) };
+        let no_topic = |text: String| Failure { text, code: Some(response::TOPIC_NOT_EXIST) };
         let topic =
-            letter.first_topic().ok_or_else(|| unfit("the message does not name its first topic".to_owned()))?;
+            letter.first_topic().ok_or_else(|| no_topic("the message does not name its original topic".to_owned()))?;
         let sender = Sender::new(self, topic, None, None)?;
-        if sender.creates { Err(unfit(format!("topic {topic} does not exist"))) } else { Ok(sender) }
+        if sender.creates { Err(no_topic(format!("topic {topic} does not exist"))) } else { Ok(sender) }
     }
 }
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Plan {
-    /// Send to each letter's first topic, for all its groups, instead of to this group alone.
+    /// Send each dead letter to its original topic, where all groups get it, instead of to the group's retry topic.
     pub to_topic: bool,
     /// Also send the letters that were redriven before.
     pub again: bool,
@@ -144,11 +147,12 @@ pub(crate) struct Plan {
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Tally {
-    /// In a dry run, those that would be sent.
+    /// The dead letters that were sent, or in a dry run, that would be sent.
     pub redriven: u64,
     pub redriven_before: u64,
     pub not_matching: u64,
-    /// Letters that can never be sent in this way. Each has caused a warning.
+    /// The dead letters that were skipped with a warning, because the target topic does not exist or the broker
+    /// rejected the message as illegal.
     pub failed: u64,
 }
 
@@ -160,15 +164,17 @@ pub(crate) struct Redrive<'a> {
     pub scan: Scan<'a>,
     pub tally: Tally,
     marks: Marks,
-    /// By the letters' broker, and their first topic if that is where they go.
+    /// The senders, keyed by the dead letter's broker name and, with `to_topic`, its original topic.
     senders: HashMap<(String, Option<String>), Sender<'a>>,
+    /// The dead letters that were sent, but are not marked on the broker yet.
     unsaved: Marks,
-    /// When progress was stored last, and the number of letters sent until then.
+    /// When the marks were last saved, and the value of `tally.redriven` at that time.
     saved: (Instant, u64),
 }
 
 impl<'a> Redrive<'a> {
-    /// Covers the dead letters that exist now, so one that fails again does not keep the redrive going.
+    /// Prepares a redrive of the dead letters that exist now. Later ones are not included, so a message that fails
+    /// again cannot make the redrive endless.
     pub fn open(
         cluster: &'a Cluster,
         group: &'a str,
@@ -178,11 +184,11 @@ impl<'a> Redrive<'a> {
     ) -> Outcome<Self> {
         let scan = cluster.scan_dead_letters(group, filter, Order::OldestFirst, cursor)?;
         let marks = Marks::of(cluster, group, &scan)?;
-        let is_forgetful = |(broker, queue): &(&Broker, i32)| !marks.0.contains_key(&(broker.name.clone(), *queue));
-        if let Some((broker, _)) = scan.queues().find(is_forgetful).filter(|_| !plan.again) {
+        let lacks_marks = |(broker, queue): &(&Broker, i32)| !marks.0.contains_key(&(broker.name.clone(), *queue));
+        if let Some((broker, _)) = scan.queues().find(lacks_marks).filter(|_| !plan.again) {
             let name = &broker.name;
             return Err(
-                format!("broker {name} cannot remember what was redriven; --again sends all its dead letters").into()
+                format!("broker {name} does not record redrives; --again sends all its dead letters").into()
             );
         }
         let (tally, senders, unsaved, saved) =
@@ -190,11 +196,11 @@ impl<'a> Redrive<'a> {
         Ok(Redrive { cluster, group, filter, plan, scan, tally, marks, senders, unsaved, saved })
     }
 
-    /// Handles letters for as long as `goes_on` says, which is asked before each. Stores the progress even after a
-    /// failure.
-    pub fn run(&mut self, mut goes_on: impl FnMut(&Self) -> bool) -> Outcome<()> {
+    /// Processes dead letters until none is left or `proceed`, which is called before each, returns false. Saves the
+    /// marks even after a failure.
+    pub fn run(&mut self, mut proceed: impl FnMut(&Self) -> bool) -> Outcome<()> {
         let mut all = || {
-            while goes_on(self)
+            while proceed(self)
                 && let Some(letter) = self.scan.next()?
             {
                 self.handle(&letter)?;
@@ -207,7 +213,7 @@ impl<'a> Redrive<'a> {
         let outcome: Outcome<()> = all();
         let saved = self.save();
         outcome.and(saved).map_err(|failure| Failure {
-            text: format!("{} (dead letters redriven until then: {})", failure.text, self.tally.redriven),
+            text: format!("{} (dead letters redriven so far: {})", failure.text, self.tally.redriven),
             ..failure
         })
     }
@@ -221,7 +227,7 @@ impl<'a> Redrive<'a> {
             match self.send(letter) {
                 Ok(()) => self.tally.redriven += 1,
                 Err(Failure { text, code: Some(response::TOPIC_NOT_EXIST | response::MESSAGE_ILLEGAL) }) => {
-                    self.cluster.note(format!("a dead letter was left out: {text}"));
+                    self.cluster.warn(format!("a dead letter was not redriven: {text}"));
                     self.tally.failed += 1;
                 }
                 Err(failure) => return Err(failure),

@@ -1,5 +1,5 @@
-//! Whether a group fails its messages: the rate, the retries, the dead letters, and the messages that hold up a queue.
-//! A group that fails everything has no lag, so its offsets do not show this.
+//! Reports a group's failed deliveries: their rate, the pending retries, the dead letters, and the messages that block
+//! a queue. The lag does not reveal failures, because a group's offset also advances past a message that it sends back.
 use super::findings::Finding;
 use super::rows::{Blocking, Failures, GroupDetails, QueueRow};
 use super::waiting::{Query, Waiting};
@@ -12,7 +12,8 @@ use uringmq_proto::names;
 /// A message that is in flight for less than this is not reported as holding up its queue.
 const BLOCKING_MS_MIN: i64 = 3000;
 const BLOCKING_MAX: usize = 8;
-/// The console asks every few seconds, so the search for retries is short.
+/// The maximum number of `GET_WAITING_MESSAGES` pages read to count retries. It is small, because the console repeats
+/// the count every few seconds.
 const RETRY_PAGES_MAX: usize = 8;
 
 impl Cluster {
@@ -22,7 +23,7 @@ impl Cluster {
         let mut failures = Failures::default();
         for broker in &brokers {
             if let Err(failure) = self.add_failures(broker, group, &details, &mut failures) {
-                self.note(format!("the failures on {} are not fully counted: {}", broker.name, failure.text));
+                self.warn(format!("the failures on {} are not fully counted: {}", broker.name, failure.text));
             }
         }
         let is_retry = |topic: &str| topic.starts_with(names::RETRY_PREFIX);
@@ -69,7 +70,7 @@ impl Cluster {
             GetGroupPosition { consumer_group: group, topic: &row.topic, queue_id: row.queue as i32, offset: None };
         let asked = self.ok(&broker.address, request::GET_GROUP_POSITION, &header.ext(), b"");
         let found =
-            unless(response::REQUEST_CODE_NOT_SUPPORTED, asked).map_err(|failure| self.note(failure.text)).ok()??;
+            unless(response::REQUEST_CODE_NOT_SUPPORTED, asked).map_err(|failure| self.warn(failure.text)).ok()??;
         Some(Blocking {
             topic: row.topic.to_string(),
             broker: row.broker.clone(),

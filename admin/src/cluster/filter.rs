@@ -8,7 +8,7 @@ use uringmq_proto::names;
 
 #[derive(Default)]
 pub(crate) struct Filter {
-    /// The first and the last store time, in ms.
+    /// With `to_ms`, the inclusive range of store times, in ms since the epoch.
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
     /// A text that the body contains.
@@ -16,11 +16,11 @@ pub(crate) struct Filter {
     /// The character set of bodies; `None` for UTF-8.
     pub charset: Option<&'static Encoding>,
     pub sql: Option<Expression>,
-    /// As `A || B`.
+    /// A tag expression, such as `A || B`.
     pub tags: Option<String>,
-    /// A key or an id.
+    /// One of the message's keys, or its message id.
     pub key: Option<String>,
-    /// For dead letters, the topic that they were sent to.
+    /// The original topic of a dead letter.
     pub first_topic: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Message {
         self.id() == key || self.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
     }
 
-    /// The topic that a dead letter was sent to. The Apache broker records the POP retry topic of the last attempt
+    /// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
     /// instead, which is mapped back here.
     pub(crate) fn first_topic(&self) -> Option<&str> {
         let (topic, group) = (self.property(prop::RETRY_TOPIC)?, self.topic.strip_prefix(names::DLQ_PREFIX)?);

@@ -94,7 +94,7 @@ pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
             Ok(report) => {
                 checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms())));
                 checks.extend(of_runtime_info(cluster, &report.node, broker, &subject));
-                // Apache's broker and earlier releases do not know the request.
+                // Apache's broker and earlier releases do not support `GET_TIER_STATUS`.
                 checks.extend(cluster.tier_status(&broker.address).ok().and_then(|status| of_tier(&subject, status)));
             }
             Err(failure) if failure.code == Some(response::NO_PERMISSION) => {

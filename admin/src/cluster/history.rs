@@ -6,22 +6,24 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::ViewBrokerStats;
 use uringmq_proto::names;
 
-/// Each pair of a topic and a group costs a request, so only the busiest on each broker count.
+/// The maximum number of (topic, group) pairs per broker in a history. Each pair costs a request, so only the busiest
+/// are included.
 const PAIRS_MAX: usize = 50;
 
 /// `(start in ms, messages per second)`, oldest first.
 type Steps = Vec<(i64, f64)>;
 
 impl Cluster {
-    /// Returns points of a time in ms and two rates: sent and delivered, or for a group, delivered and failed.
+    /// Returns chart points as (time in ms, rate, rate). The two rates are messages sent and delivered per second, or
+    /// for a group, messages delivered and failed.
     pub(crate) fn history(&self, scope: &Scope) -> Outcome<Vec<(i64, f64, f64)>> {
         let mut series: [Vec<Steps>; 2] = Default::default();
         for broker in self.leaders()? {
             if let Err(failure) = self.add_history(&broker, scope, &mut series) {
-                self.note(format!("the history lacks {}: {}", broker.name, failure.text));
+                self.warn(format!("the history omits broker {}: {}", broker.name, failure.text));
             }
         }
-        // Each broker has steps of its own, so all are sampled at the steps of the one with the longest history.
+        // The brokers' series have different timestamps, so sample all of them at the timestamps of the longest one.
         let times = series.iter().flatten().max_by_key(|steps| steps.len()).into_iter().flatten().map(|step| step.0);
         let at = |all: &[Steps], ms| {
             all.iter().filter_map(|steps| steps.iter().rfind(|step| step.0 <= ms + 1000)).map(|step| step.1).sum()
@@ -55,7 +57,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The steps of the last hour, with finer ones for the last minute. Apache's broker has none.
+    /// Fetches one statistics series for the last hour, at a finer resolution for the last minute. The series is empty
+    /// for the Apache broker, which does not support the request.
     fn steps(&self, broker: &Broker, stats_name: &str, stats_key: &str) -> Outcome<Steps> {
         let asked = self.get::<Vec<Steps>>(
             &broker.address,

@@ -44,7 +44,7 @@ pub(crate) struct MessageView {
     pub id: String,
     pub offset_id: String,
     pub topic: String,
-    /// For a timer, delayed or half message, the topic that it waits for.
+    /// For a timer, delayed or half message, the topic that it was sent to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub real_topic: Option<String>,
     pub broker: String,
@@ -114,6 +114,7 @@ impl Message {
         Ok(all)
     }
 
+    /// Splits a stored batch into its messages. Returns `None` if this is not a batch, or the batch is malformed.
     pub(super) fn items(&self) -> Option<Vec<Message>> {
         let body = (self.sys_flag & sys_flag::NEED_UNWRAP != 0).then(|| self.body())?;
         let head = Message { sys_flag: 0, stored_body: Vec::new(), ..self.clone() };
@@ -134,7 +135,7 @@ impl Message {
         message::property(&self.properties, name)
     }
 
-    /// The topic that the message waits for, if it is stored in a system topic.
+    /// For a timer, delayed or half message, which is stored in a system topic, returns the topic that it was sent to.
     pub(crate) fn real_topic(&self) -> Option<&str> {
         self.property(prop::REAL_TOPIC).filter(|_| names::is_system_topic(&self.topic))
     }

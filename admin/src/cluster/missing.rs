@@ -5,7 +5,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::headers::route::GetMissingBrokers;
 
 impl Cluster {
-    /// Asks every NameServer, because one that has restarted remembers nothing.
+    /// Returns the missing brokers. Queries every NameServer, because a NameServer forgets them when it restarts.
     pub(crate) fn missing_brokers(&self) -> Vec<MissingBroker> {
         let mut all: Vec<MissingBroker> = Vec::new();
         let ask = |address: &String| self.get::<Vec<MissingBroker>>(address, request::GET_MISSING_BROKERS, &[]).ok();
@@ -17,12 +17,13 @@ impl Cluster {
         all
     }
 
-    /// Warns that results lack the broker groups that are gone; with `topic`, only those that had it.
-    pub(super) fn note_gone(&self, topic: Option<&str>) {
+    /// Records a warning that the result is partial, for each broker group whose replicas are all missing. With
+    /// `topic`, only the groups that hosted that topic count.
+    pub(super) fn warn_of_missing(&self, topic: Option<&str>) {
         let asked = self.ask_namesrv(request::GET_MISSING_BROKERS, &GetMissingBrokers { topic }.ext());
         let missing: Vec<MissingBroker> = asked.and_then(|response| parse(&response)).unwrap_or_default();
         for MissingBroker { name, .. } in missing.iter().filter(|broker| broker.is_group_gone) {
-            self.note(match topic {
+            self.warn(match topic {
                 Some(topic) => {
                     format!("the result is partial: broker {name} is missing, with its part of topic {topic}")
                 }

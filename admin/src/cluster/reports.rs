@@ -51,9 +51,9 @@ impl Cluster {
         if let Some(failure) = failures.pop_if(|_| reports.is_empty()) {
             return Err(failure);
         }
-        failures.into_iter().for_each(|failure| self.note(failure.text));
+        failures.into_iter().for_each(|failure| self.warn(failure.text));
         for report in reports.iter().filter(|report| report.omitted > 0) {
-            self.note(format!("{} left out {} rows of idle topics and small lags", report.node.name, report.omitted));
+            self.warn(format!("{} left out {} rows of idle topics and small lags", report.node.name, report.omitted));
         }
         Ok(reports)
     }

@@ -17,29 +17,32 @@ pub(crate) fn parse_target(text: &str) -> Option<i64> {
     if text.trim() == "now" { Some(END_OF_QUEUE) } else { time::parse(text) }
 }
 
-/// A field is `None` if the group had no offset, or the user may not read it.
+/// The effect of a reset on one queue. The optional fields are `None` if the group had no offset there, or if the query
+/// for that offset failed, for example for lack of permission.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Moved {
+pub(crate) struct QueueReset {
     broker: String,
     queue: i32,
     before: Option<i64>,
     offset: i64,
-    /// The number of messages that the group will get again, and that it will never get.
+    /// The number of messages that the group will get again.
     repeated: Option<i64>,
+    /// The number of unconsumed messages that the group will not get.
     skipped: Option<i64>,
 }
 
 impl Cluster {
-    /// `holders` are the brokers with their numbers of queues. A dry run only computes the new offsets.
+    /// Resets a group's offsets on `holders`, the topic's brokers with their numbers of queues. A dry run only computes
+    /// the new offsets.
     pub(crate) fn reset(
         &self,
         holders: &[(Broker, i32)],
         header: &ResetConsumerOffset<'_>,
         is_dry_run: bool,
-    ) -> Outcome<Vec<Moved>> {
+    ) -> Outcome<Vec<QueueReset>> {
         if header.offset < 0 && header.timestamp_ms > now_ms() + 60_000 {
-            self.note(format!(
+            self.warn(format!(
                 "{} lies in the future, so the whole backlog is skipped",
                 time::show(header.timestamp_ms)
             ));
@@ -65,7 +68,7 @@ impl Cluster {
                 let before = ids.clone().zip(&before).find(|(id, _)| *id == queue).and_then(|(_, before)| *before);
                 let (repeated, skipped) =
                     before.map(|before| ((before - offset).max(0), (offset - before).max(0))).unzip();
-                rows.push(Moved { broker, queue, before, offset, repeated, skipped });
+                rows.push(QueueReset { broker, queue, before, offset, repeated, skipped });
             }
         }
         Ok(rows)

@@ -215,7 +215,7 @@ pub(crate) fn broker(node: &Node) -> BrokerRow {
 pub(crate) struct Failures {
     /// Failed deliveries per second, over the last minute.
     pub failed_rate: f64,
-    /// Their share of all deliveries.
+    /// The failed deliveries as a percentage of all deliveries.
     pub failed_percent: f64,
     /// Messages that wait for a retry, or are being retried.
     pub retrying: u64,

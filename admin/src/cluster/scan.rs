@@ -10,31 +10,33 @@ use std::time::Instant;
 use uringmq_proto::codes::request;
 use uringmq_proto::names::TOOLS_CONSUMER;
 
-/// A backward scan widens its step up to this, to cross the gaps of a compacted queue.
+/// The maximum number of offsets that a backward scan reads in one step. The step doubles while it finds no messages,
+/// so that the gaps in a compacted queue are crossed quickly.
 const STEP_MAX: i64 = 1024;
 /// A page ends once its bodies have this many bytes.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// These two cover the messages that are stored when the scan begins.
+    /// This order and `NewestFirst` cover only the messages that are already stored when the scan begins.
     OldestFirst,
     NewestFirst,
-    /// The messages that arrive from now on, or from the filter's first time on.
+    /// The messages that arrive from now on, or from the filter's `from_ms` on, without an end.
     Live,
 }
 
-struct Lane {
+/// One queue that a scan reads.
+struct Source {
     broker: Broker,
     queue: i32,
     /// The offsets that have not been pulled.
     left: Range<i64>,
-    /// In the scan's order.
+    /// The messages that were pulled but not returned yet, in the scan's order.
     pulled: VecDeque<Message>,
     is_drained: bool,
 }
 
-impl Lane {
+impl Source {
     fn unread(&self, order: Order) -> Range<i64> {
         match self.pulled.front() {
             Some(next) if order == Order::NewestFirst => self.left.start..next.offset + 1,
@@ -48,12 +50,12 @@ pub(crate) struct Scan<'a> {
     cluster: &'a Cluster,
     topic: String,
     order: Order,
-    lanes: Vec<Lane>,
+    sources: Vec<Source>,
     /// The number of messages that `next` has returned.
     pub scanned: u64,
 }
 
-/// When a page ends.
+/// The limits of one page, which ends as soon as one of them is reached.
 pub(crate) struct Budget {
     pub matches: usize,
     pub scanned: u64,
@@ -61,7 +63,7 @@ pub(crate) struct Budget {
 }
 
 impl<'a> Scan<'a> {
-    /// Covers the filter's range of times, or what `cursor` has left of it.
+    /// Starts a scan of the filter's time range or, with `cursor`, continues an earlier scan.
     pub fn open(
         cluster: &'a Cluster,
         topic: &str,
@@ -70,7 +72,7 @@ impl<'a> Scan<'a> {
         cursor: Option<&str>,
     ) -> Outcome<Self> {
         let resumed = cursor.map(parse_cursor).transpose()?;
-        let mut lanes = Vec::new();
+        let mut sources = Vec::new();
         for (broker, queues) in cluster.holders(topic, None)? {
             for queue in 0..queues {
                 let ask = |code, time_ms| cluster.queue_offset(&broker, (topic, queue), code, time_ms);
@@ -81,67 +83,72 @@ impl<'a> Scan<'a> {
                 let left = match &resumed {
                     Some(all) => all
                         .iter()
-                        .find(|lane| (lane.0, lane.1) == (&broker.name, queue))
-                        .map_or(0..0, |lane| lane.2.clone()),
+                        .find(|source| (source.0, source.1) == (&broker.name, queue))
+                        .map_or(0..0, |source| source.2.clone()),
                     None if order == Order::Live => at(filter.from_ms, request::GET_MAX_OFFSET)?..i64::MAX,
                     None => {
                         let after_ms = filter.to_ms.map(|ms| ms.saturating_add(1));
                         at(filter.from_ms, request::GET_MIN_OFFSET)?..at(after_ms, request::GET_MAX_OFFSET)?
                     }
                 };
-                lanes.push(Lane { broker: broker.clone(), queue, left, pulled: VecDeque::new(), is_drained: false });
+                let pulled = VecDeque::new();
+                sources.push(Source { broker: broker.clone(), queue, left, pulled, is_drained: false });
             }
         }
-        if let Some((name, ..)) = resumed.iter().flatten().find(|of| lanes.iter().all(|lane| lane.broker.name != of.0))
+        if let Some((name, ..)) =
+            resumed.iter().flatten().find(|of| sources.iter().all(|source| source.broker.name != of.0))
         {
             return Err(format!("the cursor names broker {name}, which does not have topic {topic} now").into());
         }
-        Ok(Scan { cluster, topic: topic.to_owned(), order, lanes, scanned: 0 })
+        Ok(Scan { cluster, topic: topic.to_owned(), order, sources, scanned: 0 })
     }
 
     pub fn queues(&self) -> impl Iterator<Item = (&Broker, i32)> {
-        self.lanes.iter().map(|lane| (&lane.broker, lane.queue))
+        self.sources.iter().map(|source| (&source.broker, source.queue))
     }
 
     /// The number of unread offsets. It has no meaning for a live scan.
     pub fn left(&self) -> u64 {
-        let lengths = self.lanes.iter().map(|lane| lane.unread(self.order)).map(|left| (left.end - left.start).max(0));
+        let lengths =
+            self.sources.iter().map(|source| source.unread(self.order)).map(|left| (left.end - left.start).max(0));
         lengths.fold(0, |sum: u64, length| sum.saturating_add(length as u64))
     }
 
-    /// Returns `None` if nothing is left.
+    /// Returns the unread ranges as text for [`Scan::open`], or `None` if nothing is left.
     pub fn cursor(&self) -> Option<String> {
         let (mut text, mut last) = (String::new(), "");
-        for (lane, left) in self.lanes.iter().map(|lane| (lane, lane.unread(self.order))).filter(|of| !of.1.is_empty())
+        for (source, left) in
+            self.sources.iter().map(|source| (source, source.unread(self.order))).filter(|of| !of.1.is_empty())
         {
-            if std::mem::replace(&mut last, &lane.broker.name) != lane.broker.name {
-                text += &format!("/{}@", lane.broker.name);
+            if std::mem::replace(&mut last, &source.broker.name) != source.broker.name {
+                text += &format!("/{}@", source.broker.name);
             }
             let end = if left.end == i64::MAX { String::new() } else { left.end.to_string() };
-            text += &format!("{}:{}-{end},", lane.queue, left.start);
+            text += &format!("{}:{}-{end},", source.queue, left.start);
         }
         text.strip_prefix('/').map(|text| text.trim_end_matches(',').replace(",/", "/"))
     }
 
-    /// Returns `None` at the end. A live scan looks for new messages at the next call.
+    /// Returns the next message, or `None` at the end. After `None`, the next call of a live scan polls the queues
+    /// again.
     pub fn next(&mut self) -> Outcome<Option<Message>> {
-        for lane in &mut self.lanes {
+        for source in &mut self.sources {
             let mut step = i64::from(PULLED_MAX);
-            while lane.pulled.is_empty() && !lane.left.is_empty() && !lane.is_drained {
+            while source.pulled.is_empty() && !source.left.is_empty() && !source.is_drained {
                 match self.order {
-                    Order::NewestFirst => pull_back(self.cluster, &self.topic, lane, step)?,
-                    order => pull_on(self.cluster, &self.topic, lane, order)?,
+                    Order::NewestFirst => pull_backward(self.cluster, &self.topic, source, step)?,
+                    order => pull_forward(self.cluster, &self.topic, source, order)?,
                 }
                 step = (step * 2).min(STEP_MAX);
             }
         }
-        let waiting = self.lanes.iter_mut().filter(|lane| !lane.pulled.is_empty());
-        let age = |lane: &&mut Lane| (lane.pulled[0].stored_ms, lane.pulled[0].position);
+        let waiting = self.sources.iter_mut().filter(|source| !source.pulled.is_empty());
+        let age = |source: &&mut Source| (source.pulled[0].stored_ms, source.pulled[0].position);
         let first = if self.order == Order::NewestFirst { waiting.max_by_key(age) } else { waiting.min_by_key(age) };
-        let message = first.and_then(|lane| lane.pulled.pop_front());
+        let message = first.and_then(|source| source.pulled.pop_front());
         match message {
             Some(_) => self.scanned += 1,
-            None => self.lanes.iter_mut().for_each(|lane| lane.is_drained = false),
+            None => self.sources.iter_mut().for_each(|source| source.is_drained = false),
         }
         Ok(message)
     }
@@ -164,34 +171,34 @@ impl<'a> Scan<'a> {
     }
 }
 
-fn pull_on(cluster: &Cluster, topic: &str, lane: &mut Lane, order: Order) -> Outcome<()> {
-    let pulled = cluster.pull(&lane.broker, (topic, lane.queue), lane.left.start, (TOOLS_CONSUMER, "*"))?;
-    lane.pulled.extend(pulled.messages.into_iter().filter(|message| lane.left.contains(&message.offset)));
-    match pulled.next > lane.left.start {
-        true => lane.left.start = pulled.next,
-        false if order == Order::Live => lane.is_drained = true,
-        false => lane.left.start = lane.left.end,
+fn pull_forward(cluster: &Cluster, topic: &str, source: &mut Source, order: Order) -> Outcome<()> {
+    let pulled = cluster.pull(&source.broker, (topic, source.queue), source.left.start, (TOOLS_CONSUMER, "*"))?;
+    source.pulled.extend(pulled.messages.into_iter().filter(|message| source.left.contains(&message.offset)));
+    match pulled.next > source.left.start {
+        true => source.left.start = pulled.next,
+        false if order == Order::Live => source.is_drained = true,
+        false => source.left.start = source.left.end,
     }
     Ok(())
 }
 
 /// Pulls the last `step` offsets that are left.
-fn pull_back(cluster: &Cluster, topic: &str, lane: &mut Lane, step: i64) -> Outcome<()> {
-    let window = lane.left.start.max(lane.left.end - step)..lane.left.end;
+fn pull_backward(cluster: &Cluster, topic: &str, source: &mut Source, step: i64) -> Outcome<()> {
+    let window = source.left.start.max(source.left.end - step)..source.left.end;
     let (mut at, mut found) = (window.start, Vec::new());
     while at < window.end {
-        let pulled = cluster.pull(&lane.broker, (topic, lane.queue), at, (TOOLS_CONSUMER, "*"))?;
+        let pulled = cluster.pull(&source.broker, (topic, source.queue), at, (TOOLS_CONSUMER, "*"))?;
         found.extend(pulled.messages.into_iter().filter(|message| window.contains(&message.offset)));
         at = if pulled.next > at { pulled.next } else { window.end };
     }
-    lane.pulled.extend(found.into_iter().rev());
-    lane.left.end = window.start;
+    source.pulled.extend(found.into_iter().rev());
+    source.left.end = window.start;
     Ok(())
 }
 
 /// Parses `BROKER@QUEUE:FROM-TO,QUEUE:FROM-/BROKER@...`.
 fn parse_cursor(text: &str) -> Outcome<Vec<(&str, i32, Range<i64>)>> {
-    let lane = |text: &str| {
+    let source = |text: &str| {
         let (queue, (from, to)) =
             text.split_once(':').and_then(|(queue, range)| Some((queue, range.split_once('-')?)))?;
         let to = if to.is_empty() { i64::MAX } else { to.parse().ok().filter(|to| *to >= 0)? };
@@ -200,9 +207,9 @@ fn parse_cursor(text: &str) -> Outcome<Vec<(&str, i32, Range<i64>)>> {
     let mut all = Vec::new();
     for of_broker in text.split('/') {
         let invalid = || "the cursor is invalid; give the one that the last page returned";
-        let (broker, lanes) = of_broker.rsplit_once('@').ok_or_else(invalid)?;
-        for text in lanes.split(',') {
-            let (queue, range) = lane(text).ok_or_else(invalid)?;
+        let (broker, sources) = of_broker.rsplit_once('@').ok_or_else(invalid)?;
+        for text in sources.split(',') {
+            let (queue, range) = source(text).ok_or_else(invalid)?;
             all.push((broker, queue, range));
         }
     }

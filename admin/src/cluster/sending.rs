@@ -41,7 +41,8 @@ pub(crate) fn encode_properties(pairs: &[(&str, Option<&str>)]) -> Outcome<Strin
 }
 
 impl SendResult {
-    /// Fails unless the message is as safe as the broker's settings demand.
+    /// Fails unless the status is `SEND_OK`. With any other status, the broker has stored the message but could not
+    /// confirm its flush or replication.
     pub fn confirmed(&self) -> Outcome<()> {
         match self.status {
             "SEND_OK" => Ok(()),
@@ -73,12 +74,14 @@ impl<'a> Sender<'a> {
         })
     }
 
-    /// Picks the message's own queue if its topic has that, and otherwise one that depends only on that queue.
-    pub fn like(cluster: &'a Cluster, message: &Message) -> Outcome<Self> {
+    /// Picks the queue with the message's broker name and queue id, if that queue is writable. Otherwise derives a
+    /// queue from that name and id, so that all messages of one source queue go to the same queue.
+    pub fn for_source_of(cluster: &'a Cluster, message: &Message) -> Outcome<Self> {
         Self::choose(cluster, &message.topic, "", |mut queues| {
             queues.sort_by(|a, b| (&a.0.name, a.1).cmp(&(&b.0.name, b.1)));
             let own = queues.iter().position(|(master, id)| (&master.name, *id) == (&message.broker, message.queue));
-            // Spread other brokers' queues evenly. With one broker, a queue keeps its number.
+            // Hash the source broker's name to a target broker, and count queues from that broker's queue 0. This
+            // spreads the source queues, and keeps the queue id if the target broker has enough queues.
             let starts = Vec::from_iter((0..queues.len()).filter(|index| queues[*index].1 == 0));
             let start =
                 starts.get(message::java_hash(&message.broker, 0).unsigned_abs() as usize % starts.len().max(1))?;
@@ -222,7 +225,7 @@ impl Cluster {
     pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
         match message.topic.strip_prefix(names::DLQ_PREFIX) {
             _ if message.real_topic().is_some() => {
-                Err("the message still waits, so a copy would be a duplicate".into())
+                Err("the message has yet to reach its topic, so a copy would be a duplicate".into())
             }
             Some(group) if message.first_topic().is_some() => self.resend_letter(message, group, false),
             _ => Sender::new(self, &message.topic, None, None)?.send_copy(message),
@@ -232,7 +235,8 @@ impl Cluster {
     /// Returns a sender to the group's retry topic, for copies of `letter`. If the group consumes by POP, the broker
     /// moves them to the POP retry topic.
     pub(super) fn retry_sender(&self, letter: &Message, group: &str) -> Outcome<Sender<'_>> {
-        // A user who may not see the locks loses nothing: at worst the copy becomes a new dead letter.
+        // Queue locks reveal an orderly consumer. Skip this check for a user who may not read the reports: at worst,
+        // the copy becomes a new dead letter.
         let reports =
             unless(response::NO_PERMISSION, self.reports(&Scope::Group(group.to_owned())))?.unwrap_or_default();
         if reports

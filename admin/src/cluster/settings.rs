@@ -48,14 +48,14 @@ impl Cluster {
         unless(response::TOPIC_NOT_EXIST, self.get(address, request::GET_TOPIC_CONFIG, &[("topic", name.into())]))
     }
 
-    /// Returns the settings as the broker sent them. Fetches the whole table, because a request for one group creates
-    /// it.
+    /// Returns a group's settings as the broker sent them. Fetches the whole group table, because a request for a
+    /// single group would auto-create that group.
     pub(crate) fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
         let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
         Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
     }
 
-    /// Returns the broker's remark and the new settings.
+    /// Creates or updates a topic on one broker. Returns the broker's remark and the new settings.
     pub(crate) fn edit_topic(
         &self,
         address: &str,
@@ -76,25 +76,27 @@ impl Cluster {
             force: false,
         };
         let remark = self.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark;
-        self.note_resets(address, &resets);
+        self.warn_of_resets(address, &resets);
         Ok((remark, config))
     }
 
-    /// Tells the NameServers the queues of an ordered topic, by broker name. Its producers get them from there.
+    /// Stores an ordered topic's queue count per broker name in the NameServers' `ORDER_TOPIC_CONFIG`, from which
+    /// producers get the topic's queues.
     pub(crate) fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
         let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
         let ext = [("namespace", "ORDER_TOPIC_CONFIG".into()), ("key", topic.into()), ("value", value.into())];
         self.namesrv.iter().try_for_each(|address| self.ok(address, request::PUT_KV_CONFIG, &ext, b"").map(drop))
     }
 
-    /// Returns the broker's remark.
+    /// Creates or updates a group on one broker. Returns the broker's remark.
     pub(crate) fn edit_group(
         &self,
         address: &str,
         edit: &Edit<'_, SubscriptionGroupConfig>,
     ) -> Outcome<Option<String>> {
         let current = match self.group_config(address, edit.name) {
-            // This user may not list the groups. If the request for this one creates it, the update would do so anyway.
+            // The user may lack the permission to list all groups, so request only this group. That can auto-create
+            // the group, but the update would create it anyway.
             Err(failure) if edit.merges && failure.code.is_some() => {
                 self.get(address, request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", edit.name.into())]).map(Some)
             }
@@ -111,13 +113,13 @@ impl Cluster {
         config.attributes = changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect();
         let remark =
             self.ok(address, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &fastjson::to_vec(&config))?.remark;
-        self.note_resets(address, &resets);
+        self.warn_of_resets(address, &resets);
         Ok(remark)
     }
 
-    fn note_resets(&self, address: &str, resets: &[String]) {
+    fn warn_of_resets(&self, address: &str, resets: &[String]) {
         if !resets.is_empty() {
-            self.note(format!(
+            self.warn(format!(
                 "{address}: this has reset {}; --merge keeps the settings that are not given",
                 resets.join(", ")
             ));
@@ -125,7 +127,8 @@ impl Cluster {
     }
 }
 
-/// Returns the new settings, and a description of each that goes back to its default although the user did not name it.
+/// Applies `edit` to the current settings if it merges, and otherwise to the defaults in `fresh`. Also returns a
+/// description of each setting that reverts to its default because the user did not give it.
 fn combine<T: Serialize>(edit: &Edit<'_, T>, current: Outcome<Option<T>>, mut fresh: T) -> Outcome<(T, Vec<String>)> {
     // Without a merge the current settings serve only for the warning, so the change needs no right to read them.
     let mut current = if edit.merges { current? } else { current.unwrap_or_default() };

@@ -1,5 +1,5 @@
-//! What has become of one message in each group. A group's offset passes a message whether it was consumed, filtered
-//! out or failed, so this also follows the message's retries and dead letters by its id.
+//! Finds the state of one message in each group. A group's offset passes a message whether it was consumed, filtered
+//! out or failed, so this module also looks up the message's retries and dead letters by its id.
 use super::filter::{has_tag, sql};
 use super::messages::{Index, Message};
 use super::waiting::{Query, Waiting};
@@ -13,7 +13,7 @@ use uringmq_proto::headers::admin::GetGroupPosition;
 use uringmq_proto::message::prop;
 use uringmq_proto::names;
 
-/// Following the copies takes several requests, so it is done only for this many groups.
+/// Looking up a message's retries and dead letters takes several requests, so it is done only for this many groups.
 const GROUPS_FOLLOWED_MAX: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -26,7 +26,7 @@ enum State {
     Filtered,
     Retrying,
     Dead,
-    /// A dead letter that was sent to its topic again.
+    /// The message became a dead letter, which was then redriven.
     Redriven,
 }
 
@@ -34,7 +34,7 @@ enum State {
 pub(crate) struct GroupState {
     group: String,
     state: State,
-    /// The number of the last retry or dead letter since the message was sent or redriven.
+    /// The `reconsumeTimes` of the message's newest retry or dead letter. A redrive restarts this count.
     retries: Option<i32>,
     note: Option<&'static str>,
 }
@@ -56,7 +56,7 @@ impl Cluster {
                 state.note = Some("by its offset alone");
             } else if let Err(failure) = self.follow(&broker, message, &mut state) {
                 state.note = Some("by its offset alone");
-                self.note(failure.text);
+                self.warn(failure.text);
             }
             all.push(state);
         }
@@ -66,7 +66,8 @@ impl Cluster {
     fn follow(&self, broker: &Broker, message: &Message, found: &mut GroupState) -> Outcome<()> {
         let group = found.group.as_str();
         found.state = self.state_in_queue(broker, group, message)?.unwrap_or(found.state);
-        // A consumer commits some seconds after it has sent a message back, so a pulled one can have copies too.
+        // A consumer commits its offset some seconds after a send-back, so even a message in the state `Pulled` can
+        // have retries.
         if found.state != State::Waiting
             && let Some((state, retries)) = self.state_of_copies(broker, group, message)?
         {
@@ -81,7 +82,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns `None` for a broker that does not know the request.
+    /// Asks the broker for the message's state in its own queue. Returns `None` if the broker does not support
+    /// `GET_GROUP_POSITION`.
     fn state_in_queue(&self, broker: &Broker, group: &str, message: &Message) -> Outcome<Option<State>> {
         let (topic, queue_id, offset) = (message.topic.as_str(), message.queue, Some(message.offset));
         let header = GetGroupPosition { consumer_group: group, topic, queue_id, offset };

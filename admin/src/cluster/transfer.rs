@@ -34,12 +34,12 @@ impl Message {
         };
         let mut line = line::line(&record, Body::Utf8);
         line.broker = Some(&self.broker);
-        serde_json::to_string(&line).expect("numbers and texts") + "\n"
+        serde_json::to_string(&line).expect("a line is serializable") + "\n"
     }
 }
 
-/// Returns the messages of a line, for `topic` or else for the line's own. There are several if a store had a whole
-/// batch in one record.
+/// Parses one line of an export into messages for `topic`, or for the line's own topic if `topic` is `None`. A line
+/// yields several messages if its record is a stored batch.
 pub(crate) fn parse_line(text: &[u8], topic: Option<&str>) -> Result<Vec<Message>, String> {
     let mut line = ReadLine::parse(text)?;
     let (properties, stored_body) = (line.encoded_properties()?, line.take_body()?);
@@ -83,7 +83,7 @@ impl<'a> Importer<'a> {
     pub fn send(&mut self, message: &Message) -> Outcome<()> {
         let sender = match self.senders.entry((message.topic.clone(), message.broker.clone(), message.queue)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(Sender::like(self.cluster, message)?),
+            Entry::Vacant(new) => new.insert(Sender::for_source_of(self.cluster, message)?),
         };
         sender.send_copy(message)?.confirmed()
     }

@@ -10,9 +10,11 @@ use uringmq_proto::headers::admin::GetWaitingMessages;
 use uringmq_proto::headers::pop::RecallMessage;
 use uringmq_proto::headers::transaction::ResumeCheckHalfMessage;
 
-/// A page covers about 4,000 waiting messages of all topics.
+/// The default limit on `GET_WAITING_MESSAGES` requests per broker. Each request searches about 4,000 waiting messages
+/// of all topics.
 const LOOKUP_PAGES_MAX: usize = 256;
-/// Each discarded transaction that is listed costs a lookup, which shows whether it was committed after all.
+/// The maximum number of discarded transactions that are looked up in their topic, to see whether they were committed
+/// after a recheck. Each lookup costs a request.
 const DISCARDED_CHECKED_MAX: usize = 1000;
 
 pub(crate) const KINDS: &str = "timer, delayed, half or discarded";
@@ -25,11 +27,11 @@ pub(crate) fn kind(name: &str) -> Option<WaitingKind> {
 pub(crate) struct Query<'a> {
     pub topic: &'a str,
     pub id: Option<&'a str>,
-    /// List only this kind. The counts cover all.
+    /// List only this kind of message. The counts still cover all kinds.
     pub kind: Option<WaitingKind>,
     pub listed_max: usize,
     pub pages_max: usize,
-    /// Look only where the retries of pull consumers wait.
+    /// Search only the queues of the delay levels, where the retries of pull consumers wait.
     pub delay_levels_only: bool,
 }
 
@@ -60,7 +62,7 @@ impl Cluster {
         let mut all = Waiting::default();
         for (broker, _) in self.holders(query.topic, None)? {
             if !self.add_waiting(&broker, query, &mut all)? {
-                self.note(format!("the result is partial: broker {} does not list waiting messages", broker.name));
+                self.warn(format!("the result is partial: broker {} does not list waiting messages", broker.name));
             }
         }
         all.messages.sort_by_key(|row| row.message.due_time);
@@ -68,7 +70,8 @@ impl Cluster {
         Ok(all)
     }
 
-    /// Returns false if the broker does not know the request, like Apache's.
+    /// Adds one broker's waiting messages to `all`. Returns false if the broker does not support the request, like the
+    /// Apache broker.
     pub(super) fn add_waiting(&self, broker: &Broker, query: Query<'_>, all: &mut Waiting) -> Outcome<bool> {
         // A recall can come before or after its timer, so the timers are counted at the end, by a hash of their ids.
         let (hasher, mut timers, mut recalled) = (RandomState::new(), Vec::new(), HashSet::new());
@@ -102,7 +105,7 @@ impl Cluster {
             listed.truncate(query.listed_max.saturating_mul(2).saturating_add(1000));
             cursor = found.next;
             if cursor.is_some() && page == query.pages_max {
-                self.note(format!(
+                self.warn(format!(
                     "the result is partial: {} has more waiting messages than were searched",
                     broker.name
                 ));
@@ -113,7 +116,8 @@ impl Cluster {
         }
         all.timers += timers.iter().filter(|hash| !recalled.contains(hash)).count();
         all.halves += halves.len();
-        // The copy of a discarded transaction stays in the log after its checks were resumed.
+        // A discarded transaction's record stays in the log after its checks were resumed, so skip the transactions
+        // that are open again or have been committed.
         for (index, message) in discarded.into_iter().rev().enumerate() {
             if halves.insert(hasher.hash_one(&message.id))
                 && !(index < DISCARDED_CHECKED_MAX && self.is_in_topic(broker, query.topic, &message.id)?)
@@ -146,7 +150,7 @@ impl Cluster {
         Ok(found)
     }
 
-    fn the_waiting(&self, topic: &str, id: &str) -> Outcome<(Broker, WaitingMessage)> {
+    fn one_waiting(&self, topic: &str, id: &str) -> Outcome<(Broker, WaitingMessage)> {
         let found = self.find_waiting(&self.holders(topic, None)?, topic, id)?.into_iter().next();
         Ok(found.ok_or_else(|| {
             format!("no message {id} waits for topic {topic}; it may be delivered, recalled or committed")
@@ -155,7 +159,7 @@ impl Cluster {
 
     /// Cancels a timer message.
     pub(crate) fn recall(&self, topic: &str, id: &str) -> Outcome<Row> {
-        let (broker, message) = self.the_waiting(topic, id)?;
+        let (broker, message) = self.one_waiting(topic, id)?;
         let handle = message
             .recall_handle
             .as_deref()
@@ -172,9 +176,9 @@ impl Cluster {
 
     /// Makes the broker ask the producers of a discarded transaction again.
     pub(crate) fn recheck(&self, topic: &str, id: &str) -> Outcome<Row> {
-        let (broker, message) = self.the_waiting(topic, id)?;
+        let (broker, message) = self.one_waiting(topic, id)?;
         // An offset id finds the discarded copy even if its checks were resumed, so look again by the message's id.
-        match self.the_waiting(topic, &message.id)?.1.kind {
+        match self.one_waiting(topic, &message.id)?.1.kind {
             WaitingKind::Discarded => {}
             WaitingKind::Half => {
                 return Err(format!(

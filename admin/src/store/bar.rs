@@ -7,7 +7,7 @@ const STEP_BYTES: u64 = 1 << 20;
 pub(crate) struct Bar {
     bar: ProgressBar,
     from: u64,
-    told: u64,
+    shown: u64,
 }
 
 impl Bar {
@@ -15,14 +15,14 @@ impl Bar {
     pub(crate) fn new(what: &'static str, from: u64, to: u64) -> Bar {
         let bar = ProgressBar::with_draw_target(Some(to.saturating_sub(from)), ProgressDrawTarget::stderr());
         let style = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}";
-        bar.set_style(ProgressStyle::with_template(style).expect("a constant template that is right"));
+        bar.set_style(ProgressStyle::with_template(style).expect("the template is a valid constant"));
         bar.set_message(what);
-        Bar { bar, from, told: from }
+        Bar { bar, from, shown: from }
     }
 
     pub(crate) fn at(&mut self, at: u64) {
-        if at >= self.told.saturating_add(STEP_BYTES) {
-            self.told = at;
+        if at >= self.shown.saturating_add(STEP_BYTES) {
+            self.shown = at;
             self.bar.set_position(at.saturating_sub(self.from));
         }
     }

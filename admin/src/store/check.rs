@@ -37,8 +37,8 @@ pub(crate) struct CheckArgs {
 pub(crate) use index::index_layout;
 
 pub(crate) fn main(args: CheckArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
-    let held = args.place.hold_to_read(read_config)?;
-    let report = check(&held)?;
+    let store = args.place.lock_to_read(read_config)?;
+    let report = check(&store)?;
     let out = io::stdout().lock();
     if args.json { report.json(out) } else { report.text(out) }.map_err(ToolError::Output)?;
     Ok(if report.fault_count == 0 { SOUND } else { DAMAGED })
@@ -53,26 +53,26 @@ struct ShutdownState {
     settled_below: u64,
 }
 
-fn check(held: &LockedStore) -> Result<Report, ToolError> {
-    let log = held.log()?;
+fn check(store: &LockedStore) -> Result<Report, ToolError> {
+    let log = store.log()?;
     let mut report = Report { min_offset: log.first(), segments: log.parts.len() as u64, ..Report::default() };
-    for (name, what) in &log.odd {
+    for (name, what) in &log.faults {
         report.fault(Fault { file: log_file(&log, name), at: 0, what: what.clone() });
     }
     for path in &log.spare {
         report.remark(format!("{}: a second copy of a segment, without records; a start removes it", path.display()));
     }
-    if let Err(error) = uringmq_store::rocksdb_tables::check(&held.root) {
+    if let Err(error) = uringmq_store::rocksdb_tables::check(&store.root) {
         report.fault(Fault { file: "config".to_owned(), at: 0, what: error.to_string() });
     }
-    let stop = read_stop(held, &mut report)?;
+    let stop = read_shutdown_state(store, &mut report)?;
     report.clean = stop.clean;
-    let mut queues = Queues::open(&held.root, log.first(), stop.settled_below, &mut report)?;
-    let mut index = IndexCheck::open(held, log.first(), stop.settled_below, &mut report)?;
-    let known = stop.checkpoint.logics_phy.0;
-    let mut known_met = known == 0 || known < log.first();
+    let mut queues = Queues::open(&store.root, log.first(), stop.settled_below, &mut report)?;
+    let mut index = IndexCheck::open(store, log.first(), stop.settled_below, &mut report)?;
+    let dispatched = stop.checkpoint.logics_phy.0;
+    let mut is_found = dispatched == 0 || dispatched < log.first();
     let mut last_ms = None;
-    let levels = held.config.as_ref().map_or(&[][..], |config| &config.delay_levels_ms);
+    let levels = store.config.as_ref().map_or(&[][..], |config| &config.delay_levels_ms);
     let mut hashes = Vec::new();
     let mut walk = LogScanner::new(&log, log.first(), true);
     let mut bar = Bar::new("log", log.first(), log.end());
@@ -83,7 +83,7 @@ fn check(held: &LockedStore) -> Result<Report, ToolError> {
                 bar.at(at);
                 report.records += 1;
                 report.record_bytes += r.bytes as u64;
-                known_met |= at == known;
+                is_found |= at == dispatched;
                 last_ms = last_ms.max(Some(r.store_timestamp_ms));
                 queues.take(&dispatch::of_record(&r, PhyOffset(at), levels), &mut report)?;
                 hashes.clear();
@@ -110,8 +110,8 @@ fn check(held: &LockedStore) -> Result<Report, ToolError> {
     drop(bar);
     queues.finish(walk.at(), &mut report)?;
     index.finish(&mut report)?;
-    compacted::check(&held.root, &mut report)?;
-    judge_checkpoint(&stop.checkpoint, known_met, last_ms, &mut report);
+    compacted::check(&store.root, &mut report)?;
+    check_checkpoint(&stop.checkpoint, is_found, last_ms, &mut report);
     Ok(report)
 }
 
@@ -125,8 +125,8 @@ fn log_fault(log: &SegmentFiles, at: u64, what: String) -> Fault {
     Fault { file: log_file(log, &name), at: at - start, what: format!("offset {at}: {what}") }
 }
 
-fn read_stop(held: &LockedStore, report: &mut Report) -> Result<ShutdownState, ToolError> {
-    let path = held.root.join("checkpoint");
+fn read_shutdown_state(store: &LockedStore, report: &mut Report) -> Result<ShutdownState, ToolError> {
+    let path = store.root.join("checkpoint");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == ErrorKind::NotFound => {
@@ -139,15 +139,15 @@ fn read_stop(held: &LockedStore, report: &mut Report) -> Result<ShutdownState, T
         report.remark(format!("checkpoint: has {} bytes instead of {CHECKPOINT_BYTES}", bytes.len()));
     }
     let checkpoint = Checkpoint::decode(&bytes);
-    let clean = !held.root.join("abort").exists();
+    let clean = !store.root.join("abort").exists();
     let settled_below = if clean { u64::MAX } else { checkpoint.logics_phy.0 };
     Ok(ShutdownState { clean, checkpoint, settled_below })
 }
 
 /// Checks the checkpoint against the log. Faults are reported at the field's byte offset in the checkpoint file.
-fn judge_checkpoint(c: &Checkpoint, known_met: bool, last_ms: Option<i64>, report: &mut Report) {
+fn check_checkpoint(c: &Checkpoint, is_found: bool, last_ms: Option<i64>, report: &mut Report) {
     let mut fault = |at, what| report.fault(Fault { file: "checkpoint".to_owned(), at, what });
-    if !known_met {
+    if !is_found {
         fault(40, format!("last dispatched record is at offset {}, but no record starts there", c.logics_phy));
     }
     for (at, name, ms) in [

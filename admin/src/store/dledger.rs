@@ -79,17 +79,17 @@ pub(crate) fn walk(dir: &Path, mut take: impl FnMut(ScanItem<'_>) -> Result<bool
         let mut at = part.start;
         while at < part.end() {
             bar.at(at);
-            let goes_on = match window.look(at)? {
-                Look::Record(bytes) => {
+            let goes_on = match window.probe(at)? {
+                Probe::Record(bytes) => {
                     let record = window.record(at, bytes)?;
                     at += bytes as u64;
                     take(ScanItem::Record(record))?
                 }
-                Look::Other(bytes) => {
+                Probe::Other(bytes) => {
                     at += bytes as u64;
                     true
                 }
-                Look::Bad(what) => {
+                Probe::Bad(what) => {
                     let to = window.find_next(at)?;
                     if to.is_none() && last {
                         return Ok(());
@@ -107,7 +107,7 @@ pub(crate) fn walk(dir: &Path, mut take: impl FnMut(ScanItem<'_>) -> Result<bool
     Ok(())
 }
 
-enum Look {
+enum Probe {
     /// An entry that holds a record, with the entry's size in bytes.
     Record(usize),
     /// An entry without a record, or end-of-file padding, with its size in bytes.
@@ -144,55 +144,55 @@ impl Window {
         Ok(&self.buf[(at - self.buf_at) as usize..])
     }
 
-    fn look(&mut self, at: u64) -> Result<Look, ToolError> {
+    fn probe(&mut self, at: u64) -> Result<Probe, ToolError> {
         let rest = (self.part.end() - at) as usize;
         let head = self.load(at, HEAD_BYTES)?;
         if head.len() < BLANK_BYTES_MIN {
-            return Ok(Look::Bad("incomplete entry"));
+            return Ok(Probe::Bad("incomplete entry"));
         }
         let number = |at: usize| i32::from_be_bytes(head[at..at + 4].try_into().expect("4 bytes"));
         let (magic, bytes) = (number(0), number(4) as u32 as usize);
         if magic == BLANK {
             return Ok(if bytes == rest {
-                Look::Other(rest)
+                Probe::Other(rest)
             } else {
-                Look::Bad("padding does not end at the end of the file")
+                Probe::Bad("padding does not end at the end of the file")
             });
         }
         if !MAGICS.contains(&magic) || head.len() < HEAD_BYTES {
-            return Ok(Look::Bad("no entry"));
+            return Ok(Probe::Bad("no entry"));
         }
         if position(head) != at {
-            return Ok(Look::Bad("entry position mismatch"));
+            return Ok(Probe::Bad("entry position mismatch"));
         }
         let body_bytes = number(HEAD_BYTES - 4) as u32 as usize;
         if bytes != body_bytes.saturating_add(HEAD_BYTES) || bytes > rest {
-            return Ok(Look::Bad("impossible size"));
+            return Ok(Probe::Bad("impossible size"));
         }
         if magic != MESSAGE {
-            return Ok(Look::Other(bytes));
+            return Ok(Probe::Other(bytes));
         }
         let Some(body) = self.load(at, bytes)?.get(HEAD_BYTES..bytes) else {
-            return Ok(Look::Bad("entry extends past the end of the file"));
+            return Ok(Probe::Bad("entry extends past the end of the file"));
         };
         Ok(match record::parse(body, true) {
             Ok(Found::Record(r)) if r.bytes == body_bytes && r.phy_offset as u64 == at + HEAD_BYTES as u64 => {
-                Look::Record(bytes)
+                Probe::Record(bytes)
             }
-            Ok(Found::Record(_)) => Look::Bad("record offset mismatch"),
-            Ok(Found::Blank { .. }) => Look::Bad("entry contains no record"),
-            Err(RecordError::Short { .. }) => Look::Bad("record is longer than its entry"),
-            Err(RecordError::Bad(what)) => Look::Bad(what),
-            Err(RecordError::Crc { .. }) => Look::Bad("body CRC"),
+            Ok(Found::Record(_)) => Probe::Bad("record offset mismatch"),
+            Ok(Found::Blank { .. }) => Probe::Bad("entry contains no record"),
+            Err(RecordError::Short { .. }) => Probe::Bad("record is longer than its entry"),
+            Err(RecordError::Bad(what)) => Probe::Bad(what),
+            Err(RecordError::Crc { .. }) => Probe::Bad("body CRC"),
         })
     }
 
-    /// Returns the record in the entry at `at`, which `look` must have validated.
+    /// Returns the record in the entry at `at`, which `probe` must have validated.
     fn record(&mut self, at: u64, bytes: usize) -> Result<Record<'_>, ToolError> {
         let body = &self.load(at, bytes)?[HEAD_BYTES..bytes];
         match record::parse(body, false) {
             Ok(Found::Record(record)) => Ok(record),
-            other => panic!("no record at {at}, where one was met: {other:?}"),
+            other => panic!("the validated record at {at} cannot be parsed: {other:?}"),
         }
     }
 
@@ -210,7 +210,7 @@ impl Window {
                 continue;
             };
             from += n as u64;
-            if !matches!(self.look(from)?, Look::Bad(_)) {
+            if !matches!(self.probe(from)?, Probe::Bad(_)) {
                 return Ok(Some(from));
             }
             from += 1;

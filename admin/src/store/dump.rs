@@ -92,8 +92,8 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 }
 
-fn print<W: Write>(held: &LockedStore, from: Option<u64>, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
-    let log = held.log()?;
+fn print<W: Write>(store: &LockedStore, from: Option<u64>, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
+    let log = store.log()?;
     let start = match from {
         Some(at) if log.part_of(at).is_none() && at != log.end() => {
             let (first, end) = (log.first(), log.end());
@@ -132,8 +132,8 @@ fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_,
 }
 
 fn print_dledger<W: Write>(dir: &Path, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
-    dledger::walk(dir, |met| {
-        match met {
+    dledger::walk(dir, |item| {
+        match item {
             ScanItem::Record(record) => printer.record(&record)?,
             ScanItem::Bad { at, to, what } => printer.bad(at, to, what),
         }
@@ -158,10 +158,10 @@ fn skipped_by_time(log: &SegmentFiles, filter: &Filter) -> Result<u64, ToolError
 }
 
 pub(crate) fn main(args: DumpArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
-    let held = args.place.hold_to_read(read_config)?;
+    let store = args.place.lock_to_read(read_config)?;
     let out = BufWriter::new(io::stdout().lock());
     let mut printer = Printer::new(&args.filter, args.body, args.limit.unwrap_or(u64::MAX), out);
-    print(&held, args.offset, &mut printer)?;
+    print(&store, args.offset, &mut printer)?;
     Ok(printer.status())
 }
 
@@ -174,12 +174,12 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
             all.join(", ")
         )));
     }
-    let held = match dledger.is_empty() {
-        true => args.place.hold_to_read(read_config)?,
-        false => args.place.hold_any_to_read(read_config)?,
+    let store = match dledger.is_empty() {
+        true => args.place.lock_to_read(read_config)?,
+        false => args.place.lock_any_to_read(read_config)?,
     };
     // If the path is a replica's directory, the lock file is in the enclosing store.
-    let _around = match dledger.first().and_then(|dir| dir.parent()?.parent()) {
+    let _store_lock = match dledger.first().and_then(|dir| dir.parent()?.parent()) {
         Some(store) if store != args.place.root => lock::lock_to_read(store)?,
         _ => None,
     };
@@ -193,9 +193,9 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     let out = BufWriter::new(create.map_err(ToolError::io("create", &part))?);
     let filter = Filter { topic: Some(args.topic.clone()), ..Filter::default() };
     let mut printer = Printer::new(&filter, args.body, u64::MAX, out);
-    print_compacted(&held.root, &args.topic, &mut printer)?;
+    print_compacted(&store.root, &args.topic, &mut printer)?;
     // In a DLedger store, the plain commit log holds the messages from before DLedger was enabled.
-    print(&held, None, &mut printer)?;
+    print(&store, None, &mut printer)?;
     for dir in &dledger {
         print_dledger(dir, &mut printer)?;
     }

@@ -41,7 +41,7 @@ pub(crate) struct SegmentFiles {
     pub(crate) file_bytes: u64,
     pub(crate) parts: Vec<SegmentFile>,
     /// Problems with file names and sizes, as (file name, description).
-    pub(crate) odd: Vec<(String, String)>,
+    pub(crate) faults: Vec<(String, String)>,
     /// Duplicate segment files that hold no records. The broker removes them at startup.
     pub(crate) spare: Vec<PathBuf>,
 }
@@ -75,8 +75,13 @@ impl SegmentFiles {
     }
 
     pub(crate) fn list_all(dirs: &[PathBuf]) -> Result<SegmentFiles, ToolError> {
-        let mut parts =
-            SegmentFiles { dirs: dirs.to_vec(), file_bytes: 0, parts: Vec::new(), odd: Vec::new(), spare: Vec::new() };
+        let mut parts = SegmentFiles {
+            dirs: dirs.to_vec(),
+            file_bytes: 0,
+            parts: Vec::new(),
+            faults: Vec::new(),
+            spare: Vec::new(),
+        };
         for (dir, at) in dirs.iter().enumerate() {
             for name in names(at)? {
                 let path = at.join(&name);
@@ -86,7 +91,7 @@ impl SegmentFiles {
                 }
                 match (name.len() == 20).then(|| name.parse::<u64>().ok()).flatten().filter(|n| *n <= i64::MAX as u64) {
                     Some(start) => parts.parts.push(SegmentFile { start, bytes: meta.len(), dir }),
-                    None => parts.odd.push((parts.name_in(dir, &name), "not a name of 20 digits".to_owned())),
+                    None => parts.faults.push((parts.name_in(dir, &name), "not a name of 20 digits".to_owned())),
                 }
             }
         }
@@ -95,7 +100,7 @@ impl SegmentFiles {
         let mut lengths: BTreeMap<u64, usize> = BTreeMap::new();
         parts.parts.iter().for_each(|part| *lengths.entry(part.bytes).or_default() += 1);
         parts.file_bytes = lengths.iter().max_by_key(|(_, count)| **count).map_or(0, |(bytes, _)| *bytes);
-        parts.judge();
+        parts.check_sequence();
         Ok(parts)
     }
 
@@ -120,7 +125,7 @@ impl SegmentFiles {
             for (contents, part) in ranked {
                 match contents {
                     Contents::Records => {
-                        self.odd.push((self.name(part), format!("also exists as {}", self.name(kept))))
+                        self.faults.push((self.name(part), format!("also exists as {}", self.name(kept))))
                     }
                     _ => self.spare.push(self.name(part).into()),
                 }
@@ -143,22 +148,22 @@ impl SegmentFiles {
         Ok(found)
     }
 
-    /// Records wrong sizes, gaps and overlaps in `odd`. A file that overlaps the previous file is dropped from the
+    /// Records wrong sizes, gaps and overlaps in `faults`. A file that overlaps the previous file is dropped from the
     /// list.
-    fn judge(&mut self) {
+    fn check_sequence(&mut self) {
         let mut kept: Vec<SegmentFile> = Vec::new();
         for part in std::mem::take(&mut self.parts) {
             let name = self.name(part);
             if part.bytes != self.file_bytes {
-                self.odd.push((name.clone(), format!("has {} bytes, the others {}", part.bytes, self.file_bytes)));
+                self.faults.push((name.clone(), format!("has {} bytes, the others {}", part.bytes, self.file_bytes)));
             }
             if let Some(last) = kept.last() {
                 if part.start < last.end() {
-                    self.odd.push((name, format!("overlaps the previous file, which ends at {}", last.end())));
+                    self.faults.push((name, format!("overlaps the previous file, which ends at {}", last.end())));
                     continue;
                 }
                 if part.start > last.start + self.file_bytes.max(last.bytes) {
-                    self.odd.push((
+                    self.faults.push((
                         name,
                         format!("the file before it is missing: {} ends at {}", file_name(last.start), last.end()),
                     ));

@@ -39,7 +39,7 @@ pub(crate) struct LogScanner<'a> {
     check_crc: bool,
     at: u64,
     /// The size of the current record, or 0 if the last step found no record.
-    met: usize,
+    record_bytes: usize,
     /// The segment that is currently open.
     part: Option<SegmentFile>,
     file: Option<(PathBuf, File)>,
@@ -57,7 +57,7 @@ impl<'a> LogScanner<'a> {
             log,
             check_crc,
             at: at.max(log.first()),
-            met: 0,
+            record_bytes: 0,
             part: None,
             file: None,
             buf: Vec::new(),
@@ -78,14 +78,14 @@ impl<'a> LogScanner<'a> {
     /// Panics if the last step did not find a record.
     pub(crate) fn record(&self) -> Record<'_> {
         let from = (self.at - self.buf_at) as usize;
-        match record::parse(&self.buf[from..from + self.met], false) {
+        match record::parse(&self.buf[from..from + self.record_bytes], false) {
             Ok(Found::Record(record)) => record,
-            other => panic!("no record at {}, where one was met: {other:?}", self.at),
+            other => panic!("the validated record at {} cannot be parsed: {other:?}", self.at),
         }
     }
 
     pub(crate) fn next(&mut self) -> Result<Step, ToolError> {
-        self.at += std::mem::take(&mut self.met) as u64;
+        self.at += std::mem::take(&mut self.record_bytes) as u64;
         if self.ended {
             return Ok(Step::End { torn: None });
         }
@@ -94,9 +94,9 @@ impl<'a> LogScanner<'a> {
                 self.ended = true;
                 return Ok(Step::End { torn: None });
             }
-            match self.look()? {
+            match self.probe()? {
                 Probe::Record(bytes) => {
-                    self.met = bytes;
+                    self.record_bytes = bytes;
                     return Ok(Step::Record);
                 }
                 Probe::Blank(to) => self.at = to,
@@ -128,11 +128,11 @@ impl<'a> LogScanner<'a> {
     }
 
     fn part(&self) -> SegmentFile {
-        self.part.expect("entered")
+        self.part.expect("a segment is open")
     }
 
     /// Returns the offset at which the current segment should end, even if its file was truncated.
-    fn place_end(&self) -> u64 {
+    fn segment_end(&self) -> u64 {
         let part = self.part();
         part.start + part.bytes.max(self.log.file_bytes)
     }
@@ -159,8 +159,8 @@ impl<'a> LogScanner<'a> {
         Ok(&self.buf[(self.at - self.buf_at) as usize..])
     }
 
-    fn look(&mut self) -> Result<Probe, ToolError> {
-        let (part, place_end, at, check_crc) = (self.part(), self.place_end(), self.at, self.check_crc);
+    fn probe(&mut self) -> Result<Probe, ToolError> {
+        let (part, segment_end, at, check_crc) = (self.part(), self.segment_end(), self.at, self.check_crc);
         let rest = (part.end() - at) as usize;
         if rest == 0 {
             return Ok(Probe::FileEnd);
@@ -171,7 +171,7 @@ impl<'a> LogScanner<'a> {
             return Ok(match record::parse(bytes, check_crc) {
                 Ok(Found::Record(r)) if r.phy_offset as u64 != at => Probe::Bad("record offset mismatch"),
                 Ok(Found::Record(r)) => Probe::Record(r.bytes),
-                Ok(Found::Blank { bytes }) if at + bytes as u64 == place_end => Probe::Blank(place_end),
+                Ok(Found::Blank { bytes }) if at + bytes as u64 == segment_end => Probe::Blank(segment_end),
                 Ok(Found::Blank { .. }) => Probe::Bad("padding does not end at the end of the file"),
                 Err(RecordError::Short { wants, .. }) if wants > RECORD_BYTES_MAX => Probe::Bad("impossible size"),
                 Err(RecordError::Short { wants, has }) if has < wants.min(rest) => {
@@ -217,7 +217,7 @@ impl<'a> LogScanner<'a> {
                         .first_chunk()
                         .is_none_or(|magic| matches!(u32::from_be_bytes(*magic), MAGIC_V1 | MAGIC_V2));
                     self.at = here + (found - MAGIC_AT) as u64;
-                    if may_be_record && matches!(self.look()?, Probe::Record(_)) {
+                    if may_be_record && matches!(self.probe()?, Probe::Record(_)) {
                         return Ok(true);
                     }
                     self.at = here + (found - MAGIC_AT) as u64 + 1;

@@ -115,7 +115,7 @@ const SOUND: i32 = 0;
 const DAMAGED: i32 = 1;
 const FAILED: i32 = 2;
 
-/// As [`main_with`], for a program without a broker, which cannot restore.
+/// Like [`main_with`], for a program that does not link the broker crate. The subcommand `restore` then fails.
 pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
     main_with(args, read_config, |_| Err("this program cannot restore a store".to_owned()))
 }
@@ -176,11 +176,11 @@ impl StoreLocation {
     }
 
     /// Fails if the commit log directories are missing, so that a mistyped path is not reported as an undamaged store.
-    fn require_log(&self, held: &LockedStore) -> Result<(), ToolError> {
-        let (root, dirs) = (self.root.display(), held.log_dirs());
+    fn require_log(&self, store: &LockedStore) -> Result<(), ToolError> {
+        let (root, dirs) = (self.root.display(), store.log_dirs());
         // Do not fall back on the directories recorded in the store: in a copied store they point to the original's
         // log.
-        if held.config.is_none() && self.root.join(known_dirs::RECORD).exists() {
+        if store.config.is_none() && self.root.join(known_dirs::RECORD).exists() {
             let what = "the commit log is in several directories; pass the broker's properties file with -c";
             return Err(ToolError::Unusable(format!("{root}: {what}")));
         }
@@ -193,29 +193,29 @@ impl StoreLocation {
         }
     }
 
-    fn hold_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
-        let held = self.hold_any_to_read(read_config)?;
-        self.require_log(&held)?;
-        Ok(held)
+    fn lock_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
+        let store = self.lock_any_to_read(read_config)?;
+        self.require_log(&store)?;
+        Ok(store)
     }
 
     /// Takes the shared lock without requiring a commit log directory, which a DLedger store may lack.
-    fn hold_any_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
+    fn lock_any_to_read(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
         let config = self.config(read_config)?;
-        let held = LockedStore { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };
+        let store = LockedStore { root: self.root.clone(), config, _lock: lock::lock_to_read(&self.root)? };
         if ring::marker_path(&self.root).exists() {
             eprintln!(
                 "uringmq store: the newest messages may be in the broker's ring only; `uringmq store replay` writes them"
             );
         }
-        Ok(held)
+        Ok(store)
     }
 
-    fn hold_to_write(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
-        let mut held = LockedStore { root: self.root.clone(), config: self.config(read_config)?, _lock: None };
-        self.require_log(&held)?;
-        held._lock = Some(lock::lock(&self.root)?);
-        held.log_dirs().all().iter().try_for_each(|dir| late_writes::wait(dir))?;
-        Ok(held)
+    fn lock_to_write(&self, read_config: ReadConfig) -> Result<LockedStore, ToolError> {
+        let mut store = LockedStore { root: self.root.clone(), config: self.config(read_config)?, _lock: None };
+        self.require_log(&store)?;
+        store._lock = Some(lock::lock(&self.root)?);
+        store.log_dirs().all().iter().try_for_each(|dir| late_writes::wait(dir))?;
+        Ok(store)
     }
 }

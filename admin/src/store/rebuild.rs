@@ -35,11 +35,11 @@ pub(crate) struct RebuildArgs {
 }
 
 pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
-    let held = args.place.hold_to_write(read_config)?;
-    let log = held.log()?;
-    let config = config(&held, &log, read_config)?;
+    let store = args.place.lock_to_write(read_config)?;
+    let log = store.log()?;
+    let config = config(&store, &log, read_config)?;
     let last = last_record(&log)?;
-    let opened = on_executor(move || async move { rebuild(&held, config, last).await })?;
+    let opened = on_executor(move || async move { rebuild(&store, config, last).await })?;
     let report = &opened.report;
     println!(
         "{} records from {} to {}: {} queues with {} entries; checkpoint and index done",
@@ -57,30 +57,30 @@ pub(crate) fn main(args: RebuildArgs, read_config: ReadConfig) -> Result<i32, To
 
 /// Returns the configuration for the rebuild. Without a broker properties file, file sizes are inferred from the
 /// existing store, falling back on Apache's defaults.
-fn config(held: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> Result<StoreConfig, ToolError> {
-    let mut config = match &held.config {
+fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> Result<StoreConfig, ToolError> {
+    let mut config = match &store.config {
         Some(config) => config.clone(),
         None => {
             let mut config = read_config(None).map_err(ToolError::Unusable)?;
-            if let Some(bytes) = queue_file_bytes(&held.root, Form::Plain)? {
+            if let Some(bytes) = queue_file_bytes(&store.root, Form::Plain)? {
                 config.queue_file_bytes = bytes;
             }
-            if let Some(bytes) = queue_file_bytes(&held.root, Form::Batch)? {
+            if let Some(bytes) = queue_file_bytes(&store.root, Form::Batch)? {
                 config.batch_file_bytes = bytes;
             }
-            config.light_queues = has_light_queues(&held.root)?;
-            if let Some(layout) = check::index_layout(held)? {
+            config.light_queues = has_light_queues(&store.root)?;
+            if let Some(layout) = check::index_layout(store)? {
                 (config.index_slots, config.index_items) = (layout.slots, layout.items);
             }
             config
         }
     };
-    config.topic_forms = topic_forms(&held.root)?.unwrap_or_default();
-    for topic in names(&held.root.join(Form::Batch.dir()))? {
+    config.topic_forms = topic_forms(&store.root)?.unwrap_or_default();
+    for topic in names(&store.root.join(Form::Batch.dir()))? {
         config.topic_forms.entry(topic).or_insert(Form::Batch); // The topic may have been deleted.
     }
-    config.commit_log_dir = held.log_dirs().pack();
-    config.root = held.root.join(STAGING_DIR);
+    config.commit_log_dir = store.log_dirs().pack();
+    config.root = store.root.join(STAGING_DIR);
     config.segment_bytes = log.file_bytes;
     Ok(config)
 }
@@ -91,7 +91,7 @@ fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
     for topic in names(&dir)? {
         for queue in names(&dir.join(&topic))? {
             let parts = SegmentFiles::list(&dir.join(&topic).join(&queue))?;
-            if parts.file_bytes > 0 && parts.odd.is_empty() {
+            if parts.file_bytes > 0 && parts.faults.is_empty() {
                 return Ok(Some(parts.file_bytes));
             }
         }
@@ -118,21 +118,21 @@ fn last_record(log: &SegmentFiles) -> Result<Option<u64>, ToolError> {
     Ok(None)
 }
 
-async fn rebuild(held: &LockedStore, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
-    let (root, beside, old) = (&held.root, held.root.join(STAGING_DIR), held.root.join(OLD));
-    for dir in [&beside, &old] {
+async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
+    let (root, staging, old) = (&store.root, store.root.join(STAGING_DIR), store.root.join(OLD));
+    for dir in [&staging, &old] {
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;
     }
     // Copy these files so that recovery validates the log directories as it would at a normal startup.
     for name in [known_dirs::RECORD, known_dirs::ACCEPT_LOSS].into_iter().filter(|name| root.join(name).exists()) {
         let copied =
-            fs::create_dir_all(beside.join("config")).and_then(|()| fs::copy(root.join(name), beside.join(name)));
+            fs::create_dir_all(staging.join("config")).and_then(|()| fs::copy(root.join(name), staging.join(name)));
         copied.map_err(ToolError::io("copy", &root.join(name)))?;
     }
     let io = GlommioIo::starting();
     let mark = Checkpoint { logics_phy: PhyOffset(last.unwrap_or(0)), ..Checkpoint::default() };
-    checkpoint::write(&io, &beside, &mark).await?;
+    checkpoint::write(&io, &staging, &mark).await?;
     let mut bar: Option<Bar> = None;
     let opened =
         open::open(io.clone(), &config, |p| bar.get_or_insert_with(|| Bar::new("log", p.from.0, p.to.0)).at(p.at.0))
@@ -141,22 +141,22 @@ async fn rebuild(held: &LockedStore, config: StoreConfig, last: Option<u64>) -> 
     let clean = !checkpoint::is_marked_running(&io, root).await?;
     // After an unclean shutdown, restore the old checkpoint, so that the next startup still verifies everything after
     // it.
-    let vouched = checkpoint::read_or_nothing(&io, if clean { &beside } else { root }).await?;
+    let final_checkpoint = checkpoint::read_or_nothing(&io, if clean { &staging } else { root }).await?;
     checkpoint::mark_running(&io, root).await?;
     checkpoint::write(&io, root, &Checkpoint::default()).await?;
     let kinds = DERIVED.iter().filter(|kind| **kind != "index" || config.index_enabled);
     for kind in kinds {
         move_dir(&root.join(kind), &old.join(kind))?;
-        move_dir(&beside.join(kind), &root.join(kind))?;
+        move_dir(&staging.join(kind), &root.join(kind))?;
     }
-    for dir in [&beside, &old, root] {
+    for dir in [&staging, &old, root] {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(ToolError::io("sync", dir))?;
     }
-    checkpoint::write(&io, root, &vouched).await?;
+    checkpoint::write(&io, root, &final_checkpoint).await?;
     if clean {
         checkpoint::mark_clean(&io, root).await?;
     }
-    remove_dir(&beside)?;
+    remove_dir(&staging)?;
     remove_dir(&old)?;
     Ok(opened)
 }

@@ -17,16 +17,16 @@ pub(crate) struct ReplayArgs {
 }
 
 pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
-    let held = args.place.hold_to_write(read_config)?;
+    let store = args.place.lock_to_write(read_config)?;
     let mut config = read_config(None).map_err(ToolError::Unusable)?;
-    (config.root, config.commit_log_dir) = (held.root.clone(), held.log_dirs().pack());
+    (config.root, config.commit_log_dir) = (store.root.clone(), store.log_dirs().pack());
     let replayed = on_executor(move || async move { Ok(replay(&GlommioIo::starting(), &config).await?) })?;
     match replayed.note() {
         Some(note) => println!("{note}"),
         None if replayed == Replay::NoRing => println!("the store has no ring"),
         None => println!("the commit log already had all messages of the ring"),
     }
-    let folded = [fold::<TopicConfigSerializeWrapper>(&held.root)?, fold::<SubscriptionGroupWrapper>(&held.root)?];
+    let folded = [fold::<TopicConfigSerializeWrapper>(&store.root)?, fold::<SubscriptionGroupWrapper>(&store.root)?];
     Ok(if replayed.may_have_lost() || folded.contains(&false) { DAMAGED } else { SOUND })
 }
 

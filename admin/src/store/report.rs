@@ -47,9 +47,9 @@ impl Report {
         }
     }
 
-    /// Records a fault. If `heals` is set, the next broker startup repairs it without loss, so it is only a remark.
-    pub(crate) fn found(&mut self, heals: bool, fault: Fault) {
-        match heals {
+    /// Records a fault. If it is `repairable` without loss by the next broker startup, it is only a remark.
+    pub(crate) fn found(&mut self, repairable: bool, fault: Fault) {
+        match repairable {
             true => self.remark(format!(
                 "{} byte {}: {}; the next broker start will repair this",
                 fault.file, fault.at, fault.what

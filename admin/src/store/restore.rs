@@ -14,7 +14,7 @@ pub(super) struct RestoreArgs {
     /// The lost broker's properties file, with its brokerClusterName, brokerName and tieredStoreUrl
     #[arg(short, long = "configFile", value_name = "FILE")]
     config_file: PathBuf,
-    /// Go on although something listens at the last master's address; that master stops uploading
+    /// Restore even if a server listens at the last master's address; that master then stops uploading
     #[arg(long)]
     force: bool,
 }
@@ -24,7 +24,7 @@ pub struct RestoreJob<'a> {
     pub config_file: &'a Path,
     pub root: &'a Path,
     pub is_forced: bool,
-    /// Takes the bytes downloaded so far, and their total.
+    /// Called with the number of bytes downloaded so far and the total number of bytes.
     pub progress: &'a dyn Fn(u64, u64),
 }
 

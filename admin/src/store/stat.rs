@@ -90,7 +90,7 @@ impl Stat {
         }
         let messages = if batch { d.messages() } else { 1 };
         let (of, stored_ms) = ((messages as u64, d.bytes as usize), d.store_timestamp_ms);
-        let topic = self.topics.get_mut(d.topic).expect("it is there now");
+        let topic = self.topics.get_mut(d.topic).expect("inserted above");
         topic.count.add(of, stored_ms);
         let queue = topic.queues.entry(queue_id).or_default();
         if queue.count.messages == 0 {
@@ -102,23 +102,23 @@ impl Stat {
 }
 
 pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
-    let held = args.place.hold_to_read(read_config)?;
-    let log = held.log()?;
+    let store = args.place.lock_to_read(read_config)?;
+    let log = store.log()?;
     let mut stat = Stat {
-        clean: !held.root.join("abort").exists(),
+        clean: !store.root.join("abort").exists(),
         segments: log.parts.len(),
         segment_bytes: log.file_bytes,
         min_offset: log.first(),
-        index_files: names(&held.root.join("index"))?.len(),
-        extension_files: extension_files(&held.root.join(EXTENSION_DIR))?,
+        index_files: names(&store.root.join("index"))?.len(),
+        extension_files: extension_files(&store.root.join(EXTENSION_DIR))?,
         ..Stat::default()
     };
     for (index, dir) in log.dirs.iter().enumerate().filter(|_| log.dirs.len() > 1) {
         stat.directories.insert(dir.display().to_string(), log.parts.iter().filter(|part| part.dir == index).count());
     }
     // A message also counts for each of its light queues, but only once in the store's total.
-    let lights = has_light_queues(&held.root)?;
-    let forms = topic_forms(&held.root)?.unwrap_or_default();
+    let lights = has_light_queues(&store.root)?;
+    let forms = topic_forms(&store.root)?.unwrap_or_default();
     let mut walk = LogScanner::new(&log, log.first(), false);
     let mut bar = Bar::new("log", log.first(), log.end());
     loop {

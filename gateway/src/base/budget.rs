@@ -35,7 +35,7 @@ impl Budget {
         self.pool.limit() / 2
     }
 
-    pub fn is_pressed(&self) -> bool {
+    pub fn is_half_full(&self) -> bool {
         self.used() > self.limit() / 2
     }
 

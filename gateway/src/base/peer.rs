@@ -92,7 +92,7 @@ impl Peer {
         }
     }
 
-    pub fn note_used(&self) {
+    pub fn mark_used(&self) {
         self.is_used.store(true, Relaxed);
     }
 
@@ -102,14 +102,14 @@ impl Peer {
         self.is_used.swap(false, Relaxed)
     }
 
-    /// Counts a queued response chunk. Returns the current period, which must later be passed to `note_sent`.
-    pub fn note_unsent(&self) -> usize {
+    /// Counts a queued response chunk. Returns the current period, which must later be passed to `count_sent`.
+    pub fn count_unsent(&self) -> usize {
         let period = self.period.load(Relaxed);
         self.unsent[period].fetch_add(1, Relaxed);
         period
     }
 
-    pub fn note_sent(&self, period: usize) {
+    pub fn count_sent(&self, period: usize) {
         self.unsent[period].fetch_sub(1, Relaxed);
     }
 

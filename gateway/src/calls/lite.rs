@@ -59,20 +59,20 @@ pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest
     });
     let change =
         SubscriptionChange { lite_topic_set: request.lite_topic_set, offset_option, ..change_of(action, name, topic) };
-    tell_brokers(&*call.client()?, change, call.patience()).await.map(|()| Reply::ok())
+    send_to_brokers(&*call.client()?, change, call.timeout()).await.map(|()| Reply::ok())
 }
 
 pub fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange {
     SubscriptionChange { action: Some(action), group: group.to_owned(), topic: topic.to_owned(), ..Default::default() }
 }
 
-pub async fn tell_brokers(client: &Client, change: SubscriptionChange, patience: Duration) -> Outcome<()> {
+pub async fn send_to_brokers(client: &Client, change: SubscriptionChange, timeout: Duration) -> Outcome<()> {
     let (topic, change) = (change.topic.clone(), SubscriptionChange { client_id: client.id.clone(), ..change });
     let (route, body) = (
         client.cluster.route(&topic).await?,
         fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] }),
     );
-    let request = || Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], patience) };
-    let told = Vec::from_iter(route.masters().map(|(_, address)| client.ask_ok(&topic, address, request())));
-    join_all(told).await.into_iter().try_for_each(|outcome| outcome.map(drop))
+    let request = || Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], timeout) };
+    let sent = Vec::from_iter(route.masters().map(|(_, address)| client.ask_ok(&topic, address, request())));
+    join_all(sent).await.into_iter().try_for_each(|outcome| outcome.map(drop))
 }

@@ -37,7 +37,7 @@ impl Call {
     }
 
     /// Returns the timeout for a broker request, derived from the call's deadline.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         self.caller
             .remaining()
             .map_or(BROKER_TIMEOUT_MAX, |left| left.saturating_sub(MARGIN).clamp(MARGIN, BROKER_TIMEOUT_MAX))

@@ -23,7 +23,7 @@ pub struct Popped {
 }
 
 impl Popped {
-    pub fn has_used(&self, attempts: i32) -> bool {
+    pub fn has_exhausted(&self, attempts: i32) -> bool {
         !self.is_new && self.failures >= attempts
     }
 }

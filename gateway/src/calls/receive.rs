@@ -133,7 +133,7 @@ pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Out
         match (pop(call, &request).await, &request.message_queue) {
             (Err(fault), Some(queue)) if fault.is_unsent => {
                 let (topic, since) = (check::topic(&queue.topic)?, *since.get_or_insert_with(Instant::now));
-                Box::pin(call.cluster.await_failover(topic, since, call.patience())).await.ok_or(fault)?;
+                Box::pin(call.cluster.await_failover(topic, since, call.timeout())).await.ok_or(fault)?;
             }
             (outcome, _) => return outcome,
         }
@@ -202,21 +202,21 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     session::subscribe(&client, kind, group_name, &filter);
     let (code, mut ext) =
         if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
-    let patience = Duration::from_millis(poll_ms as u64) + LATE_MAX;
-    let mut asked = client.ask(target.address, Request::new(code, &ext, patience)).await;
+    let timeout = Duration::from_millis(poll_ms as u64) + LATE_MAX;
+    let mut asked = client.ask(target.address, Request::new(code, &ext, timeout)).await;
     if asked.as_ref().is_ok_and(|frame| frame.head.remark.as_ref().is_some_and(|text| text.ends_with(TOO_LATE))) {
         ext.iter_mut().filter(|field| field.0 == "bornTime").for_each(|field| field.1 = now_ms().into());
-        asked = client.ask(target.address, Request::new(code, &ext, patience)).await;
+        asked = client.ask(target.address, Request::new(code, &ext, timeout)).await;
     }
     if asked.as_ref().is_ok_and(|frame| matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND))
     {
         return refuse(Code::MessageNotFound, "no new message");
     }
-    let frame = asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.note_fault(topic, target.address, fault))?;
+    let frame = asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
     let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
     let (all, mut attempts_max) = (popped::read(&frame, &subject, target.broker, is_lite)?, group.attempts_max);
     // Refresh the retry limit first: it may have been raised during the poll, and dead-lettering cannot be undone.
-    if all.iter().any(|popped| popped.has_used(attempts_max)) {
+    if all.iter().any(|popped| popped.has_exhausted(attempts_max)) {
         let current = call.cluster.group(target.address, group_name, true).await;
         attempts_max = current.map_or(attempts_max, |group| group.attempts_max);
     }
@@ -243,7 +243,7 @@ async fn retain_deliverable(
         filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))
     };
     let (kept, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|popped| matches(popped) && !popped.has_used(attempts_max));
+        all.into_iter().partition(|popped| matches(popped) && !popped.has_exhausted(attempts_max));
     let settle = async |popped: &Popped| match matches(popped) {
         true => popped.handle.dead_letter(client).await,
         false => popped.handle.acknowledge(client).await,
@@ -251,7 +251,7 @@ async fn retain_deliverable(
     for fault in
         join_all(others.iter().map(|popped| Box::pin(settle(popped)))).await.into_iter().filter_map(Result::err)
     {
-        warn!(client = ?client.id, fault.message, "failed to settle a message; it will be popped again");
+        warn!(client = ?client.id, fault.message, "failed to dead-letter or skip a message; it will be popped again");
     }
     kept
 }

@@ -117,7 +117,7 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
             Err(fault) if fault.is_unsent && tries > 1 => tries -= 1,
             Err(fault) if fault.is_unsent => {
                 let since = *since.get_or_insert_with(Instant::now);
-                newer = Box::pin(call.cluster.await_failover(topic, since, call.patience())).await;
+                newer = Box::pin(call.cluster.await_failover(topic, since, call.timeout())).await;
                 if newer.is_none() {
                     break fault;
                 }
@@ -154,7 +154,7 @@ fn store<'a>(
         broker_name: Some(target.broker),
     };
     let ext = header.ext(request::SEND_MESSAGE_V2);
-    let request = Request { body: &message.body, ..Request::new(request::SEND_MESSAGE_V2, &ext, call.patience()) };
+    let request = Request { body: &message.body, ..Request::new(request::SEND_MESSAGE_V2, &ext, call.timeout()) };
     client.ask_ok(topic, target.address, request)
 }
 
@@ -202,7 +202,7 @@ pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Out
         topic: Some(topic),
     };
     let ext = header.ext();
-    call.client()?.ask_master(topic, id.broker, Request::new(request::END_TRANSACTION, &ext, call.patience())).await?;
+    call.client()?.ask_master(topic, id.broker, Request::new(request::END_TRANSACTION, &ext, call.timeout())).await?;
     Ok(Reply::ok())
 }
 
@@ -213,7 +213,7 @@ pub async fn recall_message(call: &Call, request: RecallMessageRequest) -> Outco
     let named = recall::parse(&request.recall_handle).ok_or_else(|| Fault::internal("recall_handle is invalid"))?;
     let header = RecallMessage { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
     let ext = header.ext();
-    let request = Request::new(request::RECALL_MESSAGE, &ext, call.patience());
+    let request = Request::new(request::RECALL_MESSAGE, &ext, call.timeout());
     call.client()?.ask_master(topic, &named.broker_name, request).await?;
     Ok(Reply::of(Status::ok(), |status| RecallMessageResponse { status, message_id: named.uniq_key }))
 }

@@ -77,7 +77,7 @@ pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
         if fault.code == Code::Unauthorized {
             return Err(fault);
         }
-        debug!(client = ?client.id, fault.message, "failed to pass a heartbeat on");
+        debug!(client = ?client.id, fault.message, "failed to forward a heartbeat to a broker");
     }
     Ok(())
 }
@@ -160,12 +160,12 @@ pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) 
 /// memberships and pending pops.
 pub async fn end(client: Arc<Client>) {
     client.links.close();
-    renewal::give_all_back(&client).await;
+    renewal::release_all(&client).await;
     if let Some(role) = client.role().filter(|role| role.is_lite()) {
         for (group, data) in role.group.iter().zip(&role.subscriptions) {
             let change = lite::change_of(Action::CompleteRemove, group, &data.topic);
             // On failure, the subscriptions expire anyway.
-            let _ = lite::tell_brokers(&client, change, BROKER_MAX).await;
+            let _ = lite::send_to_brokers(&client, change, BROKER_MAX).await;
         }
     }
     client.links.close();

@@ -33,20 +33,20 @@ impl Telemetry {
         Telemetry { call, stream, client: Weak::new() }
     }
 
-    pub async fn hear(&mut self, said: TelemetryCommand) -> Outcome<()> {
-        let nonce = match said.command {
-            Some(Command::Settings(settings)) => return Box::pin(self.hear_settings(*settings)).await,
+    pub async fn handle(&mut self, received: TelemetryCommand) -> Outcome<()> {
+        let nonce = match received.command {
+            Some(Command::Settings(settings)) => return Box::pin(self.apply_settings(*settings)).await,
             Some(Command::ThreadStackTrace(ref trace)) => trace.nonce.clone(),
             Some(Command::VerifyMessageResult(ref result)) => result.nonce.clone(),
             _ => return Ok(()),
         };
         if let Some(client) = self.client.upgrade() {
-            client.commands.hear_reply(&nonce, said);
+            client.commands.deliver_reply(&nonce, received);
         }
         Ok(())
     }
 
-    async fn hear_settings(&mut self, mut settings: Settings) -> Outcome<()> {
+    async fn apply_settings(&mut self, mut settings: Settings) -> Outcome<()> {
         let call = &self.call;
         call.caller.check_unchanged(&call.cluster.settings.users)?;
         let role = role_of(call, &settings)?;

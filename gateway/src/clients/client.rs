@@ -80,7 +80,7 @@ impl Client {
             let this = this.clone();
             let listener: Listener = Arc::new(move |link, frame| {
                 if let Some(client) = this.upgrade() {
-                    commands::pass_on(&client, link, frame);
+                    commands::forward(&client, link, frame);
                 }
             });
             Client {
@@ -104,9 +104,9 @@ impl Client {
         }))
     }
 
-    pub fn hear(&self, caller: &Caller) {
+    pub fn record_call(&self, caller: &Caller) {
         lock(&self.user).clone_from(&caller.user);
-        lock(&self.presence).hear(&caller.peer);
+        lock(&self.presence).record_call(&caller.peer);
     }
 
     /// Arranges for a warning to be logged unless the client opens a telemetry stream soon.
@@ -146,7 +146,7 @@ impl Client {
         request: Request<'_>,
     ) -> impl Future<Output = Outcome<Frame>> + use<'a> {
         let check = move |asked: Outcome<Frame>| {
-            asked.and_then(Frame::ok).inspect_err(|fault| self.cluster.note_fault(topic, address, fault))
+            asked.and_then(Frame::ok).inspect_err(|fault| self.cluster.record_fault(topic, address, fault))
         };
         self.ask(address, request).map(check)
     }
@@ -155,7 +155,7 @@ impl Client {
     /// failover and retries.
     pub async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
         let since = Instant::now();
-        let left = || request.patience.saturating_sub(since.elapsed());
+        let left = || request.timeout.saturating_sub(since.elapsed());
         let has_broker = |route: &Route| match route.master_of(broker) {
             Err(fault) if !fault.is_unsent => Err(fault),
             _ => Ok(()),
@@ -163,7 +163,7 @@ impl Client {
         let mut route = self.cluster.checked_route(topic, has_broker).await?;
         loop {
             let asked =
-                async { self.ask_ok(topic, route.master_of(broker)?, Request { patience: left(), ..request }).await };
+                async { self.ask_ok(topic, route.master_of(broker)?, Request { timeout: left(), ..request }).await };
             match asked.await {
                 Err(fault) if fault.is_unsent => {
                     route = Box::pin(self.cluster.await_failover(topic, since, left())).await.ok_or(fault)?

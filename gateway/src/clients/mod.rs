@@ -27,7 +27,8 @@ impl Clients {
     /// restart other calls arrive before the client's settings.
     pub fn of(&self, cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Client>> {
         let key = key_of(caller);
-        let known = |table: &HashMap<_, Arc<Client>>| table.get(&key).inspect(|client| client.hear(caller)).cloned();
+        let known =
+            |table: &HashMap<_, Arc<Client>>| table.get(&key).inspect(|client| client.record_call(caller)).cloned();
         if let Some(client) = known(&read(&self.table)) {
             return Ok(client);
         }

@@ -25,14 +25,14 @@ pub struct Cache<T> {
 struct Entry<T> {
     value: Arc<T>,
     asked: Instant,
-    is_doubted: bool,
+    is_invalid: bool,
     /// Lets other callers wait for the refresh of a stale value. The channel closes when the refresh ends.
     replacement: Option<watch::Receiver<()>>,
 }
 
 impl<T> Entry<T> {
     fn is_fresh(&self) -> bool {
-        !self.is_doubted && self.asked.elapsed() < FRESH
+        !self.is_invalid && self.asked.elapsed() < FRESH
     }
 }
 
@@ -67,7 +67,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
             Some(entry) => {
                 let is_stale = entry.asked.elapsed() >= STALE;
                 (entry.asked, entry.replacement) = (Instant::now(), is_stale.then_some(replacement));
-                (Some(entry.value.clone()), std::mem::take(&mut entry.is_doubted) || is_stale)
+                (Some(entry.value.clone()), std::mem::take(&mut entry.is_invalid) || is_stale)
             }
             None => (None, true),
         };
@@ -79,7 +79,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
             match fetching.await.map(Arc::new) {
                 Ok(value) => {
                     let entry =
-                        Entry { value: value.clone(), asked: Instant::now(), is_doubted: false, replacement: None };
+                        Entry { value: value.clone(), asked: Instant::now(), is_invalid: false, replacement: None };
                     write(&entries).insert(key, entry);
                     Ok(value)
                 }
@@ -99,8 +99,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 
     /// Invalidates an entry, so that the next `get` waits for a refresh.
-    pub fn doubt(&self, key: &str) {
-        write(&self.entries).get_mut(key).into_iter().for_each(|entry| entry.is_doubted = true);
+    pub fn invalidate(&self, key: &str) {
+        write(&self.entries).get_mut(key).into_iter().for_each(|entry| entry.is_invalid = true);
     }
 
     pub fn sweep(&self) {

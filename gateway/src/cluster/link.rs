@@ -20,7 +20,7 @@ use uringmq_security::signature::Credentials;
 
 const READ_BYTES: usize = 8192;
 const RESERVE_BYTES_MAX: usize = 128 * 1024;
-const ROOM_POLL: Duration = Duration::from_millis(5);
+const BUDGET_POLL: Duration = Duration::from_millis(5);
 /// A connection is closed if the server sends nothing for this long after a request timed out, since the server may
 /// have vanished without closing it. The next request resolves the host name again.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -33,14 +33,14 @@ pub struct Request<'a> {
     pub code: i32,
     pub ext: &'a [(&'a str, Value<'a>)],
     pub body: &'a [u8],
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The gRPC client's language code, for requests from which the broker records it.
     pub language: Option<u8>,
 }
 
 impl<'a> Request<'a> {
-    pub fn new(code: i32, ext: &'a [(&'a str, Value<'a>)], patience: Duration) -> Self {
-        Request { code, ext, body: &[], patience, language: None }
+    pub fn new(code: i32, ext: &'a [(&'a str, Value<'a>)], timeout: Duration) -> Self {
+        Request { code, ext, body: &[], timeout, language: None }
     }
 }
 
@@ -146,11 +146,11 @@ impl Link {
         request: Request<'_>,
         signer: Option<&Credentials>,
     ) -> impl Future<Output = Outcome<Frame>> + use<> {
-        let (started, patience) = (self.start(&request, signer), request.patience);
+        let (started, timeout) = (self.start(&request, signer), request.timeout);
         async move {
             started?.await.map_err(|_| {
                 lock(&self.state).end.clone().unwrap_or_else(|| {
-                    let why = format!("no response from {} in {} ms", self.address, patience.as_millis());
+                    let why = format!("no response from {} in {} ms", self.address, timeout.as_millis());
                     Fault::new(Code::ProxyTimeout, why)
                 })
             })
@@ -162,7 +162,7 @@ impl Link {
         if let Some(end) = &state.end {
             return Err(Fault { is_unsent: true, ..end.clone() });
         }
-        let deadline = Instant::now() + request.patience;
+        let deadline = Instant::now() + request.timeout;
         let opaque = state.calls.start((sender, deadline));
         if state.first_deadline.is_none_or(|first| deadline < first) {
             state.first_deadline = Some(deadline);
@@ -272,7 +272,7 @@ impl Link {
                         buffer = BytesMut::from(&buffer[..]);
                     }
                     let _charge = reserved.take().unwrap_or_else(|| self.budgets.responses.charge(bytes));
-                    self.hand_over(Frame { head, body, _charge }, is_response, &listener);
+                    self.dispatch(Frame { head, body, _charge }, is_response, &listener);
                     continue;
                 }
             };
@@ -281,20 +281,20 @@ impl Link {
                 // its own limits.
                 while self.budgets.responses.check(0).is_err() {
                     lock(&self.state).overdue_since = None;
-                    sleep(ROOM_POLL).await;
+                    sleep(BUDGET_POLL).await;
                 }
                 reserved = Some(self.budgets.responses.charge(need));
             }
-            let room = if need > READ_BYTES { need - buffer.len() } else { READ_BYTES };
-            buffer.reserve(room);
-            if socket.read_buf(&mut (&mut buffer).limit(room)).await? == 0 {
+            let read_bytes = if need > READ_BYTES { need - buffer.len() } else { READ_BYTES };
+            buffer.reserve(read_bytes);
+            if socket.read_buf(&mut (&mut buffer).limit(read_bytes)).await? == 0 {
                 return Err(io::Error::other("the server closed it"));
             }
             lock(&self.state).overdue_since = None;
         }
     }
 
-    fn hand_over(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
+    fn dispatch(self: &Arc<Self>, frame: Frame, is_response: bool, listener: &Option<Listener>) {
         if is_response {
             let waiting = lock(&self.state).calls.finish(frame.head.opaque);
             if let Some((sender, _)) = waiting {

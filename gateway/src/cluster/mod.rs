@@ -79,22 +79,22 @@ impl Cluster {
     }
 
     pub fn invalidate_route(&self, topic: &str) {
-        self.routes.doubt(topic);
+        self.routes.invalidate(topic);
     }
 
-    /// Returns a group's configuration from the broker at `address`; `is_fresh` forces a refresh. The lookup may
+    /// Returns a group's configuration from the broker at `address`; `refresh` forces a refresh. The lookup may
     /// auto-create the group, so check the client's permissions first.
-    pub async fn group(self: &Arc<Self>, address: &str, name: &str, is_fresh: bool) -> Outcome<Arc<Group>> {
+    pub async fn group(self: &Arc<Self>, address: &str, name: &str, refresh: bool) -> Outcome<Arc<Group>> {
         let key = format!("{address} {name}");
-        if is_fresh {
-            self.groups.doubt(&key);
+        if refresh {
+            self.groups.invalidate(&key);
         }
         self.groups.get(&key, |_| Box::pin(self.clone().fetch_group(address.to_owned(), name.to_owned()))).await
     }
 
     /// Records a failed request. An unreachable broker is avoided for a while, and the topic's route is invalidated if
     /// the error suggests that it has changed.
-    pub fn note_fault(&self, topic: &str, address: &str, fault: &Fault) {
+    pub fn record_fault(&self, topic: &str, address: &str, fault: &Fault) {
         if fault.is_unsent || fault.code == Code::ProxyTimeout {
             let mut avoided = write(&self.avoided);
             avoided.retain(|(known, _)| &**known != address);
@@ -138,7 +138,7 @@ impl Cluster {
 
     async fn fetch_route(self: Arc<Self>, topic: String, old: Option<Arc<Route>>) -> Outcome<Route> {
         let data = body::parse(&self.ask_name_servers(&topic).await?.body).map_err(Fault::internal)?;
-        let mut route = Route::new(&data, old.as_ref().map_or(now_ms() as usize, |old| old.next_turn()));
+        let mut route = Route::new(&data, old.as_ref().map_or(now_ms() as usize, |old| old.next_index()));
         route.kind = match (self.fetch_type(&topic, &route).await, old) {
             (Ok(kind), _) => kind,
             (Err(_), Some(old)) => old.kind,
@@ -184,7 +184,7 @@ impl Cluster {
                     return Ok(route::type_named(config.attributes.get("message.type").map(String::as_str)));
                 }
                 Err(fault) => {
-                    self.note_fault("", address, &fault);
+                    self.record_fault("", address, &fault);
                     why = fault;
                 }
             }

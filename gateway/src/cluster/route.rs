@@ -27,7 +27,7 @@ pub struct Route {
     pub groups: Vec<BrokerGroup>,
     /// The topic's message type, or `None` if it accepts every type (`MIXED`).
     pub kind: Option<MessageType>,
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
 }
 
 /// The master and queue that a request is sent to.
@@ -49,7 +49,7 @@ pub fn type_named(name: Option<&str>) -> Option<MessageType> {
 }
 
 impl Route {
-    pub fn new(data: &TopicRouteData, turn: usize) -> Self {
+    pub fn new(data: &TopicRouteData, round_robin: usize) -> Self {
         let mut groups = BTreeMap::new();
         for queues in &data.queue_datas {
             let brokers = data.broker_datas.iter().find(|brokers| brokers.broker_name == queues.broker_name);
@@ -62,11 +62,11 @@ impl Route {
             });
             groups.extend(group.map(|group| (&queues.broker_name, group)));
         }
-        Route { groups: groups.into_values().collect(), kind: None, turn: turn.into() }
+        Route { groups: groups.into_values().collect(), kind: None, round_robin: round_robin.into() }
     }
 
-    pub fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Relaxed)
+    pub fn next_index(&self) -> usize {
+        self.round_robin.fetch_add(1, Relaxed)
     }
 
     /// The groups that have a master, with its address.
@@ -100,7 +100,7 @@ impl Route {
     /// Picks a writable queue round-robin among the masters whose address `is_wanted` accepts.
     pub fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
         let groups = self.masters().filter(|(_, address)| is_wanted(address)).map(|(group, _)| group);
-        nth_queue(groups, |count| self.next_turn() % count)
+        nth_queue(groups, |count| self.next_index() % count)
     }
 
     /// Returns a pop target for all queues (id -1) of the named broker. If `broker` is empty, picks a readable broker
@@ -108,7 +108,7 @@ impl Route {
     pub fn readable(&self, broker: &str) -> Outcome<Target<'_>> {
         let groups =
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker.is_empty() || group.name == broker));
-        let chosen = groups.clone().nth(if broker.is_empty() { self.next_turn() % groups.count().max(1) } else { 0 });
+        let chosen = groups.clone().nth(if broker.is_empty() { self.next_index() % groups.count().max(1) } else { 0 });
         let target = chosen.map(|(group, address)| Target { broker: &group.name, address, queue: -1 });
         target
             .ok_or_else(|| Fault { is_unsent: self.lacks_master(), ..Fault::new(Code::Forbidden, "no readable queue") })

@@ -95,7 +95,7 @@ pub(super) fn start(
     request: Request<RecvStream>,
     respond: SendResponse<Unsent>,
 ) {
-    peer.note_used();
+    peer.mark_used();
     let name = request.uri().path().strip_prefix(SERVICE_PATH);
     let found = METHODS.iter().find(|method| Some(method.0) == name).ok_or("this server does not have that method");
     let (method, form, encoding) = match (found, encoding_of(request.headers())) {
@@ -123,7 +123,7 @@ pub(super) fn start(
 
 impl Exchange {
     fn begin(&self, respond: SendResponse<Unsent>, code: Code) -> Result<Responses<'_>, h2::Error> {
-        self.gateway.figures.note_call(self.method, code, self.begun.elapsed());
+        self.gateway.metrics.record_call(self.method, code, self.begun.elapsed());
         Responses::begin(respond, &self.gateway.cluster.budgets.responses, &self.peer)
     }
 
@@ -192,7 +192,7 @@ impl Exchange {
         let mut delivery = received.await.unwrap_or_else(Delivery::from);
         let mut responses = self.begin(respond, delivery.code())?;
         while delivery.has_more() {
-            responses.room().await?;
+            responses.await_window().await?;
             responses.send(delivery.next_piece())?;
         }
         responses.end(None).map(|()| delivery.complete())
@@ -209,25 +209,25 @@ impl Exchange {
         let budgets = &self.gateway.cluster.budgets;
         let mut responses = self.begin(respond, call.as_ref().map_or_else(|fault| fault.code, |_| Code::Ok))?;
         let (sender, mut commands) = mpsc::channel(commands::QUEUED_MAX);
-        let listening = async {
+        let reading = async {
             let (mut telemetry, _charge) = (Telemetry::new(call?, sender), budgets.held.take(CALL_BYTES)?);
             let mut requests = Requests::new(body, self.encoding, REQUEST_BYTES_MAX, &budgets.requests);
-            while let Some(said) = requests.next().await? {
-                telemetry.hear(decode(said)?).await?;
+            while let Some(received) = requests.next().await? {
+                telemetry.handle(decode(received)?).await?;
                 requests.release();
             }
             Ok::<_, Fault>(())
         };
-        let speaking = async {
+        let writing = async {
             while let Some((command, _charge)) = commands.recv().await {
                 responses.send(command)?;
-                responses.room().await?;
+                responses.await_window().await?;
             }
             Ok::<_, h2::Error>(())
         };
-        // `speaking` ends after `listening`, which drops the senders of the command channel.
-        let (heard, ()) = tokio::try_join!(listening.map(Ok), speaking)?;
-        let Err(fault) = heard else { return responses.end(None) };
+        // `writing` ends after `reading`, which drops the senders of the command channel.
+        let (outcome, ()) = tokio::try_join!(reading.map(Ok), writing)?;
+        let Err(fault) = outcome else { return responses.end(None) };
         // Log the reason, because clients report a failed stream poorly or not at all.
         warn!(from = %self.peer.address, why = fault.message, "refused a gRPC client's settings");
         let status = match fault.code {

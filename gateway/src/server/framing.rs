@@ -143,7 +143,7 @@ impl Buf for Unsent {
 
 impl Drop for Unsent {
     fn drop(&mut self) {
-        self.peer.note_sent(self.period);
+        self.peer.count_sent(self.period);
     }
 }
 
@@ -168,13 +168,13 @@ impl<'a> Responses<'a> {
 
     /// Queues complete length-prefixed messages, without waiting for flow control.
     pub fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
-        let (_charge, period) = (self.budget.charge(framed.len()), self.peer.note_unsent());
+        let (_charge, period) = (self.budget.charge(framed.len()), self.peer.count_unsent());
         self.stream
             .send_data(Unsent { bytes: std::io::Cursor::new(framed), peer: self.peer.clone(), period, _charge }, false)
     }
 
     /// Waits until the HTTP/2 flow-control window has space beyond the data already queued.
-    pub async fn room(&mut self) -> Result<(), h2::Error> {
+    pub async fn await_window(&mut self) -> Result<(), h2::Error> {
         if let Poll::Ready(reset) = self.stream.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return Err(reset?.into());
         }

@@ -50,11 +50,11 @@ pub(super) async fn accept(
             (Ok(socket), Ok(seat)) => {
                 let (gateway, stopped) = (gateway.clone(), stopped.clone());
                 thread.spawn(async move {
-                    gateway.figures.connections.fetch_add(1, Relaxed);
+                    gateway.metrics.connections.fetch_add(1, Relaxed);
                     if let Err(error) = serve(socket, from, &gateway, stopped).await {
                         debug!(%from, %error, "gRPC connection failed");
                     }
-                    gateway.figures.connections.fetch_sub(1, Relaxed);
+                    gateway.metrics.connections.fetch_sub(1, Relaxed);
                     drop(seat);
                 });
             }
@@ -129,7 +129,7 @@ async fn serve(
             }
             _ = stopped.changed(), if !is_closing => is_closing = true,
             _ = period.tick() => {
-                if peer.is_stalled() && gateway.cluster.budgets.responses.is_pressed() {
+                if peer.is_stalled() && gateway.cluster.budgets.responses.is_half_full() {
                     warn!(%from, "closed a gRPC connection that does not read its responses (memoryLimitBytes)");
                     break;
                 }

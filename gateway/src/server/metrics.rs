@@ -25,7 +25,7 @@ struct Stripe(Mutex<BTreeMap<&'static str, Calls>>);
 type Calls = (Buckets, BTreeMap<Code, u64>);
 
 impl GatewayMetrics {
-    pub fn note_call(&self, method: &'static str, code: Code, took: Duration) {
+    pub fn record_call(&self, method: &'static str, code: Code, took: Duration) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
         let mut calls = lock(&self.calls[THREAD.with(|thread| thread % self.calls.len())].0);
@@ -53,15 +53,15 @@ pub(super) async fn answer(gateway: Arc<Gateway>, watch: Watch, is_up: bool) {
         let mut metrics = Metrics::of_node(&settings.cluster_name, "proxy", &settings.broker_name);
         if question.wants_metrics {
             metrics.set(m::PROXY_UP, is_up.into());
-            add_figures(&gateway, &mut metrics);
+            add_metrics(&gateway, &mut metrics);
         }
         question.answer(Seen { metrics, transport: settings.transport.clone(), ..Seen::default() });
     }
 }
 
-fn add_figures(gateway: &Gateway, out: &mut Metrics) {
-    out.set(m::GRPC_CONNECTIONS, gateway.figures.connections.load(Relaxed) as f64);
-    for (method, (times, codes)) in &gateway.figures.all_calls() {
+fn add_metrics(gateway: &Gateway, out: &mut Metrics) {
+    out.set(m::GRPC_CONNECTIONS, gateway.metrics.connections.load(Relaxed) as f64);
+    for (method, (times, codes)) in &gateway.metrics.all_calls() {
         out.add_histogram(m::RPC_LATENCY, &[method, "grpc"], times, 1e3);
         codes
             .iter()
@@ -86,12 +86,12 @@ mod tests {
 
     #[test]
     fn the_calls_of_all_threads_are_added_up() {
-        let figures = &GatewayMetrics::default();
+        let metrics = &GatewayMetrics::default();
         std::thread::scope(|scope| {
             for code in [Code::Ok, Code::Ok, Code::BadRequest].repeat(10) {
-                scope.spawn(move || figures.note_call("Send", code, Duration::ZERO));
+                scope.spawn(move || metrics.record_call("Send", code, Duration::ZERO));
             }
         });
-        assert_eq!(figures.all_calls()["Send"].1, BTreeMap::from([(Code::Ok, 20), (Code::BadRequest, 10)]));
+        assert_eq!(metrics.all_calls()["Send"].1, BTreeMap::from([(Code::Ok, 20), (Code::BadRequest, 10)]));
     }
 }

@@ -28,7 +28,7 @@ const BLOCKING_THREADS_MAX: usize = 4;
 struct Gateway {
     cluster: Arc<Cluster>,
     clients: Arc<Clients>,
-    figures: metrics::GatewayMetrics,
+    metrics: metrics::GatewayMetrics,
 }
 
 /// Starts the gateway's threads, which run until the process ends. Once `stop` completes, the gateway accepts no new
@@ -45,7 +45,7 @@ pub fn start(
     let threads = (0..count).map(|_| start_thread(cpus)).collect::<io::Result<Vec<_>>>()?;
     let runtime = threads[0].clone();
     let gateway =
-        Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), figures: Default::default() });
+        Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), metrics: Default::default() });
     watch.start();
     runtime.spawn(metrics::answer(gateway.clone(), watch, socket.is_some()));
     if let Some(socket) = socket {
@@ -77,7 +77,7 @@ fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
         runtime.block_on(std::future::pending::<()>());
     })?;
     if let Ok(Err(error)) = is_pinned.recv() {
-        warn!(%error, "failed to set the cores of a gRPC thread");
+        warn!(%error, "failed to set the CPU affinity of a gRPC thread");
     }
     Ok(handle)
 }

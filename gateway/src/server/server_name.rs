@@ -93,7 +93,7 @@ fn vector<'a>(bytes: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
 
 /// The suite that every TLS 1.3 client must have.
 fn plain_suite() -> &'static Tls13CipherSuite {
-    ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is of TLS 1.3")
+    ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("this is a TLS 1.3 suite")
 }
 
 fn restoring(

@@ -29,10 +29,10 @@ struct IndexFile {
     layout: Layout,
     header: Header,
     reader: BufReader<File>,
-    /// The current item. `number` is its position in the file, and `behind` is the next item.
+    /// The current item. `number` is its position in the file, and `following` is the next item.
     item: Option<Item>,
     number: u32,
-    behind: Option<Item>,
+    following: Option<Item>,
     /// For each hash slot, the number of the newest item scanned so far.
     newest: Vec<u32>,
     last_phy: u64,
@@ -54,7 +54,7 @@ impl IndexFile {
     }
 
     /// Checks the current item's link in its hash chain, and advances to the next item.
-    fn pass(&mut self, heals: bool, report: &mut Report) -> Result<(), ToolError> {
+    fn pass(&mut self, repairable: bool, report: &mut Report) -> Result<(), ToolError> {
         let Some(item) = self.item else { return Ok(()) };
         report.index_items += 1;
         let slot = self.layout.slot_of(item.hash) as usize;
@@ -64,18 +64,18 @@ impl IndexFile {
                 self.number, item.previous, self.newest[slot]
             );
             let fault = self.fault(self.layout.item_at(self.number) + 16, what);
-            report.found(heals, fault);
+            report.found(repairable, fault);
         }
         self.newest[slot] = self.number;
         self.last_phy = item.phy;
-        self.item = self.behind;
+        self.item = self.following;
         self.number += 1;
-        self.behind = self.read_item(self.number + 1)?;
+        self.following = self.read_item(self.number + 1)?;
         Ok(())
     }
 
     /// Checks that the hash slots and the header agree with the items. Call it after all items have been scanned.
-    fn close(mut self, heals: bool, report: &mut Report) -> Result<(), ToolError> {
+    fn close(mut self, repairable: bool, report: &mut Report) -> Result<(), ToolError> {
         let mut slots = vec![0; self.layout.slots as usize * SLOT_BYTES];
         let file = self.reader.get_mut();
         read_at(file, HEADER_BYTES as u64, &mut slots).map_err(ToolError::io("read", self.name.as_ref()))?;
@@ -83,12 +83,12 @@ impl IndexFile {
             let found = u32::from_be_bytes(bytes.try_into().expect("4 bytes"));
             if found != *newest {
                 let what = format!("slot {slot}: leads to item {found}; the newest item in its hash chain is {newest}");
-                report.found(heals, self.fault(self.layout.slot_at(slot as u32), what));
+                report.found(repairable, self.fault(self.layout.slot_at(slot as u32), what));
             }
         }
         if self.header.count > 1 && self.header.end_phy != self.last_phy {
             let what = format!("header: ends at offset {}, its last item at {}", self.header.end_phy, self.last_phy);
-            report.found(heals, self.fault(24, what));
+            report.found(repairable, self.fault(24, what));
         }
         Ok(())
     }
@@ -96,8 +96,8 @@ impl IndexFile {
 
 /// Finds the layout that matches an index file's size. Tries the configured layout, Apache's default, and then a layout
 /// with the default ratio of items to slots.
-fn layout_of(held: &LockedStore, bytes: u64) -> Option<Layout> {
-    let configured = held.config.as_ref().map(|c| Layout { slots: c.index_slots, items: c.index_items });
+fn layout_of(store: &LockedStore, bytes: u64) -> Option<Layout> {
+    let configured = store.config.as_ref().map(|c| Layout { slots: c.index_slots, items: c.index_items });
     let default = Layout { slots: DEFAULT_SLOTS, items: DEFAULT_ITEMS };
     let each = SLOT_BYTES as u64 + ITEMS_PER_SLOT * ITEM_BYTES as u64;
     let slots = bytes.checked_sub(HEADER_BYTES as u64).filter(|rest| rest % each == 0).map(|rest| rest / each);
@@ -107,17 +107,22 @@ fn layout_of(held: &LockedStore, bytes: u64) -> Option<Layout> {
 }
 
 /// Returns the layout of the newest index file, or `None` if there is no file or its layout is unknown.
-pub(crate) fn index_layout(held: &LockedStore) -> Result<Option<Layout>, ToolError> {
-    let dir = held.root.join("index");
+pub(crate) fn index_layout(store: &LockedStore) -> Result<Option<Layout>, ToolError> {
+    let dir = store.root.join("index");
     let Some(name) = names(&dir)?.pop() else { return Ok(None) };
     let path = dir.join(&name);
     let bytes = std::fs::metadata(&path).map_err(ToolError::io("stat", &path))?.len();
-    Ok(layout_of(held, bytes))
+    Ok(layout_of(store, bytes))
 }
 
 impl IndexCheck {
-    pub(super) fn open(held: &LockedStore, log_min: u64, settled: u64, report: &mut Report) -> Result<Self, ToolError> {
-        let dir = held.root.join("index");
+    pub(super) fn open(
+        store: &LockedStore,
+        log_min: u64,
+        settled: u64,
+        report: &mut Report,
+    ) -> Result<Self, ToolError> {
+        let dir = store.root.join("index");
         let mut waiting = Vec::new();
         for name in names(&dir)? {
             if name.len() != 17 || !name.bytes().all(|b| b.is_ascii_digit()) {
@@ -126,7 +131,7 @@ impl IndexCheck {
             }
             let path = dir.join(&name);
             let bytes = std::fs::metadata(&path).map_err(ToolError::io("stat", &path))?.len();
-            match layout_of(held, bytes) {
+            match layout_of(store, bytes) {
                 Some(layout) => waiting.push((name, layout)),
                 None => report.remark(format!(
                     "index/{name}: {bytes} bytes match no known maxHashSlotNum and maxIndexNum; not checked (pass broker.conf with -c)"
@@ -170,9 +175,9 @@ impl IndexCheck {
         let reader = BufReader::with_capacity(1 << 20, file);
         let newest = vec![0; layout.slots as usize];
         let mut open =
-            IndexFile { name, layout, header, reader, item: None, number: 1, behind: None, newest, last_phy: 0 };
+            IndexFile { name, layout, header, reader, item: None, number: 1, following: None, newest, last_phy: 0 };
         open.item = open.read_item(1)?;
-        open.behind = open.read_item(2)?;
+        open.following = open.read_item(2)?;
         if let Some(first) = open.item
             && header.begin_phy != first.phy
         {
@@ -190,24 +195,24 @@ impl IndexCheck {
         hashes: &[u32],
         report: &mut Report,
     ) -> Result<(), ToolError> {
-        let heals = !self.clean;
+        let repairable = !self.clean;
         let mut matched = 0;
         while self.enter(report)? {
-            let file = self.open.as_mut().expect("entered");
-            let (item, number) = (file.item.expect("entered"), file.number);
+            let file = self.open.as_mut().expect("there is an item");
+            let (item, number) = (file.item.expect("there is an item"), file.number);
             self.begins.get_or_insert(item.phy);
             let item_at = file.layout.item_at(number);
             // An item that points beyond both its neighbours is corrupt. Waiting for the log scan to reach it would
             // block the items after it.
-            let astray = file.behind.is_some_and(|behind| behind.phy < item.phy && behind.phy >= file.last_phy);
-            if item.phy > phy && !astray {
+            let is_outlier = file.following.is_some_and(|next| next.phy < item.phy && next.phy >= file.last_phy);
+            if item.phy > phy && !is_outlier {
                 break;
             }
             if item.phy == phy {
                 matched += 1;
                 if !hashes.contains(&item.hash) {
                     let what = format!("item {number}: its hash {} matches no key of the record at {phy}", item.hash);
-                    report.found(heals, file.fault(item_at, what));
+                    report.found(repairable, file.fault(item_at, what));
                 }
                 let begin_ms = file.header.begin_ms;
                 let after_s = if begin_ms <= 0 { 0 } else { store_ms.saturating_sub(begin_ms) / 1000 };
@@ -216,13 +221,13 @@ impl IndexCheck {
                         "item {number}: time is {} s after the file's begin time; its record's is {after_s} s",
                         item.after_s
                     );
-                    report.found(heals, file.fault(item_at + 12, what));
+                    report.found(repairable, file.fault(item_at + 12, what));
                 }
             } else if item.phy >= self.log_min {
                 let what = format!("item {number}: leads to offset {}, where no record starts", item.phy);
-                report.found(heals, file.fault(item_at + 4, what));
+                report.found(repairable, file.fault(item_at + 4, what));
             }
-            file.pass(heals, report)?;
+            file.pass(repairable, report)?;
         }
         if self.begins.is_some_and(|begins| phy > begins) && self.open.is_some() && matched < hashes.len() {
             self.unindexed += 1;
@@ -233,8 +238,8 @@ impl IndexCheck {
     /// Reports the items that are still unmatched at the end of the log, and the number of unindexed records.
     pub(super) fn finish(&mut self, report: &mut Report) -> Result<(), ToolError> {
         while self.enter(report)? {
-            let file = self.open.as_mut().expect("entered");
-            let (item, number) = (file.item.expect("entered"), file.number);
+            let file = self.open.as_mut().expect("there is an item");
+            let (item, number) = (file.item.expect("there is an item"), file.number);
             if item.phy >= self.log_min {
                 let what = format!("item {number}: leads to offset {}, where no record starts", item.phy);
                 report.found(!self.clean, file.fault(file.layout.item_at(number) + 4, what));

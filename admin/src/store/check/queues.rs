@@ -273,13 +273,13 @@ impl Queues {
 
     fn add(&mut self, topic: &str, queue: u32, report: &mut Report) -> Result<(), ToolError> {
         let opened = Queue::open(&self.root, self.form(topic), topic, queue)?;
-        for (name, what) in &opened.files.odd {
+        for (name, what) in &opened.files.faults {
             report.fault(Fault { file: format!("{}/{name}", opened.dir), at: 0, what: what.clone() });
         }
         if !self.by_topic.contains_key(topic) {
             self.by_topic.insert(topic.to_owned(), HashMap::new());
         }
-        self.by_topic.get_mut(topic).expect("it is there now").insert(queue, opened);
+        self.by_topic.get_mut(topic).expect("inserted above").insert(queue, opened);
         Ok(())
     }
 

@@ -23,7 +23,7 @@ use uringmq_proto::command::{FLAG_ONEWAY, Response};
 
 /// The capacity of a stream's command queue. It is large because a broker checks many open transactions at once.
 pub const QUEUED_MAX: usize = 4096;
-const QUESTIONS_MAX: usize = 16;
+const PENDING_MAX: usize = 16;
 const REPLY_MAX: Duration = Duration::from_secs(5);
 
 /// The sending end of a telemetry stream's queue of encoded, length-prefixed commands.
@@ -35,7 +35,7 @@ pub struct Commands {
     stream: Mutex<Option<(Stream, Arc<Peer>)>>,
     nonce: AtomicU64,
     /// The commands that await the client's reply, each identified by its nonce.
-    questions: Mutex<VecDeque<(String, oneshot::Sender<TelemetryCommand>)>>,
+    pending: Mutex<VecDeque<(String, oneshot::Sender<TelemetryCommand>)>>,
 }
 
 pub fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Option<Command>) -> Outcome<()> {
@@ -63,17 +63,17 @@ impl Commands {
         lock(&self.stream).take_if(|(attached, _)| attached.same_channel(stream)).is_some()
     }
 
-    pub fn hear_reply(&self, nonce: &str, reply: TelemetryCommand) {
-        let mut questions = lock(&self.questions);
+    pub fn deliver_reply(&self, nonce: &str, reply: TelemetryCommand) {
+        let mut pending = lock(&self.pending);
         if let Some((_, asker)) =
-            questions.iter().position(|(known, _)| known == nonce).and_then(|at| questions.remove(at))
+            pending.iter().position(|(known, _)| known == nonce).and_then(|at| pending.remove(at))
         {
             let _ = asker.send(reply); // The receiver may have timed out.
         }
     }
 }
 
-fn tell(client: &Client, command: Command) -> Outcome<()> {
+fn push(client: &Client, command: Command) -> Outcome<()> {
     let budget = &client.cluster.budgets.responses;
     budget.check(0)?;
     let stream = lock(&client.commands.stream).as_ref().map(|(stream, _)| stream.clone());
@@ -88,28 +88,28 @@ fn tell(client: &Client, command: Command) -> Outcome<()> {
 async fn ask(client: &Client, command: impl FnOnce(String) -> Command) -> Outcome<TelemetryCommand> {
     let (nonce, (sender, receiver)) = (client.commands.nonce.fetch_add(1, Relaxed).to_string(), oneshot::channel());
     {
-        let mut questions = lock(&client.commands.questions);
-        questions.truncate(QUESTIONS_MAX - 1);
-        questions.push_front((nonce.clone(), sender));
+        let mut pending = lock(&client.commands.pending);
+        pending.truncate(PENDING_MAX - 1);
+        pending.push_front((nonce.clone(), sender));
     }
-    tell(client, command(nonce))?;
+    push(client, command(nonce))?;
     let reply = timeout(REPLY_MAX, receiver).await.ok().and_then(Result::ok);
     reply.ok_or_else(|| Fault::internal(format!("the gRPC client has not replied in {} s", REPLY_MAX.as_secs())))
 }
 
-pub fn pass_on(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
-    let told = match frame.head.code {
+pub fn forward(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
+    let pushed = match frame.head.code {
         request::CHECK_TRANSACTION_STATE => check_transaction(client, &frame),
         request::NOTIFY_UNSUBSCRIBE_LITE => {
             let lite_topic = frame.head.get("liteTopic").unwrap_or_default().to_owned();
-            tell(client, Command::NotifyUnsubscribeLite(NotifyUnsubscribeLiteCommand { lite_topic }))
+            push(client, Command::NotifyUnsubscribeLite(NotifyUnsubscribeLiteCommand { lite_topic }))
         }
         // Ignore other one-way requests, such as `NOTIFY_CONSUMER_IDS_CHANGED`: gRPC consumers share all queues and do
         // not rebalance.
         _ if frame.head.flag & FLAG_ONEWAY != 0 => Ok(()),
         _ => return drop(tokio::spawn(answer(client.clone(), link.clone(), frame))),
     };
-    if let Err(fault) = told {
+    if let Err(fault) = pushed {
         debug!(client = ?client.id, code = frame.head.code, fault.message, "dropped a broker's request");
     }
 }
@@ -139,7 +139,7 @@ fn check_transaction(client: &Client, frame: &Frame) -> Outcome<()> {
     };
     let command =
         RecoverOrphanedTransactionCommand { message: message_in(client, frame)?, transaction_id: id.to_string() };
-    tell(client, Command::RecoverOrphanedTransaction(Box::new(command)))
+    push(client, Command::RecoverOrphanedTransaction(Box::new(command)))
 }
 
 async fn running_info(client: &Client, frame: &Frame) -> Outcome<Response> {

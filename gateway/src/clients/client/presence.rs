@@ -29,7 +29,7 @@ impl Presence {
         Presence { peer: peer.clone(), silent_ticks: 0, unconnected_ticks: 0, streamless_ticks: None }
     }
 
-    pub fn hear(&mut self, peer: &Arc<Peer>) {
+    pub fn record_call(&mut self, peer: &Arc<Peer>) {
         (self.peer, self.silent_ticks, self.unconnected_ticks) = (peer.clone(), 0, 0);
     }
 
@@ -42,7 +42,7 @@ impl Presence {
         // Behind a proxy, the telemetry connection may carry no other calls. Mark it as used so that it is not closed
         // as idle.
         if let Some(stream) = stream.filter(|_| self.silent_ticks == 0) {
-            stream.note_used();
+            stream.mark_used();
         }
         self.silent_ticks += 1;
         self.unconnected_ticks += u32::from(stream.is_none() && self.peer.is_closed());

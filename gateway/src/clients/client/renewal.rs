@@ -18,7 +18,7 @@ const BYTES_EACH: usize = 512;
 /// A handle is renewed this long before it expires, or after a third of its invisible time if that is later.
 const AHEAD_MS: i64 = 10_000;
 /// The invisible time set on a message that is released for redelivery.
-const GIVEN_BACK_MS: i64 = 1000;
+const RELEASED_MS: i64 = 1000;
 /// The maximum number of concurrent `CHANGE_MESSAGE_INVISIBLETIME` requests in one round for a client.
 const AT_ONCE: usize = 64;
 
@@ -128,8 +128,8 @@ pub fn tick(client: &Arc<Client>) {
 pub async fn release(client: &Client, handles: Vec<Handle>, were_seen: bool) {
     let give = |handle| async move {
         let claim = client.renewals.claim(handle).await;
-        if let Err(fault) = claim.handle().renew(client, GIVEN_BACK_MS, !were_seen).await {
-            debug!(client = ?client.id, fault.message, "failed to give a message back; its invisible time will end");
+        if let Err(fault) = claim.handle().renew(client, RELEASED_MS, !were_seen).await {
+            debug!(client = ?client.id, fault.message, "failed to release a message; it stays invisible longer");
         }
         let _ = claim.settle(Ok(())); // Cannot fail, because `settle` returns its argument.
     };
@@ -137,7 +137,7 @@ pub async fn release(client: &Client, handles: Vec<Handle>, were_seen: bool) {
 }
 
 /// Releases all auto-renewed messages of a terminated client for redelivery.
-pub async fn give_all_back(client: &Client) {
+pub async fn release_all(client: &Client) {
     let (slots, mut handles) = (std::mem::take(&mut *lock(&client.renewals.by_first_handle)), Vec::new());
     for slot in slots.into_values() {
         handles.extend(slot.lock().await.take().map(|renewed| renewed.handle));
