@@ -7,7 +7,7 @@
 //! - `values.rs` parses and formats values.
 //! - `machine.rs` provides the machine information that defaults depend on.
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
-//! - `io_mode.rs` holds what `ioBackend` came to on this machine.
+//! - `io_mode.rs` holds the I/O back end that was selected at startup.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
 mod address_server;
@@ -229,7 +229,7 @@ impl BrokerConfig {
         all.into_iter().collect()
     }
 
-    /// The number of replicas, the master included, that these settings call for.
+    /// The number of replicas, the master included, that this configuration requires.
     pub(crate) fn wanted_replicas(&self) -> usize {
         let for_acknowledgements = match self.role {
             _ if self.controller_mode => self.min_in_sync_replicas,

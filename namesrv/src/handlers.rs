@@ -93,7 +93,7 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
     let part = ask.cmd.ext.get(Part::FIELD).map(Part::of);
     let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
     debug!(broker = header.broker_name, id = header.broker_id, addr = header.broker_addr, "broker registered");
-    server.tell(registered.notice);
+    server.send_notices(registered.notice);
     let mut response = Response::ok();
     if let Some((master, ha)) = registered.master {
         response = response.with("masterAddr", master).with("haServerAddr", ha);
@@ -126,7 +126,7 @@ pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, ask: &A
     let UnregisterBroker { broker_name, broker_addr, cluster_name, broker_id } = header;
     let gone = server.table.borrow_mut().unregister(cluster_name, broker_addr, broker_name, broker_id, ask.conn.id());
     info!(broker = broker_name, id = broker_id, addr = broker_addr, "broker unregistered");
-    server.tell(gone);
+    server.send_notices(gone);
     now(Response::ok())
 }
 

@@ -183,7 +183,7 @@ impl Namesrv {
     /// Saves the key-value table, and responds to the request once the write has succeeded or failed.
     fn save_kv(&self, ask: &Ask<'_>) {
         let bytes = self.kv.borrow().encode();
-        self.saver.submit(&self.config.borrow().kv_path, bytes, answer_saved(ask));
+        self.saver.submit(&self.config.borrow().kv_path, bytes, respond_when_saved(ask));
     }
 
     /// Saves `changes` to the configuration file, and responds to the request once the write has succeeded or failed.
@@ -202,7 +202,7 @@ impl Namesrv {
     }
 
     /// Notifies brokers that the smallest broker id of their group changed, with one-way requests.
-    fn tell(&self, notices: impl IntoIterator<Item = MinIdNotice>) {
+    fn send_notices(&self, notices: impl IntoIterator<Item = MinIdNotice>) {
         for notice in notices {
             let text = |text: &str| Value::from(text.to_owned());
             let mut ext = vec![
@@ -225,11 +225,11 @@ impl Namesrv {
             warn!(peer = %conn.peer(), "broker heartbeat timed out; removing its routes");
             conn.close("broker heartbeat timed out");
         }
-        self.tell(notices);
+        self.send_notices(notices);
     }
 }
 
-fn answer_saved(ask: &Ask<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
+fn respond_when_saved(ask: &Ask<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
     let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
     move |outcome| {
         let response = match outcome {
@@ -271,7 +271,7 @@ impl Service for Namesrv {
     /// Removes the brokers of this connection immediately, without waiting for their heartbeat timeout.
     fn on_close(&self, conn: &Rc<Conn>) {
         let notices = self.table.borrow_mut().connection_closed(conn.id());
-        self.tell(notices);
+        self.send_notices(notices);
     }
 }
 
@@ -299,7 +299,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let conns = Rc::new(Conns::default());
     let server = Namesrv::new(config, kv.unwrap_or_default(), conns.clone());
     let spread = Spread::new(1);
-    let behind = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
+    let spawn = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
             spawn_local(async move {
                 task.await;
@@ -308,24 +308,24 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
             .detach();
         }
     };
-    behind(Box::pin(listener::accept(bound, spread.clone(), gate.clone())));
-    behind(Box::pin(listener::serve(spread, 0, conns.clone(), server.clone(), limits, gate.clone())));
-    behind(Box::pin(scan_until_closed(server.clone(), gate.clone())));
-    behind(Box::pin(watch::answer_until_closed(server.clone(), addr, gate.clone())));
+    spawn(Box::pin(listener::accept(bound, spread.clone(), gate.clone())));
+    spawn(Box::pin(listener::serve(spread, 0, conns.clone(), server.clone(), limits, gate.clone())));
+    spawn(Box::pin(scan_until_closed(server.clone(), gate.clone())));
+    spawn(Box::pin(watch::answer_until_closed(server.clone(), addr, gate.clone())));
     server.config.borrow().monitor.watch.start();
-    behind(Box::pin(close_connections(server, gate.clone())));
+    spawn(Box::pin(close_connections(server, gate.clone())));
     info!("name server listening on {addr}");
     Ok(addr)
 }
 
-async fn rest(time: Duration) {
+async fn sleep(time: Duration) {
     Timer::new(time).await;
 }
 
 async fn scan_until_closed(server: Rc<Namesrv>, gate: Rc<Gate>) {
     while !gate.is_closed() {
         let pause = Duration::from_millis(server.config.borrow().scan_ms);
-        or(rest(pause), gate.closed()).await;
+        or(sleep(pause), gate.closed()).await;
         if !gate.is_closed() {
             server.scan();
         }
@@ -338,9 +338,9 @@ async fn close_connections(server: Rc<Namesrv>, gate: Rc<Gate>) {
         server.saver.idle().await;
         drop(server.config_file.acquire_permit(1).await);
     };
-    or(saved, rest(STOP_MAX)).await;
+    or(saved, sleep(STOP_MAX)).await;
     server.conns.close_all("the name server is shutting down");
-    or(server.conns.emptied(), rest(STOP_MAX)).await;
+    or(server.conns.emptied(), sleep(STOP_MAX)).await;
 }
 
 /// Runs a NameServer on its own executor until `stop` resolves, and returns the process exit code. `ready` is called

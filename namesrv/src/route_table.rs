@@ -146,106 +146,106 @@ impl RouteTable {
     }
 
     /// Applies a broker's registration, which covers either all its topics or a single one.
-    pub fn register(&mut self, ask: &Registration<'_>, now_ms: i64) -> Registered {
-        self.register_part(ask, None, now_ms)
+    pub fn register(&mut self, reg: &Registration<'_>, now_ms: i64) -> Registered {
+        self.register_part(reg, None, now_ms)
     }
 
     /// Like `register`. `part` identifies the request as an incremental update or as one part of a multi-part
     /// registration.
-    pub fn register_part(&mut self, ask: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
-        let key = BrokerKey::new(ask.cluster, ask.addr);
-        let version = ask.body.topic_config_serialize_wrapper.data_version;
-        if self.is_outdated(ask, version) {
+    pub fn register_part(&mut self, reg: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
+        let key = BrokerKey::new(reg.cluster, reg.addr);
+        let version = reg.body.topic_config_serialize_wrapper.data_version;
+        if self.is_outdated(reg, version) {
             self.live.remove(&key);
             return Registered::default();
         }
-        let group = self.join(ask);
-        self.write_topics(ask, part, &key, &group);
+        let group = self.join(reg);
+        self.write_topics(reg, part, &key, &group);
         let former = self.live.get(&key);
-        let topics = ask.body.topic_config_serialize_wrapper.topic_config_table.len();
+        let topics = reg.body.topic_config_serialize_wrapper.topic_config_table.len();
         let live = BrokerLiveInfo {
-            name: ask.name.to_owned(),
+            name: reg.name.to_owned(),
             seen_ms: now_ms,
-            timeout_ms: ask.timeout_ms.filter(|ms| *ms > 0).unwrap_or(BROKER_EXPIRY_MS),
+            timeout_ms: reg.timeout_ms.filter(|ms| *ms > 0).unwrap_or(BROKER_EXPIRY_MS),
             data_version: version,
-            conn: ask.conn,
-            former: former.and_then(|live| if live.conn == ask.conn { live.former } else { Some(live.conn) }),
-            ha_addr: ask.ha_addr.to_owned(),
+            conn: reg.conn,
+            former: former.and_then(|live| if live.conn == reg.conn { live.former } else { Some(live.conn) }),
+            ha_addr: reg.ha_addr.to_owned(),
             partial: topics == 1 && (group.first || former.is_none_or(|live| live.partial)),
         };
         self.live.insert(key.clone(), live);
-        match ask.body.filter_server_list.as_deref() {
+        match reg.body.filter_server_list.as_deref() {
             None => {}
             Some([]) => drop(self.filter_servers.remove(&key)),
             Some(servers) => drop(self.filter_servers.insert(key, servers.to_vec())),
         }
         Registered {
-            master: if ask.id == MASTER_ID { None } else { self.live_master(ask) },
-            notice: if group.min_changed { self.notice(ask.name, None, Some(ask.ha_addr.to_owned())) } else { None },
+            master: if reg.id == MASTER_ID { None } else { self.live_master(reg) },
+            notice: if group.min_changed { self.notice(reg.name, None, Some(reg.ha_addr.to_owned())) } else { None },
         }
     }
 
     /// Whether the registration is stale, because a live broker at another address holds the same broker id with a
     /// higher state version.
-    fn is_outdated(&self, ask: &Registration<'_>, version: DataVersion) -> bool {
-        let holder = self.brokers.get(ask.name).and_then(|broker| broker.broker_addrs.get(&ask.id));
-        let Some(holder) = holder.filter(|holder| *holder != ask.addr) else { return false };
-        let live = self.live.get(&BrokerKey::new(ask.cluster, holder));
+    fn is_outdated(&self, reg: &Registration<'_>, version: DataVersion) -> bool {
+        let holder = self.brokers.get(reg.name).and_then(|broker| broker.broker_addrs.get(&reg.id));
+        let Some(holder) = holder.filter(|holder| *holder != reg.addr) else { return false };
+        let live = self.live.get(&BrokerKey::new(reg.cluster, holder));
         live.is_some_and(|live| live.data_version.state_version > version.state_version)
     }
 
     /// Adds the broker to its cluster and to its broker group, under its id and address.
-    fn join(&mut self, ask: &Registration<'_>) -> GroupStatus {
-        self.clusters.entry(ask.cluster.to_owned()).or_default().insert(ask.name.to_owned());
-        let known = self.brokers.contains_key(ask.name);
-        let broker = self.brokers.entry(ask.name.to_owned()).or_insert_with(|| BrokerData {
-            broker_name: ask.name.to_owned(),
-            cluster: ask.cluster.to_owned(),
+    fn join(&mut self, reg: &Registration<'_>) -> GroupStatus {
+        self.clusters.entry(reg.cluster.to_owned()).or_default().insert(reg.name.to_owned());
+        let known = self.brokers.contains_key(reg.name);
+        let broker = self.brokers.entry(reg.name.to_owned()).or_insert_with(|| BrokerData {
+            broker_name: reg.name.to_owned(),
+            cluster: reg.cluster.to_owned(),
             ..BrokerData::default()
         });
-        broker.enable_acting_master = ask.acting_master.unwrap_or(false);
-        broker.zone_name = ask.zone.map(str::to_owned);
+        broker.enable_acting_master = reg.acting_master.unwrap_or(false);
+        broker.zone_name = reg.zone.map(str::to_owned);
         let min_before = broker.broker_addrs.keys().next().copied().unwrap_or(0);
-        let is_new_address = broker.broker_addrs.values().all(|addr| addr != ask.addr);
+        let is_new_address = broker.broker_addrs.values().all(|addr| addr != reg.addr);
         // After a change between master and slave, remove the address from the broker's previous id.
-        broker.broker_addrs.retain(|id, addr| *id == ask.id || addr != ask.addr);
-        let replaced = broker.broker_addrs.insert(ask.id, ask.addr.to_owned());
+        broker.broker_addrs.retain(|id, addr| *id == reg.id || addr != reg.addr);
+        let replaced = broker.broker_addrs.insert(reg.id, reg.addr.to_owned());
         match &replaced {
             _ if is_new_address => {
-                self.missing.returned(&BrokerKey::new(ask.cluster, ask.addr), ask.name, replaced.is_none())
+                self.missing.returned(&BrokerKey::new(reg.cluster, reg.addr), reg.name, replaced.is_none())
             }
             // A promoted slave has displaced its master, which is missing until it registers as a slave.
-            Some(old) if old != ask.addr => self.missing.add(&BrokerKey::new(ask.cluster, old), ask.name, ask.id),
+            Some(old) if old != reg.addr => self.missing.add(&BrokerKey::new(reg.cluster, old), reg.name, reg.id),
             _ => {}
         }
         let min_now = broker.broker_addrs.keys().next().copied();
         GroupStatus {
             first: !known || replaced.is_none(),
-            min_changed: ask.id < min_before,
-            prime_slave: ask.acting_master.is_some() && ask.id != MASTER_ID && min_now == Some(ask.id),
+            min_changed: reg.id < min_before,
+            prime_slave: reg.acting_master.is_some() && reg.id != MASTER_ID && min_now == Some(reg.id),
             acting: broker.enable_acting_master,
         }
     }
 
     /// Stores the topics of a registration. Only a master, or the lowest-id slave of a group without a master, may
     /// change topics.
-    fn write_topics(&mut self, ask: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &GroupStatus) {
-        if ask.id != MASTER_ID && !group.prime_slave {
+    fn write_topics(&mut self, reg: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &GroupStatus) {
+        if reg.id != MASTER_ID && !group.prime_slave {
             return;
         }
-        let wrapper = &ask.body.topic_config_serialize_wrapper;
+        let wrapper = &reg.body.topic_config_serialize_wrapper;
         let mappings = wrapper.topic_queue_mapping_info_map.as_ref().filter(|map| !map.is_empty());
         let changed = self.live.get(key).is_none_or(|live| live.data_version != wrapper.data_version) || group.first;
         if !self.rules.delete_topic_with_broker_registration || mappings.is_some() {
-            self.gathered.remove(ask.name);
-        } else if let Some(all) = self.gather(ask.name, part, &wrapper.topic_config_table) {
-            self.drop_absent_topics(ask.name, &all);
+            self.gathered.remove(reg.name);
+        } else if let Some(all) = self.gather(reg.name, part, &wrapper.topic_config_table) {
+            self.drop_absent_topics(reg.name, &all);
         }
-        let no_write = (group.prime_slave && group.acting) || self.wiped.contains(ask.name);
+        let no_write = (group.prime_slave && group.acting) || self.wiped.contains(reg.name);
         for (name, topic) in &wrapper.topic_config_table {
-            let known = self.topics.get(name).is_some_and(|brokers| brokers.contains_key(ask.name));
+            let known = self.topics.get(name).is_some_and(|brokers| brokers.contains_key(reg.name));
             if changed || !known {
-                self.put_queue_data(name, queue_data(ask.name, topic, no_write));
+                self.put_queue_data(name, queue_data(reg.name, topic, no_write));
             }
         }
         if changed {
@@ -295,9 +295,9 @@ impl RouteTable {
     }
 
     /// Returns the address and HA address of the master of the registering broker's group, if that master is alive.
-    fn live_master(&self, ask: &Registration<'_>) -> Option<(String, String)> {
-        let addr = self.brokers.get(ask.name)?.broker_addrs.get(&MASTER_ID)?;
-        let live = self.live.get(&BrokerKey::new(ask.cluster, addr))?;
+    fn live_master(&self, reg: &Registration<'_>) -> Option<(String, String)> {
+        let addr = self.brokers.get(reg.name)?.broker_addrs.get(&MASTER_ID)?;
+        let live = self.live.get(&BrokerKey::new(reg.cluster, addr))?;
         Some((addr.clone(), live.ha_addr.clone()))
     }
 
@@ -323,7 +323,7 @@ impl RouteTable {
     /// Removes the brokers whose heartbeat has timed out. Returns their connections, which the caller must close, and
     /// the notifications to send.
     pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
-        self.missing.tidy();
+        self.missing.expire();
         let late = |live: &BrokerLiveInfo| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
         (conns, self.remove_all(late))
@@ -391,10 +391,10 @@ impl RouteTable {
         let broker = self.brokers.get(name).filter(|_| self.rules.notify_min_broker_id_changed)?;
         let (min_id, min_addr) = broker.broker_addrs.iter().next()?;
         let everyone = offline_addr.is_some() || broker.broker_addrs.len() == 1;
-        let told = broker.broker_addrs.iter().filter(|(id, _)| everyone || *id != min_id);
+        let targets = broker.broker_addrs.iter().filter(|(id, _)| everyone || *id != min_id);
         let conn = |addr: &String| Some(self.live.get(&BrokerKey::new(&broker.cluster, addr))?.conn);
         Some(MinIdNotice {
-            to: told.filter_map(|(_, addr)| conn(addr)).collect(),
+            to: targets.filter_map(|(_, addr)| conn(addr)).collect(),
             broker_name: name.to_owned(),
             min_id: *min_id,
             min_addr: min_addr.clone(),

@@ -33,7 +33,7 @@ fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
     Seen { unready, transport: server.transport.clone(), metrics, ..Seen::default() }
 }
 
-/// Why `/readyz` fails while so many `brokers` are registered.
+/// Returns the reason why `/readyz` fails, if it does. `brokers` is the number of registered brokers.
 fn unready(server: &Namesrv, brokers: usize) -> Option<&'static str> {
     if server.waits_for_brokers() {
         return Some("the NameServer waits for brokers (needWaitForService)");

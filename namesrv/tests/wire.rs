@@ -120,7 +120,7 @@ fn one_topic_first_is_taken_and_the_whole_table_too() {
 }
 
 #[test]
-fn a_silent_broker_is_cut_off_and_its_group_told() {
+fn a_timed_out_broker_is_disconnected_and_its_group_notified() {
     let server = Server::start("scanNotActiveBrokerInterval=20\nnotifyMinBrokerIdChanged=true\n");
     let (mut master, mut slave) = (server.client(), server.client());
     let acting = |id: &'static str, addr: &'static str, timeout: &'static str| {
@@ -134,10 +134,10 @@ fn a_silent_broker_is_cut_off_and_its_group_told() {
     assert_eq!((answer.get("masterAddr"), answer.get("haServerAddr")), (Some("m:1"), Some("ha:1")));
     // The short timeout starts only after the slave has registered.
     master.ok(REGISTER_BROKER, &acting("0", "m:1", "60"), &topics);
-    let told = slave.receive().expect("a notice");
-    assert_eq!((told.code, told.flag), (NOTIFY_MIN_BROKER_ID_CHANGE, 2));
-    assert_eq!((told.get("minBrokerId"), told.get("minBrokerAddr")), (Some("1"), Some("s:1")));
-    assert_eq!((told.get("brokerName"), told.get("offlineBrokerAddr")), (Some("b"), Some("m:1")));
+    let notice = slave.receive().expect("a notice");
+    assert_eq!((notice.code, notice.flag), (NOTIFY_MIN_BROKER_ID_CHANGE, 2));
+    assert_eq!((notice.get("minBrokerId"), notice.get("minBrokerAddr")), (Some("1"), Some("s:1")));
+    assert_eq!((notice.get("brokerName"), notice.get("offlineBrokerAddr")), (Some("b"), Some("m:1")));
     assert!(master.receive().is_none(), "its connection was closed");
     assert!(slave.route("T").unwrap().contains("\"perm\":4"));
     assert_eq!(server.stop(), 0);
@@ -278,7 +278,7 @@ fn permissions_topics_and_lists() {
 
 /// A missing or malformed request body must get an error response whose remark mentions the body.
 #[test]
-fn bodies_that_are_none_get_an_answer() {
+fn a_missing_or_malformed_body_gets_an_error_response() {
     let server = Server::start("");
     let mut client = server.client();
     client.register("0", "m:1", &body(1, &["T", "U"]));

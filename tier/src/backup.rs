@@ -1,4 +1,4 @@
-//! The tier as a backup: what `uringmq store restore` reads and commits. All calls block.
+//! The interface through which `uringmq store restore` reads the tier and records the restore. All calls block.
 use crate::cache::{fetch, fetch_root, runs};
 use crate::error::{Malformed, Result, TierError};
 use crate::format::block::Block;
@@ -17,7 +17,7 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 const PACKS_AT_ONCE: usize = 8;
-/// How often the claim is tried while another writer commits.
+/// The maximum number of attempts to claim the tier. An attempt fails if another writer commits at the same time.
 const CLAIM_TRIES: usize = 5;
 
 /// A tier that a restore has claimed, so that no former master can change it.
@@ -76,14 +76,14 @@ impl Backup<'_> {
         self.state.restore_packs.iter().filter(|pack| pack.log_end <= self.log_range().end)
     }
 
-    /// How much [`Backup::each_record`] and [`Backup::write_compacted`] download.
+    /// The number of bytes that [`Backup::each_record`] and [`Backup::write_compacted`] download.
     pub fn bytes(&self) -> u64 {
         let files = self.state.snapshot.iter().flat_map(|snapshot| &snapshot.compacted).map(|file| file.object);
         self.packs().map(|pack| pack.object).chain(files).map(|object| object.bytes()).sum()
     }
 
-    /// Passes on, in log order, the records that are kept for a restore and were in the commit log at the time of the
-    /// snapshot or came later. Reports the downloaded bytes to `advance`.
+    /// Calls `each`, in commit log order, on the records of topics with `Retention::ForRestore` that were in the commit
+    /// log at the time of the snapshot or came later. Reports the downloaded bytes to `advance`.
     pub fn each_record<E: From<TierError>>(
         &self,
         mut each: impl FnMut(&[u8]) -> std::result::Result<(), E>,
@@ -132,7 +132,8 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Makes the tier continue with a commit log that begins at `log_start`, and saves the state in the store.
+    /// Records in the manifest that the restored commit log begins at `log_start`, and saves a copy of the manifest's
+    /// state in the new store.
     pub fn finish(self, log_start: u64) -> Result<()> {
         let (replica, changes) = (&self.tier.replica, vec![Change::Restored(log_start)]);
         replica.save(&self.tier.threads.block_on(commits::append(replica.bucket(), self.state, 0, changes))?)

@@ -1,4 +1,5 @@
-//! The objects of one broker group. Every request has a deadline and is counted.
+//! Reads and writes the objects of one broker group in the object store. Every request has a timeout, and is counted in
+//! the traffic statistics.
 use crate::error::{Result, TierError};
 use crate::location::Client;
 use bytes::Bytes;
@@ -13,11 +14,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use uringmq_proto::body::tier::TierTraffic;
 
-/// A request gets its timeout once more for each such amount of data.
+/// A request's timeout is extended by `Bucket::timeout` for every this many bytes that it transfers.
 const BYTES_PER_TIMEOUT: u64 = 4 << 20;
 const DELETES_AT_ONCE: usize = 500;
 const ERROR_CHARS_MAX: usize = 400;
-/// S3 error codes that a setting causes, each with its remedy.
+/// The S3 error codes and texts that indicate a wrong setting, each with the message for the operator.
 const WRONG_SETTINGS: [(&str, &str); 6] = [
     ("NoSuchBucket", "the bucket of tieredStoreUrl does not exist"),
     ("InvalidAccessKeyId", "the server does not know objectStoreAccessKey"),
@@ -44,7 +45,7 @@ pub(crate) struct Bucket {
     forbids_overwrites: bool,
     /// With `file://`, the directory of this group's objects.
     pub directory: Option<PathBuf>,
-    /// The deadline of a small request.
+    /// The timeout of a request that transfers less than `BYTES_PER_TIMEOUT`.
     pub timeout: Duration,
     counters: Counters,
 }
@@ -87,7 +88,8 @@ impl Bucket {
         Ok(())
     }
 
-    /// Writes an object whose name implies its contents, so a copy from an earlier attempt is as good.
+    /// Writes an object. A name is never reused for other contents, so it is no error if an earlier attempt has already
+    /// created the object.
     pub async fn put(&self, name: &str, payload: PutPayload) -> Result<()> {
         match self.put_as(name, payload, PutMode::Overwrite).await {
             Err(TierError::Conflict) if self.forbids_overwrites => Ok(()),
@@ -131,7 +133,7 @@ impl Bucket {
         stream::try_unfold(objects, next).boxed()
     }
 
-    /// Deletes the objects. One that is missing already is no error.
+    /// Deletes the objects. It is not an error if one does not exist.
     pub async fn delete(&self, names: &[String]) -> Result<()> {
         for names in names.chunks(DELETES_AT_ONCE) {
             self.counters.deletes.fetch_add(names.len() as u64, Relaxed);
@@ -161,7 +163,8 @@ impl Bucket {
     }
 }
 
-/// The library reports most S3 errors only as text, so their codes are searched for there.
+/// Converts an error of `object_store`. That crate reports most S3 errors only as text, so the text is searched for
+/// their codes.
 fn classify(name: &str, error: &object_store::Error) -> TierError {
     use object_store::Error as E;
     let mut text = error.to_string();
@@ -172,7 +175,8 @@ fn classify(name: &str, error: &object_store::Error) -> TierError {
     if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
         text = format!("{cause}: {text}");
     }
-    // The text comes from a server, and goes into logs and remarks.
+    // Remove control characters and limit the length, because the text comes from a server and goes into log lines and
+    // response remarks.
     let text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(ERROR_CHARS_MAX).collect();
     match error {
         E::NotFound { .. } => TierError::Missing(name.into()),

@@ -1,5 +1,5 @@
-//! Fetches sections of objects, and keeps the decoded ones that were used last. A section counts from the moment it is
-//! requested, and concurrent readers share one request.
+//! Fetches sections of objects, and keeps them decoded in an LRU cache. A section counts against the cache's size from
+//! the moment it is requested, and concurrent readers share one request.
 use crate::bucket::Bucket;
 use crate::error::{Malformed, Result, TierError};
 use crate::format::object::{ObjectId, ObjectRef};
@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 /// Adjacent sections are fetched together, up to this many raw bytes.
 const FETCH_BYTES: u32 = 1 << 20;
 const FETCHES_MAX: usize = 32;
-/// The memory of an entry apart from its section.
+/// The memory overhead of a cache entry, in addition to its section.
 const ENTRY_BYTES: usize = 512;
 
 type Value = Result<Arc<dyn Any + Send + Sync>>;
@@ -24,7 +24,7 @@ type Key = (ObjectId, u64);
 struct Entry {
     value: Shared<oneshot::Receiver<Value>>,
     bytes: usize,
-    /// Whether it was prefetched, and no reader has asked for it yet.
+    /// Whether the section was prefetched, and no reader has requested it yet.
     is_unread: bool,
 }
 
@@ -32,8 +32,8 @@ struct Entries {
     by_use: LruCache<Key, Entry>,
     bytes: usize,
     unread_bytes: usize,
-    /// The limit of `unread_bytes`. It falls when prefetched sections are evicted unread, as with more readers than the
-    /// cache has room for, and rises when they are read.
+    /// The limit of `unread_bytes`. It falls when prefetched sections are evicted unread, which happens when the cache
+    /// is too small for all readers, and rises when they are read.
     unread_bytes_max: usize,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Cache {
     fetches: Semaphore,
 }
 
-/// A section that is cached or on its way.
+/// A section that is cached or being fetched.
 pub(crate) struct Pending<T>(Shared<oneshot::Receiver<Value>>, PhantomData<T>);
 
 impl<T: Decode> Pending<T> {
@@ -61,7 +61,7 @@ impl<T: Decode> Pending<T> {
     }
 }
 
-/// Fetches adjacent sections with one request, past the cache.
+/// Fetches adjacent sections with one request, bypassing the cache.
 pub(crate) async fn fetch<T: Decode>(bucket: &Bucket, id: ObjectId, sections: &[Section]) -> Result<Vec<Result<T>>> {
     let (Some(first), Some(last), name) = (sections.first(), sections.last(), id.name()) else { return Ok(Vec::new()) };
     let stored = bucket.get_range(&name, first.at..last.range().end.max(first.at + 1)).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn fetch<T: Decode>(bucket: &Bucket, id: ObjectId, sections: &[
     Ok(sections.iter().map(|of| decode(of).map_err(|what| what.of(&name))).collect())
 }
 
-/// Fetches the root of an object, past the cache.
+/// Fetches an object's root section, bypassing the cache.
 pub(crate) async fn fetch_root<T: Decode>(bucket: &Bucket, object: ObjectRef) -> Result<T> {
     fetch(bucket, object.id, &[object.root]).await?.remove(0)
 }
@@ -112,7 +112,7 @@ impl Cache {
         self.load(object.id, object.root).await
     }
 
-    /// Returns a section only if it has arrived.
+    /// Returns a section if it is cached and its fetch has completed. Never starts a fetch.
     pub fn ready<T: Decode>(&self, id: ObjectId, section: Section) -> Option<Arc<T>> {
         let pending = self.look_up(&mut self.entries(), (id, section.at))?;
         pending.wait().now_or_never()?.ok()
@@ -127,7 +127,8 @@ impl Cache {
         Some(Pending(entry.value.clone(), PhantomData))
     }
 
-    /// Starts to fetch the sections that are not cached. A prefetch stops once too much waits for readers.
+    /// Starts to fetch the sections that are not cached. A prefetch skips sections once the prefetched but unread bytes
+    /// reach `unread_bytes_max`.
     pub fn request<T: Decode>(
         self: &Arc<Self>,
         id: ObjectId,
@@ -170,7 +171,8 @@ impl Cache {
         all
     }
 
-    /// Runs as a task of its own, so a reader that has timed out finds the sections when it tries again.
+    /// Fetches adjacent sections into their cache entries. This runs as a separate task, so that a reader that has
+    /// timed out finds the sections cached when it retries.
     async fn fill<T: Decode>(self: Arc<Self>, id: ObjectId, run: Vec<(Section, oneshot::Sender<Value>)>) {
         let (sections, senders): (Vec<_>, Vec<_>) = run.into_iter().unzip();
         let fetched = match tokio::time::timeout(self.bucket.timeout, self.fetches.acquire()).await {

@@ -1,4 +1,5 @@
-//! The ways in which the tier fails. No variant means that a message is gone: reads report that as `None`.
+//! The errors of tiered storage. None of them means that a message has expired or never existed: reads report that as
+//! `None`.
 use std::path::Path;
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ impl Malformed {
     }
 }
 
-/// Runs blocking or long work off the threads that serve reads.
+/// Runs blocking or CPU-heavy work on the blocking thread pool, so that it does not delay reads.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|_| TierError::Stopping)
 }

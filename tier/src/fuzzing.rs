@@ -1,4 +1,5 @@
-//! Entry points for the fuzz targets. A checksum would stop nearly all random input, so the decoders get it directly.
+//! Entry points for the fuzz targets. They pass the input directly to the decoders, because section checksums would
+//! reject nearly all random input.
 use crate::format::block::Block;
 use crate::format::object::{Kind, ObjectId};
 use crate::format::pack::Directory;
@@ -12,7 +13,7 @@ use crate::manifest::change::Commit;
 use crate::manifest::state::State;
 use crate::replica::decode_saved;
 
-/// The raw payloads of the sections in `objects`, as seeds.
+/// The raw payloads of the sections in `objects`, for use as the fuzzer's seed inputs.
 pub fn payloads(mut objects: &[u8]) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| section::open(objects.split_off(..section::length(objects)?)?).ok()).collect()
 }

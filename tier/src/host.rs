@@ -1,4 +1,4 @@
-//! What the tier needs from its broker.
+//! The settings and callbacks that the broker supplies to tiered storage.
 use crate::error::Result;
 use crate::location::{Access, Location};
 use futures_util::future::BoxFuture;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings that hold for one run.
+/// The settings that cannot change while the broker runs.
 #[derive(Clone)]
 pub struct Settings {
     pub location: Location,
@@ -22,7 +22,7 @@ pub struct Settings {
     pub indexes_keys: bool,
     /// The memory for uploads and the cache together.
     pub memory_bytes: usize,
-    /// The deadline of a small request to the bucket.
+    /// The timeout of a small request to the bucket. Larger transfers get a multiple of it.
     pub request_timeout: Duration,
 }
 
@@ -30,14 +30,14 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     pub now_ms: i64,
-    /// The part of the commit log that is in its files.
+    /// `log_min..log_end` is the offset range of the commit log that can be read from its files.
     pub log_min: u64,
     pub log_end: u64,
     /// Records before this offset are synced, and every replica in sync has them.
     pub safe_end: u64,
-    /// Changes with the topics, which calls for an early snapshot.
+    /// A number that changes whenever the topics change. A change makes the next snapshot due sooner.
     pub topics_version: i64,
-    /// The longest wait for a round.
+    /// The maximum time between two upload rounds (`tieredStoreGroupCommitTimeout`).
     pub period: Duration,
     pub default_hours: u32,
     pub allows_gaps: bool,
@@ -46,29 +46,31 @@ pub struct Progress {
 /// What the tier does with a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// Keeps them as history for this many hours. With 0, they are not uploaded.
+    /// The records are readable from the tier for this many hours. With 0, they are not uploaded.
     Hours(u32),
     /// The broker lacks the topic's configuration, so the last known retention applies.
     Unknown,
-    /// Keeps them only for a restore, for as long as the commit log does.
+    /// The records are uploaded only for a restore, and are kept for as long as the commit log has them.
     ForRestore,
 }
 
 /// The broker's state apart from its messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Where the commit log began before the files were collected.
+    /// The commit log's first offset, read before `files` were collected.
     pub log_min: u64,
-    /// Where it ended afterwards. A restore uses the snapshot only if the tier has the log up to here, because the
-    /// snapshot would otherwise count lost deliveries as done.
+    /// The commit log's end offset, read after `files` were collected. The snapshot is committed only once the tier has
+    /// the log up to here. Otherwise a restore would count a message as delivered although its delivered copy was never
+    /// uploaded.
     pub log_end: u64,
-    /// Named contents, which mean nothing to the tier.
+    /// The broker's files, as name and contents. The tier does not interpret them.
     pub files: Vec<(String, Vec<u8>)>,
     /// Deleted topics, each with the commit log offset of its deletion.
     pub deletions: Vec<(Arc<str>, u64)>,
 }
 
-/// The broker's part in uploads. A method fails with `TierError::Stopping` once the broker stops.
+/// The callbacks through which the tier queries its broker. They fail with `TierError::Stopping` once the broker is
+/// shutting down.
 pub trait Host: Send + Sync + 'static {
     fn progress(&self) -> BoxFuture<'_, Result<Progress>>;
 

@@ -1,4 +1,5 @@
-//! Compares the bucket with the manifest: deletes objects that the manifest lacks, and verifies those that it names.
+//! Compares the bucket with the manifest: deletes objects that the manifest does not refer to, and verifies those that
+//! it does.
 use crate::bucket::Bucket;
 use crate::cache::{Cache, fetch_root};
 use crate::error::{Malformed, Result, TierError, blocking};
@@ -18,18 +19,18 @@ use uringmq_proto::body::tier::TierVerification;
 const DELETES_AT_ONCE: usize = 1000;
 const WALK_BYTES: u64 = 4 << 20;
 const PROBLEMS_MAX: usize = 20;
-/// No upload to a directory takes this long.
+/// The age at which a temporary file in a `file://` tier counts as abandoned. No upload takes this long.
 const STAGING_AGE: Duration = Duration::from_secs(3600);
 
-/// Tells whether one state of the manifest names an object.
-struct Named {
+/// The objects that one state of the manifest refers to, directly or through a summary.
+struct Referenced {
     state: Arc<State>,
     loose: HashSet<ObjectId>,
 }
 
-impl Named {
+impl Referenced {
     fn by(state: Arc<State>) -> Self {
-        Named { loose: state.loose_objects().map(|object| object.id).collect(), state }
+        Referenced { loose: state.loose_objects().map(|object| object.id).collect(), state }
     }
 
     async fn has(&self, cache: &Arc<Cache>, id: &ObjectId) -> Result<bool> {
@@ -41,10 +42,10 @@ impl Named {
     }
 }
 
-/// Deletes what crashes and failed deletions have left. `settled` must have named only objects that are in `state` or
-/// will never be committed.
+/// Deletes the unreferenced objects that crashes and failed deletions have left behind. Only ids up to `settled` are
+/// considered; each of those must be either in `state`, or certain never to be committed.
 pub(crate) async fn delete_orphans(cache: Arc<Cache>, state: Arc<State>, settled: Namer) -> Result<()> {
-    let (named, mut orphans, mut count) = (Named::by(state), Vec::new(), 0);
+    let (named, mut orphans, mut count) = (Referenced::by(state), Vec::new(), 0);
     for kind in Kind::ALL {
         let mut names = cache.bucket.list(kind.folder(), None);
         while let Some(name) = names.try_next().await? {
@@ -61,7 +62,7 @@ pub(crate) async fn delete_orphans(cache: Arc<Cache>, state: Arc<State>, settled
     }
     cache.bucket.delete(&orphans).await?;
     if count > 0 {
-        info!(objects = count, "deleted objects that the tier's manifest does not name");
+        info!(objects = count, "deleted unreferenced objects from the tier");
     }
     match cache.bucket.directory.clone() {
         Some(dir) => {
@@ -71,7 +72,8 @@ pub(crate) async fn delete_orphans(cache: Arc<Cache>, state: Arc<State>, settled
     }
 }
 
-/// The library writes `NAME#N` and then renames it, and does not list what a kill has left of that.
+/// Deletes abandoned temporary files of a `file://` tier. `object_store` writes `NAME#N` and then renames it. A crash
+/// in between leaves that file behind, and the crate's listings omit it.
 fn delete_staging_files(dir: &Path) -> std::io::Result<()> {
     for folder in std::fs::read_dir(dir)? {
         for file in std::fs::read_dir(folder?.path()).into_iter().flatten().flatten() {
@@ -141,7 +143,7 @@ async fn verify_one(replica: &Arc<Replica>, object: ObjectRef, report: &mut Tier
         Ok(()) => {}
         Err(error) if error.is_loss() => {
             replica.refresh().await?; // it may have expired meanwhile
-            if Named::by(replica.state()).has(&replica.cache, &object.id).await? {
+            if Referenced::by(replica.state()).has(&replica.cache, &object.id).await? {
                 report.bad_objects += 1;
                 report.problems.extend((report.problems.len() < PROBLEMS_MAX).then(|| error.to_string()));
             }

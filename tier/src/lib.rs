@@ -1,11 +1,14 @@
-//! Tiered storage. A master copies its commit log, sorted by queue, to an S3 bucket or a directory. Consumers replay it
-//! with ordinary requests, and a lost broker is rebuilt from it. Sends never wait for an upload.
+//! Tiered storage. A master copies its commit log, sorted by queue, to an S3 bucket or a directory. Consumers read
+//! those messages, called *history* in this crate, with ordinary requests, and a lost broker can be restored from them.
+//! Sends never wait for an upload.
 //!
-//! - A *round* is the next part of the log. It yields one *pack* for each class of retention. Raw segments would not
-//!   do: a topic with 1 % of the traffic would read 100 times its size, and could not expire alone. Nor would an object
-//!   for each queue, which costs a request for each.
-//! - A *span* is up to 256 packs, closed by a *summary*. History is found and expires by spans.
-//! - The *manifest* lists the objects. A *claim* in it makes one broker the writer.
+//! - A *round* uploads the next range of the commit log, as one object, a *pack*, per retention class. Uploading raw
+//!   segments would make a topic with 1 % of the traffic read 100 times its size, and topics could not expire
+//!   separately. One object per queue would cost one request per queue.
+//! - A *span* is a sequence of up to 256 packs. The newest span is *open*; closing it writes a *summary* object that
+//!   indexes its packs. Searches and expiry work span by span.
+//! - The *manifest* lists the objects, and has a *row* for each queue. A broker becomes the only writer by committing a
+//!   *claim* to the manifest.
 //! - A *snapshot* holds the broker's tables, for a restore.
 
 mod backup;

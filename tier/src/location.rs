@@ -10,7 +10,7 @@ use std::time::Duration;
 use url::Url;
 
 const FORMS: &str = "must be s3://BUCKET/PREFIX?region=REGION or file:///DIRECTORY";
-/// Services that reject `If-None-Match`: the end of the host name, and the header that forbids overwrites there.
+/// The services that reject `If-None-Match`, each as its host name suffix and its own header for forbidding overwrites.
 const OVERWRITE_HEADERS: [(&str, &str); 2] =
     [(".aliyuncs.com", "x-oss-forbid-overwrite"), (".myqcloud.com", "x-cos-forbid-overwrite")];
 
@@ -32,7 +32,7 @@ pub struct Access {
     pub secret_key: String,
 }
 
-/// A client, and what its service needs.
+/// An object store client, with the settings that depend on the kind of service.
 pub(crate) struct Client {
     pub store: Arc<dyn ObjectStore>,
     pub prefix: String,
@@ -43,7 +43,7 @@ pub(crate) struct Client {
 
 impl Location {
     /// # Errors
-    /// Says what the URL must be. The text never quotes the URL, which could hold a password.
+    /// Returns a message that describes a valid URL. It never quotes `text`, which could hold a password.
     pub fn parse(text: &str) -> std::result::Result<Self, String> {
         let url = Url::parse(text).map_err(|_| FORMS)?;
         if !url.username().is_empty() || url.password().is_some() {
@@ -119,7 +119,7 @@ impl std::fmt::Display for Location {
 /// Checks the value of `objectStoreEndpoint`.
 ///
 /// # Errors
-/// Says what the value must be.
+/// Returns a message that describes a valid value.
 pub fn check_endpoint(text: &str) -> std::result::Result<(), &'static str> {
     parse_endpoint(text).map(drop)
 }
@@ -130,7 +130,8 @@ fn parse_endpoint(text: &str) -> std::result::Result<Url, &'static str> {
     url.ok_or("must be https://HOST[:PORT] or http://HOST[:PORT]")
 }
 
-/// Without static credentials the library would ask the instance-metadata address, so that needs the explicit option.
+/// Sets the credentials from the configuration or the environment. If there are none, `object_store` would query the
+/// cloud's instance metadata service, which is allowed only with `credentials=instance` in the URL.
 fn with_credentials(
     builder: AmazonS3Builder,
     access: &Access,
@@ -152,14 +153,15 @@ fn with_credentials(
         ("", _) | (_, "") => return Err("set both objectStoreAccessKey and objectStoreSecretKey, or neither".into()),
         (key_id, secret_key) => (key_id.to_owned(), secret_key.to_owned(), None),
     };
-    // The library panics on a value that cannot be part of a header.
+    // `object_store` panics on a value that is not valid in an HTTP header.
     if !key_id.bytes().chain(token.iter().flat_map(|token| token.bytes())).all(|byte| byte.is_ascii_graphic()) {
         return Err("objectStoreAccessKey and the session token must be ASCII without spaces".into());
     }
     Ok(builder.with_credentials(Arc::new(StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token }))))
 }
 
-/// Also returns whether the service forbids overwrites by a header of its own.
+/// Sets the endpoint and the HTTP options. The returned flag is true if the service is one of `OVERWRITE_HEADERS`, in
+/// which case every PUT fails if its object exists.
 fn with_endpoint(
     mut builder: AmazonS3Builder,
     access: &Access,
@@ -167,7 +169,7 @@ fn with_endpoint(
 ) -> std::result::Result<(AmazonS3Builder, bool), String> {
     let from_env = || [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
     let endpoint = Some(access.endpoint.clone()).filter(|text| !text.is_empty()).or_else(from_env);
-    // The bucket's own deadlines grow with the size of a request, which the library's timeout cannot do.
+    // Disable the fixed timeout of `object_store`, because `Bucket` applies one that grows with the request's size.
     let mut options = ClientOptions::new().with_timeout_disabled();
     let (mut is_encrypted, mut header) = (true, None);
     if let Some(text) = endpoint {

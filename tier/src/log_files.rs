@@ -1,4 +1,5 @@
-//! Reads the commit log's files past the page cache, so an upload evicts nothing that consumers need. All calls block.
+//! Reads the commit log's files with direct I/O where possible, so that an upload evicts nothing from the page cache
+//! that consumers need. All calls block.
 use crate::error::{Result, TierError};
 use crate::host::{Progress, Settings};
 use crate::manifest::state::Fingerprint;
@@ -9,7 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 const ALIGN: usize = 4096;
-/// The size of one read, which is the most that an append has to wait behind.
+/// The size of one disk read. It bounds how long an upload's read can delay a commit log write.
 const READ_BYTES: usize = 512 << 10;
 
 #[derive(Clone)]
@@ -36,7 +37,7 @@ impl LogBuffer {
     }
 }
 
-/// How a commit log relates to the end of the tier.
+/// The result of comparing the local commit log with the last offset and record that were uploaded to the tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Agreement {
     Continues,
@@ -79,7 +80,8 @@ impl LogFiles {
                 let piece = &mut buffer.memory[place(at)..place(end.min(at + READ_BYTES as u64))];
                 match file.read_at(piece, at - start).map_err(|error| TierError::file("read", &path, &error))? {
                     0 => {
-                        // A file can be shorter than a segment. Zeros are no record, so nothing wrong is uploaded.
+                        // A file can be shorter than a segment. The missing part reads as zeros, which do not parse as
+                        // a record and so are never uploaded.
                         piece.fill(0);
                         at += piece.len() as u64;
                     }
@@ -91,7 +93,7 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Compares this log with a tier that ends at `tier_end`, after the record `last`.
+    /// Compares the local commit log with a tier that ends at log offset `tier_end`, and whose last record is `last`.
     pub fn compare(&self, progress: &Progress, tier_end: u64, last: Option<Fingerprint>) -> Result<Agreement> {
         if progress.log_min > tier_end {
             return Ok(Agreement::BeginsLater);

@@ -1,4 +1,4 @@
-//! This broker's view of the tier: its copy of the manifest's state, and what it may delete locally.
+//! This broker's local copy of the manifest's state, and the offset up to which retention may delete its commit log.
 use crate::bucket::Bucket;
 use crate::cache::Cache;
 use crate::error::{Malformed, Result, TierError, blocking};
@@ -18,10 +18,11 @@ use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::record;
 
-/// The saved state, below the store's root. With it, a restart does not need the bucket.
+/// The path of the manifest state's local copy, relative to the store's root. It lets the broker restart while the
+/// bucket is unreachable.
 const SAVED: &str = "config/tierState";
 const ROUND_BYTES_MAX: usize = 64 << 20;
-/// Enough of a record to hold its store time.
+/// The length of a record's prefix that is read to get its store time.
 const RECORD_HEAD_BYTES: u64 = 84;
 
 pub(crate) struct Replica {
@@ -30,22 +31,25 @@ pub(crate) struct Replica {
     pub store_root: PathBuf,
     pub indexes_keys: bool,
     pub round_bytes: usize,
-    /// The location with the cluster and the broker name. A saved state counts only for the same one.
+    /// The tier's URL, followed by the cluster and broker names. A local copy of the state that was saved for another
+    /// place is ignored.
     place: String,
     state: ArcSwap<State>,
-    /// Held while the state is replaced. It keeps the previous state, so that a shard is rarely the one to free it.
+    /// Held while `state` is replaced. It keeps the previous state alive, so that a shard rarely drops the last
+    /// reference and spends its time freeing it.
     installing: Mutex<Arc<State>>,
     pub has_manifest: AtomicBool,
     /// Retention may delete the commit log before this offset.
     pub deletable_to: AtomicU64,
-    /// Set when retention waits for an upload.
-    pub is_hurried: AtomicBool,
+    /// Set when retention is waiting for an upload, so that the next round starts without delay.
+    pub is_urgent: AtomicBool,
     pub is_writer: AtomicBool,
     pub skipped_records: AtomicU64,
     pub gap_bytes: AtomicU64,
     pub verification: ArcSwapOption<TierVerification>,
     stored_bytes: AtomicU64,
-    /// A committed end, and the store time of the record that begins there.
+    /// The tier's end offset when the upload lag was last measured. `waiting_ms` is the store time of the oldest record
+    /// that was not uploaded then.
     waiting_at: AtomicU64,
     waiting_ms: AtomicI64,
     problem: ArcSwapOption<TierError>,
@@ -59,7 +63,8 @@ impl Replica {
             format!("{}/{}/{}", settings.location.to_string().trim_end_matches('/'), settings.cluster, settings.broker);
         let saved = load(&settings.store_root.join(SAVED), &place);
         let (has_manifest, state) = (saved.is_some().into(), Arc::new(saved.unwrap_or_default()));
-        // A round takes up to 3.5 times its size: the records, their list, the pack being built and those on their way.
+        // A round needs up to 3.5 times its size in memory: for the records, their index, the pack being built and the
+        // packs being uploaded. The cache gets the rest.
         let round_bytes = ROUND_BYTES_MAX.min(settings.memory_bytes / 6);
         Replica {
             cache: Cache::new(bucket, settings.memory_bytes - round_bytes * 7 / 2),
@@ -73,7 +78,7 @@ impl Replica {
             state: ArcSwap::new(state),
             has_manifest,
             deletable_to: AtomicU64::new(0),
-            is_hurried: false.into(),
+            is_urgent: false.into(),
             is_writer: false.into(),
             skipped_records: AtomicU64::new(0),
             gap_bytes: AtomicU64::new(0),
@@ -110,7 +115,8 @@ impl Replica {
             return Ok(());
         }
         let (saved, state) = blocking(move || (replica.save(&state), state)).await?;
-        // Go on without the file: on a full disk, only a newer state lets retention free any space.
+        // Continue even if the save failed: on a full disk, retention can free space only after the newer state is
+        // published.
         if let Err(error) = saved {
             warn!(%error, "failed to save the state of the tier; the next start will read it from the bucket");
         }
@@ -130,12 +136,13 @@ impl Replica {
         }
     }
 
-    /// Compares the commit log with the tier, and lets retention delete what both have.
+    /// Compares the commit log with the tier. Lets retention delete the uploaded part of the log, or nothing if the two
+    /// have diverged.
     pub async fn compare_log(self: &Arc<Self>, progress: Progress, is_master: bool) -> Result<Agreement> {
         let (replica, state) = (self.clone(), self.state());
         let (tier_end, last) = (state.log_end, state.last_record);
         let agreement = blocking(move || replica.log.compare(&progress, tier_end, last)).await??;
-        // A slave's log is short while it catches up.
+        // A log that ends before the tier does has diverged only on a master, because a slave may still be catching up.
         let is_other_log = agreement == Agreement::Differs || (agreement == Agreement::EndsEarlier && is_master);
         self.deletable_to.store(if is_other_log { 0 } else { tier_end }, Ordering::Release);
         Ok(agreement)
@@ -158,7 +165,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Records the outcome of the background work, and logs a change.
+    /// Records the background task's latest error, or `None` after a success. Logs only when the kind of error changes.
     pub fn set_problem(&self, problem: Option<TierError>) {
         let kind = |problem: &TierError| std::mem::discriminant(problem);
         let before = self.problem.swap(problem.clone().map(Arc::new));
@@ -168,12 +175,12 @@ impl Replica {
                 warn!(tier = self.place, error = %now, "tiered storage failed; retrying")
             }
             Some(now) => error!(tier = self.place, error = %now, "tiered storage has stopped"),
-            None if before.is_some() => info!(tier = self.place, "tiered storage works again"),
+            None if before.is_some() => info!(tier = self.place, "tiered storage has recovered"),
             None => {}
         }
     }
 
-    /// Takes no lock, so a shard may call it.
+    /// Returns the tier's status for a commit log of `log_min..log_end`. Takes no lock, so a shard may call it.
     pub fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
         let (state, problem, mut status) = (self.state.load(), self.problem.load(), TierStatus::default());
         status.location.clone_from(&self.place);

@@ -1,4 +1,4 @@
-//! Runs the tier on real log files and the library's in-memory store, with injected faults.
+//! Runs the tier on real log files and the in-memory store of `object_store`, with injected faults.
 mod costs;
 mod faults;
 mod history;

@@ -20,10 +20,10 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, oneshot};
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 
-/// A read fails after this long, which is within the 3 s that most requests of a client allow.
+/// The timeout of a read from the tier. It is below the clients' timeout of 3 s for most requests.
 const READ_TIME: Duration = Duration::from_millis(1800);
 const READS_MAX: usize = 4096;
-/// A slave reads the manifest twice in a period, within these bounds.
+/// A slave reads the manifest twice per `tieredStoreGroupCommitTimeout`, at an interval within these bounds.
 const POLL_MIN: Duration = Duration::from_millis(200);
 const POLL_MAX: Duration = Duration::from_secs(5);
 
@@ -32,7 +32,7 @@ pub struct Tier {
     pub(crate) threads: Handle,
     runtime: Option<Runtime>,
     reads: Arc<Semaphore>,
-    /// Set on a master.
+    /// Passes rewind requests to the upload task. Set only on a master.
     rewinds: OnceLock<flume::Sender<Rewind>>,
 }
 
@@ -108,7 +108,7 @@ impl Tier {
     /// Whether retention may delete the commit log before `end`. If not, the next round starts without delay.
     pub fn releases(&self, end: u64) -> bool {
         let is_uploaded = end <= self.replica.deletable_to.load(Ordering::Acquire);
-        self.replica.is_hurried.store(!is_uploaded, Ordering::Relaxed);
+        self.replica.is_urgent.store(!is_uploaded, Ordering::Relaxed);
         is_uploaded
     }
 
@@ -214,7 +214,8 @@ impl Tier {
         }
     }
 
-    /// Drops the rounds that this master's log lacks, and claims the tier. Returns how much log the tier has dropped.
+    /// Removes from the tier the rounds that this master's commit log lacks, and claims the tier. Returns the number of
+    /// commit log bytes that were removed.
     ///
     /// # Errors
     /// Fails on a slave, or if the logs differ too far back.
@@ -226,7 +227,7 @@ impl Tier {
     }
 }
 
-/// A slave's task: reads new commits, and lets retention follow them.
+/// A slave's background task: polls the manifest, and lets retention delete what the master has uploaded.
 async fn follow(replica: Arc<Replica>, host: Arc<dyn Host>) {
     while let Ok(progress) = host.progress().await {
         let (refreshed, agreement) = (replica.refresh().await, replica.compare_log(progress, false).await);

@@ -1,4 +1,4 @@
-//! Logs who has asked for a change of topics, groups, offsets, users or settings.
+//! Logs the user and address of each request that changes topics, groups, offsets, users or settings.
 use std::net::IpAddr;
 use tracing::info;
 use uringmq_proto::body::group::SubscriptionGroupConfig;

@@ -27,7 +27,7 @@ use uringmq_store::StoreError;
 use uringmq_store::turn::Turn;
 
 /// The maximum number of users tracked per connection. A proxy may serve many users over one connection.
-const USERS_A_CONNECTION_MAX: usize = 256;
+const USERS_PER_CONN_MAX: usize = 256;
 /// The prefix that the Apache broker adds to the remark of an ACL 1.0 refusal.
 const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
@@ -36,7 +36,7 @@ pub struct Access {
     pub keeper: Arc<Keeper>,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
-    lasting: RefCell<HashMap<ConnId, ConnectionUsers>>,
+    delivery_conns: RefCell<HashMap<ConnId, ConnectionUsers>>,
     /// For each connection, the client id in its last heartbeat and the user who signed it. Used only on shard 0.
     clients: RefCell<HashMap<ConnId, Client>>,
     claims: Cell<u64>,
@@ -109,7 +109,7 @@ impl Access {
     pub fn new(keeper: Arc<Keeper>) -> Self {
         Access {
             keeper,
-            lasting: RefCell::default(),
+            delivery_conns: RefCell::default(),
             clients: RefCell::default(),
             claims: Cell::new(0),
             turn: Turn::default(),
@@ -123,15 +123,15 @@ impl Access {
         }
     }
 
-    fn note_lasting(&self, conn: ConnId, caller: Caller<'_>) {
-        let mut all = self.lasting.borrow_mut();
-        let lasting = all.entry(conn).or_default();
+    fn track_user(&self, conn: ConnId, caller: Caller<'_>) {
+        let mut all = self.delivery_conns.borrow_mut();
+        let tracked = all.entry(conn).or_default();
         match caller {
             Caller::Anonymous => {}
-            Caller::WhiteAddress => lasting.by_white_address = true,
-            Caller::User(user) if lasting.users.iter().any(|known| Arc::ptr_eq(known, user)) => {}
-            Caller::User(_) if lasting.users.len() == USERS_A_CONNECTION_MAX => lasting.has_more_users = true,
-            Caller::User(user) => lasting.users.push(user.clone()),
+            Caller::WhiteAddress => tracked.by_white_address = true,
+            Caller::User(user) if tracked.users.iter().any(|known| Arc::ptr_eq(known, user)) => {}
+            Caller::User(_) if tracked.users.len() == USERS_PER_CONN_MAX => tracked.has_more_users = true,
+            Caller::User(user) => tracked.users.push(user.clone()),
         }
     }
 
@@ -149,7 +149,7 @@ impl Access {
 
     /// Drops the state of a closed connection. Must run both on the connection's shard and on shard 0.
     pub fn forget(&self, conn: ConnId) {
-        self.lasting.borrow_mut().remove(&conn);
+        self.delivery_conns.borrow_mut().remove(&conn);
         self.clients.borrow_mut().remove(&conn);
     }
 
@@ -198,8 +198,8 @@ fn admit_checked(
     if rule.is_change {
         audit::log_change(cmd, peer);
     }
-    if rule.is_lasting {
-        access.note_lasting(conn.id(), caller);
+    if rule.has_deferred_deliveries {
+        access.track_user(conn.id(), caller);
     }
     Ok(())
 }

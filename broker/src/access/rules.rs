@@ -22,7 +22,7 @@ pub struct Rule {
     pub(super) check: fn(&Judge<'_>, &Command<'_>) -> Verdict,
     /// Whether the broker may later send messages on the request's connection, as after a long poll or a heartbeat.
     /// Such a connection is closed if its user loses a right.
-    pub(super) is_lasting: bool,
+    pub(super) has_deferred_deliveries: bool,
     /// Whether the request manages users or policies. Such a request needs a super user when policies are not enforced.
     pub(super) concerns_users: bool,
     /// Whether the request is an administrator's change, which is logged with its user.
@@ -30,12 +30,12 @@ pub struct Rule {
 }
 
 const fn rule(needs: &'static str, check: fn(&Judge<'_>, &Command<'_>) -> Verdict) -> Rule {
-    Rule { needs, check, is_lasting: false, concerns_users: false, is_change: false }
+    Rule { needs, check, has_deferred_deliveries: false, concerns_users: false, is_change: false }
 }
 
 impl Rule {
-    const fn lasting(self) -> Self {
-        Rule { is_lasting: true, ..self }
+    const fn with_deferred_deliveries(self) -> Self {
+        Rule { has_deferred_deliveries: true, ..self }
     }
 
     const fn change(self) -> Self {
@@ -96,8 +96,8 @@ pub const RESUME: Rule = rule("Update on the named topic and on the half message
 .change();
 
 // Rules for consumers' requests.
-pub const RECEIVE: Rule = rule("Sub on group and topic", consume).lasting();
-pub const POP: Rule = rule("Sub on group and topic", pop).lasting();
+pub const RECEIVE: Rule = rule("Sub on group and topic", consume).with_deferred_deliveries();
+pub const POP: Rule = rule("Sub on group and topic", pop).with_deferred_deliveries();
 pub const CONSUME: Rule = rule("Sub on group and topic", pop);
 pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
     body::<HeartbeatData>(cmd)?.consumer_data_set.iter().try_for_each(|consumer| {
@@ -105,7 +105,7 @@ pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j
         consumer.subscription_data_set.iter().try_for_each(|sub| j.both(&consumer.group_name, &sub.topic, A::SUB))
     })
 })
-.lasting();
+.with_deferred_deliveries();
 pub const LEAVE: Rule = rule("Sub on the consumer group", |j, cmd| {
     optional(cmd, "consumerGroup").map_or(Ok(()), |group| j.group(group, A::SUB))
 });
@@ -133,7 +133,7 @@ pub const SUBSCRIBE_LITE: Rule = rule("Sub on each group and topic", |j, cmd| {
     let changes = body::<SubscriptionChanges>(cmd)?.subscription_set;
     changes.iter().try_for_each(|change| j.both(&change.group, &change.topic, A::SUB))
 })
-.lasting();
+.with_deferred_deliveries();
 pub const READ_OFFSET: Rule =
     rule("Sub or Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::GET));
 pub const COMMIT: Rule =

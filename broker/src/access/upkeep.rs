@@ -44,9 +44,9 @@ pub async fn watch_files(shard: Rc<Shard>) {
 fn review(shard: &Shard) {
     let access = shard.get::<Access>();
     let table = access.keeper.table();
-    for (id, lasting) in access.lasting.borrow_mut().iter_mut() {
+    for (id, users) in access.delivery_conns.borrow_mut().iter_mut() {
         if let Some(conn) =
-            shard.conns.get(*id).filter(|conn| conn.is_open() && !lasting.renew(&table, conn.peer().ip()))
+            shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
         {
             info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
             conn.close("its user has changed");

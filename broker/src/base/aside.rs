@@ -21,17 +21,17 @@ pub(crate) async fn aside_at<T: Send + 'static>(
     if entries <= INLINE_ENTRIES_MAX {
         return work();
     }
-    let ((give, job), (done, result)) = (flume::bounded(1), flume::bounded(1));
-    let _ = give.send(move || _ = done.send(work())); // cannot fail: the receiver `job` is still alive
-    let theirs = job.clone();
+    let ((job_sender, job), (done, result)) = (flume::bounded(1), flume::bounded(1));
+    let _ = job_sender.send(move || _ = done.send(work())); // cannot fail: the receiver `job` is still alive
+    let worker_job = job.clone();
     let spawned = std::thread::Builder::new().name("tables".into()).spawn(move || {
         set_priority();
-        theirs.try_iter().for_each(|work| work());
+        worker_job.try_iter().for_each(|work| work());
     });
     if spawned.is_err() {
         job.try_iter().for_each(|work| work());
     }
-    result.recv_async().await.expect("a panic of the work ends the process")
+    result.recv_async().await.expect("a panic on the worker thread ends the process")
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use crate::base::machine;
 
 /// The maximum number of concurrent consume queue file reads per shard.
 pub(crate) const COLD_READS_MAX: usize = 32;
-/// File descriptors that client connections may not use. `RESERVE_A_SHARD` is added per shard, for the consume queue
+/// File descriptors that client connections may not use. `RESERVE_PER_SHARD` is added per shard, for the consume queue
 /// files that it reads and the consume queue and extension files that it flushes concurrently.
 const RESERVE: usize = 64;
-const RESERVE_A_SHARD: usize = 4 * COLD_READS_MAX;
+const RESERVE_PER_SHARD: usize = 4 * COLD_READS_MAX;
 
 /// The maximum number of store files that stay open between uses.
 pub(crate) fn kept_files() -> usize {
@@ -17,7 +17,7 @@ pub(crate) fn kept_files() -> usize {
 /// Sets the limits on open store files and client connections. Pass 0 as `shards` for a process without a store.
 pub fn share_out(shards: usize) {
     let (limit, files) = (machine::open_files_max(), if shards > 0 { kept_files() } else { 0 });
-    let reserve = (RESERVE + RESERVE_A_SHARD * shards).min(limit / 2);
+    let reserve = (RESERVE + RESERVE_PER_SHARD * shards).min(limit / 2);
     uringmq_store::io::glommio::limit_kept_files(files);
     uringmq_remoting::listener::limit_connections(limit - files - reserve);
 }

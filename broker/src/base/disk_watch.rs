@@ -23,19 +23,19 @@ pub(crate) struct Pending<'a>(&'a DiskWatch);
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        self.0.note_progress();
+        self.0.record_progress();
         self.0.pending.fetch_sub(1, Relaxed);
     }
 }
 
 impl DiskWatch {
-    fn note_progress(&self) {
+    fn record_progress(&self) {
         self.progress_ms.store(self.origin.elapsed().as_millis() as u64, Relaxed);
     }
 
     pub fn begin(&self) -> Pending<'_> {
         if self.pending.load(Relaxed) == 0 {
-            self.note_progress();
+            self.record_progress();
         }
         self.pending.fetch_add(1, Relaxed);
         Pending(self)

@@ -2,7 +2,7 @@
 use std::cell::Cell;
 use uringmq_base::log_limiter::LogLimiter;
 
-/// A [`LogLimiter`] of one line per window, which the tasks of a shard can share.
+/// A [`LogLimiter`] that allows one log line per time window, and that the tasks of a shard can share.
 #[derive(Default)]
 pub struct Quiet {
     limiter: Cell<LogLimiter<1>>,

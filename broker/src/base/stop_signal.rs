@@ -24,8 +24,8 @@ pub fn is_leftover() -> bool {
 pub struct StopHandle {
     requested: Arc<AtomicBool>,
     again: Arc<AtomicBool>,
-    ring: flume::Sender<()>,
-    bell: flume::Receiver<()>,
+    wake_tx: flume::Sender<()>,
+    wake_rx: flume::Receiver<()>,
 }
 
 impl Default for StopHandle {
@@ -36,15 +36,15 @@ impl Default for StopHandle {
 
 impl StopHandle {
     pub fn new() -> Self {
-        let (ring, bell) = flume::unbounded();
-        StopHandle { requested: Arc::default(), again: Arc::default(), ring, bell }
+        let (wake_tx, wake_rx) = flume::unbounded();
+        StopHandle { requested: Arc::default(), again: Arc::default(), wake_tx, wake_rx }
     }
 
     /// Requests a graceful shutdown. Returns true if this is the first request.
     pub fn request(&self) -> bool {
         let first = !self.requested.swap(true, Ordering::SeqCst);
         if first {
-            self.ring.send(()).expect("this handle holds a receiver");
+            self.wake_tx.send(()).expect("this handle holds a receiver");
         }
         first
     }
@@ -53,7 +53,7 @@ impl StopHandle {
     pub fn request_again(&self) {
         if !self.requested.swap(true, Ordering::SeqCst) {
             self.again.store(true, Ordering::SeqCst);
-            self.ring.send(()).expect("this handle holds a receiver");
+            self.wake_tx.send(()).expect("this handle holds a receiver");
         }
     }
 
@@ -69,9 +69,9 @@ impl StopHandle {
     /// Resolves once a shutdown has been requested. Works on any executor, with any number of waiters.
     pub async fn wait(&self) {
         if !self.requested() {
-            self.bell.recv_async().await.expect("this handle holds a sender");
+            self.wake_rx.recv_async().await.expect("this handle holds a sender");
             // Only one token is sent, so each waiter passes it on to the next.
-            self.ring.send(()).expect("this handle holds a receiver");
+            self.wake_tx.send(()).expect("this handle holds a receiver");
         }
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_nameless_thread_is_left_over_and_only_after_the_stop() {
+    fn panics_are_ignored_only_on_unnamed_threads_after_shutdown() {
         let nameless = || std::thread::spawn(is_leftover).join().unwrap();
         let named = || std::thread::Builder::new().name("shard-0".into()).spawn(is_leftover).unwrap().join().unwrap();
         assert!(!nameless() && !named());
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_to_start_over_is_a_stop_and_does_not_turn_another_into_one() {
+    fn a_restart_request_stops_but_does_not_override_an_earlier_shutdown() {
         let (over, plain) = (StopHandle::new(), StopHandle::new());
         over.request_again();
         block_on(over.wait());

@@ -1,4 +1,4 @@
-//! How a running broker does its I/O, as decided at the start by `ioBackend` and the machine.
+//! The I/O back end and write mode that were selected at startup, from `ioBackend` and what the machine supports.
 use uringmq_runtime::Selection;
 
 #[derive(Clone, Debug, Default)]
@@ -9,7 +9,7 @@ pub(crate) struct IoMode {
 }
 
 impl IoMode {
-    /// The warnings about what the broker fell back to, each with its cause and remedy.
+    /// Returns a warning, with cause and remedy, for each fallback to epoll or to buffered writes.
     pub fn fallbacks(&self) -> impl Iterator<Item = String> {
         self.selection.fallback_warning().into_iter().chain(self.buffered.iter().cloned())
     }

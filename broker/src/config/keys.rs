@@ -33,7 +33,7 @@ listed_config! {
         pub(crate) stamp: String = String::new();
         /// The TLS and signing state, built from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
-        /// What `io_backend` came to when the broker started.
+        /// The I/O back end and write mode that were selected at startup.
         pub(crate) io: Arc<IoMode> = Arc::default();
     }
     shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }

@@ -47,7 +47,7 @@ fn is_bridge(interface: &str) -> bool {
     ["docker", "br-", "veth", "virbr", "cni", "flannel"].iter().any(|prefix| interface.starts_with(prefix))
 }
 
-/// Neither loopback nor link-local nor unset.
+/// Whether `ip` is neither a loopback, a link-local nor the unspecified address.
 fn is_global(ip: IpAddr) -> bool {
     let narrow = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),

@@ -9,12 +9,12 @@ const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
 /// divide the cache.
 const READ_SHARE_BYTES_MIN: usize = 4 << 20;
 
-/// The memory budgets in bytes. `read_cache_a_shard` is per shard; the others are for the whole process.
+/// The memory budgets in bytes. `shard_read_cache` is per shard; the others are for the whole process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     pub(crate) limit: usize,
     pub(crate) tail_cache: usize,
-    pub(crate) read_cache_a_shard: usize,
+    pub(crate) shard_read_cache: usize,
     /// The budget for partly received request frames.
     pub(crate) requests: usize,
     /// The budget for responses that are being built or sent.
@@ -42,14 +42,14 @@ impl BrokerConfig {
         let cut = |asked: usize| if asked > CACHE_BYTES_DEFAULT { asked } else { asked.min(shared / 8) };
         let (tail_cache, read_cache) = (cut(self.tail_cache_bytes), cut(self.read_cache_bytes));
         let least = READ_SHARE_BYTES_MIN.min(read_cache).min(shared / 4 / shards);
-        let read_cache_a_shard = (read_cache / shards).max(least);
+        let shard_read_cache = (read_cache / shards).max(least);
         // Divide the memory left after the caches into twelfths. The budgets below take nine; three remain for the
         // program, the metadata tables and connection state.
-        let twelfth = shared.saturating_sub(tail_cache + tier).saturating_sub(read_cache_a_shard * shards) / 12;
+        let twelfth = shared.saturating_sub(tail_cache + tier).saturating_sub(shard_read_cache * shards) / 12;
         MemoryPlan {
             limit,
             tail_cache,
-            read_cache_a_shard,
+            shard_read_cache,
             requests: 2 * twelfth,
             responses: 3 * twelfth,
             sends: 2 * twelfth,
@@ -59,9 +59,10 @@ impl BrokerConfig {
         }
     }
 
-    /// Returns how much of a ceiling below the default is set aside before it is divided. Under load, the program, the
-    /// key index, write buffers and the allocator's free pages take about 125 MiB whatever the ceiling is, which is
-    /// more than three twelfths of a small one. The smallest ceilings have nothing to spare.
+    /// Returns the extra memory that is held back from the budgets when `limit` is below the default. Under load, the
+    /// program, the key index, write buffers and the allocator's free pages take about 125 MiB whatever the limit is.
+    /// The three twelfths that `memory_plan` leaves for them are too little under a small limit. The smallest limits
+    /// get no extra reserve, because the budgets need all of their memory.
     fn extra_reserve_bytes(&self, limit: usize) -> usize {
         let spare = limit.saturating_sub(self.large_cache_bytes()).saturating_sub(2 * LIMIT_BYTES_MIN);
         (LIMIT_BYTES_DEFAULT.saturating_sub(limit) / 8).min(spare / 2)
@@ -108,12 +109,12 @@ mod tests {
     #[test]
     fn the_shares_stay_below_the_ceiling() {
         let plan = config(256, 64).memory_plan(1 << 40, 2);
-        let shares = [plan.tail_cache, plan.read_cache_a_shard, plan.requests, plan.responses, plan.sends, plan.held];
+        let shares = [plan.tail_cache, plan.shard_read_cache, plan.requests, plan.responses, plan.sends, plan.held];
         assert_eq!(shares.map(|bytes| bytes / MIB), [20, 10, 20, 30, 20, 10]);
         for (limit, tail, shards) in [(32, 64, 1), (32, 64, 64), (256, 128, 1024), (1024, 64, 32)] {
             let p = config(limit, tail).memory_plan(1 << 40, shards);
             let all =
-                p.tail_cache + p.read_cache_a_shard * shards + p.requests + p.responses + p.sends + p.work + p.held;
+                p.tail_cache + p.shard_read_cache * shards + p.requests + p.responses + p.sends + p.work + p.held;
             assert!(p.work > 0 && all < p.limit, "{p:?}");
         }
     }
@@ -122,14 +123,14 @@ mod tests {
     fn a_ceiling_of_256_mib_or_more_leaves_room_for_uncounted_memory() {
         for limit in 256..2048 {
             let p = config(limit, 64).memory_plan(1 << 40, 1);
-            let counted = p.tail_cache + p.read_cache_a_shard + p.requests + p.responses + p.sends + p.work + p.held;
+            let counted = p.tail_cache + p.shard_read_cache + p.requests + p.responses + p.sends + p.work + p.held;
             assert!(p.limit - counted >= 125 * MIB, "{p:?}");
         }
         assert_eq!(config(1024, 64).memory_plan(1 << 40, 1).sends / MIB, 149);
     }
 
     #[test]
-    fn a_ceiling_without_room_is_refused() {
+    fn a_memory_limit_that_is_too_small_is_refused() {
         assert!(config(31, 64).check_memory().unwrap_err().1.contains("33554432"));
         assert!(config(255, 128).check_memory().unwrap_err().1.contains("tailCacheBytes"));
         assert!(config(256, 128).check_memory().is_ok());

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_goes_before_the_star() {
+    fn a_named_rate_overrides_the_wildcard() {
         let topics = Rates::<String>::read(" *:9 ; Orders : 5;").unwrap();
         assert_eq!((topics.of("Orders"), topics.of("x"), topics.show().as_str()), (Some(5), Some(9), "Orders:5;*:9"));
         let clients = Rates::<IpAddr>::read("[::1]:3;10.0.0.7:4").unwrap();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_item_is_named() {
+    fn the_error_quotes_the_invalid_item() {
         for (text, part) in [("T", "'T'"), ("T:0", "from 1"), ("a b:1", "'a b'"), ("T:1;T:2", "second rate in 'T:2'")] {
             assert!(Rates::<String>::read(text).unwrap_err().contains(part), "{text}");
         }

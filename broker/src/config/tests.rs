@@ -111,7 +111,7 @@ fn of_duplicates_the_last_wins_with_a_warning() {
 }
 
 #[test]
-fn strangers_are_warned_of_once_and_listed_back() {
+fn unknown_keys_get_one_warning_and_are_still_listed() {
     let text = "myKey=1\nmyKey=2\nmyKey=3\nuseABSLock=true\nsendMessageThreadPoolNums=32";
     let warned = warnings(text);
     assert_eq!(warned.iter().filter(|line| line.contains("not a known key")).count(), 1, "{warned:?}");
@@ -183,7 +183,7 @@ fn a_file_that_cannot_be_read_is_named() {
 
 /// An advertised address that does not resolve stops startup, and a loopback address causes a warning.
 #[test]
-fn own_address_must_resolve_and_loopback_is_loud() {
+fn own_address_must_resolve_and_loopback_gets_a_warning() {
     assert!(refusal("brokerIP1=no.such.host").contains("brokerIP1 = 'no.such.host' does not resolve"));
     assert!(refusal("brokerIP2=no.such.host").contains("brokerIP2"));
     let config = load("brokerIP1=known.host");
@@ -193,8 +193,8 @@ fn own_address_must_resolve_and_loopback_is_loud() {
     assert_eq!(config.broker_addr(10911), "[2001:db8::7]:10911");
     assert_eq!(load("brokerIP1=[2001:db8::7]").broker_addr(1), "[2001:db8::7]:1");
     assert!(warnings("brokerIP1=127.0.0.1")[0].contains("cannot reach this broker"));
-    let lonely = Machine { addresses: machine().addresses[..1].to_vec(), ..machine() };
-    let (config, warned) = load_on(&lonely, "", None).unwrap();
+    let loopback_only = Machine { addresses: machine().addresses[..1].to_vec(), ..machine() };
+    let (config, warned) = load_on(&loopback_only, "", None).unwrap();
     assert_eq!(config.broker_addr(10911), "127.0.0.1:10911");
     assert!(warned[0].contains("set brokerIP1"), "{warned:?}");
 }

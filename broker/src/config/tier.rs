@@ -1,4 +1,5 @@
-//! The keys that say where the tier is. Only the file can set them, because they decide where messages are sent.
+//! The keys for the location and credentials of tiered storage. They cannot be updated at run time, because they decide
+//! where messages are uploaded.
 use super::BrokerConfig;
 use std::time::Duration;
 use uringmq_proto::listed_config;
@@ -28,7 +29,8 @@ impl TierConfig {
         !self.url.is_empty()
     }
 
-    /// Without a URL the other keys are not checked, because they may be meant for a plug-in of Apache's broker.
+    /// Validates the URL and the endpoint. Nothing is checked without `tieredStoreUrl`, because the other keys may then
+    /// be meant for the Apache broker's tiered storage plug-in.
     pub(super) fn check(&self) -> Result<(), Fault> {
         if self.is_on() {
             Location::parse(&self.url).map_err(|why| ("tieredStoreUrl", why))?;

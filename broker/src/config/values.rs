@@ -199,7 +199,7 @@ impl ConfigValue for DelayLevels {
 
 impl Default for DelayLevels {
     fn default() -> Self {
-        Self::read("1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h").expect("the text is right")
+        Self::read("1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h").expect("the default is valid")
     }
 }
 
@@ -280,7 +280,7 @@ impl ConfigValue for CpuSet {
 mod tests {
     use super::*;
 
-    fn round<T: ConfigValue + PartialEq + fmt::Debug>(text: &str, want: T) {
+    fn round_trip<T: ConfigValue + PartialEq + fmt::Debug>(text: &str, want: T) {
         assert_eq!(T::read(text), Ok(want), "{text}");
         let value = T::read(text).unwrap();
         assert_eq!(T::read(&value.show()), Ok(value), "{text} shown");
@@ -289,11 +289,11 @@ mod tests {
     #[test]
     fn name_server_lists_are_parsed_or_refused() {
         let one = |host: &str, port| HostPort { host: host.to_owned(), port };
-        round("a:1", NamesrvAddrs(vec![one("a", 1)]));
-        round("a:1; ", NamesrvAddrs(vec![one("a", 1)]));
-        round(" a:1 ; b.c:65535 ;", NamesrvAddrs(vec![one("a", 1), one("b.c", 65535)]));
-        round("[::1]:9876;10.0.0.1:9876", NamesrvAddrs(vec![one("::1", 9876), one("10.0.0.1", 9876)]));
-        round("", NamesrvAddrs::default());
+        round_trip("a:1", NamesrvAddrs(vec![one("a", 1)]));
+        round_trip("a:1; ", NamesrvAddrs(vec![one("a", 1)]));
+        round_trip(" a:1 ; b.c:65535 ;", NamesrvAddrs(vec![one("a", 1), one("b.c", 65535)]));
+        round_trip("[::1]:9876;10.0.0.1:9876", NamesrvAddrs(vec![one("::1", 9876), one("10.0.0.1", 9876)]));
+        round_trip("", NamesrvAddrs::default());
         let bad = [
             "a:1,b:2",
             ";a:1",
@@ -326,14 +326,14 @@ mod tests {
         for bad in ["", "1", "s", "1x", "1 s", "-1s", "1.5s", "１s", "1é"] {
             assert!(DelayLevels::read(bad).is_err(), "{bad}");
         }
-        round("04", Hours(vec![4]));
-        round("04;16;", Hours(vec![4, 16]));
+        round_trip("04", Hours(vec![4]));
+        round_trip("04;16;", Hours(vec![4, 16]));
         for bad in ["24", "-1", "4h", "004", "4,5"] {
             assert!(Hours::read(bad).is_err(), "{bad}");
         }
-        round("0-3,5", CpuSet(vec![0, 1, 2, 3, 5]));
-        round("2,1,1", CpuSet(vec![1, 2]));
-        round("", CpuSet::default());
+        round_trip("0-3,5", CpuSet(vec![0, 1, 2, 3, 5]));
+        round_trip("2,1,1", CpuSet(vec![1, 2]));
+        round_trip("", CpuSet::default());
         for bad in ["3-1", "a", "0-", ",", "0-99999999999"] {
             assert!(CpuSet::read(bad).is_err(), "{bad}");
         }

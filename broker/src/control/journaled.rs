@@ -164,12 +164,12 @@ struct JournalWriter<T> {
 
 async fn run<T: Table>(shard: Rc<Shard>) {
     let journal = Journal::new(shard.io.clone(), &shard.config().store_root);
-    let mut keeper = JournalWriter::<T> { shard: shard.clone(), journal, fold: None };
+    let mut writer = JournalWriter::<T> { shard: shard.clone(), journal, fold: None };
     let (file, mut tick) = (T::file(shard.get::<Control>()), Instant::now() + RETRY);
     file.saver.table.note(&shard, T::FILE).await;
     loop {
         let folded = async {
-            match &mut keeper.fold {
+            match &mut writer.fold {
                 Some((place, task)) => Some((*place, task.await)),
                 None => future::pending().await,
             }
@@ -179,22 +179,22 @@ async fn run<T: Table>(shard: Rc<Shard>) {
             None
         };
         if let Some((place, outcome)) = or(folded, due).await {
-            keeper.fold = None;
-            keeper.end_fold(place, outcome).await;
+            writer.fold = None;
+            writer.end_fold(place, outcome).await;
             tick = Instant::now() + RETRY;
             continue;
         }
         let is_tick = Instant::now() >= tick;
-        if is_tick && keeper.journal.end().is_none() && file.saver.table.is_foreign(&shard, T::FILE).await {
+        if is_tick && writer.journal.end().is_none() && file.saver.table.is_foreign(&shard, T::FILE).await {
             file.whole.set(true);
         }
         let ticket = file.saver.ticket();
-        let outcome = keeper.save().await;
+        let outcome = writer.save().await;
         file.whole.set(file.whole.get() || outcome.is_err());
         file.saver.finish(ticket, outcome);
         if is_tick {
             tick = Instant::now() + RETRY;
-            keeper.begin_fold();
+            writer.begin_fold();
         }
     }
 }
@@ -248,7 +248,7 @@ impl<T: Table> JournalWriter<T> {
         };
         match dropped.await {
             Ok(()) => file.has_journal.set(self.journal.end().is_some()),
-            Err(e) => error!(file = T::FILE, error = %e, "failed to fold a table journal; retrying"),
+            Err(e) => error!(file = T::FILE, error = %e, "failed to merge a journal into its table; retrying"),
         }
     }
 }

@@ -85,7 +85,7 @@ impl Deletions {
 /// Completes the deletion of the topics in `gone`, whose removal from the table must already be published. On return,
 /// no shard has their queues, held pulls or offsets, and the changes are on stable storage.
 ///
-/// `next_life` returns the commit log offset below which a topic's messages count as deleted; later messages belong to
+/// `deleted_at` returns the commit log offset below which a topic's messages count as deleted; later messages belong to
 /// a recreated topic. Slaves supply this offset. `None` means the current end of the log.
 ///
 /// # Errors
@@ -95,9 +95,9 @@ pub async fn bury(
     deleting: Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
-    next_life: impl Fn(&str) -> Option<PhyOffset>,
+    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
-    purge(shard, &deleting, gone, change, next_life, FormerConsumers::new()).await
+    purge(shard, &deleting, gone, change, deleted_at, FormerConsumers::new()).await
 }
 
 /// Deleted topics, each with a group that consumed it.
@@ -109,27 +109,27 @@ pub(crate) async fn purge(
     _: &Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
-    next_life: impl Fn(&str) -> Option<PhyOffset>,
-    heirs: FormerConsumers,
+    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
+    consumers: FormerConsumers,
 ) -> Result<(), BrokerError> {
     // Wait until this shard has processed the topic change in its own inbox. Jobs for other shards queue behind the
     // change, but a local job bypasses the inbox.
-    let (taken, told) = flume::bounded(1);
-    shard.mesh.push(shard.id, Msg::Run(Box::new(move |_| _ = taken.send(()))));
-    let _ = told.recv_async().await; // fails only while the process stops
+    let (signal, reached) = flume::bounded(1);
+    shard.mesh.push(shard.id, Msg::Run(Box::new(move |_| _ = signal.send(()))));
+    let _ = reached.recv_async().await; // fails only while the process stops
     shard.run_on_all(|s| async move { s.queues.deleted().await }).await;
     let settled = match change {
         Some(change) => shard.get::<Control>().settle(change).await,
         None => Ok(()),
     };
     let now = generations::next(shard);
-    end_generations(shard, gone, now, &next_life, heirs).await;
+    end_generations(shard, gone, now, &deleted_at, consumers).await;
     log_deletion(shard.get::<Control>(), gone, now.phy).await;
     settled?;
     if let Err(e) = persist::save_offsets(shard).await {
         warn!(error = %e, "failed to save consumer offsets; the file still has offsets of deleted topics");
     }
-    if let Err(e) = note(shard, gone, next_life).await {
+    if let Err(e) = record_deletions(shard, gone, deleted_at).await {
         warn!(error = %e, "failed to record topic deletions; crash recovery may rebuild their queues");
     }
     if !shard.follows() {
@@ -151,11 +151,11 @@ async fn end_generations(
     shard: &Rc<Shard>,
     topics: &[Arc<str>],
     now: Generation,
-    next_life: impl Fn(&str) -> Option<PhyOffset>,
-    heirs: FormerConsumers,
+    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
+    consumers: FormerConsumers,
 ) {
     // A slave knows the commit log offset of a deletion but not its time, so it records the time as 0.
-    let next = |topic: &str| next_life(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });
+    let next = |topic: &str| deleted_at(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });
     let tracked = topics.iter().filter(|topic| generations::is_tracked(topic));
     let ended: Vec<_> = tracked.map(|topic| (topic.clone(), next(topic))).collect();
     if ended.is_empty() {
@@ -163,21 +163,21 @@ async fn end_generations(
     }
     let end = move |table: &mut Generations| {
         ended.into_iter().for_each(|(topic, next)| table.end_topic(topic, next));
-        heirs.into_iter().for_each(|(topic, group)| table.add_heir(topic, group));
+        consumers.into_iter().for_each(|(topic, group)| table.add_heir(topic, group));
     };
     generations::change(shard, end).await;
 }
 
 /// Persists the deletions, so that recovery neither rebuilds the queues from the commit log nor assigns old records to
 /// a recreated topic.
-async fn note(
+async fn record_deletions(
     shard: &Rc<Shard>,
     topics: &[Arc<str>],
-    next_life: impl Fn(&str) -> Option<PhyOffset>,
+    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), StoreError> {
     write_checkpoint(shard).await?; // also syncs the commit log, so that `durable()` below is current
     let _turn = shard.get::<Control>().deleted_turn.take().await;
-    let names = topics.iter().map(|topic| (&**topic, next_life(topic).unwrap_or_else(|| shard.marks.durable())));
+    let names = topics.iter().map(|topic| (&**topic, deleted_at(topic).unwrap_or_else(|| shard.marks.durable())));
     deleted_topics::note(&shard.io, &shard.config().store_root, names, shard.marks.min()).await
 }
 

@@ -85,7 +85,7 @@ pub struct Control {
     /// The groups' filter expressions, used to compute filter bitmaps.
     pub filters: RefCell<Filters>,
     /// Set when `filters` changes.
-    filters_bell: Event,
+    filters_changed: Event,
     /// Set on a slave when the replicated commit log contains an unknown topic.
     pub new_topic: Event,
     /// Per-group cold read thresholds.
@@ -123,7 +123,7 @@ impl Component for Control {
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
     saved: u64,
-    told: u64,
+    announced: u64,
 }
 
 impl Control {
@@ -156,7 +156,7 @@ impl Control {
         let mappings = Mappings::load(file);
         let file =
             table_file::load_if_readable(io, config, "consumerFilter.json", metadata::filters::decode_file).await?;
-        let bloom = Bloom::new(config.filter_groups, config.filter_error_percent).expect("checked with the others");
+        let bloom = Bloom::new(config.filter_groups, config.filter_error_percent).expect("validated in the config");
         let filters = Filters::load(bloom, file, now_ms);
         info!(topics = topics.count(), groups = groups.count(), "tables loaded");
         let control = Control {
@@ -167,7 +167,7 @@ impl Control {
             modes: RefCell::new(modes),
             mappings: RefCell::new(mappings),
             filters: RefCell::new(filters),
-            filters_bell: Event::default(),
+            filters_changed: Event::default(),
             new_topic: Event::default(),
             cold: RefCell::default(),
             registration: Registration::default(),
@@ -255,13 +255,13 @@ impl Control {
     pub fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
         self.publish_topics(shard);
         self.log_queue.wake();
-        Change { saved: self.topics_file.want(), told: self.registration.announce(names) }
+        Change { saved: self.topics_file.want(), announced: self.registration.announce(names) }
     }
 
     /// As [`Control::topics_changed`], for deleted topics. The whole table is registered with the NameServers.
     pub fn topics_deleted(&self, shard: &Shard) -> Change {
         self.publish_topics(shard);
-        Change { saved: self.topics_file.want(), told: self.registration.announce_all() }
+        Change { saved: self.topics_file.want(), announced: self.registration.announce_all() }
     }
 
     /// Requests a save of new topics that must not be published until they are durable. Returns a ticket for
@@ -283,7 +283,7 @@ impl Control {
     /// Fails if the topic table cannot be saved.
     pub async fn settle(&self, change: Change) -> Result<(), BrokerError> {
         self.topics_file.saved(change.saved).await?;
-        self.registration.settled(change.told, REGISTRATION_WAIT_MAX).await;
+        self.registration.settled(change.announced, REGISTRATION_WAIT_MAX).await;
         Ok(())
     }
 
@@ -312,7 +312,7 @@ impl Control {
         let had_filters = self.filters.borrow_mut().remove(|data| is_gone(&data.topic, &data.consumer_group));
         let had_modes = self.modes.borrow_mut().remove(is_gone);
         if had_filters {
-            self.filters_bell.set();
+            self.filters_changed.set();
         }
         let saves = [(had_filters, &self.filters_file), (had_modes, &self.modes_file)];
         for (file, ticket) in saves.map(|(is_due, file)| is_due.then(|| (file, file.want()))).into_iter().flatten() {
@@ -340,9 +340,9 @@ impl Control {
     }
 
     /// Updates a group's filters from a heartbeat that includes its subscriptions.
-    pub fn filters_heard(&self, said: &ConsumerData, now_ms: i64) {
-        if self.filters.borrow_mut().hear(said, now_ms) {
-            self.filters_bell.set();
+    pub fn filters_heard(&self, consumer: &ConsumerData, now_ms: i64) {
+        if self.filters.borrow_mut().hear(consumer, now_ms) {
+            self.filters_changed.set();
         }
     }
 
@@ -351,7 +351,7 @@ impl Control {
         self.mappings_file.saved(self.mappings_copied(shard)).await
     }
 
-    /// As [`Control::mappings_changed`], without waiting.
+    /// As [`Control::mappings_changed`], but returns the ticket of the save instead of waiting for it.
     pub(crate) fn mappings_copied(&self, shard: &Shard) -> u64 {
         self.publish_mappings(shard);
         self.mappings_file.want()
@@ -464,14 +464,14 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
 pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
     let (control, config) = (shard.get::<Control>(), shard.config());
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
-    let (mut made, mut over, mut room) = (false, None, Ok(()));
+    let (mut made, mut over, mut within_limit) = (false, None, Ok(()));
     {
         let mut topics = control.topics.borrow_mut();
         for name in names.filter(|name| names::is_light_queue(name)) {
             if !topics.has_light(name) {
-                room = room.and_then(|()| ranges::check_queue_count(&config, &topics, 1));
+                within_limit = within_limit.and_then(|()| ranges::check_queue_count(&config, &topics, 1));
             }
-            made |= room.is_ok() && topics.make_light(name, max);
+            made |= within_limit.is_ok() && topics.make_light(name, max);
             if !topics.has_light(name) {
                 over = Some(name.to_owned());
             }
@@ -480,7 +480,7 @@ pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> R
     if made {
         control.publish_topics(shard);
     }
-    room?;
+    within_limit?;
     match over {
         None => Ok(()),
         Some(name) => {
@@ -646,7 +646,7 @@ async fn keep_filters(shard: Rc<Shard>) {
         let scan = async {
             Timer::new(SCAN).await;
         };
-        future::or(control.filters_bell.wait(), scan).await;
+        future::or(control.filters_changed.wait(), scan).await;
         let to_show = {
             let mut filters = control.filters.borrow_mut();
             filters.clean(shard.config.borrow().filter_keep_ms, shard.now_ms());

@@ -1,4 +1,4 @@
-//! The state of `consumerOffset.json`, and the rules by which its version advances.
+//! Tracks the save state of `consumerOffset.json`, and advances its data version.
 use crate::control::Control;
 use crate::control::table_file::TableFile;
 use crate::shard::Shard;

@@ -71,7 +71,7 @@ pub struct Saver {
     done: Progress,
     /// The error of the last save, if it failed.
     failed: RefCell<Option<String>>,
-    bell: Event,
+    wakeup: Event,
 }
 
 impl Saver {
@@ -82,7 +82,7 @@ impl Saver {
             wanted: Cell::new(0),
             done: Progress::default(),
             failed: RefCell::default(),
-            bell: Event::default(),
+            wakeup: Event::default(),
         }
     }
 
@@ -90,7 +90,7 @@ impl Saver {
     pub fn want(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
         self.table.mark_changed();
-        self.bell.set();
+        self.wakeup.set();
         self.wanted.get()
     }
 
@@ -117,7 +117,7 @@ impl Saver {
     /// Waits until a save is requested. Returns immediately if a request is pending.
     pub(super) async fn due(&self) {
         if self.wanted.get() <= self.done.at() {
-            self.bell.wait().await;
+            self.wakeup.wait().await;
         }
     }
 
@@ -391,7 +391,7 @@ mod tests {
             let ticket = saver.want();
             assert!(poll_once(saver.due()).await.is_some());
             saver.finish(ticket, Ok(()));
-            saver.bell.wait().await; // consume the notification left by `want`
+            saver.wakeup.wait().await; // consume the notification left by `want`
             assert!(poll_once(saver.due()).await.is_none());
         });
     }

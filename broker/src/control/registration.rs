@@ -45,9 +45,9 @@ const MASTER_PAUSE_FIRST: Duration = Duration::from_millis(500);
 /// How long shutdown waits for the responses to `UNREGISTER_BROKER`.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a topic route from a NameServer is cached.
-const ROUTE_LIFE: Duration = Duration::from_secs(30);
+const ROUTE_TTL: Duration = Duration::from_secs(30);
 /// How long the addresses of the cluster's brokers are cached.
-const CLUSTER_LIFE: Duration = Duration::from_secs(5);
+const CLUSTER_TTL: Duration = Duration::from_secs(5);
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A cached topic route with its fetch time; `None` if the NameServer had no route.
@@ -60,8 +60,8 @@ pub struct Registration {
     discovery: Discovery,
     /// Whether NameServers are discovered by DNS or an address server. An empty list then means that none was found
     /// yet.
-    is_looked_up: Cell<bool>,
-    /// Nothing is registered before [`start`].
+    uses_discovery: Cell<bool>,
+    /// Whether [`start`] has been called. The broker registers with no NameServer before that.
     has_started: Cell<bool>,
     /// The time that startup already spent waiting for NameServers before the first registration.
     waited: Cell<Duration>,
@@ -117,14 +117,14 @@ impl Registration {
     /// Schedules the registration of `topics` with every NameServer. Returns a ticket for [`Registration::settled`].
     pub fn announce(&self, topics: &[Arc<str>]) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
-        self.servers.borrow().iter().for_each(|server| server.tell(topics));
+        self.servers.borrow().iter().for_each(|server| server.queue(topics));
         self.ticket.get()
     }
 
     /// Schedules the registration of all topics with every NameServer. Returns a ticket for `settled`.
     pub fn announce_all(&self) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
-        self.servers.borrow().iter().for_each(|server| server.tell_everything());
+        self.servers.borrow().iter().for_each(|server| server.queue_all());
         self.ticket.get()
     }
 
@@ -139,7 +139,7 @@ impl Registration {
         }
     }
 
-    /// Waits until every NameServer was tried once, at most `limit`.
+    /// Waits up to `limit` until registration has been attempted once with every NameServer.
     pub async fn first(&self, limit: Duration) {
         let all = self.servers.borrow().clone();
         wait_for(&all, self.ticket.get(), limit).await;
@@ -149,7 +149,7 @@ impl Registration {
     /// is down.
     pub fn up(&self) -> (usize, usize) {
         let servers = self.servers.borrow();
-        let all = servers.len().max(self.is_looked_up.get().into());
+        let all = servers.len().max(self.uses_discovery.get().into());
         (servers.iter().filter(|server| server.health.get() == Health::Up).count(), all)
     }
 
@@ -159,9 +159,9 @@ impl Registration {
         self.replicas_of(broker).await?.remove(&0)
     }
 
-    /// Returns the addresses of the replicas of a broker name, by broker id. The result is cached for `CLUSTER_LIFE`.
+    /// Returns the addresses of the replicas of a broker name, by broker id. The result is cached for `CLUSTER_TTL`.
     pub async fn replicas_of(&self, broker: &str) -> Option<BTreeMap<i64, String>> {
-        let fresh = self.cluster.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < CLUSTER_LIFE);
+        let fresh = self.cluster.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < CLUSTER_TTL);
         if !fresh {
             let answer = self.ask(request::GET_BROKER_CLUSTER_INFO, &[]).await?;
             let cluster = fastjson::from_slice(&answer.body).ok()?;
@@ -174,13 +174,13 @@ impl Registration {
 
     /// Returns a topic's route, cached for up to 30 s. `None` if no NameServer responds or the topic has no route.
     pub async fn route(&self, topic: &str) -> Option<Rc<TopicRouteData>> {
-        self.route_within(topic, ROUTE_LIFE).await
+        self.route_within(topic, ROUTE_TTL).await
     }
 
-    /// As `route`, but uses a cached route only if it is younger than `life`.
-    pub async fn route_within(&self, topic: &str, life: Duration) -> Option<Rc<TopicRouteData>> {
+    /// As `route`, but uses a cached route only if it is younger than `max_age`.
+    pub async fn route_within(&self, topic: &str, max_age: Duration) -> Option<Rc<TopicRouteData>> {
         if let Some((at, route)) = self.routes.borrow().get(topic)
-            && at.elapsed() < life
+            && at.elapsed() < max_age
         {
             return route.clone();
         }
@@ -191,7 +191,7 @@ impl Registration {
             _ => None,
         };
         let mut routes = self.routes.borrow_mut();
-        routes.retain(|_, (at, _)| at.elapsed() < ROUTE_LIFE);
+        routes.retain(|_, (at, _)| at.elapsed() < ROUTE_TTL);
         routes.insert(topic.to_owned(), (Instant::now(), route.clone()));
         route
     }
@@ -305,7 +305,7 @@ fn follow_list(shard: &Rc<Shard>) {
     if is_stopping(shard) || !registration.has_started.get() {
         return;
     }
-    registration.is_looked_up.set(discovery::is_on(&shard.config()));
+    registration.uses_discovery.set(discovery::is_on(&shard.config()));
     let wanted = discovery::name_servers(shard).0;
     let mut servers = registration.servers.borrow_mut();
     servers.retain(|server| {
@@ -338,7 +338,7 @@ pub fn permission_changed(shard: &Rc<Shard>) {
 pub async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
     let conns: Vec<Rc<Conn>> = registration.servers.borrow().iter().filter_map(|server| server.open_conn()).collect();
-    let leaving: Vec<_> = conns.into_iter().map(|conn| spawn_local(leave(shard.clone(), conn))).collect();
+    let leaving: Vec<_> = conns.into_iter().map(|conn| spawn_local(unregister(shard.clone(), conn))).collect();
     let all = async {
         for task in leaving {
             task.await;
@@ -350,7 +350,7 @@ pub async fn stop(shard: &Rc<Shard>) {
     .await;
 }
 
-async fn leave(shard: Rc<Shard>, conn: Rc<Conn>) {
+async fn unregister(shard: Rc<Shard>, conn: Rc<Conn>) {
     let ext = identity(&shard);
     match conn.call(request::UNREGISTER_BROKER, &ext, &[], UNREGISTER_TIMEOUT).await {
         Ok(answer) => info!(namesrv = %conn.peer(), code = answer.code, "unregistered"),
@@ -381,9 +381,9 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
         }
         if server.is_removed() {
             if let Some(conn) = server.open_conn() {
-                leave(shard.clone(), conn).await;
+                unregister(shard.clone(), conn).await;
                 // The list may still have the same NameServer under another name or address. Register again to restore
-                // the routes that `leave` has just removed there.
+                // the routes that `unregister` has just removed there.
                 registration.announce_all();
             }
             server.done.raise(u64::MAX);
@@ -391,13 +391,13 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
         }
         let ticket = registration.ticket.get();
         let periodic = Instant::now() >= due;
-        let news = match server.take_news() {
+        let pending = match server.take_pending() {
             PendingChanges::Nothing if !periodic => continue,
             _ if periodic => PendingChanges::Everything,
-            news => news,
+            pending => pending,
         };
-        let everything = news == PendingChanges::Everything;
-        match tell(&shard, &server, news).await {
+        let everything = pending == PendingChanges::Everything;
+        match register_pending(&shard, &server, pending).await {
             Ok(()) => {
                 if everything {
                     let mut pause = period(&shard.config());
@@ -444,7 +444,7 @@ async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
 
 /// Registers pending changes with one NameServer. If it rejects an incremental registration, as it does for an unknown
 /// broker, the whole table is sent.
-async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: PendingChanges) -> Result<(), LinkError> {
+async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: PendingChanges) -> Result<(), LinkError> {
     let config = shard.config();
     let registration = &shard.get::<Control>().registration;
     let limits = Limits { idle_ms: config.idle_seconds * 1000, ..Limits::default() };
@@ -452,8 +452,8 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: PendingChanges) -> R
     registration.conns.secure(&shard.config.borrow().transport);
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
-    let is_refused = matches!(news, PendingChanges::Topics(_));
-    if let PendingChanges::Topics(topics) = news {
+    let is_incremental = matches!(pending, PendingChanges::Topics(_));
+    if let PendingChanges::Topics(topics) = pending {
         match register(shard, &conn, Parts::new(shard, Some(topics)), timeout).await {
             Err(LinkError::Refused { code, remark }) => {
                 debug!(namesrv = %server.at, code, remark, "incremental registration rejected; sending all topics");
@@ -462,7 +462,7 @@ async fn tell(shard: &Rc<Shard>, server: &Rc<Server>, news: PendingChanges) -> R
         }
     }
     let mut all = Parts::new(shard, None);
-    if !is_refused && (!config.force_register || shard.get::<Control>().topics.borrow().count() > PART_TOPICS) {
+    if !is_incremental && (!config.force_register || shard.get::<Control>().topics.borrow().count() > PART_TOPICS) {
         all.is_new = is_changed(shard, &conn, timeout).await?;
     }
     if all.is_new || config.force_register || lacks_master(shard) {
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_keep_the_name_servers_words() {
+    fn a_refusal_includes_the_name_servers_remark() {
         let refused =
             OwnedCommand { code: 1, remark: Some("register broker failed".into()), ..OwnedCommand::default() };
         let error = expect_ok(refused).unwrap_err().to_string();

@@ -49,7 +49,7 @@ impl Resets {
         times.insert(name, now);
         if times.len() > RESETS_MAX {
             let oldest = times.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone());
-            times.remove(&oldest.expect("there are many"));
+            times.remove(&oldest.expect("the map is not empty"));
         }
     }
 

@@ -98,8 +98,8 @@ impl TableFile {
         self.watched.get() && self.watch.is_foreign(shard, file).await
     }
 
-    /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save under way, so
-    /// every change that was marked before the call is durable when it returns.
+    /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save in progress, so
+    /// every change that was marked before the call is durable on return.
     pub(crate) async fn save(
         &self,
         shard: &Shard,

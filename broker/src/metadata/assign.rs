@@ -57,8 +57,8 @@ pub fn pop_share(
             _ => vec![index % queues],
         });
     }
-    let ring = (0..=share_with as usize).map(|step| (index + step) % members);
-    let mut mine: Vec<usize> = ring.flat_map(|member| strategy.share(queues, members, member)).collect();
+    let neighbours = (0..=share_with as usize).map(|step| (index + step) % members);
+    let mut mine: Vec<usize> = neighbours.flat_map(|member| strategy.share(queues, members, member)).collect();
     mine.sort();
     mine.dedup();
     Some(mine)
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn circle_deals_in_turn() {
+    fn avg_by_circle_assigns_round_robin() {
         let of = |index| Strategy::AvgByCircle.share(8, 3, index);
         assert_eq!((of(0), of(1), of(2)), (vec![0, 3, 6], vec![1, 4, 7], vec![2, 5]));
     }

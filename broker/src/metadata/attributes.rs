@@ -109,7 +109,7 @@ pub fn is_compaction(topic: &TopicConfig) -> bool {
     topic.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
 }
 
-/// The hours for which tiered storage keeps the topic, unless it has the broker's default.
+/// Returns the topic's retention in tiered storage (`reserve.time`), in hours; `None` if the broker's default applies.
 pub(crate) fn reserve_hours(topic: &TopicConfig) -> Option<u32> {
     topic.attributes.get(RESERVE_TIME)?.parse::<u64>().ok().map(|hours| u32::try_from(hours).unwrap_or(u32::MAX))
 }

@@ -105,9 +105,9 @@ impl ConsumerGroup {
     ///
     /// Returns two flags: whether the topics or an expression changed, and whether anything changed, including the
     /// versions that pulls are checked against.
-    fn subscribe(&mut self, said: &[SubscriptionData]) -> (bool, bool) {
+    fn subscribe(&mut self, data: &[SubscriptionData]) -> (bool, bool) {
         let (mut changed, mut renewed) = (false, false);
-        for new in said {
+        for new in data {
             match self.subscriptions.get_mut(&new.topic) {
                 None => {
                     self.subscriptions.insert(new.topic.clone(), new.clone());
@@ -124,23 +124,23 @@ impl ConsumerGroup {
             }
         }
         let before = self.subscriptions.len();
-        let named: HashSet<&str> = said.iter().map(|new| new.topic.as_str()).collect();
+        let named: HashSet<&str> = data.iter().map(|new| new.topic.as_str()).collect();
         self.subscriptions.retain(|topic, _| named.contains(topic.as_str()));
         changed |= self.subscriptions.len() < before;
         self.filters.retain(|topic, _| self.subscriptions.contains_key(topic));
         (changed, changed | renewed)
     }
 
-    fn filter(&mut self, said: &SubscriptionData) {
-        let old = self.filters.get(&said.topic).and_then(|old| old.sql.clone());
-        self.filters.insert(said.topic.clone(), Arc::new(filter_of(said, old)));
+    fn filter(&mut self, data: &SubscriptionData) {
+        let old = self.filters.get(&data.topic).and_then(|old| old.sql.clone());
+        self.filters.insert(data.topic.clone(), Arc::new(filter_of(data, old)));
     }
 }
 
 /// Summarizes subscriptions in a short text. Equal subscriptions give equal texts.
-fn describe(said: &[SubscriptionData]) -> Arc<str> {
+fn describe(data: &[SubscriptionData]) -> Arc<str> {
     const CHARS_MAX: usize = 300;
-    let own = said.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
+    let own = data.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
     let mut parts = Vec::from_iter(own.map(|sub| format!("{} ({})", sub.topic, sub.sub_string)));
     parts.sort_unstable();
     let text = parts.join(", ");
@@ -153,37 +153,37 @@ fn describe(said: &[SubscriptionData]) -> Arc<str> {
 /// Compiles a subscription into a tag or SQL92 filter. `old`, the previous SQL92 expression, is kept if the new text
 /// does not compile. Retry topics get no tag filter, which could drop messages that the group has already accepted from
 /// their original topic.
-fn filter_of(said: &SubscriptionData, old: Option<Sql>) -> Subscription {
-    let sql = match said.expression_type == EXPRESSION_SQL92 {
-        true => match Expression::parse(&said.sub_string) {
-            Ok(expression) => Some(Sql { expression: Arc::new(expression), version: said.sub_version }),
+fn filter_of(data: &SubscriptionData, old: Option<Sql>) -> Subscription {
+    let sql = match data.expression_type == EXPRESSION_SQL92 {
+        true => match Expression::parse(&data.sub_string) {
+            Ok(expression) => Some(Sql { expression: Arc::new(expression), version: data.sub_version }),
             Err(e) => {
-                warn!(topic = said.topic, expression = said.sub_string, error = %e, "failed to compile subscription expression");
+                warn!(topic = data.topic, expression = data.sub_string, error = %e, "failed to compile subscription expression");
                 old
             }
         },
         false => None,
     };
-    let tag = said.is_tag();
+    let tag = data.is_tag();
     let everything = !tag
-        || said.class_filter_mode
-        || said.sub_string.trim().is_empty()
-        || said.takes_all()
-        || said.topic.starts_with(RETRY_PREFIX);
+        || data.class_filter_mode
+        || data.sub_string.trim().is_empty()
+        || data.takes_all()
+        || data.topic.starts_with(RETRY_PREFIX);
     let mut codes = Vec::new();
     if !everything {
         // Compute the tag hashes here too, because the C++ client's `codeSet` holds zeros, and the .NET client sends
         // only the expression text.
-        let named = said.tags_set.iter().map(String::as_str).chain(said.sub_string.split("||").map(str::trim));
-        codes.clone_from(&said.code_set);
+        let named = data.tags_set.iter().map(String::as_str).chain(data.sub_string.split("||").map(str::trim));
+        codes.clone_from(&data.code_set);
         codes.extend(named.filter(|tag| !tag.is_empty()).map(|tag| message::java_hash(tag, 0)));
         let mut seen = HashSet::new();
         codes.retain(|code| seen.insert(*code));
     }
     Subscription {
-        version: said.sub_version,
-        expression_type: if said.expression_type.is_empty() { "TAG".into() } else { said.expression_type.clone() },
-        expression: said.sub_string.clone(),
+        version: data.sub_version,
+        expression_type: if data.expression_type.is_empty() { "TAG".into() } else { data.expression_type.clone() },
+        expression: data.sub_string.clone(),
         codes,
         all: everything,
         sql,
@@ -289,30 +289,30 @@ impl Clients {
     }
 
     /// Registers or refreshes one consumer of a heartbeat.
-    pub fn hear_consumer(&mut self, beat: &Beat<'_>, said: &ConsumerData, now_ms: i64) -> Heard {
-        let name = self.consumers.get_key_value(said.group_name.as_str()).map(|(name, _)| name.clone());
+    pub fn hear_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> Heard {
+        let name = self.consumers.get_key_value(data.group_name.as_str()).map(|(name, _)| name.clone());
         let known = name.is_some();
-        let name = name.unwrap_or_else(|| said.group_name.as_str().into());
+        let name = name.unwrap_or_else(|| data.group_name.as_str().into());
         let group = self.consumers.entry(name.clone()).or_insert_with(|| ConsumerGroup {
             members: BTreeMap::new(),
             subscribes: HashMap::new(),
-            consume_type: said.consume_type,
-            model: said.message_model,
-            from_where: said.consume_from_where,
+            consume_type: data.consume_type,
+            model: data.message_model,
+            from_where: data.consume_from_where,
             subscriptions: BTreeMap::new(),
             filters: HashMap::new(),
             fingerprint: 0,
         });
         let before = (group.consume_type, group.model);
         (group.consume_type, group.model, group.from_where) =
-            (said.consume_type, said.message_model, said.consume_from_where);
+            (data.consume_type, data.message_model, data.consume_from_where);
         let joined = join(&mut group.members, beat, now_ms);
         if !beat.without_sub {
-            group.subscribes.insert(beat.conn, describe(&said.subscription_data_set));
+            group.subscribes.insert(beat.conn, describe(&data.subscription_data_set));
         }
         let (changed, renewed) = match beat.without_sub {
             true => (false, false),
-            false => group.subscribe(&said.subscription_data_set),
+            false => group.subscribe(&data.subscription_data_set),
         };
         let mut heard = Heard {
             notify: joined || changed,
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_and_go_and_each_change_is_told() {
+    fn members_are_notified_when_one_joins_or_leaves() {
         let mut clients = Clients::default();
         let data = consumer("g", &[sub("t", "*", 1)]);
         assert!(clients.hear_consumer(&beat("b", 1), &data, 0).notify);
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn the_silent_expire_with_all_their_groups() {
+    fn a_client_without_heartbeats_is_removed_from_all_its_groups() {
         let mut clients = Clients::default();
         clients.hear_consumer(&beat("a", 1), &consumer("g", &[]), 0);
         clients.hear_producer(&beat("a", 1), "p", 0);
@@ -557,7 +557,7 @@ mod tests {
 
     #[test]
     fn filters_go_by_hash_and_retry_topics_are_not_filtered() {
-        let filter_of = |said: &SubscriptionData| super::filter_of(said, None);
+        let filter_of = |data: &SubscriptionData| super::filter_of(data, None);
         let plain = filter_of(&sub("t", "Aa || C", 3));
         assert!(!plain.all && plain.matches(i64::from(message::java_hash("BB", 0))), "the same hash as Aa");
         assert!(!plain.matches(0));
@@ -573,14 +573,14 @@ mod tests {
 
     #[test]
     fn an_expression_that_does_not_compile_leaves_the_one_before() {
-        let said = |text: &str, version| SubscriptionData {
+        let data = |text: &str, version| SubscriptionData {
             expression_type: EXPRESSION_SQL92.into(),
             sub_string: text.into(),
             ..sub("t", "*", version)
         };
         let mut clients = Clients::default();
         let mut compiled = |text: &str, version| {
-            clients.hear_consumer(&beat("a", 1), &consumer("g", &[said(text, version)]), 0);
+            clients.hear_consumer(&beat("a", 1), &consumer("g", &[data(text, version)]), 0);
             let filter = clients.group("g").unwrap().online().subscriptions["t"].clone();
             (filter.version, filter.sql.as_ref().map(|sql| sql.version))
         };

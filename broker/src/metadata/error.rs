@@ -1,4 +1,4 @@
-//! The error of decoding the table of topics or of groups.
+//! The error type for decoding the topic table or the subscription group table.
 use uringmq_proto::body::BodyError;
 
 /// Why a stored table, or one that a master sent, is invalid.

@@ -146,19 +146,19 @@ impl Filters {
         let before = self.changes;
         for sub in &said.subscription_data_set {
             if sub.expression_type == EXPRESSION_SQL92 && !sub.sub_string.is_empty() {
-                self.hear_one(&said.group_name, sub);
+                self.update_one(&said.group_name, sub);
             }
         }
         let subscribed = |topic: &str| said.subscription_data_set.iter().any(|sub| sub.topic == topic);
         for (topic, groups) in &mut self.all {
             if let Some(filter) = groups.get_mut(&said.group_name).filter(|_| !subscribed(topic)) {
-                self.unsaved |= filter.die(now_ms);
+                self.unsaved |= filter.deactivate(now_ms);
             }
         }
         self.changes > before
     }
 
-    fn hear_one(&mut self, group: &str, sub: &SubscriptionData) {
+    fn update_one(&mut self, group: &str, sub: &SubscriptionData) {
         if let Some(known) = self.all.get_mut(&sub.topic).and_then(|groups| groups.get_mut(group)) {
             let data = &mut known.data;
             if sub.sub_version < data.client_version {
@@ -198,7 +198,7 @@ impl Filters {
     pub fn left(&mut self, group: &str, now_ms: i64) {
         for groups in self.all.values_mut() {
             if let Some(filter) = groups.get_mut(group) {
-                self.unsaved |= filter.die(now_ms);
+                self.unsaved |= filter.deactivate(now_ms);
             }
         }
     }
@@ -228,12 +228,12 @@ impl Filters {
 }
 
 impl Filter {
-    fn die(&mut self, now_ms: i64) -> bool {
-        let dies = !self.data.dead;
-        if dies {
+    fn deactivate(&mut self, now_ms: i64) -> bool {
+        let was_active = !self.data.dead;
+        if was_active {
             (self.data.dead, self.data.dead_time) = (true, now_ms);
         }
-        dies
+        was_active
     }
 }
 
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn another_expression_is_unborn_until_it_is_shown_itself() {
+    fn a_changed_expression_uses_no_bitmaps_until_it_is_published() {
         let mut filters = Filters::load(bloom(), None, 0);
         filters.hear(&said("a > 1", 1), 5);
         let (_, shown) = filters.to_show().unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_for_long_has_no_filter() {
+    fn the_filter_of_a_long_absent_group_is_removed() {
         let mut filters = Filters::load(bloom(), None, 0);
         filters.hear(&said("a > 1", 1), 5);
         filters.left("GroupA", 10);

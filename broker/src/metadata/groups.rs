@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_group_comes_into_being_only_where_allowed() {
+    fn an_unknown_group_is_auto_created_only_if_allowed() {
         let mut groups = fresh();
         let no = AutoCreate { any: false, system: true };
         assert!(groups.find_or_make("g", no, 8).is_none());
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_again_changes_nothing_and_a_bad_one_neither() {
+    fn an_identical_or_invalid_update_changes_nothing() {
         let mut groups = fresh();
         let config = SubscriptionGroupConfig::new("g");
         assert_eq!(groups.put(config.clone(), 8), Ok(true));

@@ -6,7 +6,7 @@ use hashbrown::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// How long a lock lives without renewal, ms.
+/// The time after which a lock expires unless it is renewed, in ms.
 pub const LOCK_LIVE_MS: i64 = 60_000;
 
 /// The locks of all groups; `Q` names a queue.

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_is_where_its_item_says() {
+    fn logical_offsets_map_to_their_physical_queues() {
         let moved = vec![item("b", 4, 0, (0, 10)), item("a", 1, 100, (7, 27)), item("a", 2, 1000, (0, -1))];
         let mappings = mappings(vec![moved, vec![item("b", 0, 0, (0, -1))]]);
         let table = mappings.snapshot("a");
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn an_invalid_or_outdated_mapping_is_refused() {
         let known = mappings(vec![vec![item("a", 0, 0, (0, -1))]]);
         let check = |topic: &str, detail: &TopicQueueMappingDetail| known.check(topic, detail, false).unwrap_err();
         let one = vec![vec![item("a", 0, 0, (0, -1))]];

@@ -19,11 +19,11 @@ impl Cores {
     /// kernel's completion worker can run, whereas another busy thread would delay that worker by a scheduler tick. If
     /// another broker's writer has that core, an unclaimed core is used. `writerCpu` overrides both rules.
     pub fn place(config: &BrokerConfig, allowed: &[usize], shards: usize) -> Cores {
-        let wish = match usize::try_from(config.writer_cpu) {
-            Ok(cpu) => WriterCpuPreference::Told(cpu),
+        let wanted = match usize::try_from(config.writer_cpu) {
+            Ok(cpu) => WriterCpuPreference::Fixed(cpu),
             Err(_) => WriterCpuPreference::Interrupt(start_checks::disk_interrupt_cpu(config.log_dirs().first())),
         };
-        let mut cores = Cores::choose("uringmq/writer", wish, allowed, shards);
+        let mut cores = Cores::choose("uringmq/writer", wanted, allowed, shards);
         if let Some(writer) = placement::dedicated_writer(shards as u16) {
             cores.cpus.swap(writer.into(), std::mem::replace(&mut cores.writer, writer).into());
         }
@@ -31,12 +31,12 @@ impl Cores {
         cores
     }
 
-    fn choose(claims: &str, wish: WriterCpuPreference, allowed: &[usize], shards: usize) -> Cores {
+    fn choose(claims: &str, wanted: WriterCpuPreference, allowed: &[usize], shards: usize) -> Cores {
         let cpus: Vec<usize> = allowed.iter().copied().cycle().take(shards).collect();
         let mut best_first = if shards == 1 { allowed.to_vec() } else { cpus.iter().rev().copied().collect() };
-        match wish {
-            WriterCpuPreference::Told(cpu) if shards == 1 || cpus.contains(&cpu) => best_first = vec![cpu],
-            WriterCpuPreference::Told(_) => {}
+        match wanted {
+            WriterCpuPreference::Fixed(cpu) if shards == 1 || cpus.contains(&cpu) => best_first = vec![cpu],
+            WriterCpuPreference::Fixed(_) => {}
             WriterCpuPreference::Interrupt(at) => best_first.sort_by_key(|cpu| Some(*cpu) != at),
         }
         let (free, _claim) = best_first.iter().find_map(|&cpu| Some((cpu, claim(claims, cpu)?))).unzip();
@@ -50,7 +50,7 @@ impl Cores {
 
 #[derive(Clone, Copy)]
 enum WriterCpuPreference {
-    Told(usize),
+    Fixed(usize),
     Interrupt(Option<usize>),
 }
 
@@ -67,10 +67,10 @@ mod tests {
     #[test]
     fn writers_of_one_machine_keep_apart_while_cores_are_free() {
         let claims = format!("uringmq-test-{}/apart", std::process::id());
-        let start = |wish, shards| Cores::choose(&claims, wish, &[4, 5, 6], shards);
+        let start = |wanted, shards| Cores::choose(&claims, wanted, &[4, 5, 6], shards);
         let disk = WriterCpuPreference::Interrupt(Some(5));
         let running =
-            [start(disk, 1), start(WriterCpuPreference::Told(5), 1), start(disk, 1), start(disk, 3), start(disk, 1)];
+            [start(disk, 1), start(WriterCpuPreference::Fixed(5), 1), start(disk, 1), start(disk, 3), start(disk, 1)];
         assert_eq!(running.each_ref().map(|cores| cores.cpus[usize::from(cores.writer)]), [5, 5, 4, 6, 5]);
         assert_eq!(running[3].cpus, [4, 5, 6]);
     }
@@ -80,12 +80,13 @@ mod tests {
         let cases = [
             (WriterCpuPreference::Interrupt(Some(9)), 1, vec![4], 0),
             (WriterCpuPreference::Interrupt(None), 2, vec![4, 5], 1),
-            (WriterCpuPreference::Told(9), 1, vec![9], 0),
-            (WriterCpuPreference::Told(9), 2, vec![4, 5], 1),
-            (WriterCpuPreference::Told(4), 4, vec![4, 5, 6, 4], 0),
+            (WriterCpuPreference::Fixed(9), 1, vec![9], 0),
+            (WriterCpuPreference::Fixed(9), 2, vec![4, 5], 1),
+            (WriterCpuPreference::Fixed(4), 4, vec![4, 5, 6, 4], 0),
         ];
-        for (case, (wish, shards, cpus, writer)) in cases.into_iter().enumerate() {
-            let cores = Cores::choose(&format!("uringmq-test-{}/{case}", std::process::id()), wish, &[4, 5, 6], shards);
+        for (case, (wanted, shards, cpus, writer)) in cases.into_iter().enumerate() {
+            let cores =
+                Cores::choose(&format!("uringmq-test-{}/{case}", std::process::id()), wanted, &[4, 5, 6], shards);
             assert_eq!((cores.cpus, cores.writer), (cpus, writer), "case {case}");
         }
     }

@@ -14,7 +14,7 @@ pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
     let keeper = Keeper::load(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
-    let doors = [
+    let exposures = [
         (
             !keeper.authenticates(),
             "read, write and reconfigure everything (authenticationEnabled, authorizationEnabled)",
@@ -24,6 +24,6 @@ pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
             "copy the log from the HA port (haTlsEnable, nodeAddresses)",
         ),
     ];
-    config.transport.warn_if_open("broker", config.listen_addr().ip(), &doors);
+    config.transport.warn_if_open("broker", config.listen_addr().ip(), &exposures);
     Ok(Arc::new(keeper))
 }

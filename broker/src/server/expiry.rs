@@ -25,7 +25,7 @@ enum DeletionBlocked {
     #[error("{} messages cannot be carried forward now", .0.name())]
     Stuck(Kind),
     #[error("half of the commit log already consists of messages that were carried forward")]
-    Crowded,
+    TooManyCopies,
     #[error("the master has not carried them forward yet")]
     ByMaster,
     #[error("failed to carry them forward: {0}")]
@@ -38,7 +38,7 @@ pub(super) async fn start(shard: &Rc<Shard>) {
     removal::allow(shard, |shard, notice| Box::pin(vacate(shard, notice))).await;
 }
 
-async fn ask(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     match kind {
         Kind::Timer => timer::carry::carry(shard, segment, tally).await,
         Kind::Delay => delay::carry::carry(shard, segment, tally).await,
@@ -76,18 +76,18 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
         // segment's deletion anyway.
         for kind in Kind::ALL {
             let mut tally = Tally::default();
-            let asked = ask(shard, kind, segment, &mut tally).await;
+            let result = carry_kind(shard, kind, segment, &mut tally).await;
             if tally.carried > 0 {
                 info!(kind = kind.name(), messages = tally.carried, "carried waiting messages forward");
             }
             kind.count_carried(tally.carried);
             carried += tally.carried;
             *copied_bytes += tally.bytes;
-            outcome = outcome.and(match asked {
+            outcome = outcome.and(match result {
                 Err(error) => Err(DeletionBlocked::Store(error)),
                 Ok(()) if tally.left == 0 => Ok(()),
                 Ok(()) if notice.may_copy => Err(DeletionBlocked::Stuck(kind)),
-                Ok(()) => Err(DeletionBlocked::Crowded),
+                Ok(()) => Err(DeletionBlocked::TooManyCopies),
             });
         }
         if carried == 0 && (round > 0 || outcome.is_err()) {
@@ -108,7 +108,7 @@ async fn persist(shard: &Rc<Shard>) -> Result<(), StoreError> {
 async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), DeletionBlocked> {
     let mut tally = Tally::default();
     for kind in Kind::ALL {
-        ask(shard, kind, Expiring { end, mode: Mode::Look }, &mut tally).await?;
+        carry_kind(shard, kind, Expiring { end, mode: Mode::Look }, &mut tally).await?;
     }
     if tally.left > 0 && !has_copies_of_master(shard, end).await {
         return Err(DeletionBlocked::ByMaster);
@@ -135,7 +135,7 @@ async fn has_copies_of_master(shard: &Rc<Shard>, end: PhyOffset) -> bool {
 async fn drop_all(shard: &Rc<Shard>, end: PhyOffset, why: &str) {
     for kind in Kind::ALL {
         let mut tally = Tally::default();
-        if let Err(error) = ask(shard, kind, Expiring { end, mode: Mode::Drop }, &mut tally).await {
+        if let Err(error) = carry_kind(shard, kind, Expiring { end, mode: Mode::Drop }, &mut tally).await {
             error!(kind = kind.name(), %error, "disk full: failed to count the waiting messages that are dropped");
         }
         if tally.left > 0 {

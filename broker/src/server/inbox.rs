@@ -51,8 +51,8 @@ pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
         // Add the slave timeout, so that a durable message that only waits for slaves gets `FLUSH_SLAVE_TIMEOUT`
         // instead of `FLUSH_DISK_TIMEOUT`.
         let slaves_ms = if config.awaits_slaves(u32::MAX) { config.slave_timeout_ms } else { 0 };
-        let patience = Duration::from_millis(config.sync_flush_timeout_ms.saturating_add(slaves_ms));
-        let sends = shard.answer_overdue(patience, |overdue| send::answer_overdue(&shard, overdue));
+        let limit = Duration::from_millis(config.sync_flush_timeout_ms.saturating_add(slaves_ms));
+        let sends = shard.answer_overdue(limit, |overdue| send::answer_overdue(&shard, overdue));
         if sends > 0 && overdue.note(shard.now_ms()).is_some() {
             let dir = config.commit_log_dir.display();
             tracing::warn!(sends, %dir, "the disk did not flush within syncFlushTimeout");

@@ -40,7 +40,7 @@ pub(super) type RestartSockets = flume::Sender<Socket>;
 pub(super) struct Ports {
     pub inherited: Vec<Socket>,
     /// Receives a duplicate of each listener for the next restart. `None` outside controller mode.
-    pub estate: Option<RestartSockets>,
+    pub restart_tx: Option<RestartSockets>,
 }
 
 impl Ports {
@@ -51,9 +51,9 @@ impl Ports {
             Some(socket) => socket.fd.into(),
             None => bind()?.into_socket(),
         };
-        if let Some(estate) = &self.estate {
+        if let Some(restart_tx) = &self.restart_tx {
             // The send cannot fail, because the receiver lives as long as the broker.
-            let _ = estate.send(Socket { kind, fd: listener.try_clone()?.into(), unread: Vec::new() });
+            let _ = restart_tx.send(Socket { kind, fd: listener.try_clone()?.into(), unread: Vec::new() });
         }
         Bound::from_socket(listener)
     }

@@ -136,7 +136,7 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl
 
 /// Whether the request's handler reads consume queues or the key index on the shard where it runs. Pulls and pops do
 /// not: they pass the read to the shards that own the queues.
-fn reads_at_home(row: &Row) -> bool {
+fn reads_locally(row: &Row) -> bool {
     (row.lane == Lane::Read || row.home == Home::Owner)
         && !matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::UPDATE_CONSUMER_OFFSET)
 }
@@ -146,7 +146,7 @@ fn reads_at_home(row: &Row) -> bool {
 /// itself.
 fn reads_unknown_topic(shard: &Shard, row: &Row, cmd: &Command<'_>) -> bool {
     shard.id != 0
-        && (reads_at_home(row) || row.code == code::POP_MESSAGE)
+        && (reads_locally(row) || row.code == code::POP_MESSAGE)
         && cmd.ext.get("topic").is_some_and(|topic| shard.topics.borrow().get(topic).is_none())
 }
 
@@ -242,7 +242,7 @@ fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> crate::base::placement::Sh
 }
 
 fn handle(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
-    if reads_at_home(row) && !shard.is_caught_up() {
+    if reads_locally(row) && !shard.is_caught_up() {
         return shard.defer_read(req.frame.len(), postponed(row, req, run_handler));
     }
     run_handler(shard, row, req);
@@ -267,7 +267,7 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
                 drop(charge);
                 // A lite pop long-polls inside its handler, so its duration is not a processing latency.
                 if code != code::POP_LITE_MESSAGE {
-                    note_time(&shard, origin, code, since.elapsed());
+                    record_latency(&shard, origin, code, since.elapsed());
                 }
                 shard.respond_or_refuse(origin, code, response);
             })
@@ -276,7 +276,7 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
     }
 }
 
-fn note_time(shard: &Shard, origin: Origin, code: i32, took: Duration) {
+fn record_latency(shard: &Shard, origin: Origin, code: i32, took: Duration) {
     shard.count_task(code, took);
     if took >= shard.slow_limit() {
         tracing::warn!(peer = %origin.peer, request = code::name(code), total_ms = took.as_millis() as u64, "slow request");

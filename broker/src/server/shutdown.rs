@@ -65,7 +65,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
             }
         })
         .await;
-    settle(shard).await;
+    await_dispatch(shard).await;
     delay::log_totals(shard);
     transaction::log_totals(shard);
     timer::log_totals(shard);
@@ -94,7 +94,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
         clean = false;
     }
     if clean {
-        if let Err(e) = note_queue_ends(shard, root).await {
+        if let Err(e) = save_queue_ends(shard, root).await {
             warn!(error = %e, "failed to record queue end offsets; the next start may not detect lost queue files");
         }
         match checkpoint::mark_clean(&shard.io, root).await {
@@ -110,7 +110,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
 }
 
 /// Saves the max offset of every queue, so that the next startup can detect lost or zeroed queue files.
-async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
+async fn save_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
     let ends = shard.run_on_all(|s| async move {
         let all = s.queues.all();
         all.iter().map(|q| (q.topic.name.clone(), q.key.queue, q.cq.max())).collect::<Vec<_>>()
@@ -122,7 +122,7 @@ async fn note_queue_ends(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreErro
 }
 
 /// Waits until every shard has dispatched the whole commit log.
-async fn settle(shard: &Rc<Shard>) {
+async fn await_dispatch(shard: &Rc<Shard>) {
     shard
         .run_on_all(|s| async move {
             while s.dispatch.at() < s.marks.readable() {

@@ -149,7 +149,7 @@ fn write_direct(dir: &CString) -> io::Result<()> {
     #[repr(align(4096))]
     struct Block([u8; DIRECT_BYTES]);
     let block = Block([0; DIRECT_BYTES]);
-    let file = nameless(dir, libc::O_RDWR | libc::O_DIRECT | libc::O_CLOEXEC)?;
+    let file = open_unnamed(dir, libc::O_RDWR | libc::O_DIRECT | libc::O_CLOEXEC)?;
     // SAFETY: the block is readable for its length and lives through the call.
     let wrote = unsafe { libc::pwrite(file.as_raw_fd(), block.0.as_ptr().cast(), DIRECT_BYTES, 0) };
     match usize::try_from(wrote) {
@@ -160,7 +160,7 @@ fn write_direct(dir: &CString) -> io::Result<()> {
 }
 
 /// Opens an unnamed file in `dir`. Without `O_TMPFILE` support, creates a file and unlinks it immediately.
-fn nameless(dir: &CString, flags: i32) -> io::Result<OwnedFd> {
+fn open_unnamed(dir: &CString, flags: i32) -> io::Result<OwnedFd> {
     let open = |path: &CString, flags| {
         // SAFETY: `path` is a C string, and the mode argument that `O_TMPFILE` and `O_CREAT` require is passed.
         match unsafe { libc::open(path.as_ptr(), flags, 0o600) } {

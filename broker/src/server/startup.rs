@@ -46,7 +46,7 @@ use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
 use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 512;
-const OWN_PORT_PATIENCE: Duration = Duration::from_secs(5);
+const OWN_PORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Starts another server on shard 0, such as the NameServer in standalone mode. The future resolves once it is serving,
 /// and the server stops when the gate closes.
@@ -103,8 +103,8 @@ pub fn run(run: BrokerRun) -> Ended {
 /// As [`run`], and also starts an in-process service such as the gRPC gateway.
 pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
     let stop = run.stop.clone();
-    let (estate, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
-    match try_run(run, guest, estate) {
+    let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
+    match try_run(run, guest, restart_tx) {
         Ok(kept) if stop.again() => Ended::Again {
             variable: Kept::VARIABLE,
             value: kept.hand_on() + &inherited::hand_on(sockets.drain().collect()),
@@ -118,7 +118,7 @@ pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Result<Kept, RunError> {
+fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> Result<Kept, RunError> {
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
@@ -154,12 +154,12 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     }
     let users = doors::open(&mut config)?;
     log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir))?;
-    if let Err(e) = blocks::reserve(pools.plan.read_cache_a_shard * shards) {
+    if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {
         info!(error = %e, "no huge pages for the block cache");
     }
     let (listeners, connections) =
         inherited::take_over().into_iter().partition(|socket| matches!(socket.kind, Kind::Listener(_)));
-    let mut ports = Ports { inherited: listeners, estate: config.controller_mode.then(|| estate.clone()) };
+    let mut ports = Ports { inherited: listeners, restart_tx: config.controller_mode.then(|| restart_tx.clone()) };
     let bound = bind(&mut ports, &config, config.listen_addr(), "listenPort")?;
     let fast = match config.listen_port {
         0 => None,
@@ -197,7 +197,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
         _ => Some(bind_ha(&mut config)?),
     };
     store.topic_forms.clear(); // needed only for recovery
-    store.read_cache_bytes = pools.plan.read_cache_a_shard;
+    store.read_cache_bytes = pools.plan.shard_read_cache;
     let (outcome, outcomes) = flume::unbounded();
     let spread = spread(&config, shards, cores.writer as usize);
     let parts = ShardContext {
@@ -215,7 +215,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
             written: AtomicU64::new(opened.end.0),
             durable: AtomicU64::new(opened.end.0),
             readable: AtomicU64::new(opened.end.0),
-            // A restored log has no checkpoint and begins far from 0, which must not count as a lagging checkpoint.
+            // A store that was restored from the tier has no checkpoint, and its log begins far from offset 0. Start at
+            // the log's first offset, so that the checkpoint does not appear to lag by that distance.
             checkpointed: AtomicU64::new(opened.covered.max(opened.min).0),
             // The slaves may not have the whole log yet. Starting `replicated` at the log's end is still safe, because
             // it is used only to acknowledge records written after startup.
@@ -261,7 +262,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, estate: RestartSockets) -> Resu
     let departure = ShutdownContext {
         stop: parts.stop.clone(),
         guest: guest.as_ref().map(|(_, host)| host.leaving.clone()),
-        estate,
+        restart_tx,
     };
     let (mut first, mut ha) =
         (Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }), ha);
@@ -331,7 +332,7 @@ fn executor(config: &BrokerConfig, name: &str) -> Executor {
 fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
     let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
     let bound = ports
-        .listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_PATIENCE) } else { listener::bind(addr) });
+        .listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })
 }
 

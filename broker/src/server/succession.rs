@@ -110,7 +110,7 @@ pub(super) struct ShutdownContext {
     pub stop: StopHandle,
     /// Stops the in-process service, such as the gRPC gateway, if there is one.
     pub guest: Option<StopHandle>,
-    pub estate: RestartSockets,
+    pub restart_tx: RestartSockets,
 }
 
 impl ShutdownContext {
@@ -153,7 +153,7 @@ impl ShutdownContext {
     }
 
     fn keep(&self, sockets: impl Iterator<Item = Socket>) {
-        // cannot fail: the main thread holds the receiver
-        sockets.for_each(|socket| drop(self.estate.try_send(socket)));
+        // The send cannot fail, because the main thread holds the receiver.
+        sockets.for_each(|socket| drop(self.restart_tx.try_send(socket)));
     }
 }

@@ -1,4 +1,5 @@
-//! Answers the tier's questions. They come from its threads, and each runs as a task on shard 0.
+//! Implements the [`Host`] trait, through which tiered storage queries the broker. The calls come from the tier's own
+//! threads, and access the broker's state through tasks on shard 0.
 use super::{retention, snapshot};
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::control::Control;

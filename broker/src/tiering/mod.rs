@@ -1,5 +1,5 @@
-//! The broker's side of tiered storage: what it tells the tier, and restoring a store from it. The crate `uringmq-tier`
-//! has the uploads and the formats, and `shard/tiered.rs` the reads.
+//! The broker's side of tiered storage: supplies the state that uploads need, and restores a store from the tier.
+//! Uploads and object formats are in the crate `uringmq-tier`, and the broker's reads are in `shard/tiered.rs`.
 mod host;
 pub(crate) mod restore;
 pub(crate) mod retention;

@@ -1,6 +1,7 @@
-//! `uringmq store restore`: builds a store from the tier. It gets the tables, the compacted files, and a new commit log
-//! with the messages that were still waiting. All other messages stay in the tier, and are read from there. The result
-//! is an ordinary store, so no delivery service needs the tier.
+//! Implements `uringmq store restore`, which builds a store from the tier. The new store gets the metadata tables, the
+//! files of compaction topics, and a new commit log with the pending messages (timer, delayed, half and POP records).
+//! All other messages stay in the tier, and are read from there. The result is an ordinary store, so the code that
+//! delivers pending messages never has to read the tier.
 #![expect(clippy::disallowed_methods, reason = "runs in the offline tool, not on a shard")]
 mod new_log;
 mod tables;
@@ -23,7 +24,8 @@ use waiting::Waiting;
 
 /// This file exists in the store's root until the restore is complete, and keeps a broker from starting.
 pub(super) const MARKER: &str = "restoring";
-/// The new log begins this far after the tier's end, so that the id of a lost message never names a new one.
+/// The restored commit log begins at least this many bytes after the last uploaded offset. Offset message ids contain a
+/// commit log offset, so the gap keeps the id of a message that was never uploaded from matching a new message.
 const LOG_JUMP: u64 = 1 << 40;
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 
@@ -57,12 +59,12 @@ fn at(path: &Path) -> impl Fn(io::Error) -> RestoreError {
     move |source| RestoreError::File { path: path.to_owned(), source }
 }
 
-/// What a restore has brought back.
+/// A summary of the data that a restore recovered.
 #[derive(Debug, Default, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Restored {
-    /// The store time of the last message. Later ones are lost.
+    /// The store time of the last message in the tier. Messages stored after it are lost.
     pub messages_to_ms: Option<i64>,
     /// When the topics, groups and offsets were saved; `None` if the tier had no snapshot yet.
     pub tables_of_ms: Option<i64>,
@@ -75,12 +77,12 @@ pub struct Restored {
     pub log_start: u64,
 }
 
-/// Restores the broker of `config` into the empty directory `root`. Calls `progress` with the bytes downloaded and
-/// their total. Blocks.
+/// Restores the store of the broker in `config` into the empty directory `root`. Calls `progress` with the bytes
+/// downloaded so far and the total to download. Blocks.
 ///
 /// # Errors
-/// Fails without a change if `root` is in use or, unless `is_forced`, if the last master seems to run. After any other
-/// failure the restore can be repeated.
+/// Fails without changing the tier if `root` is in use or, unless `is_forced`, if the last master's address still
+/// accepts connections. After any other failure the restore can be repeated.
 pub fn restore(
     mut config: BrokerConfig,
     root: &Path,
@@ -132,12 +134,13 @@ fn is_listening(address: &str) -> bool {
         .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIME).is_ok())
 }
 
-/// Locks and marks an empty store, or empties one that an earlier restore has marked.
+/// Creates the [`MARKER`] file in an empty store, and locks the store. If the marker already exists, removes the files
+/// that the interrupted restore wrote.
 fn prepare(root: &Path, dirs: &LogDirs) -> Result<lock::StoreLock, RestoreError> {
     let (marker, log_dir) = (root.join(MARKER), &dirs.writable()[0]);
     let was_begun = marker.exists();
     for dir in dirs.all().iter().map(PathBuf::as_path).chain([root]).filter(|_| !was_begun) {
-        // Mount points and the directories of the log may be there already.
+        // `lost+found` (on a mount point) and the commit log directories themselves do not count as content.
         let is_content =
             |entry: &fs::DirEntry| entry.file_name() != "lost+found" && !dirs.all().contains(&entry.path());
         if fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| is_content(&entry)) {

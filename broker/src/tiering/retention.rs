@@ -1,4 +1,4 @@
-//! Decides what the tier keeps of a topic.
+//! Decides whether, and for how long, tiered storage keeps a topic's messages.
 use crate::base::pace::{STATISTICS_ROWS, pace};
 use crate::metadata::attributes;
 use crate::shard::Shard;
@@ -7,9 +7,9 @@ use uringmq_proto::names;
 use uringmq_proto::types::TopicId;
 use uringmq_tier::Retention;
 
-const MARK_HOURS: u32 = 10 * 8760;
+const REDRIVEN_RETENTION_HOURS: u32 = 10 * 8760;
 
-/// Whether the topic holds messages that wait for a delivery service.
+/// Whether this is a system topic of pending work: timer, delayed, half or op messages, or POP records.
 pub(super) fn is_waiting_topic(name: &str) -> bool {
     [names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::TRANS_HALF_TOPIC, names::TRANS_OP_HALF_TOPIC]
         .contains(&name)
@@ -19,10 +19,12 @@ pub(super) fn is_waiting_topic(name: &str) -> bool {
 pub(super) fn of(shard: &Shard, name: &str) -> Retention {
     match shard.topics.borrow().get(name) {
         _ if name == names::STATE_LOG_TOPIC => Retention::Hours(0),
-        // Its marks must outlive the dead letters that they name, whose topics can have a long retention of their own.
-        _ if name == names::REDRIVEN_TOPIC => Retention::Hours(MARK_HOURS),
+        // This topic records which dead letters were resent. Its records must outlive those dead letters, whose topics
+        // can have a long retention of their own.
+        _ if name == names::REDRIVEN_TOPIC => Retention::Hours(REDRIVEN_RETENTION_HOURS),
         _ if is_waiting_topic(name) => Retention::ForRestore,
-        // A replay would bring back what compaction has removed.
+        // A compaction topic is not readable from the tier, because the tier still has the messages that compaction
+        // removed.
         Some(topic) if attributes::is_compaction(&topic.config) => Retention::ForRestore,
         Some(topic) => {
             Retention::Hours(attributes::reserve_hours(&topic.config).unwrap_or(shard.config.borrow().tier_hours))
@@ -31,7 +33,7 @@ pub(super) fn of(shard: &Shard, name: &str) -> Retention {
     }
 }
 
-/// A warning if the topic asks for a retention that this broker cannot give it.
+/// Returns a warning if the topic sets `reserve.time` although tiered storage is off.
 pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
     attributes::reserve_hours(topic).filter(|hours| *hours > 0 && shard.tier().is_none())?;
     Some(format!("reserve.time of topic {} has no effect, because tieredStoreUrl is not set", topic.topic_name))

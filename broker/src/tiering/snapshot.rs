@@ -1,6 +1,7 @@
-//! Collects what a restore needs besides the messages. The order matters: first the start of the log, then the progress
-//! and the tables, then the ends of the queues and of the log. So all that still waits by this progress lies within
-//! that part of the log, and no consumer offset is beyond its queue's end.
+//! Collects the snapshot of broker state that a restore needs besides the messages. The order matters: first the start
+//! of the commit log, then the delivery progress and the metadata tables, then the ends of the queues and of the log.
+//! This ensures that every message that the progress shows as pending lies within the recorded range of the log, and
+//! that no consumer offset is beyond its queue's end.
 //!
 //! Users are left out, because their passwords are stored in clear text.
 use crate::base::error::BrokerError;
@@ -21,8 +22,8 @@ use uringmq_tier::Snapshot;
 
 pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset.json"];
 pub(super) const GENERATIONS: &str = "generations.json";
-/// The files of `config/` that a snapshot has. A journal comes before its table: if the journal is folded into the
-/// table between the two reads, the table has all of it.
+/// The files of `config/` that a snapshot includes, in reading order. A journal is read before its table, so that no
+/// change is missed if the journal is merged into the table between the two reads.
 pub(super) const TABLES: [&str; 12] = [
     "topics.json.journal",
     "topics.json",
@@ -64,12 +65,14 @@ pub(super) struct Ended {
     log_end: u64,
 }
 
-/// Notes the progress and saves the tables. Runs on shard 0.
+/// Begins a snapshot: records the progress of timer and delayed messages, and saves the metadata tables to their files.
+/// Runs on shard 0.
 pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
     let (log_min, control) = (shard.marks.min().0, shard.get::<Control>());
     let positions =
         Positions { timers: timers::current(&shard), delays: shard.get::<Delay>().progress(), ends: Ends::new() };
-    // The tier cannot undo a deletion. Its record must be in the log, so that the snapshot waits for its replication.
+    // Wait for topic deletions in progress, because the tier cannot undo one. A finished deletion has its record in the
+    // commit log, so the snapshot is not committed before that record is replicated.
     control.deletions.over().await;
     let generations = shard.generations.borrow().clone();
     control.tables_saved().await?;
@@ -82,7 +85,8 @@ pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
 pub(super) fn read_tables(begun: &Begun) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut tables = Vec::new();
     for name in TABLES {
-        // A save renames the old file to its backup before the new one takes its place.
+        // Fall back to the backup, because a concurrent save renames the file to `.bak` before the new file is in
+        // place.
         for path in [name.to_owned(), format!("{name}.bak")] {
             match std::fs::read(persist::path(&begun.root, &path)) {
                 Ok(text) => tables.push((name.to_owned(), text)),
@@ -95,7 +99,8 @@ pub(super) fn read_tables(begun: &Begun) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(tables)
 }
 
-/// Returns `None` if a shard has stopped.
+/// Ends a snapshot: collects the end offsets of all queues and of the commit log. Returns `None` if a shard has
+/// stopped.
 pub(super) async fn end(shard: Rc<Shard>) -> Option<Ended> {
     let ends_on = |owner: Rc<Shard>| async move {
         let used = owner.queues.all().into_iter().filter(|queue| queue.cq.max().0 > 0);

@@ -1,4 +1,4 @@
-//! The tier's steps in a broker's start.
+//! The startup steps of tiered storage.
 use super::host::ShardZero;
 use super::{restore, retention};
 use crate::base::stop_signal::StopHandle;
@@ -40,10 +40,11 @@ pub(crate) fn check_not_restoring(config: &BrokerConfig) -> Result<(), TierStart
     if root.join(restore::MARKER).exists() { Err(TierStartError::UnfinishedRestore(root.clone())) } else { Ok(()) }
 }
 
-/// Opens the tier, if there is one, for a store with the commit log `log`. Its threads use the cores `cpus`.
+/// Opens tiered storage, if it is configured. `log` is the offset range of the local commit log, and `cpus` are the
+/// cores for the tier's threads.
 ///
-/// A store that has never read the manifest cannot tell where its queues continue, so this waits until it has, or until
-/// `stop` is requested.
+/// If this store has never read the tier's manifest, blocks until it has, or until `stop` is requested. Without the
+/// manifest, the broker does not know at which offsets its queues continue.
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 pub(crate) fn open(
     config: &BrokerConfig,
@@ -53,11 +54,12 @@ pub(crate) fn open(
 ) -> Result<Option<Arc<Tier>>, TierStartError> {
     let Some(settings) = config.tier_settings(memory_bytes) else { return Ok(None) };
     let mut cores = CpuSet::new();
-    // A core that does not exist is left out, and a thread that cannot be confined runs anywhere.
+    // Errors are ignored: a core that does not exist is left out, and a thread that cannot be pinned runs on any core.
     cpus.iter().for_each(|cpu| _ = cores.set(*cpu));
     let tier = Tier::open(&settings, move || _ = sched_setaffinity(Pid::from_raw(0), &cores))?;
     if tier.has_manifest() && tier.committed_end() < log.start {
-        // The saved state may lack queues whose first messages this log has lost. The tier's task reports a failure.
+        // The local copy of the manifest ends before the commit log begins, so it may lack queues whose messages
+        // retention has already deleted here. Errors are ignored, because the tier's background task reports them.
         let _ = tier.read_manifest();
     }
     for attempt in (0..).take_while(|_| !tier.has_manifest() && !stop.requested()) {
@@ -74,7 +76,8 @@ pub(crate) fn open(
     Ok(Some(Arc::new(tier)))
 }
 
-/// An empty master would number its messages from 0 again, and hide the history.
+/// Refuses to start a master with an empty commit log while the tier has messages. It would number its messages from 0
+/// again, which would hide those in the tier.
 pub(crate) fn check_master(tier: &Tier, config: &BrokerConfig, log_end: u64) -> Result<(), TierStartError> {
     match log_end == 0 && tier.committed_end() > 0 {
         true => Err(TierStartError::EmptyMaster(config.store_root.clone())),
@@ -101,7 +104,8 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>) {
     shard.run_on_all(continue_own).await;
 }
 
-/// Starts the uploads on a master, and follows them on a slave. Call on shard 0 once the delivery services run.
+/// Starts uploading on a master, or polling the manifest on a slave. Call on shard 0 once the services for timer,
+/// delayed and half messages and POP have started.
 pub(crate) fn start(shard: &Rc<Shard>, shard_zero: flume::Sender<Msg>) {
     let Some(tier) = shard.tier() else {
         let shard = shard.clone();

@@ -12,7 +12,8 @@ fn of_tier(shard: &Shard) -> Option<TierStatus> {
     Some(status)
 }
 
-/// Without a tier, the location is empty, and the only possible problem is a topic that asks for one.
+/// Returns the status of tiered storage. If that is off, the location is empty, and the only possible problem is a
+/// topic that sets `reserve.time`.
 pub(crate) async fn status(shard: &Shard) -> TierStatus {
     let mut status = of_tier(shard).unwrap_or_default();
     status.problem = status.problem.or(retention::first_warning(shard).await);

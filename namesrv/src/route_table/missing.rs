@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use uringmq_proto::body::on_call::MissingBroker;
 
 const KEPT: Duration = Duration::from_secs(7 * 86_400);
-/// At this limit, the oldest entry is dropped.
+/// The maximum number of missing brokers that are remembered. Beyond it, the oldest entry is dropped.
 const BROKERS_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ struct Absence {
 
 #[derive(Debug, Default)]
 pub(super) struct Missing {
-    /// Oldest first.
+    /// The missing brokers, oldest first.
     brokers: Vec<Absence>,
     /// The topics of each broker group that has no replica left.
     topics: BTreeMap<String, BTreeSet<String>>,
@@ -31,15 +31,16 @@ impl Missing {
             self.brokers.remove(0);
         }
         self.brokers.push(Absence { key: key.clone(), name: name.to_owned(), id, since: Instant::now() });
-        self.tidy();
+        self.expire();
     }
 
     pub fn add_topics(&mut self, name: &str, topics: BTreeSet<String>) {
         self.topics.insert(name.to_owned(), topics);
     }
 
-    /// Call when an address joins the group `name`. If it `adds_replica`, it may replace another address, as after a
-    /// move to a new pod.
+    /// Records that the broker at `key` has joined the group `name`, and stops reporting it as missing. If its address
+    /// is unknown but it adds a replica to the group, it counts as the replacement of the group's oldest missing
+    /// broker, as after a move to a new pod.
     pub fn returned(&mut self, key: &BrokerKey, name: &str, adds_replica: bool) {
         let same_address = self.brokers.iter().position(|absence| absence.key == *key);
         let same_group = self.brokers.iter().position(|absence| adds_replica && absence.name == name);
@@ -47,14 +48,14 @@ impl Missing {
             self.brokers.remove(index);
         }
         self.topics.remove(name);
-        self.tidy();
+        self.expire();
     }
 
     pub fn delete_topic(&mut self, topic: &str) {
         self.topics.values_mut().for_each(|topics| _ = topics.remove(topic));
     }
 
-    pub fn tidy(&mut self) {
+    pub fn expire(&mut self) {
         self.brokers.retain(|absence| absence.since.elapsed() < KEPT);
         self.topics.retain(|name, _| self.brokers.iter().any(|absence| absence.name == *name));
     }
@@ -81,7 +82,7 @@ impl RouteTable {
     /// Stops reporting the missing brokers of a group. Returns their number.
     pub(crate) fn forget_missing(&mut self, name: &str) -> usize {
         let count = self.missing.brokers.extract_if(.., |absence| absence.name == name).count();
-        self.missing.tidy();
+        self.missing.expire();
         count
     }
 }

@@ -183,26 +183,26 @@ fn the_end_of_a_connection_removes_its_broker_at_once() {
 }
 
 #[test]
-fn who_gives_no_sign_for_its_time_expires() {
+fn a_broker_expires_after_its_heartbeat_timeout() {
     let mut table = with_master();
     assert_eq!(table.expire(BROKER_EXPIRY_MS), (vec![], vec![]));
     table.heartbeat("c", "m:1", 100);
     table.heartbeat("c", "unknown:1", 100);
     assert_eq!(table.expire(BROKER_EXPIRY_MS + 100).0, []);
-    assert!(!table.query_data_version("c", "m:1", version(1), 200).changed, "a question is a sign");
+    assert!(!table.query_data_version("c", "m:1", version(1), 200).changed, "counts as a heartbeat");
     assert_eq!(table.expire(BROKER_EXPIRY_MS + 200).0, []);
-    assert!(table.query_data_version("c", "m:1", version(9), 300).changed, "but not that of one who will register");
+    assert!(table.query_data_version("c", "m:1", version(9), 300).changed, "not a heartbeat if changed");
     assert_eq!(table.expire(BROKER_EXPIRY_MS + 201).0, [A]);
     assert!(table.route("T1").is_none());
     // A broker can specify its own heartbeat timeout.
     let topics = body(1, &["T1", "T2"]);
     table.register(&Registration { timeout_ms: Some(50), ..from(0, "m:1", A, &topics) }, 0);
     table.register(&Registration { timeout_ms: Some(-1), name: "other", ..from(0, "o:1", B, &topics) }, 0);
-    assert_eq!(table.expire(51).0, [A], "a time of nothing is no time");
+    assert_eq!(table.expire(51).0, [A], "a negative timeout means the default");
 }
 
 #[test]
-fn slaves_are_told_of_a_live_master_and_do_not_change_topics() {
+fn slaves_get_their_live_masters_address_and_do_not_change_topics() {
     let mut table = with_master();
     let reply = table.register(&from(1, "s:1", B, &body(7, &["T1", "T9"])), 1);
     assert_eq!(reply.master, Some(("m:1".to_owned(), "ha:1".to_owned())));
@@ -251,7 +251,7 @@ fn acting_masters() {
     assert_eq!(table.register(&acting(1, "s:1", B, &topics), 0).notice, None, "1 is not below 0");
     table.register(&acting(2, "s:2", C, &topics), 0);
     let notices = table.connection_closed(A);
-    let told = MinIdNotice {
+    let expected = MinIdNotice {
         to: vec![B, C],
         broker_name: "b".to_owned(),
         min_id: 1,
@@ -259,7 +259,7 @@ fn acting_masters() {
         offline_addr: Some("m:1".to_owned()),
         ha_addr: None,
     };
-    assert_eq!(notices, [told]);
+    assert_eq!(notices, [expected]);
     assert_eq!(perm_of(&table, "T1"), Some(4), "nobody can write");
     let shown =
         |topic: &str| table.route(topic).unwrap().broker_datas[0].broker_addrs.keys().copied().collect::<Vec<_>>();

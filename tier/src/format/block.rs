@@ -1,4 +1,4 @@
-//! A block: whole records, back to back, as in the commit log.
+//! A block is a section of a pack that holds whole records, back to back, in their commit log encoding.
 use super::row::QueueId;
 use super::section::Decode;
 use crate::error::Malformed;
@@ -15,7 +15,7 @@ pub(crate) struct Block {
     pub slots: Vec<Slot>,
 }
 
-/// The position and the queue entry of one record.
+/// One record's position in its block, and the fields of its consume queue entry.
 #[derive(Clone, Copy)]
 pub(crate) struct Slot {
     at: u32,

@@ -27,7 +27,7 @@ impl Kind {
     }
 }
 
-/// Names an object. No two uploads share a claim and a serial number, so an object never changes.
+/// Identifies an object. No two uploads have the same `claim` and `serial`, so an object's contents never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct ObjectId {
     pub kind: Kind,
@@ -63,7 +63,7 @@ impl ObjectRef {
     }
 }
 
-/// Hands out the names of one claim.
+/// Allocates the object ids of the writer that claimed the tier in the commit numbered `claim`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Namer {
     pub claim: u64,
@@ -76,7 +76,7 @@ impl Namer {
         ObjectId { kind, log_offset, claim: self.claim, serial: self.serial }
     }
 
-    /// Whether `id` was handed out before this point, by this claim or an earlier one.
+    /// Whether `id` has already been allocated, under this claim or an earlier one.
     pub fn has_named(&self, id: &ObjectId) -> bool {
         Namer { claim: id.claim, serial: id.serial } <= *self
     }

@@ -1,5 +1,6 @@
-//! A pack: the records of one round that share a retention class, in blocks sorted by topic, queue and offset. Its root
-//! is a [`Directory`]. A pack of [`Class::RESTORE`] is in log order instead, and has no tables.
+//! A pack is the object that holds the records of one upload round and one retention class, in blocks sorted by topic,
+//! queue and offset. Its root section is a [`Directory`]. A pack of [`Class::RESTORE`] is in commit log order instead,
+//! and has no lookup tables.
 use super::object::ObjectRef;
 use super::row::{QueueId, Target};
 use super::section::{self, Decode, Section};
@@ -8,16 +9,17 @@ use crate::error::Malformed;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// Groups the topics that expire at about the same age: their retention in hours, rounded up to a power of two.
+/// A retention class, which groups topics that expire at about the same age. The value is the base-2 logarithm of their
+/// retention in hours, rounded up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Class(u8);
 
 impl Class {
-    /// Records that only a restore reads, such as timer messages.
+    /// The class of records that only a restore reads, such as timer messages.
     pub const RESTORE: Class = Class(u8::MAX);
     /// All retentions from 2^20 hours (120 years) on share a class.
     const LONGEST: u32 = 20;
-    /// The number of classes with history.
+    /// The number of classes, excluding `RESTORE`.
     pub const COUNT: usize = Self::LONGEST as usize + 1;
 
     pub fn of_hours(hours: u32) -> Self {
@@ -62,9 +64,9 @@ pub(crate) struct Directory {
     /// The queues with which a block begins or ends.
     pub queues: Vec<QueueId>,
     pub blocks: Vec<BlockRef>,
-    /// From a record's commit log offset, less that of the round, to its block.
+    /// Maps a record's commit log offset, relative to the start of the round, to the index of its block.
     pub offsets: Table,
-    /// From a key's hash to the blocks that have it.
+    /// Maps the hash of a message key to the indexes of the blocks that contain the key.
     pub keys: Table,
 }
 
@@ -86,7 +88,7 @@ impl Directory {
         self.queues[block.last as usize] == *queue
     }
 
-    /// Returns the index of `queue` for a new block.
+    /// Returns the index of `queue` in `queues`, appending it unless it is the last entry. Used while writing blocks.
     pub fn number(&mut self, queue: &QueueId) -> u32 {
         if self.queues.last() != Some(queue) {
             self.queues.push(queue.clone());

@@ -1,8 +1,8 @@
-//! What the manifest knows about one queue.
+//! A row is the manifest's entry for one queue: its offset range in the tier, and the packs that hold its records.
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most packs in one span.
+/// The maximum number of packs in one span.
 pub(crate) const SPAN_PACKS_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -46,15 +46,17 @@ impl PackSet {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// The commit log offset of the queue's first uploaded record. It tells the queue from a deleted one of that name.
+    /// The commit log offset of the queue's first uploaded record. It distinguishes the queue from a deleted queue of
+    /// the same name.
     pub begins: u64,
     /// The first queue offset that has not expired.
     pub min: u64,
     /// The queue offset after the last uploaded message.
     pub end: u64,
-    /// The store time of that message.
+    /// The store time of the last uploaded message.
     pub last_ms: i64,
-    /// The packs of the span that have records of the queue.
+    /// The packs that hold records of the queue. For a row in the manifest's state, these are packs of the open span;
+    /// for a row in a summary, packs of that summary's span.
     pub(crate) packs: PackSet,
 }
 
@@ -64,7 +66,7 @@ impl Row {
     }
 }
 
-/// What a search in a queue looks for: the first record that reaches it.
+/// The queue offset or store time to seek to. A search finds the first record at or after it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
     Offset(u64),
@@ -72,7 +74,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// Whether a record, given by the offset after it and its store time, is at or after the target.
+    /// Whether a record is at or after the target. `end` is the queue offset that follows the record.
     pub fn is_reached(self, end: u64, store_ms: i64) -> bool {
         match self {
             Target::Offset(offset) => end > offset,

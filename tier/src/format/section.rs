@@ -70,7 +70,8 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
     Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
 }
 
-/// The whole length of the section that `bytes` begin with, if they include its head.
+/// The whole length of the section that `bytes` begin with, or `None` if they are too short to include its length
+/// field.
 pub(crate) fn length(bytes: &[u8]) -> Option<usize> {
     Some(HEAD_BYTES + u32_at(bytes, 2)? + CRC_BYTES)
 }

@@ -1,5 +1,6 @@
-//! A summary closes a span of rounds. It lists their packs, and has the row of every queue with history at that point,
-//! so a search over summaries finds any offset or time. Memory holds only a reference to it.
+//! A summary is the object that is written when a span of upload rounds is closed. It lists the span's packs, and has
+//! the row of every queue that had unexpired messages at that point. A binary search over summaries therefore finds any
+//! queue offset or store time. The manifest holds only a reference to each summary.
 use super::object::{ObjectId, ObjectRef};
 use super::pack::{Class, PackRef};
 use super::row::{PackSet, QueueId, Row, SPAN_PACKS_MAX};
@@ -17,7 +18,8 @@ pub(crate) struct Summary {
     pub keys: Vec<KeyPart>,
 }
 
-/// An object whose root is a table from key hashes to the span's packs of one class.
+/// One part of a span's key index: an object whose root section maps the key hashes from `first_key` to `last_key` to
+/// the span's packs of one retention class.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyPart {
     pub class: Class,
@@ -54,7 +56,7 @@ impl Decode for Summary {
     }
 }
 
-/// Rows, sorted by queue.
+/// One section of a summary, with up to [`PAGE_ROWS`] rows sorted by queue.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RowPage(pub Vec<(QueueId, Row)>);
 

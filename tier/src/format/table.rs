@@ -70,8 +70,8 @@ impl Decode for Page {
     }
 }
 
-/// Turns a hash of the key index into a key of a table. Java's hashes of similar keys lie close together, and this
-/// spreads them evenly.
+/// Converts a hash of the broker's key index into a table key. Java's hash codes of similar strings lie close together,
+/// and the multiplication spreads them evenly over the 32-bit range.
 pub(crate) fn spread(index_hash: u32) -> u32 {
     index_hash.wrapping_mul(0x9E37_79B1)
 }

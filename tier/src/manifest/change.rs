@@ -1,4 +1,4 @@
-//! A commit, and how its changes alter the state.
+//! The commits of the manifest, and how their changes are applied to its state.
 use super::state::{Claim, Fingerprint, SnapshotRef, Span, State, Topic};
 use crate::error::Malformed;
 use crate::format::pack::{Class, PackRef};
@@ -9,9 +9,9 @@ use std::sync::Arc;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Commit {
     pub number: u64,
-    /// The CRC-32 of the commit before, so that a state never takes a commit of another history.
+    /// The CRC-32 of the previous commit, so that a commit is never applied to the state of a diverged manifest.
     pub previous_crc: u32,
-    /// The newest commit after which the state is stored.
+    /// The number of the newest commit whose resulting state is stored in the bucket, as `state/NUMBER`.
     pub base: u64,
     pub changes: Vec<Change>,
 }
@@ -24,7 +24,7 @@ pub(crate) enum Change {
     Skipped(u64),
     /// Replaces the snapshot.
     Snapshot(Arc<SnapshotRef>),
-    /// Removes the queues of a topic that began before this commit log offset.
+    /// The topic was deleted at this commit log offset. Removes those of its queues whose first record is before it.
     Deleted(Arc<str>, u64),
     /// Closes the open span.
     Summarized(Span),
@@ -70,9 +70,9 @@ pub(crate) struct Run {
 pub(crate) struct Expiry {
     pub topic: Arc<str>,
     pub hours: u32,
-    /// The end of the newest span that has expired.
+    /// The commit log offset at which the newest expired span ends.
     pub to: u64,
-    /// The new minimum offset of each queue that had messages up to there.
+    /// The queue id and new minimum offset of each queue that had messages before `to`.
     pub mins: Vec<(u32, u64)>,
 }
 
@@ -142,7 +142,8 @@ impl State {
         Ok(())
     }
 
-    /// Adds runs of the next open pack, whose round begins at the commit log offset `round_start`.
+    /// Updates a topic's rows for the pack that is about to be added to `open`. That pack's round begins at the commit
+    /// log offset `round_start`.
     fn add_runs(&mut self, of: &TopicRuns, round_start: u64) {
         let topic = Arc::make_mut(self.topics.entry(of.topic.clone()).or_default());
         if !topic.has_history() {
@@ -165,7 +166,7 @@ impl State {
         }
         if has_restarted {
             let from = topic.expired_to;
-            self.sweep_later(from, u64::MAX);
+            self.mark_for_sweep(from, u64::MAX);
         }
     }
 
@@ -176,7 +177,7 @@ impl State {
         if topic.rows.is_empty() {
             self.topics.remove(name);
         }
-        self.sweep_later(from, u64::MAX);
+        self.mark_for_sweep(from, u64::MAX);
     }
 
     fn close_span(&mut self, span: Span) {
@@ -197,11 +198,11 @@ impl State {
         }
         let from = topic.expired_to;
         (topic.hours, topic.expired_to) = (expiry.hours, from.max(expiry.to.min(self.log_end)));
-        self.sweep_later(from, expiry.to);
+        self.mark_for_sweep(from, expiry.to);
     }
 
-    /// Marks the spans that end after the commit log offset `from`, up to `to`.
-    fn sweep_later(&mut self, from: u64, to: u64) {
+    /// Sets `needs_sweep` on the spans whose end is after the commit log offset `from`, and at or before `to`.
+    fn mark_for_sweep(&mut self, from: u64, to: u64) {
         let spans = Arc::make_mut(&mut self.spans);
         let first = spans.partition_point(|span| span.log_end <= from);
         spans[first..].iter_mut().take_while(|span| span.log_end <= to).for_each(|span| span.needs_sweep = true);

@@ -1,5 +1,5 @@
 //! Reads and appends the commits in the bucket. `commit/NUMBER` is one commit, and `state/NUMBER` the state after it.
-//! The state is stored now and then, so that a reader needs only the commits since.
+//! The state is stored periodically, so that a reader has to apply only the later commits.
 use super::change::{Change, Commit};
 use super::state::State;
 use crate::bucket::Bucket;
@@ -59,7 +59,7 @@ pub(crate) async fn stored_state(bucket: &Bucket, number: u64) -> Result<State> 
     section::open(&bucket.get(&name).await?).and_then(State::decode).map_err(|what| what.of(&name))
 }
 
-/// Returns the state after the last commit, or `None` if that is `known`.
+/// Returns the state after the bucket's last commit, or `None` if `known` is already that state.
 pub(crate) async fn newer_state(bucket: &Bucket, known: &State) -> Result<Option<State>> {
     let last = numbers(bucket, COMMITS, known.number).await?.last().copied().unwrap_or(0);
     match last.cmp(&known.number) {
@@ -67,7 +67,8 @@ pub(crate) async fn newer_state(bucket: &Bucket, known: &State) -> Result<Option
         std::cmp::Ordering::Equal => return Ok(None),
         std::cmp::Ordering::Greater => {}
     }
-    // Commits before the stored state may be deleted, or created again by a writer that was paused.
+    // Start from the stored state if it is newer than `known`. The commits before it may have been deleted, or
+    // recreated with other contents by a stale writer.
     let (newest, crc) = read(bucket, last).await?;
     let mut state = if newest.base > known.number { stored_state(bucket, newest.base).await? } else { known.clone() };
     let mut commits = read_all(bucket, state.number + 1..=last - 1);
@@ -81,7 +82,8 @@ pub(crate) async fn newer_state(bucket: &Bucket, known: &State) -> Result<Option
 /// Appends a commit to `state`, and returns the new state.
 ///
 /// # Errors
-/// [`TierError::Conflict`] if the manifest has moved on. After any error the commit may exist all the same.
+/// [`TierError::Conflict`] if the bucket already has a commit after `state`. The commit may have been created even if
+/// an error is returned.
 pub(crate) async fn append(bucket: &Bucket, state: Arc<State>, base: u64, changes: Vec<Change>) -> Result<State> {
     let number = state.number + 1;
     let prepare = move || {
@@ -91,17 +93,18 @@ pub(crate) async fn append(bucket: &Bucket, state: Arc<State>, base: u64, change
     };
     let ((stored, next), name) = (blocking(prepare).await??, name(COMMITS, number));
     match bucket.create(&name, stored.clone()).await {
-        // The response to an earlier attempt was lost.
+        // The existing commit is identical, so an earlier attempt succeeded and only its response was lost.
         Err(TierError::Conflict) if bucket.get(&name).await? == stored => {}
         outcome => outcome?,
     }
-    // Old commits are deleted, so a writer that was paused for long can create a number again.
+    // Check that this is the last commit. Old commits are deleted, so a writer that was paused for a long time can
+    // succeed in creating a number that was used before.
     let around = numbers(bucket, COMMITS, number - 1).await?;
     if around.last() > Some(&number) {
         return Err(TierError::Conflict);
     }
     if number > 1 && !around.contains(&(number - 1)) {
-        // Alone, this commit would hide the loss from the next reader.
+        // The bucket has lost the previous commit. Delete the new one, which would hide that loss from the next reader.
         bucket.delete(&[name]).await?;
         return Err(TierError::LostCommit(number - 1));
     }
@@ -113,7 +116,8 @@ pub(crate) async fn store_state(bucket: &Bucket, state: Arc<State>) -> Result<()
     bucket.put(&name, blocking(move || section::seal_value(&*state)).await?.into()).await
 }
 
-/// Deletes the commits and states before the older of the two stored states. A rewind needs those since.
+/// Deletes the commits and states before the older of the two stored states. The later ones are kept, because a rewind
+/// replays them.
 pub(crate) async fn delete_old(bucket: &Bucket, state: &State) -> Result<()> {
     for folder in [COMMITS, STATES] {
         let old = numbers(bucket, folder, 0).await?.into_iter().filter(|number| *number < state.older_base);

@@ -14,7 +14,8 @@ pub(crate) struct State {
     /// The number and the CRC-32 of the last commit. Numbers begin at 1.
     pub number: u64,
     pub crc: u32,
-    /// The commits after which the state was stored last, and before that. 0 stands for the empty state.
+    /// The number of the newest commit whose resulting state is stored in the bucket. `older_base` is that of the
+    /// stored state before it. 0 stands for the empty state.
     pub base: u64,
     pub older_base: u64,
     pub claim_number: u64,
@@ -23,7 +24,7 @@ pub(crate) struct State {
     pub log_end: u64,
     pub last_record: Option<Fingerprint>,
     pub topics: BTreeMap<Arc<str>, Arc<Topic>>,
-    /// The packs since the last summary.
+    /// The packs of the open span: those uploaded since the last summary.
     pub open: Vec<PackRef>,
     /// The spans that still have packs, oldest first.
     pub spans: Arc<Vec<Span>>,
@@ -38,7 +39,7 @@ pub(crate) struct Claim {
     pub writer: u64,
     /// The master's epoch in controller mode, and otherwise 0.
     pub epoch: u32,
-    /// Where the master takes requests; empty for a restore.
+    /// The master's client address; empty for a claim by a restore.
     pub address: Arc<str>,
 }
 
@@ -55,7 +56,7 @@ pub(crate) struct Fingerprint {
 pub(crate) struct Topic {
     /// The last known retention, which applies if a master lacks the topic's configuration.
     pub hours: u32,
-    /// The spans that end at or before this commit log offset hold no history of the topic any more.
+    /// The topic's messages have expired in all spans that end at or before this commit log offset.
     pub expired_to: u64,
     pub rows: BTreeMap<u32, Row>,
 }
@@ -66,7 +67,7 @@ impl Topic {
     }
 }
 
-/// The rounds that one summary describes.
+/// A closed span: the consecutive upload rounds that one summary describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub summary: ObjectRef,
@@ -75,7 +76,7 @@ pub(crate) struct Span {
     pub last_ms: i64,
     /// The packs that are not deleted.
     pub live: PackSet,
-    /// The size of those packs, their key tables and the summary.
+    /// The total size of the `live` packs, their key tables and the summary.
     pub bytes: u64,
     /// Whether an expiry or a deletion may have made some of the live packs unnecessary.
     pub needs_sweep: bool,
@@ -85,7 +86,8 @@ pub(crate) struct Span {
 pub(crate) struct SnapshotRef {
     pub object: ObjectRef,
     pub taken_ms: i64,
-    /// Where the commit log began. Every message that waited for delivery is at or after this offset.
+    /// The commit log's first offset when the snapshot was taken. Every message that was pending then is at or after
+    /// it.
     pub log_min: u64,
     /// Records from this offset on belong to a store that was restored from this snapshot.
     pub valid_to: u64,
@@ -124,7 +126,7 @@ impl State {
         })
     }
 
-    /// The open packs that some queue needs.
+    /// The packs of the open span that still hold messages of some queue.
     pub fn needed_open(&self) -> PackSet {
         self.topics
             .values()
@@ -137,7 +139,7 @@ impl State {
         &self.spans[self.spans.partition_point(|span| span.log_end <= phy)..]
     }
 
-    /// The objects that are not listed in a summary, and are none themselves.
+    /// The objects that belong to no closed span: the open span's packs, the restore packs and the snapshot's objects.
     pub fn loose_objects(&self) -> impl Iterator<Item = ObjectRef> {
         let packs = self.open.iter().chain(self.restore_packs.iter()).map(|pack| pack.object);
         packs.chain(self.snapshot.iter().flat_map(|snapshot| snapshot.objects()))

@@ -24,17 +24,17 @@ pub struct KeyQuery {
     /// Only records at these commit log offsets are wanted.
     pub log: Range<u64>,
     pub count_max: usize,
-    /// The search ends with the record that reaches this size in total.
+    /// The search ends once the records found have at least this many bytes in total.
     pub bytes_max: usize,
-    /// Whether a record has the key, since hashes collide.
+    /// Checks that a record really has the key, because hashes can collide.
     pub matches: Box<dyn Fn(&Record<'_>) -> bool + Send + Sync>,
 }
 
 #[derive(Default)]
 pub struct KeyMatches {
-    /// Newest first.
+    /// The matching records, newest first.
     pub records: Vec<Vec<u8>>,
-    /// If the search did not finish: the store time back to which it got, and why it stopped.
+    /// Set if the search, which goes backwards in time, did not finish: the store time that it reached, and the error.
     pub unfinished: Option<(i64, TierError)>,
 }
 
@@ -87,7 +87,7 @@ impl Lookup {
     pub async fn find_key(&self, query: &KeyQuery, time: Duration) -> KeyMatches {
         let (mut records, mut reached_ms) = (Vec::new(), None);
         let outcome = tokio::time::timeout(time, self.search(query, &mut records, &mut reached_ms)).await;
-        let error = outcome.unwrap_or_else(|_| Err(TierError::Unavailable(format!("the search took {time:?}").into())));
+        let error = outcome.unwrap_or_else(|_| Err(TierError::Unavailable(format!("timed out after {time:?}").into())));
         let newest_ms = self.state.last_record.map_or(i64::MAX, |last| last.store_ms).min(*query.store_ms.end());
         KeyMatches { records, unfinished: error.err().map(|error| (reached_ms.unwrap_or(newest_ms), error)) }
     }
@@ -137,7 +137,7 @@ impl Lookup {
         Ok((pack, directory, blocks))
     }
 
-    /// Returns whether `out` is full.
+    /// Appends the block's matching records to `out`. Returns whether the query's count or size limit is reached.
     fn take_matches(&self, block: &Block, query: &KeyQuery, out: &mut Vec<Vec<u8>>) -> bool {
         for (queue, slot) in block.all().rev() {
             if query.log.contains(&slot.phy)

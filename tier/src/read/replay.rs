@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use uringmq_store::consume_queue::Entry;
 
-/// One read takes no further block once it has this many bytes.
+/// A read returns no records of further blocks once it has this many bytes.
 const READ_BYTES: usize = 512 << 10;
 /// The prefetch window gains this multiple of what the reader consumes, and decays with the time constant `DECAY_SECS`.
 /// So it settles at what the reader consumes in half a second.
@@ -23,7 +23,7 @@ const RECENT: Duration = Duration::from_secs(10);
 /// The result of a read. It lets the reader fetch the records while they are cached, and continue without a search.
 #[derive(Clone)]
 pub struct Cursor {
-    /// The queue's identity; see `Row::begins`.
+    /// The queue's `Row::begins`, which distinguishes it from a deleted or recreated queue of the same name.
     begins: u64,
     offsets: Range<u64>,
     first_phy: u64,
@@ -33,7 +33,7 @@ pub struct Cursor {
     blocks: Vec<(Weak<Block>, Range<usize>)>,
     read_at: Instant,
     window_bytes: f64,
-    /// What the reader has consumed since the last prefetch.
+    /// The bytes that the reader has consumed since the last prefetch.
     unfetched_bytes: f64,
 }
 
@@ -43,7 +43,7 @@ impl Cursor {
         (self.offsets.start..=self.offsets.end).contains(&offset)
     }
 
-    /// Whether its reader is likely to return.
+    /// Whether this read was recent enough that its reader is likely to continue from it.
     pub fn is_recent(&self) -> bool {
         self.read_at.elapsed() < RECENT
     }
@@ -78,7 +78,7 @@ impl History {
         if offset >= self.row.end {
             return Ok(None);
         }
-        let lacking = || Malformed("no pack has an offset that it lists").of("that holds the manifest");
+        let lacking = || Malformed("it lists a queue offset that no pack has").of("that holds the manifest");
         let position = self.seek(Target::Offset(offset), from).await?.ok_or_else(lacking)?;
         let mut batch = self.gather(&position, count.max(1));
         let cursor = &mut batch.cursor;
@@ -90,7 +90,7 @@ impl History {
             cursor.window_bytes = most.min(last.window_bytes * decay + GAIN * consumed);
             cursor.unfetched_bytes = last.unfetched_bytes + consumed;
         }
-        // Wait until a part of the window is free, so that one request fetches many blocks.
+        // Prefetch only after an eighth of the window has been consumed, so that one request fetches many blocks.
         if cursor.unfetched_bytes > cursor.window_bytes / 8.0 {
             cursor.unfetched_bytes = 0.0;
             tokio::spawn(self.prefetch(position, cursor.window_bytes as usize));
@@ -98,7 +98,7 @@ impl History {
         Ok(Some(batch))
     }
 
-    /// Takes records from `position` on, as far as their blocks have arrived.
+    /// Collects up to `count` records from `position` on. Stops at the first block that is not cached yet.
     fn gather(&self, position: &Position, count: usize) -> Batch {
         let Position { rest, directory, block_index, block, slot } = position;
         let blocks_end = directory.blocks_of(&self.queue).end;
@@ -135,7 +135,8 @@ impl History {
         Batch { entries, cursor, _blocks: held }
     }
 
-    /// Requests the queue's next `bytes` after the block of `position`. An error is left for the reader to meet.
+    /// Prefetches the queue's next `bytes` after the block of `position`. An error can be ignored, because the reader
+    /// gets it again when it requests the block itself.
     async fn prefetch(self, position: Position, mut bytes: usize) -> Result<()> {
         let Position { mut rest, directory, block_index, .. } = position;
         let (mut pack, own) = (rest.packs.remove(0), directory.blocks_of(&self.queue));

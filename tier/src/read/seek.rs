@@ -8,7 +8,7 @@ use crate::format::summary::{RowPage, Summary};
 use crate::manifest::state::{Span, State};
 use std::sync::Arc;
 
-/// A queue's history as of one state of the manifest.
+/// A queue's messages in the tier, as of one state of the manifest.
 #[derive(Clone)]
 pub(crate) struct History {
     pub cache: Arc<Cache>,
@@ -34,7 +34,7 @@ pub(crate) struct Position {
 }
 
 /// A binary search for the first index that satisfies a condition. It tries the first two indexes before it bisects,
-/// because a reader that continues wants one of them.
+/// because a sequential reader's next record is usually at one of them.
 struct Bisection {
     low: usize,
     high: usize,
@@ -50,7 +50,8 @@ impl Bisection {
     }
 }
 
-/// The row that `queue` had at the end of `span`, unless it was an earlier queue of that name.
+/// The row that `queue` had at the end of `span`. Returns `None` if it had none, or if `begins` differs, which means
+/// that the row belongs to a deleted queue of the same name.
 pub(crate) async fn row_in(cache: &Arc<Cache>, span: &Span, queue: &QueueId, begins: u64) -> Result<Option<Row>> {
     let Some(page) = cache.root::<Summary>(span.summary).await?.page_of(queue) else { return Ok(None) };
     Ok(cache.load::<RowPage>(span.summary.id, page).await?.get(queue).filter(|row| row.begins == begins))
@@ -62,7 +63,8 @@ impl History {
         Some(History { cache, state, queue, row })
     }
 
-    /// Finds the span in which the queue reaches `target`. No record before the commit log offset `from` does.
+    /// Finds the span with the queue's first record at or after `target`, and returns the queue's packs in that span.
+    /// The caller guarantees that this record is not before the commit log offset `from`.
     pub async fn packs(&self, target: Target, from: u64) -> Result<Option<Packs>> {
         if !target.is_reached(self.row.end, self.row.last_ms) {
             return Ok(None);
@@ -89,13 +91,14 @@ impl History {
         }))
     }
 
-    /// Finds the first record that reaches `target`. None before the commit log offset `from` does.
+    /// Finds the queue's first record at or after `target`. The caller guarantees that this record is not before the
+    /// commit log offset `from`.
     pub async fn seek(&self, target: Target, from: u64) -> Result<Option<Position>> {
         let Some(mut rest) = self.packs(target, from).await? else { return Ok(None) };
         let (mut search, mut loss) = (Bisection { low: 0, high: rest.packs.len() }, None);
         while let Some(index) = search.next() {
             match self.reaches(&rest.packs[index], target).await {
-                // A lost pack must not hide its neighbours, so search without it.
+                // Continue the search without a missing or damaged pack, so that the other packs stay readable.
                 Err(error) if error.is_loss() => {
                     rest.packs.remove(index);
                     search.high -= 1;

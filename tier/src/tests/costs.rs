@@ -15,7 +15,7 @@ fn noise(random: &mut fastrand::Rng, bytes: usize) -> Vec<u8> {
     body
 }
 
-/// The bodies do not compress, so compression hides none of what is fetched in vain.
+/// The bodies are random, so that compression cannot hide bytes that are fetched needlessly.
 #[test]
 fn replaying_a_hundredth_of_the_traffic_fetches_at_most_three_times_its_bytes() {
     let (rig, mut random, mut bytes) = (Rig::stopped(96 << 20), fastrand::Rng::with_seed(1), 0);

@@ -10,7 +10,7 @@ fn delete_all(rig: &Rig, folder: &str) {
 }
 
 #[test]
-fn a_bucket_that_is_down_or_hangs_fails_reads_holds_retention_and_is_caught_up() {
+fn a_bucket_outage_fails_reads_and_blocks_retention_until_it_ends() {
     for fault in [Fault::Down, Fault::Hangs, Fault::PutsHang] {
         let rig = Rig::master();
         let mut records = rig.send("T", 10);
@@ -68,7 +68,7 @@ fn a_round_without_its_commit_is_repeated_and_its_pack_deleted() {
 }
 
 #[test]
-fn refused_deletions_stop_nothing_and_the_listing_makes_them_up() {
+fn failed_deletions_do_not_stop_uploads_and_are_retried_by_the_cleanup() {
     let mut rig = Rig::master();
     rig.store.set(Fault::RefusesDeletes);
     rig.send("T", 10);
@@ -196,7 +196,7 @@ fn a_log_that_differs_stops_the_uploads_until_a_rewind() {
 }
 
 #[test]
-fn a_log_that_begins_too_late_continues_only_with_consent() {
+fn uploads_continue_after_a_gap_only_if_gaps_are_allowed() {
     let old = Rig::master();
     let mut records = old.send("T", 3);
     old.await_upload();

@@ -15,7 +15,8 @@ fn find(rig: &Rig, topic: &'static str, key: &str, count_max: usize) -> Vec<Vec<
     found.records
 }
 
-/// Dense and sparse queues, records larger than a round, idle spans, and keys that need several parts.
+/// Covers dense and sparse queues, records larger than a round, spans without messages of a queue, and a key index that
+/// needs several parts.
 #[test]
 fn every_offset_time_id_and_key_finds_its_record() {
     let (rig, mut random, mut sent) =
@@ -135,7 +136,7 @@ fn a_deleted_topic_frees_its_packs_and_its_successor_starts_clean() {
     delete();
     until("its packs are deleted", || rig.objects("pack").is_empty());
     assert_eq!(rig.tier.row("T", 0), None);
-    // Both lives of the topic are in one round.
+    // One round holds messages of both the deleted topic and the recreated one.
     rig.broker.log().is_paused = true;
     rig.send("T", 4);
     delete();

@@ -1,4 +1,4 @@
-//! A commit log that a test appends to, and the tier of a broker with that log.
+//! The test fixture: a fake broker with a commit log that the test appends to, and the tier that uploads it.
 use super::unreliable::Unreliable;
 use crate::error::Result;
 use crate::location::Client;
@@ -154,7 +154,7 @@ impl Rig {
         Rig::of(dir, log, self.store.objects.clone(), self.memory_bytes)
     }
 
-    /// Ends the tier's work abruptly, and opens it again on the same store.
+    /// Simulates a crash and restart: drops the tier without a shutdown, and opens it again on the same store.
     pub fn kill(&mut self) {
         self.tier = open(&self.broker, self.store.clone(), self.memory_bytes);
     }

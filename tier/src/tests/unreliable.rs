@@ -1,4 +1,4 @@
-//! The in-memory store behind a switchboard of faults.
+//! An in-memory object store into which tests inject faults.
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};

@@ -1,5 +1,6 @@
-//! Retention. Expiry raises a queue's minimum to its end in the newest span that is old enough. A sweep then drops the
-//! packs that no queue needs. Nothing is rewritten, so a shared pack stays until its last queue has expired.
+//! Retention in the tier, in two steps. Expiry raises a queue's minimum offset to the end offset that the queue had in
+//! the newest span that is old enough. A sweep then deletes the packs that no queue needs. Packs are never rewritten,
+//! so a shared pack stays until its last queue has expired.
 use crate::cache::{Cache, fetch, fetch_root, runs};
 use crate::error::Result;
 use crate::format::row::{PackSet, QueueId};

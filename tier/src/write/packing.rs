@@ -1,5 +1,5 @@
-//! Builds the packs of a round. All queues of a retention class share one, so the number of requests does not depend on
-//! the number of queues.
+//! Builds the packs of a round. All queues of a retention class share one pack, so the number of requests does not
+//! depend on the number of queues.
 use super::scan::{Item, Scan};
 use crate::format::object::{Kind, Namer, ObjectWriter};
 use crate::format::pack::{BlockRef, Class, Directory, PackRef};
@@ -13,14 +13,16 @@ use object_store::PutPayload;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A block ends with the record that fills it. LZ4 looks no further back than this, so larger blocks would not shrink
+/// A block is closed once it has this many bytes. This is the size of LZ4's window, so larger blocks would not compress
 /// any better.
 const BLOCK_BYTES: usize = 64 << 10;
-/// A block of this size also ends with its queue, so a reader fetches little of other queues.
+/// A block with at least this many bytes is also closed at the end of a queue, so that a reader fetches little data of
+/// other queues.
 const QUEUE_BLOCK_BYTES: usize = 16 << 10;
-/// A topic with more than this fraction of a full round gets a pack of its own, which its deletion frees.
+/// A topic with more than `1 / OWN_PACK_SHARE` of a full round gets its own pack, so that deleting the topic frees that
+/// space.
 const OWN_PACK_SHARE: usize = 3;
-/// The most packs with history that one round yields.
+/// The maximum number of packs that one round adds to the open span.
 pub(crate) const ROUND_PACKS_MAX: usize = Class::COUNT + OWN_PACK_SHARE;
 
 type Queues<'s> = [&'s (QueueId, Vec<Item>)];
@@ -31,7 +33,8 @@ pub(crate) struct Packed {
     pub payloads: Vec<PutPayload>,
 }
 
-/// `retentions` has every topic of the scan, and none as [`Retention::Unknown`].
+/// Builds the packs for the records of `scan`. `retentions` must have every topic of the scan, and none as
+/// [`Retention::Unknown`].
 pub(crate) fn pack(
     scan: &Scan,
     retentions: &HashMap<Arc<str>, Retention>,
@@ -72,7 +75,7 @@ struct PackWriter<'s> {
     out: ObjectWriter,
     directory: Directory,
     block: Vec<u8>,
-    /// The first queue of the open block, and its last record.
+    /// For the block being built: its first queue, its last queue and its last record.
     open: Option<(&'s QueueId, &'s QueueId, &'s Item)>,
     offsets: Vec<Pair>,
     keys: Vec<Pair>,
@@ -129,7 +132,8 @@ impl<'s> PackWriter<'s> {
         TopicRuns { topic: queues[0].0.topic.clone(), hours, runs }
     }
 
-    /// The manifest keeps no rows for these records, so there are no runs to return.
+    /// Adds the records of a restore pack in commit log order. Returns no runs, because the manifest keeps no rows for
+    /// such records.
     fn add_in_log_order(&mut self, topics: &[(&Queues<'s>, u32)]) -> Vec<TopicRuns> {
         let queues = topics.iter().flat_map(|(queues, _)| queues.iter().copied());
         let mut all = Vec::from_iter(queues.flat_map(|(id, items)| items.iter().map(move |item| (id, item))));

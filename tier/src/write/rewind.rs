@@ -1,4 +1,4 @@
-//! Works out the state of the tier without the rounds that the commit log lacks, as after an unclean election.
+//! Computes the manifest's state without the rounds that the local commit log lacks, as after an unclean election.
 use crate::error::{Result, TierError, blocking};
 use crate::host::Progress;
 use crate::log_files::Agreement;
@@ -14,8 +14,8 @@ async fn agrees(replica: &Replica, progress: Progress, log_end: u64, last: Optio
     Ok(matches!(agreement, Agreement::Continues | Agreement::BeginsLater))
 }
 
-/// Replays the commits that the bucket still has. From the first round that the log lacks, it applies only the changes
-/// whose objects may be deleted already.
+/// Returns the state to rewind to, by replaying the commits that the bucket still has. From the first round that the
+/// commit log lacks, it applies only the changes that remove objects, because those may already be deleted.
 pub(crate) async fn earlier_state(replica: &Replica, current: &State, progress: Progress) -> Result<State> {
     let mut state = commits::stored_state(replica.bucket(), current.older_base).await?;
     let mut is_shared = agrees(replica, progress, state.log_end, state.last_record).await?;

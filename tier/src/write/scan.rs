@@ -1,4 +1,4 @@
-//! Lists the records of one round by queue.
+//! Reads the commit log range of one upload round, and groups its records by queue.
 use crate::error::{Result, blocking};
 use crate::format::row::QueueId;
 use crate::format::table;
@@ -16,12 +16,12 @@ use uringmq_store::dispatch;
 /// A record of the round.
 #[derive(Clone, Copy)]
 pub(crate) struct Item {
-    /// Its commit log offset, less that of the round.
+    /// The record's commit log offset, relative to the start of the round.
     pub at: u32,
     pub bytes: u32,
     pub offset: u64,
     pub store_ms: i64,
-    /// Its keys begin at this index of [`Scan::keys`].
+    /// The index in [`Scan::keys`] of the record's first key hash.
     pub keys_at: u32,
     pub key_count: u16,
     pub count: u16,
@@ -40,7 +40,7 @@ pub(crate) struct Scan {
     /// Each queue's records, in ascending order of offset.
     pub queues: Vec<(QueueId, Vec<Item>)>,
     pub keys: Vec<u32>,
-    /// Records that are damaged or repeat a queue offset.
+    /// The number of records that were skipped because they are damaged or repeat a queue offset.
     pub skipped: u64,
     indexes: HashMap<Arc<str>, HashMap<u32, usize>>,
     last: Option<Item>,
@@ -51,9 +51,10 @@ pub(crate) struct Scan {
 }
 
 enum Stop {
-    /// The buffer holds no further record. The next one has this size.
+    /// The buffer holds no further complete record. The value is the number of bytes that the next record needs, or 0
+    /// if that is unknown.
     Exhausted(usize),
-    /// The next record is damaged. Its size is known if only its body is.
+    /// The next record is damaged. The value is its size, which is known if only the body is damaged.
     Damaged(Option<usize>),
 }
 
@@ -88,7 +89,7 @@ pub(crate) async fn scan(
                 Stop::Exhausted(next_bytes) => break bytes = next_bytes.max(bytes * 2),
                 Stop::Damaged(size) => {
                     let copy = host.repair(scan.log.end).await?;
-                    scan = blocking(move || scan.mend(size, copy)).await?;
+                    scan = blocking(move || scan.repair(size, copy)).await?;
                 }
             }
         }
@@ -100,8 +101,8 @@ impl Scan {
         (self.log.end - self.log.start) as usize
     }
 
-    /// How far the next record can reach.
-    fn room(&self) -> usize {
+    /// The maximum size of the next record: the bytes left in both the segment and the range to scan.
+    fn size_max(&self) -> usize {
         (self.segment_bytes - self.log.end % self.segment_bytes).min(self.limit.saturating_sub(self.log.end)) as usize
     }
 
@@ -114,7 +115,7 @@ impl Scan {
                 _ if rest.is_empty() => break Stop::Exhausted(0),
                 Ok(Found::Record(record)) if is_in_place(&record) => self.add(&record),
                 Ok(Found::Blank { bytes }) if (self.log.end + bytes as u64).is_multiple_of(self.segment_bytes) => bytes,
-                Err(RecordError::Short { wants, .. }) if wants <= self.room() => break Stop::Exhausted(wants),
+                Err(RecordError::Short { wants, .. }) if wants <= self.size_max() => break Stop::Exhausted(wants),
                 Err(RecordError::Crc { .. }) => break Stop::Damaged(record::stated_bytes(rest)),
                 _ => break Stop::Damaged(None),
             };
@@ -124,7 +125,7 @@ impl Scan {
         stop
     }
 
-    /// Lists the next record, and returns its size.
+    /// Adds the next record to its queue's list, and returns the record's size.
     fn add(&mut self, record: &Record<'_>) -> usize {
         let (d, keys_at) = (dispatch::of_record(record, PhyOffset(self.log.end), &[]), self.keys.len());
         if self.indexes_keys {
@@ -164,22 +165,24 @@ impl Scan {
         self.queues.len() - 1
     }
 
-    /// Replaces the damaged record with `copy`, or else moves on to the next record.
-    fn mend(mut self, size: Option<usize>, copy: Option<Vec<u8>>) -> Self {
-        let (at, phy, room) = (self.done(), self.log.end, self.room());
+    /// Replaces the damaged record with `copy`, a replica's version of it. Without a valid copy, skips to the next
+    /// record.
+    fn repair(mut self, size: Option<usize>, copy: Option<Vec<u8>>) -> Self {
+        let (at, phy, size_max) = (self.done(), self.log.end, self.size_max());
         let is_record = |bytes: &[u8], phy: u64, checks_body| matches!(record::parse(bytes, checks_body), Ok(Found::Record(record)) if record.phy_offset as u64 == phy);
         let rest = &mut self.buffer.bytes_mut()[at..];
-        if let Some(copy) = copy.filter(|copy| copy.len() <= room && is_record(copy, phy, true)) {
+        if let Some(copy) = copy.filter(|copy| copy.len() <= size_max && is_record(copy, phy, true)) {
             let bytes = copy.len().min(rest.len());
             rest[..bytes].copy_from_slice(&copy[..bytes]);
             return self;
         }
-        // Also stop at a record that the buffer cuts off. The next round checks it.
+        // Search for the start of the next record. One that extends beyond the buffer also counts; the next round
+        // validates it.
         let begins_record = |next: &usize| match record::parse(&rest[*next..], false) {
-            Err(RecordError::Short { wants, .. }) => wants <= room - next,
+            Err(RecordError::Short { wants, .. }) => wants <= size_max - next,
             _ => is_record(&rest[*next..], phy + *next as u64, false),
         };
-        let end = rest.len().min(room);
+        let end = rest.len().min(size_max);
         let bytes = size.unwrap_or_else(|| (1..end).find(begins_record).unwrap_or(end));
         error!(at = phy, bytes, "a damaged part of the commit log is not uploaded to the tier");
         self.log.end += bytes as u64;

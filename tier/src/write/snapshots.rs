@@ -1,4 +1,5 @@
-//! Uploads a snapshot, and beside it the files of compaction topics that the previous one lacks.
+//! Uploads a snapshot of the broker's state, together with the files of compaction topics that are new since the
+//! previous snapshot.
 use crate::bucket::Bucket;
 use crate::error::{Result, TierError, blocking};
 use crate::format::object::{Built, Kind, Namer, ObjectId, ObjectWriter};
@@ -18,7 +19,8 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// A snapshot that is in the bucket, and waits until the tier has the log up to `log_end`.
 pub(crate) struct Uploaded {
     pub log_end: u64,
-    /// It uses only names after this one, apart from those in the manifest.
+    /// The last object id allocated before this snapshot's upload began. Each of the snapshot's objects has a later id,
+    /// or is already in the manifest.
     pub named_from: Namer,
     snapshot: Arc<SnapshotRef>,
     deletions: Vec<(Arc<str>, u64)>,
@@ -29,18 +31,21 @@ pub(crate) struct Snapshots {
     pub pending: Option<Uploaded>,
     /// The checksum of the last uploaded contents, so that an idle broker uploads nothing.
     last_crc: Option<u32>,
-    /// The compacted files of an attempt that did not finish, and the name before them.
+    /// The compacted files uploaded by an unfinished attempt, which the next attempt reuses. `unfinished_from` is the
+    /// last object id allocated before them.
     unfinished: HashMap<FileIdentity, CompactedFile>,
     unfinished_from: Option<Namer>,
 }
 
 impl Snapshots {
-    /// The last name before those that may still be committed.
+    /// The last object id allocated before the snapshot objects that may still be committed. Objects with later ids
+    /// must not be deleted as orphans.
     pub fn named_from(&self) -> Option<Namer> {
         self.pending.as_ref().map(|pending| pending.named_from).or(self.unfinished_from)
     }
 
-    /// Makes `snapshot` the pending one, unless nothing has changed or compaction has replaced a file meanwhile.
+    /// Uploads `snapshot` and stores it in `pending`. Leaves `pending` unchanged if nothing has changed since the last
+    /// upload, or if compaction replaces a file during this one.
     pub async fn upload(
         &mut self,
         (bucket, root): (&Bucket, &Path),
@@ -85,7 +90,8 @@ impl Snapshots {
 }
 
 impl Uploaded {
-    /// The changes that adopt the snapshot. Deletions take effect with it, so a restore finds both or neither.
+    /// Returns the manifest changes that commit this snapshot. Its topic deletions are in the same commit, so that a
+    /// restore finds both or neither. `next_packs` are the commit's other changes.
     pub fn changes(&self, state: &State, next_packs: &[Change]) -> Vec<Change> {
         let is_uploaded = |name: &Arc<str>| {
             let in_round = |change: &Change| match change {
@@ -105,7 +111,8 @@ impl Uploaded {
         deleted.chain([Change::Snapshot(self.snapshot.clone())]).collect()
     }
 
-    /// The objects of the snapshot in `state` that this one does not share.
+    /// Returns the names of the objects to delete once this snapshot is committed: those that only the snapshot in
+    /// `state` uses, and the restore packs that end at or before this snapshot's `log_min`.
     pub fn replaces(&self, state: &State) -> Vec<String> {
         let kept: HashSet<ObjectId> = self.snapshot.objects().map(|object| object.id).collect();
         let replaced = state.snapshot.iter().flat_map(|snapshot| snapshot.objects());
@@ -146,7 +153,8 @@ fn entries_of(root: &Path, dir: &Path) -> Result<Vec<PathBuf>> {
     }
 }
 
-/// Returns `None` if the file is gone. The object is the file in pieces, with an empty root.
+/// Builds an object from a file, with one section per `PIECE_BYTES` and an empty root section. Returns `None` if the
+/// file no longer exists.
 fn encode_file(path: &Path, id: ObjectId) -> Result<Option<Built>> {
     let encode = || {
         let (mut file, mut out, mut piece) = (std::fs::File::open(path)?, ObjectWriter::default(), Vec::new());

@@ -18,13 +18,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const HOUR_MS: i64 = 3_600_000;
-/// History expires by spans. So a span lasts at most this long, or half of its shortest retention.
+/// The maximum duration of a span, which limits how late messages expire, because a span expires as a whole. A span is
+/// also limited to half of its shortest retention.
 const SPAN_MS_MAX: i64 = 4 * HOUR_MS;
 const GETS_AT_ONCE: usize = 16;
 /// The memory that one key takes while a part is built.
 const KEY_BYTES: usize = 16;
 
-/// `now_ms` is `None` while older records wait for their upload. Their store times then measure the span.
+/// Whether the open span should be closed, because it is full or old enough. Pass `None` as `now_ms` while a backlog is
+/// being uploaded; the span's age is then measured by the store times of its records.
 pub(crate) fn is_due(state: &State, now_ms: Option<i64>) -> bool {
     let Some(shortest) = state.open.iter().map(|pack| pack.class).min() else { return false };
     let (first_ms, last_ms) = times_of(&state.open);
@@ -33,7 +35,8 @@ pub(crate) fn is_due(state: &State, now_ms: Option<i64>) -> bool {
         || now_ms.unwrap_or(last_ms).saturating_sub(first_ms) >= longest_ms
 }
 
-/// Whether a deletion has left an open pack that no queue needs. Only a pack with a summary can be deleted.
+/// Whether a deletion has left an open pack that no queue needs. The span must then be closed, because only packs of
+/// closed spans can be deleted.
 pub(crate) fn has_unneeded_pack(state: &State) -> bool {
     state.needed_open() != PackSet::first(state.open.len())
 }
@@ -60,7 +63,7 @@ pub(crate) async fn summarize(replica: &Replica, state: Arc<State>, namer: &mut 
         summary: built.object,
         log_end: state.open[state.open.len() - 1].log_end,
         first_ms,
-        // Searches by time need this to ascend, even if a clock was set back.
+        // Searches by time need `last_ms` to ascend from span to span, even if a clock was set back.
         last_ms: state.spans.last().map_or(last_ms, |span| span.last_ms.max(last_ms)),
         live,
         bytes: built.object.bytes() + summary.objects(live).map(|object| object.bytes()).sum::<u64>(),
@@ -79,7 +82,8 @@ fn encode(state: &State, id: ObjectId, keys: Vec<KeyPart>) -> (Built, Summary) {
     (out.finish(id, &section::encode(&summary)), summary)
 }
 
-/// Writes one table for each range of keys, with as many ranges as the memory of a round requires.
+/// Merges the key tables of `packs`, and uploads the result. The key space is split into as many parts as are needed
+/// for each part to fit in `round_bytes` of memory.
 async fn merge_keys(
     replica: &Replica,
     class: Class,
@@ -108,7 +112,7 @@ async fn merge_keys(
     Ok(parts)
 }
 
-/// A pack that is lost must not stop all later uploads, so it counts as having no keys.
+/// Treats a missing or damaged pack as having no keys, so that it does not stop all later uploads.
 fn unless_lost<T: Default>(read: Result<T>) -> Result<T> {
     read.or_else(|error| if error.is_loss() { Ok(T::default()) } else { Err(error) })
 }

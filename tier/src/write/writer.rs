@@ -22,30 +22,32 @@ use tracing::{info, warn};
 const TICK: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Rounds are uploaded side by side, because one stream to S3 is slower than a broker's log.
-const FLIGHTS_MAX: usize = 4;
-/// The state is stored after this many commits.
+/// The maximum number of rounds that are uploaded concurrently. A single stream to S3 is slower than a broker can write
+/// its commit log.
+const UPLOADS_MAX: usize = 4;
+/// The number of commits after which the manifest's full state is stored in the bucket again.
 const STATE_EVERY: u64 = 256;
-/// Upkeep yields to uploads after this many spans, or topics.
+/// The maximum number of spans to sweep, and of topics to expire, in one step, so that uploads are not delayed for
+/// long.
 const SWEEPS_MAX: usize = 8;
 const EXPIRIES_MAX: usize = 1024;
 
-/// An operator's request to rewind. The answer is the number of bytes of log that the tier has dropped.
+/// An operator's request to rewind. The response is the number of commit log bytes that were removed from the tier.
 pub(crate) type Rewind = oneshot::Sender<Result<u64>>;
 
-/// A round whose packs are on their way. Dropping it cancels them.
-struct Flight {
+/// A round whose packs are being uploaded. Dropping it cancels the uploads.
+struct Upload {
     round: Round,
     named_from: Namer,
     bytes: usize,
     upload: JoinSet<Result<()>>,
 }
 
-/// When a periodic job ran last.
+/// The time at which a periodic job last ran; `None` makes the job due immediately.
 #[derive(Default)]
-struct Clock(Option<Instant>);
+struct LastRun(Option<Instant>);
 
-impl Clock {
+impl LastRun {
     fn has_passed(&self, period: Duration) -> bool {
         self.0.is_none_or(|last| last.elapsed() >= period)
     }
@@ -59,18 +61,18 @@ pub(crate) struct Writer {
     replica: Arc<Replica>,
     host: Arc<dyn Host>,
     claim: Claim,
-    /// Its claim is 0 until the tier is claimed.
+    /// Allocates object ids. `namer.claim` is 0 until this writer has claimed the tier.
     namer: Namer,
     /// The newest commit whose state this writer has stored.
     base: u64,
-    flights: VecDeque<Flight>,
+    uploads: VecDeque<Upload>,
     buffer: LogBuffer,
     snapshots: Snapshots,
     topics_version: i64,
-    last_round: Clock,
-    last_snapshot: Clock,
-    last_expiry: Clock,
-    last_listing: Clock,
+    last_round: LastRun,
+    last_snapshot: LastRun,
+    last_expiry: LastRun,
+    last_listing: LastRun,
     listing: JoinSet<()>,
 }
 
@@ -82,20 +84,20 @@ impl Writer {
             claim: Claim { writer: fastrand::u64(1..), epoch, address: address.into() },
             namer: Namer::default(),
             base: 0,
-            flights: VecDeque::new(),
+            uploads: VecDeque::new(),
             buffer: LogBuffer::default(),
             snapshots: Snapshots::default(),
             topics_version: 0,
-            last_round: Clock(Some(Instant::now())),
-            last_snapshot: Clock::default(),
-            last_expiry: Clock::default(),
-            last_listing: Clock::default(),
+            last_round: LastRun(Some(Instant::now())),
+            last_snapshot: LastRun::default(),
+            last_expiry: LastRun::default(),
+            last_listing: LastRun::default(),
             listing: JoinSet::new(),
         }
     }
 
-    /// Runs until the broker stops. After a failure it reads the manifest again, which also settles a commit whose
-    /// outcome is unknown.
+    /// Runs until the broker stops. After a failure it reads the manifest again, which also reveals whether a commit
+    /// with an unknown outcome succeeded.
     pub async fn run(mut self, rewinds: flume::Receiver<Rewind>) {
         let mut is_leading = false;
         loop {
@@ -106,16 +108,17 @@ impl Writer {
                 Ok(true) => Duration::ZERO,
                 Ok(false) => TICK,
             };
-            // Reading the manifest does not prove that uploads work again.
+            // A successful `take_over` does not clear the reported error, because it does not prove that uploads work
+            // again.
             if is_leading || outcome.is_err() {
                 self.replica.set_problem(outcome.as_ref().err().cloned());
             }
             is_leading = outcome.is_ok();
             if !is_leading {
-                self.flights.clear();
+                self.uploads.clear();
             }
             if let Ok(Ok(answer)) = tokio::time::timeout(pause, rewinds.recv_async()).await {
-                // A broker that uploads has nothing to drop.
+                // While uploads work, the tier agrees with the commit log, so there is nothing to rewind.
                 let dropped = if is_leading { Ok(0) } else { self.rewind().await };
                 let _ = answer.send(dropped); // fails if the operator's request has timed out
             }
@@ -140,14 +143,16 @@ impl Writer {
         if state.older_base != before.older_base {
             deleted = deleted.and(commits::delete_old(self.replica.bucket(), &state).await);
         }
-        // Nothing is queued for another attempt, so a bucket that refuses deletions cannot fill the memory.
+        // Failed deletions are not queued for a retry, because that queue would grow without limit if the bucket
+        // refuses all deletions.
         if let Err(error) = deleted {
-            warn!(%error, "failed to delete objects from the tier; the daily listing will try again");
+            warn!(%error, "failed to delete objects from the tier; the daily cleanup will retry");
         }
         Ok(())
     }
 
-    /// Claims the tier, unless this run has done so. Fails for as long as it must not upload.
+    /// Claims the tier, unless this writer already has. Fails if another writer has fenced this one, or if the commit
+    /// log has diverged from the tier.
     async fn take_over(&mut self) -> Result<()> {
         let progress = self.host.progress().await?;
         // Compare with the saved state first, so that retention works while the bucket is down.
@@ -188,33 +193,36 @@ impl Writer {
         commits::probe_fencing(self.replica.bucket()).await?;
         self.commit(vec![Change::Rewound(Box::new(earlier)), Change::Claimed(self.claim.clone())], Vec::new()).await?;
         warn!(dropped_bytes, "rewound the tier on an operator's request");
-        (self.last_snapshot, self.last_listing) = (Clock::default(), Clock::default());
+        (self.last_snapshot, self.last_listing) = (LastRun::default(), LastRun::default());
         Ok(dropped_bytes)
     }
 
-    /// Returns whether there may be more to do at once.
+    /// Runs one iteration of snapshots, uploads, commits and maintenance. Returns whether the next should follow
+    /// immediately.
     async fn step(&mut self) -> Result<bool> {
         let progress = self.host.progress().await?;
         self.replica.measure_lag(&progress).await?;
-        if self.flights.is_empty() {
-            self.pass_gap(&progress).await?;
+        if self.uploads.is_empty() {
+            self.skip_gap(&progress).await?;
         }
         self.close_span_if(summarize::is_due(&self.state(), None)).await?;
-        // A broker that cannot save its tables, as on a full disk, needs its uploads most.
+        // Report a failed snapshot only after the uploads. On a full disk the tables cannot be saved, and only uploads
+        // let retention free space.
         let snapshot = self.take_snapshot(&progress).await;
         while self.wants_round(&progress) {
             self.start_round(&progress).await?;
         }
         let has_committed = self.commit_next().await?;
-        let has_more_upkeep = self.keep_up(&progress).await?;
+        let has_more_upkeep = self.maintain(&progress).await?;
         match snapshot {
-            Err(error) if self.flights.is_empty() => Err(error),
+            Err(error) if self.uploads.is_empty() => Err(error),
             _ => Ok(has_committed || has_more_upkeep),
         }
     }
 
-    /// A new tier begins where the log does. Any other gap loses messages, so it needs the operator's consent.
-    async fn pass_gap(&mut self, progress: &Progress) -> Result<()> {
+    /// Advances the tier's end to the start of the commit log, if the log begins later. That is normal for a new tier.
+    /// Otherwise messages were deleted before their upload, and skipping them needs `tieredStoreAllowGaps`.
+    async fn skip_gap(&mut self, progress: &Progress) -> Result<()> {
         let (tier_end, log_min) = (self.state().log_end, progress.log_min);
         if log_min <= tier_end {
             return Ok(());
@@ -251,21 +259,21 @@ impl Writer {
     }
 
     fn next_offset(&self) -> u64 {
-        self.flights.back().map_or_else(|| self.state().log_end, |flight| flight.round.log_end)
+        self.uploads.back().map_or_else(|| self.state().log_end, |last| last.round.log_end)
     }
 
     fn wants_round(&self, progress: &Progress) -> bool {
         let (next, round_bytes) = (self.next_offset(), self.replica.round_bytes);
-        let has_room =
-            self.flights.len() < FLIGHTS_MAX && self.flights.iter().map(|of| of.bytes).sum::<usize>() <= round_bytes;
+        let has_capacity =
+            self.uploads.len() < UPLOADS_MAX && self.uploads.iter().map(|of| of.bytes).sum::<usize>() <= round_bytes;
         let completes_snapshot =
             self.snapshots.pending.as_ref().is_some_and(|of| (next + 1..=progress.safe_end).contains(&of.log_end));
-        has_room
+        has_capacity
             && (progress.log_min..progress.safe_end).contains(&next)
             && (progress.safe_end - next >= round_bytes as u64
                 || completes_snapshot
                 || self.last_round.has_passed(progress.period)
-                || self.replica.is_hurried.swap(false, Ordering::Relaxed))
+                || self.replica.is_urgent.swap(false, Ordering::Relaxed))
     }
 
     async fn start_round(&mut self, progress: &Progress) -> Result<()> {
@@ -284,7 +292,7 @@ impl Writer {
         let (packed, scan, namer) =
             blocking(move || (packing::pack(&scan, &retentions, round_bytes, &mut namer), scan, namer)).await?;
         replica.skipped_records.fetch_add(scan.skipped, Ordering::Relaxed);
-        // Only full rounds keep the buffer, so an idle broker holds none.
+        // Keep the buffer for reuse only after a full round, so that an idle broker holds none.
         if scan.buffer.bytes().len() == round_bytes {
             self.buffer = scan.buffer;
         }
@@ -296,7 +304,7 @@ impl Writer {
             let puts = names.iter().zip(packed.payloads).map(|(name, payload)| replica.bucket().put(name, payload));
             try_join_all(Vec::from_iter(puts)).await.map(drop)
         });
-        self.flights.push_back(Flight { round: packed.round, named_from, bytes, upload });
+        self.uploads.push_back(Upload { round: packed.round, named_from, bytes, upload });
         self.last_round.restart();
         Ok(())
     }
@@ -306,10 +314,10 @@ impl Writer {
     async fn commit_next(&mut self) -> Result<bool> {
         let (state, mut changes, mut garbage) = (self.state(), Vec::new(), Vec::new());
         let mut log_end = state.log_end;
-        if let Some(mut flight) = self.flights.pop_front() {
-            flight.upload.join_next().await.and_then(std::result::Result::ok).ok_or(TierError::Stopping)??;
-            log_end = flight.round.log_end;
-            changes.push(Change::Uploaded(flight.round));
+        if let Some(mut next) = self.uploads.pop_front() {
+            next.upload.join_next().await.and_then(std::result::Result::ok).ok_or(TierError::Stopping)??;
+            log_end = next.round.log_end;
+            changes.push(Change::Uploaded(next.round));
         }
         let snapshot = self.snapshots.pending.as_ref().filter(|pending| pending.log_end <= log_end);
         if let Some(snapshot) = snapshot {
@@ -335,8 +343,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Expires, deletes, and stores the state. Returns whether there is more of that to do.
-    async fn keep_up(&mut self, progress: &Progress) -> Result<bool> {
+    /// Closes the open span, expires messages, deletes unneeded objects and stores the manifest's state, as each
+    /// becomes due. Returns whether more spans may need a sweep.
+    async fn maintain(&mut self, progress: &Progress) -> Result<bool> {
         let is_caught_up = progress.safe_end.saturating_sub(self.state().log_end) < self.replica.round_bytes as u64;
         self.close_span_if(is_caught_up && summarize::is_due(&self.state(), Some(progress.now_ms))).await?;
         if self.last_expiry.has_passed(progress.period) && !self.expire(progress.now_ms).await? {
@@ -352,7 +361,7 @@ impl Writer {
         if self.listing.is_empty() && self.last_listing.has_passed(DAY) {
             self.last_listing.restart();
             let unsettled =
-                self.flights.front().map(|flight| flight.named_from).into_iter().chain(self.snapshots.named_from());
+                self.uploads.front().map(|oldest| oldest.named_from).into_iter().chain(self.snapshots.named_from());
             let listing =
                 inventory::delete_orphans(self.replica.cache.clone(), state, unsettled.fold(self.namer, Namer::min));
             self.listing.spawn(async move {
@@ -364,16 +373,16 @@ impl Writer {
         Ok(has_swept)
     }
 
-    /// Returns whether more topics may be due.
+    /// Commits the expiries that are due, for up to `EXPIRIES_MAX` topics. Returns whether more topics may be due.
     async fn expire(&mut self, now_ms: i64) -> Result<bool> {
         let (state, mut changes) = (self.state(), Vec::new());
         let topics =
             Vec::from_iter(state.topics.iter().filter(|(_, topic)| topic.has_history()).map(|(name, _)| name.clone()));
         for topic in topics.clone().into_iter().zip(self.host.retentions(topics).await?) {
             match expiry::expiry_of(&self.replica.cache, &state, topic, now_ms).await {
-                // A later span expires the same offsets.
+                // Skipping the topic only delays its expiry, because a later span's summary covers these offsets too.
                 Err(error) if error.is_loss() => {
-                    warn!(%error, "history expires late, because a summary cannot be read")
+                    warn!(%error, "failed to read a summary in the tier; messages will expire late")
                 }
                 change => changes.extend(change?),
             }
@@ -388,13 +397,13 @@ impl Writer {
         Ok(has_more)
     }
 
-    /// Returns whether any span was due.
+    /// Deletes the unneeded packs of up to `SWEEPS_MAX` spans. Returns whether any span needed a sweep.
     async fn sweep(&mut self) -> Result<bool> {
         let (state, mut changes, mut garbage) = (self.state(), Vec::new(), Vec::new());
         for span in Vec::from_iter(state.spans.iter().filter(|span| span.needs_sweep).take(SWEEPS_MAX)) {
             let (change, names) = match expiry::sweep(&self.replica.cache, &state, span).await {
                 Err(error) if error.is_loss() => {
-                    warn!(%error, "packs stay in the tier, because their summary cannot be read");
+                    warn!(%error, "failed to read a summary in the tier; its expired packs are not deleted");
                     (Change::Swept { log_end: span.log_end, live: span.live, bytes: span.bytes }, Vec::new())
                 }
                 swept => swept?,

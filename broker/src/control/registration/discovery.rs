@@ -81,7 +81,7 @@ pub(crate) fn name_servers(shard: &Shard) -> NamesrvAddrs {
     if is_on(&config) { NamesrvAddrs(state(shard).found.borrow().clone()) } else { config.namesrv_addr.clone() }
 }
 
-/// Starts the lookups unless they run already, and waits for the first one. The caller limits the wait.
+/// Starts NameServer discovery unless it is running, and waits for its first lookup. The caller must apply a timeout.
 pub(super) async fn first(shard: &Rc<Shard>) {
     start(shard);
     if is_on(&shard.config()) {

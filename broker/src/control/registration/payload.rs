@@ -30,13 +30,13 @@ pub(super) struct Parts {
     /// Whether the NameServer's data version is out of date. A NameServer updates existing topics only when the version
     /// changes, so each part then needs a distinct version.
     pub(super) is_new: bool,
-    made: i64,
+    built: i64,
     after: Option<Arc<str>>,
 }
 
 impl Parts {
     pub(super) fn new(shard: &Shard, names: Option<BTreeSet<Arc<str>>>) -> Self {
-        Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, made: 0, after: None }
+        Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, built: 0, after: None }
     }
 
     /// Returns the next `REGISTER_BROKER` body, or `None` after the last. `Part` says whether the body holds only
@@ -51,7 +51,7 @@ impl Parts {
     }
 
     fn next_table(&mut self, topics: &Topics) -> Option<(TopicConfigSerializeWrapper, Option<Part>)> {
-        if self.made > 0 && self.after.is_none() {
+        if self.built > 0 && self.after.is_none() {
             return None;
         }
         let after = self.after.take();
@@ -66,10 +66,10 @@ impl Parts {
         let is_last = page.len() <= PART_TOPICS;
         page.truncate(PART_TOPICS);
         self.after = page.last().filter(|_| !is_last).map(|topic| topic.name.clone());
-        self.made += 1;
-        let back = if self.is_new && !is_last { self.made } else { 0 };
+        self.built += 1;
+        let back = if self.is_new && !is_last { self.built } else { 0 };
         let data_version = DataVersion { timestamp: self.version.timestamp.wrapping_sub(back), ..self.version };
-        let part = match (self.made == 1, is_last) {
+        let part = match (self.built == 1, is_last) {
             _ if self.names.is_some() => Some(Part::Changed),
             (true, true) => None,
             (true, false) => Some(Part::First),
@@ -122,7 +122,7 @@ mod tests {
         names: Option<BTreeSet<Arc<str>>>,
         is_new: bool,
     ) -> Vec<(TopicConfigSerializeWrapper, Option<Part>)> {
-        let mut parts = Parts { names, version: topics.version(), is_new, made: 0, after: None };
+        let mut parts = Parts { names, version: topics.version(), is_new, built: 0, after: None };
         std::iter::from_fn(|| parts.next_table(topics)).collect()
     }
 
@@ -133,8 +133,8 @@ mod tests {
         (0..2 * PART_TOPICS).for_each(|n| drop(topics.ensure(&format!("T{n}"), 1, 0, None, 5)));
         for (is_new, timestamps) in [(true, [4, 3, 5]), (false, [5, 5, 5])] {
             let parts = parts(&topics, None, is_new);
-            let told: Vec<_> = parts.iter().map(|(table, part)| (table.data_version.timestamp, *part)).collect();
-            assert!(told.into_iter().eq(timestamps.into_iter().zip([Part::First, Part::Middle, Part::Last].map(Some))));
+            let sent: Vec<_> = parts.iter().map(|(table, part)| (table.data_version.timestamp, *part)).collect();
+            assert!(sent.into_iter().eq(timestamps.into_iter().zip([Part::First, Part::Middle, Part::Last].map(Some))));
             let names = parts.iter().flat_map(|(table, _)| table.topic_config_table.keys().map(String::as_str));
             assert!(names.eq(topics.all().map(|topic| &*topic.name)));
         }

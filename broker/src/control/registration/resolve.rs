@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_asked_for_and_a_wrong_one_says_so() {
+    fn host_names_are_resolved_and_an_invalid_one_fails() {
         let found = block_on(look_up(&at("localhost", 1))).unwrap();
         assert!(found.iter().all(|addr| addr.ip().is_loopback() && addr.port() == 1), "{found:?}");
         assert!(block_on(look_up(&at("no such host", 1))).is_err());

@@ -58,8 +58,8 @@ pub struct Server {
     pub done: Progress,
     pub health: Cell<Health>,
     conn: RefCell<Option<Rc<Conn>>>,
-    news: RefCell<PendingChanges>,
-    bell: Event,
+    pending: RefCell<PendingChanges>,
+    wakeup: Event,
     /// Whether this NameServer was removed from the list in use.
     removed: Cell<bool>,
     failures: Cell<u32>,
@@ -86,8 +86,8 @@ impl Server {
             done: Progress::default(),
             health: Cell::new(Health::New),
             conn: RefCell::default(),
-            news: RefCell::new(PendingChanges::Everything),
-            bell: Event::default(),
+            pending: RefCell::new(PendingChanges::Everything),
+            wakeup: Event::default(),
             removed: Cell::new(false),
             failures: Cell::new(0),
             not_before: Cell::new(None),
@@ -95,23 +95,23 @@ impl Server {
     }
 
     /// Queues `topics` for registration and wakes this NameServer's task.
-    pub fn tell(&self, topics: &[Arc<str>]) {
-        self.news.borrow_mut().add(topics);
-        self.bell.set();
+    pub fn queue(&self, topics: &[Arc<str>]) {
+        self.pending.borrow_mut().add(topics);
+        self.wakeup.set();
     }
 
-    pub fn tell_everything(&self) {
-        *self.news.borrow_mut() = PendingChanges::Everything;
-        self.bell.set();
+    pub fn queue_all(&self) {
+        *self.pending.borrow_mut() = PendingChanges::Everything;
+        self.wakeup.set();
     }
 
-    pub fn take_news(&self) -> PendingChanges {
-        std::mem::take(&mut *self.news.borrow_mut())
+    pub fn take_pending(&self) -> PendingChanges {
+        std::mem::take(&mut *self.pending.borrow_mut())
     }
 
     pub fn remove(&self) {
         self.removed.set(true);
-        self.bell.set();
+        self.wakeup.set();
     }
 
     pub fn is_removed(&self) -> bool {
@@ -123,14 +123,14 @@ impl Server {
         if let Some(at) = self.not_before.take() {
             Timer::new(at.saturating_duration_since(Instant::now())).await;
         }
-        if *self.news.borrow() != PendingChanges::Nothing {
+        if *self.pending.borrow() != PendingChanges::Nothing {
             return;
         }
-        let bell = self.bell.wait();
+        let wakeup = self.wakeup.wait();
         let timer = async {
             Timer::new(due.saturating_duration_since(Instant::now())).await;
         };
-        future::or(bell, timer).await;
+        future::or(wakeup, timer).await;
     }
 
     /// Records a successful registration. Returns true if the NameServer was down or untried before.
@@ -145,7 +145,7 @@ impl Server {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
         }
-        *self.news.borrow_mut() = PendingChanges::Everything;
+        *self.pending.borrow_mut() = PendingChanges::Everything;
         let failures = self.failures.get();
         self.failures.set(failures.saturating_add(1));
         self.not_before.set(Some(Instant::now() + pause_after(failures)));
@@ -178,14 +178,14 @@ impl Server {
     pub async fn check_address(&self) {
         let Some(conn) = self.open_conn() else { return };
         if let Ok(addrs) = look_up(&self.at).await
-            && !leads_to(&addrs, conn.peer())
+            && !includes_peer(&addrs, conn.peer())
         {
             conn.close("the NameServer's host name now resolves to a different address");
         }
     }
 }
 
-fn leads_to(addrs: &[SocketAddr], peer: SocketAddr) -> bool {
+fn includes_peer(addrs: &[SocketAddr], peer: SocketAddr) -> bool {
     addrs.iter().any(|addr| addr.port() == peer.port() && addr.ip().to_canonical() == peer.ip().to_canonical())
 }
 
@@ -207,7 +207,7 @@ impl Service for Watch {
         let current = server.conn.borrow().as_ref().is_some_and(|open| open.id() == conn.id());
         if current {
             server.conn.take();
-            server.tell_everything();
+            server.queue_all();
         }
     }
 }
@@ -221,25 +221,25 @@ mod tests {
     }
 
     #[test]
-    fn news_gather_and_everything_swallows_them() {
-        let mut news = PendingChanges::Nothing;
-        news.add(&names(&["a"]));
-        news.add(&names(&["b", "a"]));
-        assert_eq!(news, PendingChanges::Topics(names(&["a", "b"]).into_iter().collect()));
-        let mut news = PendingChanges::Everything;
-        news.add(&names(&["a"]));
-        assert_eq!(news, PendingChanges::Everything);
+    fn pending_topics_accumulate_unless_a_full_registration_is_due() {
+        let mut pending = PendingChanges::Nothing;
+        pending.add(&names(&["a"]));
+        pending.add(&names(&["b", "a"]));
+        assert_eq!(pending, PendingChanges::Topics(names(&["a", "b"]).into_iter().collect()));
+        let mut pending = PendingChanges::Everything;
+        pending.add(&names(&["a"]));
+        assert_eq!(pending, PendingChanges::Everything);
     }
 
     #[test]
-    fn a_failure_makes_it_due_for_everything_after_a_growing_pause() {
+    fn a_failure_schedules_a_full_registration_with_backoff() {
         let server = Server::new(HostPort { host: "10.0.0.1".to_owned(), port: 9876 });
-        assert_eq!(server.take_news(), PendingChanges::Everything, "a new one knows nothing");
+        assert_eq!(server.take_pending(), PendingChanges::Everything, "a new one knows nothing");
         assert!(server.succeeded() && !server.succeeded());
-        server.tell(&names(&["a"]));
+        server.queue(&names(&["a"]));
         assert!(server.failed(), "the first of a row");
         assert!(!server.failed());
-        assert_eq!(server.take_news(), PendingChanges::Everything);
+        assert_eq!(server.take_pending(), PendingChanges::Everything);
         assert_eq!(server.health.get(), Health::Down);
         assert!(server.succeeded(), "it is back");
         assert_eq!((pause_after(0), pause_after(1), pause_after(30)), (PAUSE_FIRST, PAUSE_FIRST * 2, PAUSE_LAST));
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn mapped_addresses_are_the_same_peer() {
         let peer = "10.0.0.1:9876".parse().unwrap();
-        assert!(leads_to(&["[::ffff:10.0.0.1]:9876".parse().unwrap()], peer));
-        assert!(!leads_to(&["10.0.0.1:9877".parse().unwrap(), "10.0.0.2:9876".parse().unwrap()], peer));
+        assert!(includes_peer(&["[::ffff:10.0.0.1]:9876".parse().unwrap()], peer));
+        assert!(!includes_peer(&["10.0.0.1:9877".parse().unwrap(), "10.0.0.2:9876".parse().unwrap()], peer));
     }
 }

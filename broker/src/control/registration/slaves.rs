@@ -23,8 +23,8 @@ use uringmq_remoting::connection::Conns;
 /// and know no brokers.
 const OTHERS_MAX: Duration = Duration::from_millis(200);
 
-/// The slaves' addresses. `None` if there are NameServers and none responds within `limit`. The time that this takes is
-/// deducted from the wait for the first registration.
+/// Returns the addresses of this broker's slaves; `None` if NameServers are configured but none responds within
+/// `limit`. The time spent here is deducted from startup's wait for the first registration.
 pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<String>> {
     let (config, begun) = (shard.config(), Instant::now());
     if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {

@@ -9,7 +9,8 @@ fn changed<T: Clone + PartialEq>(now: &ByName<T>, before: &ByName<T>) -> ByName<
 }
 
 impl Generations {
-    /// The entries that differ from `before`. Expired ones are left out, since each replica drops them itself.
+    /// Returns a patch with the entries that differ from `before`. It omits the removal of expired entries, because
+    /// each replica drops those itself.
     pub fn patch_from(&self, before: &Generations) -> Generations {
         let mut heirs = changed(&self.heirs, &before.heirs);
         let emptied = before.heirs.keys().filter(|topic| !self.heirs.contains_key(*topic));

@@ -57,7 +57,7 @@ fn a_new_broker_has_the_built_in_topics_and_a_file_wins_over_them() {
 }
 
 #[test]
-fn a_file_that_is_none_is_refused() {
+fn a_malformed_topics_file_is_refused() {
     for bad in ["", "null", "[]", "{\"topicConfigTable\":{\"a\":{\"topicName\":\"b\"}}}", "{\"topicConfigTable\":[1]}"]
     {
         assert!(decode_file(bad.as_bytes()).is_err(), "{bad}");
@@ -90,7 +90,7 @@ fn odd_names_are_refused_and_leave_the_file_as_it_was() {
 }
 
 #[test]
-fn the_same_again_is_no_new_version() {
+fn an_identical_update_keeps_the_data_version() {
     let mut topics = fresh();
     let mut config = TopicConfig::new("T", 4);
     config.attributes.insert("+message.type".into(), "FIFO".into());
@@ -173,7 +173,7 @@ fn a_deleted_topic_comes_back_under_another_id() {
 }
 
 #[test]
-fn queue_files_without_a_topic_keep_their_id_for_the_day_it_is_made_again() {
+fn a_recreated_topic_gets_the_id_of_its_leftover_queue_files() {
     let on_disk = [("lost".to_owned(), 3, Form::Plain), ("TBW102".to_owned(), 1, Form::Plain)];
     let (mut topics, _) = Topics::load(&boot(), None, on_disk, 7);
     let table = topics.snapshot();

@@ -52,7 +52,7 @@ pub(super) struct Client {
     pub link: RefCell<Option<Rc<Conn>>>,
     pub has_task: Cell<bool>,
     /// Wakes this client's forwarding task.
-    pub bell: Event,
+    pub wakeup: Event,
     /// The last full heartbeat and any later unregistrations, as one-way frames that are replayed to register the
     /// client.
     registration: RefCell<(Vec<u8>, Option<Charge>)>,
@@ -68,8 +68,8 @@ struct HeartbeatForm {
 
 impl Client {
     pub fn new(conn: Rc<Conn>) -> Self {
-        let (queue, deferred, link, has_task, bell, registration, count) = Default::default();
-        Client { conn, queue, deferred, link, has_task, bell, registration, count }
+        let (queue, deferred, link, has_task, wakeup, registration, count) = Default::default();
+        Client { conn, queue, deferred, link, has_task, wakeup, registration, count }
     }
 
     pub fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {

@@ -36,7 +36,7 @@ impl Drop for MasterConnection {
 }
 
 /// Connects to `master` on behalf of the client at `peer`. Fails unless that broker is serving as master.
-pub(super) async fn introduce(
+pub(super) async fn connect_for(
     shard: &Shard,
     conns: &Rc<Conns>,
     master: &str,
@@ -69,7 +69,7 @@ impl Service for Exchange {
         let Some(held) = self.sent.borrow_mut().remove(&answer.opaque) else { return };
         if answer.code == response::GO_AWAY {
             self.returned.borrow_mut().push(held);
-            self.client.bell.set();
+            self.client.wakeup.set();
         } else if !held.origin.oneway {
             let ext = Vec::from_iter(answer.ext.0.iter().map(|(key, value)| field(key, value)));
             let (code, opaque, remark) = (answer.code, held.origin.opaque, answer.remark.as_deref());
@@ -84,7 +84,7 @@ impl Service for Exchange {
     }
 
     fn on_close(&self, _: &Rc<Conn>) {
-        self.client.bell.set();
+        self.client.wakeup.set();
     }
 }
 
@@ -113,7 +113,7 @@ impl Link {
         let _seat = Seat::take().map_err(SyncError::Address)?;
         let exchange =
             Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
-        let conn = introduce(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
+        let conn = connect_for(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
         conn.0.write(|out| client.write_registration(out));
         client.link.replace(Some(conn.0.clone()));
         Ok(Link { conn, exchange, _seat })

@@ -98,7 +98,7 @@ impl Forwarding {
     pub fn forget(&self, id: ConnId) {
         self.dismissed.borrow_mut().remove(&id);
         if let Some(client) = self.clients.borrow_mut().remove(&id) {
-            client.bell.set();
+            client.wakeup.set();
         }
     }
 

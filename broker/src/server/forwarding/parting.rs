@@ -13,7 +13,7 @@ use uringmq_remoting::connection::Conn;
 use uringmq_runtime::{sleep, yield_to_io};
 
 /// How long shutdown waits for a connection to finish partly transferred frames and outstanding responses.
-const REST_MAX: Duration = Duration::from_millis(200);
+const DRAIN_MAX: Duration = Duration::from_millis(200);
 const PROBE: Duration = Duration::from_millis(20);
 /// Clients newer than this version resend a request on a new connection after `GO_AWAY`.
 const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
@@ -31,7 +31,7 @@ pub(in crate::server) fn begin(shard: &Shard) {
 pub(in crate::server) async fn await_successor(shard: &Shard, limit: Duration) {
     let served = async {
         while let Some(master) = task::target(shard) {
-            match link::introduce(shard, &Forwarding::of(shard).links, &master, shard.store_host, Rc::new(NoService))
+            match link::connect_for(shard, &Forwarding::of(shard).links, &master, shard.store_host, Rc::new(NoService))
                 .await
             {
                 Err(SyncError::Refused { answered: response::GO_AWAY, .. } | SyncError::Call(_)) => sleep(PROBE).await,
@@ -54,7 +54,7 @@ pub(in crate::server) async fn flush(shard: &Shard, restarts: bool) {
 pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Socket> {
     let state = Forwarding::of(shard);
     state.switch(Mode::Hold);
-    poll::until(link::SETTLE_MAX + REST_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
+    poll::until(link::SETTLE_MAX + DRAIN_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
         .await;
     state.ports.close();
     let (mut kept, mut clients) = (Vec::new(), Vec::new());
@@ -67,7 +67,7 @@ pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Sock
         let socket = client.conn.is_at_rest(client.unanswered()).then(|| detach(shard, client)).flatten();
         socket.map(|socket| kept.push(socket)).is_some()
     };
-    poll::until(REST_MAX, || {
+    poll::until(DRAIN_MAX, || {
         clients.retain(|client| client.conn.is_open() && !has_ended(client));
         clients.is_empty()
     })

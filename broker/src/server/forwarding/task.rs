@@ -22,7 +22,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
     let state = Forwarding::of(shard);
     if client.has_task.replace(true) {
-        return client.bell.set();
+        return client.wakeup.set();
     }
     state.tasks.update(|count| count + 1);
     if !state.is_watching.replace(true) {
@@ -69,10 +69,10 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
                         future::or(changed(), forward(&shard, &client, &link)).await;
                         link.close(&shard).await;
                     }
-                    failed => note_failure(&shard, master, failed.and_then(Result::err)),
+                    failed => record_failure(&shard, master, failed.and_then(Result::err)),
                 }
             }
-            None if state.mode.get() == Mode::Forward => state.outage.note_failure(None, false, Instant::now()),
+            None if state.mode.get() == Mode::Forward => state.outage.record_failure(None, false, Instant::now()),
             None => {}
         }
         uringmq_runtime::timeout((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
@@ -108,11 +108,11 @@ fn drop_abandoned(client: &Client) {
     }
 }
 
-fn note_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
+fn record_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
     let is_temporary = |code| matches!(code, response::GO_AWAY | response::SYSTEM_BUSY);
     let is_final = matches!(error, Some(SyncError::Refused { answered, .. }) if !is_temporary(answered));
     let (outage, now) = (&Forwarding::of(shard).outage, Instant::now());
-    outage.note_failure(Some(master), is_final, now);
+    outage.record_failure(Some(master), is_final, now);
     if outage.should_fail_fast(Some(master), now) {
         let error = error.map_or("no response".to_owned(), |error| error.to_string());
         warn!(master, error, "failed to forward requests to the master; refusing them");
@@ -125,7 +125,7 @@ async fn forward(shard: &Shard, client: &Client, link: &Link) {
         drop_abandoned(client);
         shard.get::<Replicas>().forwarded.fetch_add(link.send_queue() as u64, Ordering::Relaxed);
         if !client.conn.is_open()
-            || (uringmq_runtime::timeout(IDLE_MAX, client.bell.wait()).await.is_none() && link.is_idle())
+            || (uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_none() && link.is_idle())
         {
             return;
         }

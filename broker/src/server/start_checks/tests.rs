@@ -29,7 +29,7 @@ fn a_store_that_is_a_file_is_named() {
 }
 
 #[test]
-fn limits_are_raised_or_the_need_is_told() {
+fn limits_are_raised_or_the_error_gives_the_required_value() {
     let bytes =
         |limit: u64| StartError::LockedMemory { limit_bytes: limit, need_bytes: 1 << 20, need_kib: 1024, executors: 2 };
     let text = bytes(65536).to_string();

@@ -33,7 +33,7 @@ pub(super) fn open_store(
                 info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
             };
             if !slave {
-                withdraw_cut(&io, &store).await?;
+                cancel_truncation(&io, &store).await?;
             }
             store.topic_forms = control::topic_forms(&io, &config).await?;
             let replayed = replay(&io, &store).await?;
@@ -55,7 +55,7 @@ pub(super) fn open_store(
 }
 
 /// Cancels a scheduled truncation, because only a slave can get the removed bytes back from a master.
-async fn withdraw_cut(io: &Io, store: &StoreConfig) -> Result<(), StoreError> {
+async fn cancel_truncation(io: &Io, store: &StoreConfig) -> Result<(), StoreError> {
     let Some(order) = cut::read(io, &store.root).await? else { return Ok(()) };
     warn!(at = order.at, why = order.why, "cancelled the scheduled commit log truncation: this broker is not a slave");
     cut::done(io, &store.root).await

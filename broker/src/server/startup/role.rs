@@ -25,10 +25,10 @@ pub(super) fn take_role(
     let read = epoch_file::read(&config.store_root)?;
     let mut own = read.clone();
     own.cut(end);
-    let told = Arc::new(Told::default());
+    let report = Arc::new(Told::default());
     let standing = ReplicaState::read(&config.store_root, &read, end, opened.clean);
-    told.set_log_of(standing, end, end);
-    told.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
+    report.set_log_of(standing, end, end);
+    report.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
     let who = Who {
         cluster: config.cluster_name.clone(),
         broker: config.broker_name.clone(),
@@ -36,7 +36,7 @@ pub(super) fn take_role(
     };
     // Use the last epoch in the epoch file, even if the commit log has lost that epoch's records.
     let newest = read.last().map(|last| last.epoch);
-    let Some((role, mut replicas)) = Agent::launch(config, who, told.clone(), newest, stop)? else {
+    let Some((role, mut replicas)) = Agent::launch(config, who, report.clone(), newest, stop)? else {
         return Ok(None);
     };
     replicas.standing = if role == Role::Slave { standing } else { standing.of_master() };
@@ -44,7 +44,7 @@ pub(super) fn take_role(
     if epochs != read {
         save_epochs(config, &epochs, cpu)?;
     }
-    told.epoch.store(epochs.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
+    report.epoch.store(epochs.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
     (config.role, config.broker_id) = match role {
         Role::Master { .. } => (BrokerRole::SyncMaster, 0),
         Role::Slave => (BrokerRole::Slave, replicas.id),

@@ -58,7 +58,7 @@ pub(super) async fn start_services(
     set_next_offsets(shard).await;
     pop::lease_file::load(shard).await?;
     if let Some(cut) = &parts.opened.report.ordered_cut {
-        settle_cut(shard, &parts.store.root).await?;
+        finish_truncation(shard, &parts.store.root).await?;
         info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
     }
     match logged_ms {
@@ -123,7 +123,7 @@ async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
 
 /// Completes a truncation of the log. A consumer offset beyond its queue's end would skip the next messages, so it is
 /// lowered to the end, as a pull at that offset would be.
-async fn settle_cut(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
+async fn finish_truncation(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
     let lowered = shard.run_on_all(|s| async move { s.offsets.lower_to(|key| bounds(&s, key).1) }).await;
     let lowered: usize = lowered.into_iter().sum();
     if lowered > 0 {

@@ -27,7 +27,7 @@ impl NewLog {
         Ok(NewLog { dir: dir.to_owned(), segment_bytes, end: start, file, queues: HashSet::new() })
     }
 
-    /// Appends a copy of `of`, with its queue offset and store time.
+    /// Appends a copy of the record `of`, keeping its queue offset and store time.
     pub fn append(&mut self, of: &Record<'_>) -> Result<(), RestoreError> {
         let copy = NewRecord {
             topic: of.topic,
@@ -38,7 +38,8 @@ impl NewLog {
             born_host: of.born_host,
             store_host: of.store_host,
             reconsume_times: of.reconsume_times,
-            // The field names offsets of the old log, and the checksum in the property covers the old offset.
+            // Clear `prepared_transaction_offset`, which refers to the old commit log, and drop the CRC32 property,
+            // which covers the record's old offset.
             prepared_transaction_offset: 0,
             properties: &message::without(of.properties, &[prop::CRC32]),
             body: of.body,

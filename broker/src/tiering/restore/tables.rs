@@ -1,4 +1,5 @@
-//! The tables of a restored store: the snapshot's, completed with what the tier got after it.
+//! Builds the metadata tables of a restored store. They come from the tier's snapshot, extended with the topics and
+//! queue offsets that were uploaded after it.
 use super::{RestoreError, at};
 use crate::control::{generations, persist};
 use crate::metadata::attributes::RESERVE_TIME;
@@ -22,7 +23,8 @@ pub(super) struct Tables {
     log_end: u64,
     topics: TopicConfigSerializeWrapper,
     groups: SubscriptionGroupWrapper,
-    /// The offset files that the snapshot has, the one in use last.
+    /// The snapshot's consumer offset files (with and without light queues), oldest first. The last is the one that the
+    /// broker was using.
     offsets: Vec<(&'static str, ConsumerOffsetTable)>,
     pub positions: Positions,
     pub generations: Generations,
@@ -70,11 +72,12 @@ impl Tables {
         u64::try_from(*queues.get(&queue)?).ok()
     }
 
-    /// Makes every queue continue after its last message in the tier, or in the new log if it is in `logged`. Returns
-    /// the number of messages in the tier.
+    /// Sets the next offset of every queue to follow its last message in the tier. Queues in `logged` are left out,
+    /// because they have records in the new commit log, from which recovery derives it. Returns the number of messages
+    /// in the tier.
     pub fn continue_after(&mut self, tier: &Tier, logged: &HashSet<(String, u32)>, default_hours: u32) -> u64 {
         let (ends, mut messages, mut restarted) = (&mut self.positions.ends, 0, HashSet::new());
-        // Timers and delayed messages are numbered from 0 again, and the state log starts anew.
+        // The queues of timer and delayed messages are renumbered from 0, and the state log starts empty.
         ends.retain(|topic, _| {
             ![names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::STATE_LOG_TOPIC].contains(&&**topic)
         });
@@ -112,7 +115,7 @@ impl Tables {
 
     /// Writes `config/`, and returns the numbers of topics and groups.
     pub fn write(mut self, root: &Path) -> Result<(usize, usize), RestoreError> {
-        // Names come from the bucket, so only known ones become paths.
+        // The file names come from the bucket and are not trusted, so write only known tables.
         self.files.retain(|name, _| TABLES.contains(&name.as_str()));
         self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
         self.files.insert(TopicConfigSerializeWrapper::FILE.into(), fastjson::to_vec_pretty(&self.topics));

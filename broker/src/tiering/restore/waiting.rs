@@ -1,8 +1,8 @@
-//! Chooses the records for the new log: those that a delivery service had not finished at the time of the snapshot, and
-//! those of compaction topics.
+//! Selects the records for a restored store's commit log: timer, delayed, half and op messages and POP records that
+//! were still pending at the time of the snapshot, and the records of compaction topics.
 //!
-//! Half messages, their op messages and POP records refer to each other by queue offset, so they keep theirs. Timers
-//! and delayed messages are numbered from 0, because finished ones lie between them.
+//! Half messages, their op messages and POP records refer to each other by queue offset, so they keep their offsets.
+//! Timer and delayed messages are renumbered from 0, because omitting the delivered ones would leave gaps.
 use super::new_log::NewLog;
 use super::tables::Tables;
 use super::{RestoreError, at};
@@ -19,10 +19,12 @@ use uringmq_proto::types::PhyOffset;
 
 pub(super) struct Waiting<'t> {
     tables: &'t Tables,
-    /// The candidates wait in a file, because only the last record shows which timers retention has replaced.
+    /// A temporary file of the candidate records. They cannot be copied in one pass, because `replaced_to` is known
+    /// only after the last record.
     spool: BufWriter<File>,
     path: PathBuf,
-    /// Timers before this commit log offset have a copy, or were finished.
+    /// Timer messages before this offset of the old commit log are skipped: each was either delivered, or re-appended
+    /// later in the log before retention deleted its segment.
     replaced_to: u64,
 }
 
@@ -36,7 +38,7 @@ impl<'t> Waiting<'t> {
         Ok(Waiting { tables, spool: BufWriter::new(file), path: spool.to_owned(), replaced_to: 0 })
     }
 
-    /// Takes the next record of the old log.
+    /// Adds the next record of the old commit log to the candidates, unless the snapshot shows it as already processed.
     pub fn offer(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let Some(record) = parse(bytes) else { return Ok(()) };
         if record.topic == names::WHEEL_TIMER_TOPIC {
@@ -59,7 +61,8 @@ impl<'t> Waiting<'t> {
         }
     }
 
-    /// Whether the record's topic or group was deleted. In the new log its offset would no longer show that.
+    /// Whether the record's topic or group was deleted. This must be decided during the restore, because the check
+    /// compares commit log offsets, and the record's new offset lies after every deletion.
     fn is_orphan(&self, record: &Record<'_>) -> bool {
         let topic =
             message::property(record.properties, prop::REAL_TOPIC).filter(|_| names::is_system_topic(record.topic));
@@ -70,7 +73,7 @@ impl<'t> Waiting<'t> {
         )
     }
 
-    /// Returns the numbers of timers and delayed messages.
+    /// Appends the selected records to `log`. Returns the numbers of timer messages and of delayed messages.
     pub fn copy_to(mut self, log: &mut NewLog) -> Result<(u64, u64), RestoreError> {
         let spool =
             self.spool.flush().and_then(|()| self.spool.rewind()).and_then(|()| self.spool.get_ref().try_clone());
@@ -100,7 +103,7 @@ impl<'t> Waiting<'t> {
             std::mem::swap(&mut last, &mut bytes);
         }
         if let Some(last) = parse(&last) {
-            end_halves(log, &orphaned_halves, op_end, &last)?;
+            append_ops(log, &orphaned_halves, op_end, &last)?;
         }
         Ok((timers, delayed.values().sum()))
     }
@@ -118,10 +121,11 @@ fn read_record(spool: &mut impl BufRead, bytes: &mut Vec<u8>) -> std::io::Result
     spool.take(u64::from(u32::from_be_bytes(size)) - 4).read_to_end(bytes).map(|_| true)
 }
 
-/// Appends op messages that end these half messages. They take their hosts and times from `last`.
-fn end_halves(log: &mut NewLog, halves: &[u64], op_end: i64, last: &Record<'_>) -> Result<(), RestoreError> {
-    const OFFSETS_AN_OP: usize = 128;
-    for (queue_offset, halves) in (op_end..).zip(halves.chunks(OFFSETS_AN_OP)) {
+/// Appends op messages that mark the half messages in `halves` as ended, starting at queue offset `op_end`. The op
+/// messages copy their hosts and timestamps from the record `last`.
+fn append_ops(log: &mut NewLog, halves: &[u64], op_end: i64, last: &Record<'_>) -> Result<(), RestoreError> {
+    const OFFSETS_PER_OP: usize = 128;
+    for (queue_offset, halves) in (op_end..).zip(halves.chunks(OFFSETS_PER_OP)) {
         let (body, properties) = (transaction::op_body(halves), transaction::op_properties());
         let (topic, body, properties) = (names::TRANS_OP_HALF_TOPIC, body.as_bytes(), properties.as_str());
         log.append(&Record { topic, queue_id: 0, queue_offset, flag: 0, sys_flag: 0, body, properties, ..*last })?;
