@@ -42,7 +42,7 @@ impl Dir {
 
 /// A missing, unreadable or invalid configuration file must stop the start with an error that names the file.
 #[test]
-fn a_file_that_cannot_be_used_is_named() {
+fn an_unusable_configuration_file_is_named_in_the_error() {
     let dir = Dir::new("files");
     let bad = dir.file("bad.conf", "brokerName=a\nlistenPort=10 911\n");
     let here = dir.0.display().to_string();
@@ -65,7 +65,7 @@ fn a_file_that_cannot_be_used_is_named() {
 /// DLedger mode is not implemented. Ignoring the setting would keep one copy of the data where the user expects
 /// several.
 #[test]
-fn dledger_mode_is_refused_and_says_what_there_is() {
+fn dledger_mode_is_refused_and_the_error_names_the_alternatives() {
     let dir = Dir::new("dledger");
     let store = dir.0.join("store");
     let conf = format!("storePathRootDir={}\nenableDLegerCommitLog=true\n", store.display());
@@ -109,7 +109,7 @@ fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
 }
 
 #[test]
-fn a_file_of_an_old_article_starts_with_warnings() {
+fn a_configuration_with_obsolete_and_misspelt_keys_starts_with_warnings() {
     let dir = Dir::new("article");
     let text = format!(
         "\u{feff}# a comment\r\nbrokerClusterName = DefaultCluster\r\nbrokerName=broker-a \r\nbrokerIP1=127.0.0.1\r\nlistenPort=0\r\n\
@@ -165,7 +165,7 @@ fn a_name_server_starts_and_stops() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn a_port_in_use_is_named_in_the_error() {
     let dir = Dir::new("port");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
@@ -179,7 +179,7 @@ fn a_port_in_use_is_named() {
 }
 
 /// Runs `uringmq bench` with these arguments, asserts that it succeeds, and returns the JSON lines that it printed.
-fn benched(words: &str) -> Vec<serde_json::Value> {
+fn run_bench(words: &str) -> Vec<serde_json::Value> {
     let output = run(&["bench"].into_iter().chain(words.split_whitespace()).collect::<Vec<_>>());
     assert_eq!(output.status.code(), Some(0), "{words}: {}{}", stdout(&output), stderr(&output));
     stdout(&output).lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
@@ -210,19 +210,19 @@ fn every_load_of_the_bench_runs() {
         "send --topic Idle --idle 50 --conns 2 --rate 200",
         &format!("send --topic Logged --rate 300 --hlog {}", hlog.display()),
     ] {
-        let lines = benched(&format!("{load} {timed}"));
+        let lines = run_bench(&format!("{load} {timed}"));
         let round = lines.iter().find(|line| !line["round"].is_null()).expect("a round");
         assert!(round["errors"] == 0 && round["msgs"].as_u64() > Some(0), "{load}: {round}");
     }
-    let mixed = benched(&format!("e2e --topic Mixed --rate 200 --replay Closed {timed}"));
+    let mixed = run_bench(&format!("e2e --topic Mixed --rate 200 --replay Closed {timed}"));
     let replayed = mixed.iter().find(|line| line["kind"] == "replay").expect("a line of the replay");
     assert!(mixed[0]["kind"] == "e2e" && mixed[0]["errors"] == 0, "{mixed:?}");
     let drained = |topic: &str, queues: u32| {
-        let lines = benched(&format!("pull --topic {topic} --queues {queues} --json --broker 127.0.0.1:{port}"));
+        let lines = run_bench(&format!("pull --topic {topic} --queues {queues} --json --broker 127.0.0.1:{port}"));
         lines[0]["msgs"].as_u64().expect("a number")
     };
     assert_eq!(replayed["msgs"].as_u64(), Some(drained("Closed", 8)), "from the first message to the last");
-    let popped = benched(&format!("pop --topic Open --conns 2 --secs 60 --json --broker 127.0.0.1:{port}"));
+    let popped = run_bench(&format!("pop --topic Open --conns 2 --secs 60 --json --broker 127.0.0.1:{port}"));
     assert_eq!(popped[0]["msgs"].as_u64(), Some(drained("Open", 8)));
     assert!(drained("Transactional", 8) > 0, "what was committed is there");
     assert!((0..5).all(|n| drained(&format!("Many-{n}"), 4) > 0));
@@ -239,7 +239,7 @@ fn the_writing_null_server_has_the_bytes_in_its_file() {
         let _server = dir.start(
             uringmq().args(["bench", "null", "--listen", &at, "--write-mib", "32", "--write"]).arg(&file).args(sync),
         );
-        let lines = benched(&format!(
+        let lines = run_bench(&format!(
             "send --topic T --conns 2 --inflight 4 --size {size} --warmup 0.1 --secs 0.3 --json --broker {at}"
         ));
         assert_eq!(lines[0]["errors"], 0, "{lines:?}");
@@ -250,10 +250,10 @@ fn the_writing_null_server_has_the_bytes_in_its_file() {
 }
 
 #[test]
-fn a_sweep_tells_every_combination() {
+fn a_bench_sweep_reports_every_combination() {
     let dir = Dir::new("bench-sweep");
     let (stores, page) = (dir.0.join("stores"), dir.0.join("sweep.html"));
-    let lines = benched(&format!(
+    let lines = run_bench(&format!(
         "sweep --set shards=1,2 --set spinBeforeParkUs=0 --conf mappedFileSizeCommitLog=8388608 --rounds 1 --secs 0.2 --warmup 0.1 \
          --conns 2 --inflight 4 --rate 200 --json --dir {} --html {}",
         stores.display(),

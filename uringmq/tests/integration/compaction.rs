@@ -35,7 +35,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn is_named(dir: &Path, ending: &str) -> bool {
+/// Whether the path of any file in `dir` ends with `ending`.
+fn has_file(dir: &Path, ending: &str) -> bool {
     files(dir).iter().any(|path| path.to_string_lossy().ends_with(ending))
 }
 
@@ -49,7 +50,7 @@ fn begin_expiry(client: &mut Client) {
 /// Whether the commit log starts among the filler messages of [`begin_expiry`], and no compaction pass is pending.
 fn is_expired(client: &mut Client, store: &Path) -> bool {
     let (min, max) = client.bounds("Filler", 0);
-    let is_compacted = |queue: &PathBuf| !is_named(queue, ".new") && files(queue).len() == 1;
+    let is_compacted = |queue: &PathBuf| !has_file(queue, ".new") && files(queue).len() == 1;
     min > 0 && min >= max - 3 && files(&store.join("compacted").join(TOPIC)).iter().all(is_compacted)
 }
 
@@ -127,7 +128,7 @@ fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compacti
     let queues = server.store().join("compacted").join(TOPIC);
     // A compaction pass writes a temporary file named after the queue's first offset. Copying from the commit log uses
     // that name only once.
-    let is_compacting = |queue: &PathBuf| is_named(queue, ".new") && is_named(queue, &format!("/{:020}.tmp", 0));
+    let is_compacting = |queue: &PathBuf| has_file(queue, ".new") && has_file(queue, &format!("/{:020}.tmp", 0));
     let (mut updates, mut kills) = (100_000, 0);
     for attempt in 0.. {
         assert!(attempt < 50, "only {kills} kills came during a pass");
@@ -167,7 +168,7 @@ fn a_consumer_misses_no_key_while_its_messages_move() {
 }
 
 #[test]
-fn kept_messages_are_filtered_searched_and_followed_by_the_log() {
+fn compacted_messages_are_filtered_searched_and_followed_by_the_log() {
     let server = started("compaction-reads", "1");
     let mut client = server.client();
     put_some(&mut client);
@@ -189,7 +190,7 @@ fn kept_messages_are_filtered_searched_and_followed_by_the_log() {
 }
 
 #[test]
-fn a_kept_message_is_popped_and_comes_again_until_it_is_acknowledged() {
+fn a_compacted_message_is_popped_and_redelivered_until_it_is_acknowledged() {
     let server = started("compaction-pop", "1");
     let mut client = server.client();
     put(&mut client, 0, "first", "first");
@@ -237,7 +238,7 @@ fn a_deleted_topic_leaves_nothing_to_its_successor() {
 }
 
 #[test]
-fn a_queue_that_lost_its_files_goes_on_behind_its_kept_messages() {
+fn a_queue_that_lost_its_files_continues_after_its_compacted_messages() {
     let mut server = started("compaction-rebuilt", "1");
     put_some(&mut server.client());
     expire(&mut server.client(), &server.store());
@@ -251,7 +252,7 @@ fn a_queue_that_lost_its_files_goes_on_behind_its_kept_messages() {
 }
 
 #[test]
-fn a_segment_stays_while_its_messages_cannot_be_kept() {
+fn a_segment_is_not_deleted_while_its_messages_cannot_be_compacted() {
     let server = started("compaction-blocked", "1");
     let (mut client, obstacle) = (server.client(), server.store().join("compacted"));
     fs::write(&obstacle, "not a directory").unwrap();
@@ -289,7 +290,7 @@ fn a_new_slave_copies_what_is_older_than_its_log() {
 }
 
 #[test]
-fn the_store_tools_read_kept_messages_and_damage_is_reported() {
+fn the_store_tools_read_compacted_messages_and_damage_is_reported() {
     let mut server = started("compaction-damaged", "1");
     put_some(&mut server.client());
     expire(&mut server.client(), &server.store());
@@ -322,7 +323,7 @@ fn from_fixture(name: &str, settings: &str) -> Server {
 }
 
 #[test]
-fn runs_of_format_1_are_read() {
+fn compacted_files_of_format_1_are_read() {
     assert_eq!(read(&mut from_fixture("compacted-format-1", SETTINGS).client(), 0), NEWEST);
 }
 

@@ -103,14 +103,14 @@ fn nothing_acknowledged_is_lost_when_the_tail_of_the_log_is_torn() {
 }
 
 #[test]
-fn a_broker_that_forgets_is_found_out() {
+fn the_check_detects_a_broker_that_loses_messages() {
     let output = kill("forgetful", "ASYNC_FLUSH", 1, "rm -rf store/commitlog store/consumequeue store/index;");
     assert_eq!(output.status.code(), Some(1), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(summed(&output, "lost") > 0);
 }
 
 #[test]
-fn a_broker_that_forgets_consumer_offsets_is_found_out() {
+fn the_check_detects_a_broker_that_loses_consumer_offsets() {
     let output = kill("offsets", "ASYNC_FLUSH", 2, "rm -f store/config/consumerOffset.json*;");
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(1), "{said}");

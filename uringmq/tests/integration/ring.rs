@@ -151,7 +151,7 @@ fn a_ring_that_others_can_write_or_a_directory_on_disk_stops_the_start() {
 fn a_ring_of_format_1_is_replayed() {
     let (mut server, dir) = killed("ring-format");
     let ring = &rings(&dir)[0];
-    // The store's directory and the marker stay, because the ring's name depends on them.
+    // Keep the store's directory and `config/ring.json`, because the ring's file name depends on them.
     for derived in ["commitlog", "consumequeue", "index"] {
         fs::remove_dir_all(server.store().join(derived)).unwrap();
     }

@@ -133,7 +133,7 @@ fn index_file(root: &Path) -> String {
 }
 
 #[test]
-fn a_sound_store_is_called_so_and_nothing_is_written() {
+fn an_intact_store_passes_the_check_and_is_not_modified() {
     let root = store("sound");
     let before = files_below(&root);
     let (status, faults, report) = check(&root);
@@ -181,7 +181,7 @@ impl Damage {
 }
 
 #[test]
-fn each_kind_of_damage_is_told_at_its_place() {
+fn each_kind_of_damage_is_reported_with_its_file_and_offset() {
     use Damage::{Cut, Flip, Make, Remove, RemoveDir, Write};
     let root = store("damage");
     let (offset, queue, queue_offset) = record(&root, 200);
@@ -226,15 +226,15 @@ fn each_kind_of_damage_is_told_at_its_place() {
     for (n, (damage, to, file, at, what)) in damages.iter().enumerate() {
         damage.to(&root.join(to));
         let (status, faults, _) = check(&root);
-        let told = faults.iter().any(|f| f.0 == *file && f.1 == *at && f.2.contains(what));
-        assert!(status == 1 && told, "damage {n}, to be told at {file} byte {at}: {what}; told: {faults:#?}");
+        let reported = faults.iter().any(|f| f.0 == *file && f.1 == *at && f.2.contains(what));
+        assert!(status == 1 && reported, "damage {n}, expected at {file} byte {at}: {what}; found: {faults:#?}");
         fs::remove_dir_all(&root).unwrap();
         copy(original(), &root);
     }
 }
 
 #[test]
-fn what_stands_behind_the_end_of_the_log_is_a_note() {
+fn data_after_the_end_of_the_log_is_a_remark_and_not_a_fault() {
     let root = store("tail");
     let end = check(&root).2["end_offset"].as_u64().unwrap();
     let (file, at) = segment(end);
@@ -250,7 +250,7 @@ fn what_stands_behind_the_end_of_the_log_is_a_note() {
 }
 
 #[test]
-fn records_are_chosen_and_printed() {
+fn dump_filters_and_prints_records() {
     let root = store("dump");
     let all = lines(&tool(&["dump"], &root));
     assert!(all.windows(2).all(|two| two[0]["offset"].as_u64() < two[1]["offset"].as_u64()));
@@ -465,7 +465,7 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
 }
 
 #[test]
-fn a_rebuild_steps_over_damage_and_reports_it() {
+fn a_rebuild_skips_damage_and_reports_it() {
     let root = store("rebuild-damaged");
     let (offset, queue, queue_offset) = record(&root, 100);
     let (file, at) = segment(offset);
@@ -542,7 +542,7 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
 }
 
 #[test]
-fn units_of_extensions_are_checked_and_a_rebuild_does_without() {
+fn queue_extensions_are_checked_and_a_rebuild_works_without_them() {
     let more = "enableConsumeQueueExt=true\nmappedFileSizeConsumeQueueExt=40960\n";
     let mut server = Server::start("store-tools-units", &format!("{}{more}", settings()));
     let mut client = server.client();

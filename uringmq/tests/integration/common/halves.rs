@@ -75,6 +75,7 @@ pub fn end_ext<'a>(
     ]
 }
 
+/// Sends `END_TRANSACTION`. `how` is [`COMMIT`] or [`ROLLBACK`], and `from_check` marks the reply to a check.
 pub fn try_end(client: &mut Client, group: &str, half: &Half, how: &str, from_check: bool) -> OwnedCommand {
     let numbers = [half.offset.to_string(), half.phy.to_string()];
     client.call(37, &end_ext(group, half, how, if from_check { "true" } else { "false" }, &numbers), b"")
@@ -85,6 +86,7 @@ pub fn end(client: &mut Client, group: &str, half: &Half, how: &str) {
     assert_eq!(answer.code, 0, "{half:?}: {:?}", answer.remark);
 }
 
+/// Registers the connection as a producer of `group`, so that it receives transaction checks.
 pub fn join(client: &mut Client, group: &str) {
     let body = format!(
         "{{\"clientID\":\"producer-of-{group}\",\"producerDataSet\":[{{\"groupName\":\"{group}\"}}],\"consumerDataSet\":[]}}"

@@ -62,7 +62,7 @@ impl Running {
         });
         self.said = ready.recv_timeout(START_TIMEOUT).map_err(|e| match e {
             RecvTimeoutError::Timeout => format!("not ready after {START_TIMEOUT:?}; {}", self.log()),
-            RecvTimeoutError::Disconnected => format!("it ended before it was ready; {}", self.log()),
+            RecvTimeoutError::Disconnected => format!("the server exited before it was ready; {}", self.log()),
         })?;
         Ok(self)
     }
@@ -79,7 +79,7 @@ impl Running {
     pub fn stop(mut self, signal: Signal) -> (ExitStatus, String) {
         self.signal(signal);
         let ended = eventually(|| self.child.try_wait().expect("its status").is_some());
-        assert!(ended, "{signal} did not end it: {}", self.log());
+        assert!(ended, "{signal} did not stop the server: {}", self.log());
         (self.child.wait().expect("its status"), self.log())
     }
 

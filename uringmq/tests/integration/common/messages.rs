@@ -71,7 +71,7 @@ pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
     out
 }
 
-/// The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`.
+/// The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`. `reconsumed` is the value of `reconsumeTimes`.
 pub fn send_ext<'a>(
     topic: &'a str,
     queue: &'a str,
@@ -142,6 +142,7 @@ impl<'a> Pull<'a> {
         Pull { suspend_ms: 0, ..self }
     }
 
+    /// The same pull with this tag expression.
     pub fn of(self, expression: &'a str) -> Self {
         Pull { expression, ..self }
     }
@@ -308,6 +309,7 @@ impl Client {
         self.ask(11, 0, &ext, b"")
     }
 
+    /// Waits for the response to the pull that `ask_pull` sent with this opaque number.
     pub fn pulled(&mut self, opaque: i32) -> Pulled {
         let answer = self.answer_to(opaque);
         let number = |key| answer.get(key).and_then(|text| text.parse().ok()).unwrap_or(i64::MIN);

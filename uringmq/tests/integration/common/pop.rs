@@ -173,6 +173,7 @@ impl Client {
         self.ask(200_050, 0, &ext, b"")
     }
 
+    /// Waits for the response to the pop that `ask_pop` sent with this opaque number.
     pub fn popped(&mut self, opaque: i32, group: &str) -> PopResponse {
         PopResponse::of(self.answer_to(opaque), group)
     }
@@ -206,6 +207,7 @@ impl Client {
         self.call(200_051, &ext, b"")
     }
 
+    /// Like `ack`, but asserts success.
     pub fn acked(&mut self, group: &str, popped: &Popped) {
         let answer = self.ack(group, popped);
         assert_eq!(answer.code, 0, "{popped:?}: {:?}", answer.remark);

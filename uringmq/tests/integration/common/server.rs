@@ -70,7 +70,7 @@ impl Process {
     }
 
     fn spawn(&self, conf: &str) -> Running {
-        assert!(self.child.is_none(), "it runs");
+        assert!(self.child.is_none(), "the process is already running");
         std::fs::write(self.conf_path(), conf).expect("the configuration file");
         let own = [self.binary.to_str().expect("a path in UTF-8"), self.server, "-c", "broker.conf"];
         let mut words = self.through.iter().map(String::as_str).chain(own);
@@ -96,12 +96,12 @@ impl Process {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("it runs").pid()
+        self.child.as_ref().expect("a live process").pid()
     }
 
     /// Sends the process a signal, named without the `SIG` prefix, such as `STOP`.
     pub fn signal(&self, signal: &str) {
-        self.child.as_ref().expect("it runs").signal(format!("SIG{signal}").parse().expect("a signal's name"));
+        self.child.as_ref().expect("a live process").signal(format!("SIG{signal}").parse().expect("a signal's name"));
     }
 
     /// Kills the process with SIGKILL and waits for it to exit.
@@ -111,7 +111,7 @@ impl Process {
 
     /// Stops the process with SIGTERM and returns its exit status.
     pub fn stop(&mut self) -> ExitStatus {
-        self.child.take().expect("it runs").stop(Signal::SIGTERM).0
+        self.child.take().expect("a live process").stop(Signal::SIGTERM).0
     }
 }
 
@@ -147,13 +147,13 @@ impl Server {
 
     /// Starts the stopped server on its existing store, on new ports.
     pub fn start_stopped(&mut self) {
-        self.try_start().unwrap_or_else(|why| panic!("it does not start: {why}"));
+        self.try_start().unwrap_or_else(|why| panic!("the server failed to start: {why}"));
     }
 
     /// Asserts that the server fails to start, and returns what that attempt logged.
     pub fn refusal(&mut self) -> String {
         let before = if self.log_path().exists() { self.log().len() } else { 0 };
-        self.try_start().expect_err("it starts");
+        self.try_start().expect_err("the server must refuse to start");
         self.log().split_off(before)
     }
 
@@ -226,6 +226,7 @@ pub struct Shared {
     starts: AtomicU64,
 }
 
+/// One test's reference to a [`Shared`] server, which keeps that server running.
 pub struct Lease(Arc<Server>);
 
 impl Deref for Lease {

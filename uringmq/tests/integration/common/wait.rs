@@ -23,7 +23,7 @@ pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
 }
 
 /// The timeout for conditions that involve several servers, such as an election.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(90);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `find` returns something. Panics with `what` if the deadline passes first.
@@ -33,7 +33,7 @@ pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = find() {
             return found;
         }
-        assert!(begun.elapsed() < CLUSTER_PATIENCE, "{what}: not within {CLUSTER_PATIENCE:?}");
+        assert!(begun.elapsed() < CLUSTER_TIMEOUT, "{what}: not within {CLUSTER_TIMEOUT:?}");
         std::thread::sleep(CLUSTER_POLL_INTERVAL);
     }
 }

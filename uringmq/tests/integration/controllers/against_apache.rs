@@ -10,9 +10,9 @@ use uringmq_proto::command::OwnedCommand;
 
 /// The environment variable with the address of a fresh Apache controller whose responses are to be recorded.
 const APACHE_KEY: &str = "CONTROLLER_OF_APACHE";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn here(name: &str) -> PathBuf {
+fn test_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/controllers").join(name)
 }
 
@@ -63,7 +63,7 @@ impl Session {
     }
 
     fn until(&mut self, epoch: i32) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let now = self.client.ok(1004, &[("brokerName", "g")], b"");
             if now.get("masterEpoch").is_some_and(|text| text.parse::<i32>().unwrap() >= epoch) {
@@ -86,17 +86,19 @@ impl Session {
 
 /// Runs `steps.txt` against a controller. For each request, returns its text, whether UringMQ is meant to differ from
 /// Apache, and the response.
-fn talk(addr: SocketAddr) -> Vec<(String, bool, String)> {
-    let steps = std::fs::read_to_string(here("steps.txt")).expect("the steps");
-    let mut talk = Session { addr, client: Client::connect(addr), brokers: HashMap::new() };
+fn run_steps(addr: SocketAddr) -> Vec<(String, bool, String)> {
+    let steps = std::fs::read_to_string(test_file("steps.txt")).expect("the steps");
+    let mut session = Session { addr, client: Client::connect(addr), brokers: HashMap::new() };
     let (mut answers, mut differs) = (Vec::new(), false);
     for line in steps.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.split_once(' ').expect("two words") {
-            (">", request) => answers.push((request.to_owned(), std::mem::take(&mut differs), talk.request(request))),
+            (">", request) => {
+                answers.push((request.to_owned(), std::mem::take(&mut differs), session.request(request)))
+            }
             ("!", _) => differs = true,
-            ("beat", id) => talk.beat(id),
-            ("close", id) => drop(talk.brokers.remove(id).expect("a broker with a connection")),
-            ("until", epoch) => talk.until(epoch.parse().expect("a number")),
+            ("beat", id) => session.beat(id),
+            ("close", id) => drop(session.brokers.remove(id).expect("a broker with a connection")),
+            ("until", epoch) => session.until(epoch.parse().expect("a number")),
             _ => panic!("{line}"),
         }
     }
@@ -104,9 +106,9 @@ fn talk(addr: SocketAddr) -> Vec<(String, bool, String)> {
 }
 
 fn record_apache(addr: SocketAddr) {
-    let answers = talk(addr);
+    let answers = run_steps(addr);
     let text: String = answers.iter().map(|(request, _, answer)| format!("> {request}\n{answer}\n")).collect();
-    std::fs::write(here("apache-5.5.0.txt"), text).expect("the answers");
+    std::fs::write(test_file("apache-5.5.0.txt"), text).expect("the answers");
 }
 
 /// With [`APACHE_KEY`] set, Apache's responses are recorded again first.
@@ -125,9 +127,9 @@ fn ours_answers_as_apaches() {
     controller.start(&conf).expect("a controller");
     let addr = SocketAddr::from(([127, 0, 0, 1], port));
     super::await_leader(&[addr]);
-    let text = std::fs::read_to_string(here("apache-5.5.0.txt")).expect("Apache's answers");
+    let text = std::fs::read_to_string(test_file("apache-5.5.0.txt")).expect("Apache's answers");
     let mut apaches = text.lines();
-    for (request, differs, ours) in talk(addr) {
+    for (request, differs, ours) in run_steps(addr) {
         assert_eq!(apaches.next(), Some(format!("> {request}").as_str()), "the answers are of other steps");
         let apache = apaches.next().expect("an answer");
         assert_eq!(ours != apache, differs, "\nrequest  {request}\nours     {ours}\nApache's {apache}");

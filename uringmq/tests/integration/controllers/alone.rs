@@ -42,7 +42,7 @@ impl NotificationListener {
         self.0.local_addr().expect("its address").to_string()
     }
 
-    fn notice(&self) -> OwnedCommand {
+    fn next_notification(&self) -> OwnedCommand {
         let (mut stream, _) = self.0.accept().expect("a connection");
         let mut bytes = Vec::new();
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
@@ -72,13 +72,13 @@ fn register_group(alone: &SingleController, addresses: [&str; 3], master_ms: u64
 }
 
 #[test]
-fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
+fn a_disconnected_master_is_replaced_by_the_replica_with_the_longest_log() {
     let alone = start("controller-close", "");
     let (two, three) = (NotificationListener::new(), NotificationListener::new());
     let (mut client, [one, mut second, third]) =
         register_group(&alone, ["127.0.0.1:1", &two.address(), &three.address()], LONG_MS);
-    for ear in [&two, &three] {
-        let first = ear.notice();
+    for listener in [&two, &three] {
+        let first = listener.next_notification();
         assert_eq!(
             (first.code, first.flag, first.get("masterBrokerId")),
             (1008, 2, Some("1")),
@@ -87,8 +87,8 @@ fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
     }
     drop(one);
     until("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
-    for ear in [&two, &three] {
-        let notice = ear.notice();
+    for listener in [&two, &three] {
+        let notice = listener.next_notification();
         assert_eq!((notice.code, notice.flag), (1008, 2));
         for (field, value) in [
             ("masterAddress", two.address()),
@@ -120,7 +120,7 @@ fn a_master_whose_connection_ends_is_followed_by_the_longest_log() {
 }
 
 #[test]
-fn a_master_that_gives_no_sign_for_its_time_is_replaced() {
+fn a_master_whose_heartbeat_times_out_is_replaced() {
     let alone = start("controller-silent", "scanNotActiveBrokerInterval=100\nnotifyBrokerRoleChanged=false");
     let (mut client, _brokers) = register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], 300);
     until("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
@@ -128,7 +128,7 @@ fn a_master_that_gives_no_sign_for_its_time_is_replaced() {
 }
 
 #[test]
-fn a_member_that_comes_back_leads_without_being_asked() {
+fn a_returning_member_is_elected_without_an_election_request() {
     let alone = start("controller-back", "scanInactiveMasterInterval=100");
     let (mut client, [one, two, three]) =
         register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
@@ -172,7 +172,7 @@ fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
 /// A leader that restarts within its own Raft term leads at once. It must not respond from its snapshot before it has
 /// replayed its log.
 #[test]
-fn the_first_answer_after_a_kill_has_all_that_was_decided() {
+fn the_first_response_after_a_kill_reflects_all_committed_changes() {
     let mut alone = start("controller-first-answer", "controllerSnapshotEntries=30");
     let conf = std::fs::read_to_string(alone.process.dir.join("broker.conf")).unwrap();
     let mut taken = 0;
@@ -196,7 +196,7 @@ fn the_first_answer_after_a_kill_has_all_that_was_decided() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn an_invalid_request_gets_a_remark_that_names_the_cause() {
     let alone = start("controller-wrong", "");
     let mut client = alone.client();
     let long = "x".repeat(1025);

@@ -99,6 +99,7 @@ impl Controllers {
         Client::connect(self.addrs[&self.leader(among)])
     }
 
+    /// Whether the leader of the controllers `among` has assigned exactly one broker id in `group`.
     pub fn knows(&self, among: &[u64], group: &str) -> bool {
         let next = self.client_of_leader(among).ok(1012, &[("clusterName", "c"), ("brokerName", group)], b"");
         next.get("nextBrokerId") == Some("2")
@@ -183,7 +184,7 @@ fn a_change_that_would_lose_the_majority_is_refused() {
 }
 
 #[test]
-fn a_controller_is_added_only_when_it_hears_the_live_brokers() {
+fn a_controller_is_added_only_when_it_gets_heartbeats_from_the_live_brokers() {
     let mut all = Controllers::new("members-heartbeats", "");
     all.start(0, &[0]);
     let mut broker = all.client_of_leader(&[0]);
@@ -204,7 +205,7 @@ fn a_controller_is_added_only_when_it_hears_the_live_brokers() {
 }
 
 #[test]
-fn a_new_controller_with_another_group_name_is_told_from_a_silent_one() {
+fn adding_a_controller_with_another_group_name_reports_the_mismatch() {
     let mut all = Controllers::new("members-misnamed", "");
     all.start(0, &[0]);
     all.leader(&[0]);

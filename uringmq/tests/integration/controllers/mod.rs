@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
 use uringmq_proto::fastjson;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until all controllers in `addrs` report the same leader, which must be one of them. Returns its index.
 pub fn await_leader(addrs: &[SocketAddr]) -> usize {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let named: Vec<Option<SocketAddr>> = addrs
             .iter()

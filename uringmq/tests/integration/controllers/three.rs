@@ -83,7 +83,7 @@ fn beats(three: &Three) -> Vec<Client> {
 }
 
 #[test]
-fn what_was_decided_survives_the_leader_s_death_and_a_restart_of_all() {
+fn committed_state_survives_a_kill_of_the_leader_and_a_restart_of_all() {
     let mut three = Three::start("controllers-three", "");
     let (first, mut client) = three.leader();
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
@@ -105,7 +105,7 @@ fn what_was_decided_survives_the_leader_s_death_and_a_restart_of_all() {
     three.start_one(first);
     three.all[second].kill();
     let (_, mut client) = three.leader();
-    assert_eq!(view(&mut client, GROUP), decided, "who came back has caught up");
+    assert_eq!(view(&mut client, GROUP), decided, "the restarted controller has caught up");
 
     drop(held);
     (0..3).for_each(|n| three.all[n].kill());
@@ -113,14 +113,14 @@ fn what_was_decided_survives_the_leader_s_death_and_a_restart_of_all() {
     let (_, mut client) = three.leader();
     assert_eq!(view(&mut client, GROUP), decided, "after a kill of all");
     assert_eq!(elect(&mut client, GROUP, 2), 2012, "2 is not in the set, and nobody has been heard of");
-    assert_eq!(view(&mut client, GROUP), decided, "a master that was not heard of yet is not lost yet");
+    assert_eq!(view(&mut client, GROUP), decided, "a master with no heartbeat yet is kept");
     let _held = beats(&three);
     assert_eq!(alter(&mut client, GROUP, 1, (1, 3), &[1, 2]), 0, "and it goes on");
     three.no_panic();
 }
 
 #[test]
-fn who_does_not_lead_says_so_and_who_does() {
+fn a_follower_rejects_requests_and_reports_the_leader() {
     let three = Three::start("controllers-followers", "");
     let (leader, _) = three.leader();
     let follower = (leader + 1) % 3;
@@ -208,7 +208,7 @@ fn snapshot(store: &Path, n: usize) -> Option<serde_json::Value> {
 }
 
 #[test]
-fn one_that_was_away_long_gets_a_snapshot() {
+fn a_controller_that_is_far_behind_gets_a_snapshot() {
     let mut three = Three::start("controllers-snapshot", "controllerSnapshotEntries=50");
     let (leader, mut client) = three.leader();
     let away = (leader + 1) % 3;
@@ -294,7 +294,7 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
 }
 
 #[test]
-fn a_majority_starts_a_new_group_and_says_who_is_missing() {
+fn a_majority_starts_a_new_group_and_logs_the_missing_controller() {
     let mut three = Three::start("controllers-two-of-three", "");
     for one in &mut three.all {
         one.kill();

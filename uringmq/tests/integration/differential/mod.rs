@@ -96,12 +96,12 @@ fn ours_answers_as_apaches() {
 }
 
 #[test]
-fn so_it_does_with_one_shard() {
+fn responses_match_apaches_with_one_shard() {
     compare(1, false);
 }
 
 #[test]
-fn so_it_does_with_four_shards() {
+fn responses_match_apaches_with_four_shards() {
     compare(4, false);
 }
 

@@ -140,6 +140,7 @@ impl Group {
         until("the election", || (controller.call(1002, &fields, b"").code == 0).then_some(()));
     }
 
+    /// The broker ids in the SyncStateSet.
     pub fn set(&self) -> BTreeSet<i64> {
         self.info().in_sync_replicas.iter().map(|one| one.broker_id).collect()
     }
@@ -198,7 +199,7 @@ impl Group {
 
     /// Simulates the loss of unsynced data in a power failure: zeroes a stopped broker's last segment from offset
     /// `from`.
-    pub fn lose_end(&self, index: usize, from: u64) {
+    pub fn erase_log_tail(&self, index: usize, from: u64) {
         let name = format!("commitlog/{:020}", from - from % SEGMENT_BYTES);
         let path = self.brokers[index].store().join(name);
         let mut bytes = std::fs::read(&path).expect("the last segment");

@@ -127,7 +127,7 @@ fn a_record_is_awaited_while_its_replica_is_away_and_skipped_if_all_copies_are_d
 }
 
 #[test]
-fn damage_that_a_start_meets_is_repaired_too() {
+fn damage_that_is_found_at_startup_is_repaired() {
     let (mut group, messages) = filled("healing-start", 2, 0);
     let slave = 1 - group.master().0;
     group.brokers[slave].kill();
@@ -139,7 +139,7 @@ fn damage_that_a_start_meets_is_repaired_too() {
 }
 
 #[test]
-fn a_replica_with_a_damaged_head_near_its_end_can_lead() {
+fn a_replica_with_a_damaged_record_header_near_its_log_end_can_become_master() {
     let mut group = start("healing-promoted", 2, "");
     let mut client = group.client_of_master();
     client.send_many(TOPIC, 0, "", COUNT);

@@ -31,7 +31,7 @@ fn report(replica: &mut TcpStream, offset: i64) {
 }
 
 /// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
-fn dropped(replica: &mut TcpStream) -> bool {
+fn is_closed(replica: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
         match replica.read(&mut buffer) {
@@ -45,7 +45,7 @@ fn dropped(replica: &mut TcpStream) -> bool {
 
 /// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
-fn what_a_replica_cannot_have_counts_for_nothing() {
+fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
     let group = Group::start("failover-h01", 1, "inSyncReplicas=2\nslaveTimeout=300");
     group.in_sync(&[1]);
     let master = group.master_address().expect("a master");
@@ -57,16 +57,16 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
         status(&mut client).master_commit_log_max_offset
     };
     let mut end = unacknowledged("no replica");
-    for lie in [i64::MAX, -1, end + 1_000_000] {
+    for bad_offset in [i64::MAX, -1, end + 1_000_000] {
         let mut first = replica(master);
-        report(&mut first, lie);
-        assert!(dropped(&mut first), "{lie}");
-        end = unacknowledged(&format!("{lie} as the first report"));
+        report(&mut first, bad_offset);
+        assert!(is_closed(&mut first), "{bad_offset}");
+        end = unacknowledged(&format!("{bad_offset} as the first report"));
         let mut second = replica(master);
         report(&mut second, end);
-        report(&mut second, lie);
-        assert!(dropped(&mut second), "{lie}");
-        unacknowledged(&format!("{lie} as the second report"));
+        report(&mut second, bad_offset);
+        assert!(is_closed(&mut second), "{bad_offset}");
+        unacknowledged(&format!("{bad_offset} as the second report"));
     }
     assert_eq!(group.set(), [1].into(), "it never joined");
     group.no_panic();

@@ -39,7 +39,7 @@ fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
 }
 
 /// Sends to the current master until `end` is set. Returns the successfully sent bodies by queue, in send order.
-fn send_on(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsize) -> BTreeMap<i32, Vec<Vec<u8>>> {
+fn send_until_stopped(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsize) -> BTreeMap<i32, Vec<Vec<u8>>> {
     let mut all: BTreeMap<i32, Vec<Vec<u8>>> = BTreeMap::new();
     let (mut n, mut client) = (0, None);
     while !end.load(Ordering::Relaxed) {
@@ -88,7 +88,7 @@ pub fn kill_masters_under_load(group: &mut Group) {
         let login = Client::login();
         std::thread::spawn(move || {
             let _login = Client::log_in(login);
-            send_on(&controller, &end, &acknowledged)
+            send_until_stopped(&controller, &end, &acknowledged)
         })
     };
     let more = |count: usize| {
@@ -117,7 +117,7 @@ pub fn kill_masters_under_load(group: &mut Group) {
 }
 
 #[test]
-fn what_only_the_old_master_has_is_not_served_and_is_cut_off() {
+fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     let more = format!("{ALL_ACK}\nslaveTimeout=300\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
     let mut group = Group::start("failover-cut", 3, &more);
     group.in_sync(&[1, 2, 3]);
@@ -197,7 +197,7 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
 
 /// Kills the master of two in-sync brokers while the controller is down, and erases the last message from its log.
 /// Returns that master's index and epoch.
-fn master_loses_its_end_unnoticed(group: &mut Group) -> (usize, i32) {
+fn master_loses_log_tail(group: &mut Group) -> (usize, i32) {
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
     client.create_topic(TOPIC, QUEUES);
@@ -210,14 +210,14 @@ fn master_loses_its_end_unnoticed(group: &mut Group) -> (usize, i32) {
     client.sent(TOPIC, 0, "", b"lost by the master");
     group.servers[0].kill();
     group.brokers[old].kill();
-    group.lose_end(old, kept);
+    group.erase_log_tail(old, kept);
     (old, epoch)
 }
 
 #[test]
-fn a_master_that_lost_its_end_unnoticed_gives_way_to_who_has_it() {
+fn a_master_that_lost_its_log_tail_is_replaced_by_the_replica_that_has_it() {
     let mut group = Group::start("failover-lost-end", 2, ALL_ACK);
-    let (old, epoch) = master_loses_its_end_unnoticed(&mut group);
+    let (old, epoch) = master_loses_log_tail(&mut group);
     group.servers[0].start();
     group.brokers[old].start();
     let (new, now) = group.master();
@@ -231,9 +231,9 @@ fn a_master_that_lost_its_end_unnoticed_gives_way_to_who_has_it() {
 }
 
 #[test]
-fn a_master_that_lost_its_end_unnoticed_can_be_made_to_lead_in_a_new_epoch() {
+fn a_master_that_lost_its_log_tail_can_be_elected_by_an_operator_in_a_new_epoch() {
     let mut group = Group::start("failover-lost-alone", 2, &format!("{ALL_ACK}\nslaveTruncateBytesMax=10000"));
-    let (old, epoch) = master_loses_its_end_unnoticed(&mut group);
+    let (old, epoch) = master_loses_log_tail(&mut group);
     group.brokers[1 - old].kill();
     group.servers[0].start();
     group.brokers[old].launch();
@@ -280,7 +280,7 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
 }
 
 #[test]
-fn an_operator_moves_the_master_without_the_end_of_a_process() {
+fn an_operator_elects_another_master_without_a_process_restart() {
     let group = Group::start("failover-move", 2, ALL_ACK);
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
@@ -344,7 +344,7 @@ fn with_too_few_replicas_nothing_is_stored() {
 }
 
 #[test]
-fn the_set_never_shrinks_below_its_minimum() {
+fn the_sync_state_set_never_shrinks_below_its_minimum() {
     let more = format!("{ALL_ACK}\nminInSyncReplicas=2\ncheckSyncStateSetPeriod=100\nslaveTimeout=600000");
     let mut group = Group::start("failover-minimum", 2, &more);
     group.in_sync(&[1, 2]);
@@ -369,7 +369,7 @@ fn the_set_never_shrinks_below_its_minimum() {
 }
 
 #[test]
-fn a_member_that_is_away_leaves_the_set_and_a_learner_never_joins() {
+fn a_dead_member_leaves_the_sync_state_set_and_a_learner_never_joins() {
     let more = format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300\nhaMaxTimeSlaveNotCatchup=3000");
     let mut group = Group::start("failover-set", 2, &more);
     group.in_sync(&[1, 2]);

@@ -67,8 +67,8 @@ fn a_transaction_is_checked_and_ended_through_a_slave() {
 }
 
 #[test]
-fn the_master_judges_the_original_client() {
-    if !is_isolated("failover::old_routes::the_master_judges_the_original_client") {
+fn the_master_authorizes_the_original_client() {
+    if !is_isolated("failover::old_routes::the_master_authorizes_the_original_client") {
         return;
     }
     let _root = as_root();
@@ -189,7 +189,7 @@ fn a_master_hands_over_to_a_replica_that_has_joined_since_its_last_periodic_hear
 }
 
 #[test]
-fn a_master_serves_again_if_no_election_follows_its_preparation() {
+fn a_master_serves_again_if_no_election_follows_prepare_hand_over() {
     let group = start("roles-no-election", 2, "");
     group.brokers[0].client().ok(PREPARE_HAND_OVER, &[], b"");
     let mut slave = group.brokers[1].client();

@@ -23,7 +23,7 @@ fn short_member_starts_first(name: &str) -> Group {
     }
     group.servers[0].kill();
     group.brokers.iter_mut().for_each(|broker| broker.kill());
-    group.lose_end(1, kept);
+    group.erase_log_tail(1, kept);
     group.servers[0].start();
     group.brokers[1].launch();
     group

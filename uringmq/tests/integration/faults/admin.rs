@@ -7,7 +7,7 @@ use uringmq_proto::body::{self, stats::KvTable};
 static SERVER: Shared = Shared::new("faults-admin", "shards=2\nbrokerClusterName=TheCluster\nbrokerName=the-broker");
 
 #[test]
-fn a01_creating_and_sending_know_one_rule_for_names() {
+fn topic_creation_and_sends_validate_names_alike() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("ordinary", 1); // ensures that `topics.json` exists
@@ -70,12 +70,12 @@ fn printed(output: &Output, key: &str) -> Option<String> {
     pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().to_owned())
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 #[test]
-fn a08_flags_in_any_order() {
+fn flags_work_in_any_order() {
     let dir = test_dir("faults-admin-flags");
     std::fs::write(
         dir.join("b.conf"),
@@ -88,7 +88,7 @@ fn a08_flags_in_any_order() {
         let args: Vec<&str> =
             ["broker"].into_iter().chain(order.iter().flat_map(|n| flags[*n].iter().copied())).collect();
         let output = run(&dir, &args);
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         assert_eq!(
             printed(&output, "namesrvAddr").as_deref(),
             Some("5.6.7.8:1;9.9.9.9:2"),
@@ -102,7 +102,7 @@ fn a08_flags_in_any_order() {
     let from_file = run(&dir, &["broker", "-p", "-c", "b.conf"]);
     assert_eq!(printed(&from_file, "namesrvAddr").as_deref(), Some("1.2.3.4:9"));
     let defaults = run(&dir, &["broker", "-p"]);
-    assert_eq!(printed(&defaults, "listenPort").as_deref(), Some("10911"), "{}", said(&defaults));
+    assert_eq!(printed(&defaults, "listenPort").as_deref(), Some("10911"), "{}", output_text(&defaults));
     std::fs::write(dir.join("n.conf"), "listenPort=12346\n").unwrap();
     for args in [["namesrv", "-c", "n.conf", "-p"], ["namesrv", "-p", "-c", "n.conf"]] {
         assert_eq!(printed(&run(&dir, &args), "listenPort").as_deref(), Some("12346"), "{args:?}");
@@ -111,7 +111,7 @@ fn a08_flags_in_any_order() {
 }
 
 #[test]
-fn a08_files_that_are_none() {
+fn unusable_configuration_files_fail_and_unknown_keys_only_warn() {
     let dir = test_dir("faults-admin-files");
     std::fs::create_dir(dir.join("directory")).unwrap();
     std::fs::write(dir.join("broken"), "listenPort=12a\n").unwrap();
@@ -126,38 +126,38 @@ fn a08_files_that_are_none() {
                     args.insert(1, "-p");
                 }
                 let output = run(&dir, &args);
-                let said = said(&output);
+                let said = output_text(&output);
                 assert_eq!(output.status.code(), Some(1), "{args:?}: {said}");
                 assert!(said.contains(file) && !said.contains("panicked"), "{args:?}: {said}");
                 assert!(output.stdout.is_empty(), "{args:?}: nothing is ready or printed: {said}");
             }
         }
     }
-    let broken = said(&run(&dir, &["broker", "-c", "broken"]));
+    let broken = output_text(&run(&dir, &["broker", "-c", "broken"]));
     assert!(broken.contains("listenPort") && broken.contains("line 1") && broken.contains("12a"), "{broken}");
     for server in ["broker", "namesrv"] {
         let empty = run(&dir, &[server, "-c", "empty", "-p"]);
-        assert!(empty.status.success() && printed(&empty, "listenPort").is_some(), "{}", said(&empty));
+        assert!(empty.status.success() && printed(&empty, "listenPort").is_some(), "{}", output_text(&empty));
         let unknown = run(&dir, &[server, "-p", "-c", "unknown"]);
-        assert!(unknown.status.success(), "{}", said(&unknown));
+        assert!(unknown.status.success(), "{}", output_text(&unknown));
         assert_eq!(printed(&unknown, "listenPort").as_deref(), Some("12347"));
         let warned = String::from_utf8_lossy(&unknown.stderr).matches("noSuchKeyOfAnyBroker").count();
-        assert!((1..=3).contains(&warned), "warned of once: {}", said(&unknown));
+        assert!((1..=3).contains(&warned), "warned of once: {}", output_text(&unknown));
     }
 }
 
 /// The sample count of a latency stage in `GET_BROKER_RUNTIME_INFO`. If `reset` is `true`, the request also resets the
 /// statistics.
-fn passed(client: &mut Client, stage: &str, reset: &str) -> u64 {
+fn stage_count(client: &mut Client, stage: &str, reset: &str) -> u64 {
     let answer = client.ok(28, &[("resetStages", reset)], b"");
-    let figures: KvTable = body::parse(&answer.body).expect("a table");
-    let told = figures.table.get(&format!("stageUs.{stage}")).unwrap_or_else(|| panic!("no {stage}: {figures:?}"));
-    let count = told.strip_prefix("count=").and_then(|rest| rest.split(' ').next()?.parse().ok());
-    count.unwrap_or_else(|| panic!("{stage}: {told}"))
+    let info: KvTable = body::parse(&answer.body).expect("a table");
+    let value = info.table.get(&format!("stageUs.{stage}")).unwrap_or_else(|| panic!("no {stage}: {info:?}"));
+    let count = value.strip_prefix("count=").and_then(|rest| rest.split(' ').next()?.parse().ok());
+    count.unwrap_or_else(|| panic!("{stage}: {value}"))
 }
 
 #[test]
-fn the_stages_of_a_message_are_counted_and_begin_anew() {
+fn the_latency_stages_of_a_send_are_counted_and_can_be_reset() {
     let server = Server::start("faults-stages", "shards=2\nflushDiskType=SYNC_FLUSH");
     let mut client = server.client();
     client.create_topic("Staged", 1);
@@ -167,15 +167,15 @@ fn the_stages_of_a_message_are_counted_and_begin_anew() {
         let opaque = consumer.ask_pull(&Pull::at("Staged", 0, *n));
         client.send_many("Staged", 0, "", 1);
         assert_eq!(consumer.pulled(opaque).code, 0);
-        passed(&mut client, "9-wake", "false") > 0
+        stage_count(&mut client, "9-wake", "false") > 0
     });
     assert!(woken.is_some(), "no pull was ever held");
     let stages =
         ["1-gather", "2-toWriter", "3-wait", "4-write", "5-sync", "6-back", "7-answer", "8-dispatch", "9-wake"];
     for stage in stages {
-        assert!(passed(&mut client, stage, "false") > 0, "{stage}");
+        assert!(stage_count(&mut client, stage, "false") > 0, "{stage}");
     }
-    assert!(passed(&mut client, "4-write", "true") > 0);
-    assert_eq!(passed(&mut client, "4-write", "false"), 0, "it began anew");
+    assert!(stage_count(&mut client, "4-write", "true") > 0);
+    assert_eq!(stage_count(&mut client, "4-write", "false"), 0, "the count was reset");
     server.check_healthy("questions about stages");
 }

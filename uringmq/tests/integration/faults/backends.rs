@@ -4,7 +4,7 @@ use crate::operating::{Http, PROM};
 use std::fs;
 use std::process::Command;
 
-/// A command prefix that sets `ioBackend`, whatever the tests themselves run on.
+/// A command prefix that sets `ioBackend`, overriding the back end that this test run selects.
 fn with_backend(choice: &str) -> Vec<String> {
     vec!["env".to_owned(), format!("URINGMQ_IO_BACKEND={choice}")]
 }
@@ -148,7 +148,7 @@ fn a_store_killed_under_either_back_end_opens_whole_under_the_other() {
         assert!(client.pull_all("T", 0, 0, sent.len()).iter().map(|message| &message.body).eq(&sent), "{choice}");
         assert_eq!((rings_of(&server) > 0, backend_metric(&server, choice)), (choice == "io_uring", Some(2.0)));
         assert!(eventually(|| doctor(&server).contains(&format!("runs on {choice}"))));
-        // Kill it with writes in flight.
+        // Kill the broker with writes in flight.
         (0..50).for_each(|_| _ = client.ask(310, 0, &crate::common::send_ext("T", "1", "", "0"), &[1; 50_000]));
         server.kill();
     }

@@ -58,13 +58,13 @@ fn fill(client: &mut Client, bytes: u64) {
 }
 
 /// Makes retention delete all current segments. The size limits suit less than 1 MiB of pending messages.
-fn turn_over(client: &mut Client) {
-    turn_over_within(client, 3 * MIB, 5 * MIB);
+fn expire_log(client: &mut Client) {
+    expire_log_within(client, 3 * MIB, 5 * MIB);
 }
 
 /// Caps the commit log at `limit` bytes and sends filler until all current segments are deleted, then lifts the cap.
 /// The filler pauses while the log is larger than `bytes_max`.
-fn turn_over_within(client: &mut Client, limit: u64, bytes_max: u64) {
+fn expire_log_within(client: &mut Client, limit: u64, bytes_max: u64) {
     let before = log_range(client);
     limit_log(client, limit);
     let mut min = before.start;
@@ -109,7 +109,7 @@ fn recall(client: &mut Client, handle: &str) {
 }
 
 /// Asserts that the topic gets these bodies in this order, and no others. Returns the first message.
-fn receives<T: ToString>(client: &mut Client, topic: &str, bodies: impl IntoIterator<Item = T>) -> Message {
+fn assert_receives<T: ToString>(client: &mut Client, topic: &str, bodies: impl IntoIterator<Item = T>) -> Message {
     let (mut bodies, mut next, mut first) = (bodies.into_iter().map(|body| body.to_string()).peekable(), 0, None);
     while bodies.peek().is_some() {
         let pulled = client.pull(&Pull { count: 1000, ..Pull::at(topic, 0, next) });
@@ -145,7 +145,7 @@ fn a_timer_before_the_saved_read_time_survives_a_kill() {
     server.kill();
     clock.set(7200).expect("set");
     server.start_stopped();
-    receives(&mut server.client(), TOPIC, ["early"]);
+    assert_receives(&mut server.client(), TOPIC, ["early"]);
 }
 
 #[test]
@@ -155,17 +155,17 @@ fn timers_and_recalls_outlive_their_segments() {
     let handles = ["a", "recalled-before", "recalled-after", "b"].map(|key| send_timer(&mut client, key, due_ms));
     send_timer(&mut client, "rolls", due_ms + 60 * HOUR_MS);
     recall(&mut client, &handles[1]);
-    turn_over(&mut client);
+    expire_log(&mut client);
     recall(&mut client, &handles[2]);
     send_timer(&mut client, "c", due_ms);
-    turn_over(&mut client);
+    expire_log(&mut client);
     await_pending_timers(&mut client, TOPIC, 6);
     let mut client = kill_and_start(&mut server);
     assert_eq!(client.bounds(TOPIC, 0).1, 0);
     clock.set(3600).expect("set");
-    assert_eq!(receives(&mut client, TOPIC, ["a", "b", "c"]).prop("CARRIED_ORDER"), None);
+    assert_eq!(assert_receives(&mut client, TOPIC, ["a", "b", "c"]).prop("CARRIED_ORDER"), None);
     clock.set(61 * 3600).expect("set");
-    receives(&mut client, TOPIC, ["a", "b", "c", "rolls"]);
+    assert_receives(&mut client, TOPIC, ["a", "b", "c", "rolls"]);
     await_pending_timers(&mut client, TOPIC, 0);
     assert!(!server.log().contains("skipped timer"), "{}", server.log());
 }
@@ -184,9 +184,9 @@ fn waiting_messages_outlive_the_reserved_time() {
     });
     ["timer", "delay", "half"].into_iter().for_each(|kind| assert_metric(&server, CARRIED, kind, 1.0));
     end(&mut client, "p", &half, COMMIT);
-    receives(&mut client, TOPIC, ["half"]);
+    assert_receives(&mut client, TOPIC, ["half"]);
     clock.set(40 * 3600).expect("set");
-    receives(&mut client, TOPIC, ["half", "delayed", "timer"]);
+    assert_receives(&mut client, TOPIC, ["half", "delayed", "timer"]);
 }
 
 #[test]
@@ -195,20 +195,20 @@ fn delayed_messages_and_retries_keep_their_time_and_order() {
     client.send_many(TOPIC, 0, &props(&[("DELAY", "2")]), 1500);
     fail_once(&mut client, "g", "retry");
     clock.set(1800).expect("set");
-    turn_over(&mut client);
+    expire_log(&mut client);
     assert!(server.stop().success());
     server.start_stopped();
     let mut client = server.client();
-    turn_over(&mut client);
+    expire_log(&mut client);
     assert_eq!((client.bounds(TOPIC, 0).1, client.bounds("%RETRY%g", 0).1), (0, 0));
     clock.set(3600).expect("set");
-    let retry = receives(&mut client, "%RETRY%g", ["retry"]);
+    let retry = assert_receives(&mut client, "%RETRY%g", ["retry"]);
     assert_eq!((retry.reconsume_times, retry.prop("RETRY_TOPIC")), (1, Some("Failed")));
     // This message is not carried forward but stays in its delay level's queue. The same clock step makes it and the
     // carried messages due.
     send_delayed(&mut client, "1500");
     clock.set(3 * 3600).expect("set");
-    let first = receives(&mut client, TOPIC, 0..=1500);
+    let first = assert_receives(&mut client, TOPIC, 0..=1500);
     assert_eq!(first.prop("DELAY"), Some("2"));
     assert!(!first.properties.contains("TIMER") && !first.properties.contains("CARRIED"), "{first:?}");
 }
@@ -221,7 +221,7 @@ fn without_timers_a_delayed_message_keeps_its_segment() {
     assert!(eventually(|| server.log().contains("the oldest segment is kept") || log_range(&mut client).start > 0));
     assert_eq!(log_range(&mut client).start, 0);
     clock.set(3600).expect("set");
-    receives(&mut client, TOPIC, ["delayed"]);
+    assert_receives(&mut client, TOPIC, ["delayed"]);
     assert!(eventually(|| log_range(&mut client).start > 0));
 }
 
@@ -231,9 +231,9 @@ fn half_messages_are_ended_by_their_expired_offsets() {
     let [open, early, committed, rolled_back] =
         ["open", "early", "committed", "rolled back"].map(|key| send_half(&mut client, TOPIC, 0, "p", key, &[]));
     end(&mut client, "p", &early, ROLLBACK);
-    turn_over(&mut client);
+    expire_log(&mut client);
     end(&mut client, "p", &rolled_back, ROLLBACK);
-    turn_over(&mut client);
+    expire_log(&mut client);
     let mut client = kill_and_start(&mut server);
     assert_eq!(try_end(&mut client, "q", &open, COMMIT, false).remark.as_deref(), Some("The producer group wrong"));
     end(&mut client, "p", &committed, COMMIT);
@@ -246,7 +246,7 @@ fn half_messages_are_ended_by_their_expired_offsets() {
         assert_eq!((half.key.as_str(), message.prop("TRANSACTION_CHECK_TIMES")), ("open", Some(times)));
     }
     end(&mut client, "p", &open, COMMIT);
-    receives(&mut client, TOPIC, ["committed", "open"]);
+    assert_receives(&mut client, TOPIC, ["committed", "open"]);
 }
 
 #[test]
@@ -265,11 +265,11 @@ fn a_stop_or_kill_while_timers_are_copied_repeats_none() {
     }
     await_pending_timers(&mut client, TOPIC, 6000);
     clock.set(3600).expect("set");
-    receives(&mut client, TOPIC, 0..6000);
+    assert_receives(&mut client, TOPIC, 0..6000);
 }
 
 #[test]
-fn timers_that_become_due_while_they_are_copied_come_once() {
+fn timers_that_become_due_while_they_are_copied_are_delivered_once() {
     let (_server, clock, mut client) = start("due", "shards=2\ntimerStopDequeue=true");
     send_timers(&mut client, 5000, now_ms() + HOUR_MS);
     fill(&mut client, 14 * MIB);
@@ -277,7 +277,7 @@ fn timers_that_become_due_while_they_are_copied_come_once() {
     limit_log(&mut client, 12 * MIB);
     assert!(eventually(|| client.bounds(TIMER, 0).1 > 5000));
     set(&mut client, "timerStopDequeue=false");
-    receives(&mut client, TOPIC, 0..5000);
+    assert_receives(&mut client, TOPIC, 0..5000);
     await_pending_timers(&mut client, TOPIC, 0);
 }
 
@@ -293,7 +293,7 @@ fn a_clean_stop_within_a_slot_repeats_no_timer() {
         assert!(server.stop().success());
         server.start_stopped();
     }
-    receives(&mut server.client(), TOPIC, ["first", "last"]);
+    assert_receives(&mut server.client(), TOPIC, ["first", "last"]);
     await_pending_timers(&mut server.client(), TOPIC, 0);
 }
 
@@ -314,7 +314,7 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     let waiting_bytes = log_range(&mut client).end;
     assert!(waiting_bytes > limit);
     for _ in 0..3 {
-        turn_over_within(&mut client, limit, 3 * waiting_bytes + limit);
+        expire_log_within(&mut client, limit, 3 * waiting_bytes + limit);
     }
     await_pending_timers(&mut client, TOPIC, 1000 * thousands as i64);
     limit_log(&mut client, limit);
@@ -326,7 +326,7 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     // Restart, so that the caches cannot serve records of deleted segments.
     let mut client = kill_and_start(&mut server);
     clock.set(11 * 3600).expect("set");
-    receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
+    assert_receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
     assert_under_ceiling(&server);
 }
 
@@ -400,9 +400,9 @@ fn fail_over(name: &str, slave_expires: bool) {
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.start();
     let mut client = pair.slave.client();
-    receives(&mut client, TOPIC, ["timer"]);
+    assert_receives(&mut client, TOPIC, ["timer"]);
     end(&mut client, "p", &half, COMMIT);
-    receives(&mut client, TOPIC, ["timer", "half"]);
+    assert_receives(&mut client, TOPIC, ["timer", "half"]);
 }
 
 #[test]
@@ -431,7 +431,7 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
         fail_once(&mut client, "g", "retry");
         send_half(&mut client, TOPIC, 0, "p", "half", &[]);
         if expires {
-            turn_over(&mut client);
+            expire_log(&mut client);
         }
         assert!(server.stop().success());
         server.start_stopped();
@@ -441,7 +441,7 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
         set(&mut client, "transactionTimeOut=1");
         assert_eq!(next_check(&mut producer).0.key, "half");
         clock.set(62 * 3600).expect("set");
-        receives(&mut client, TOPIC, ["timer"]);
-        receives(&mut client, "%RETRY%g", ["retry"]);
+        assert_receives(&mut client, TOPIC, ["timer"]);
+        assert_receives(&mut client, "%RETRY%g", ["retry"]);
     }
 }

@@ -18,7 +18,7 @@ fn send(client: &mut Client, topic: &str, property: &str, value: &str, body: &st
 }
 
 /// Waits until the topic has `want.len()` messages, asserts that their bodies are `want`, and returns them.
-fn comes(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
+fn await_bodies(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
     let began = Instant::now();
     let (mut all, mut pull) = (Vec::<Message>::new(), Pull::at(topic, 0, 0).now());
     while all.len() < want.len() {
@@ -33,7 +33,7 @@ fn comes(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
     all
 }
 
-fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
+fn a_clock_step_blocks_no_delivery(name: &str, settings: &str) {
     let (server, clock) = start(name, settings);
     let mut client = server.client();
     client.create_topic("timed", 1);
@@ -44,32 +44,32 @@ fn a_clock_that_is_set_holds_up_nobody(name: &str, settings: &str) {
     send(&mut client, "level", "DELAY", "5", "a minute");
     assert_eq!((client.bounds("timed", 0).1, client.bounds("level", 0).1), (0, 0));
     clock.set(120).expect("set");
-    comes(&mut client, "timed", &["a minute"]);
-    comes(&mut client, "level", &["a minute"]);
+    await_bodies(&mut client, "timed", &["a minute"]);
+    await_bodies(&mut client, "level", &["a minute"]);
     // Clock set back: a timer keeps its absolute due time, a delay level never waits longer than its delay, and new
     // messages use the new time.
     send(&mut client, "timed", "TIMER_DELAY_MS", "1500", "before");
     send(&mut client, "level", "DELAY", "4", "at once"); // 30 s
     clock.set(0).expect("set");
-    comes(&mut client, "level", &["a minute", "at once"]);
+    await_bodies(&mut client, "level", &["a minute", "at once"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "2500", "after");
-    comes(&mut client, "timed", &["a minute", "after"]);
+    await_bodies(&mut client, "timed", &["a minute", "after"]);
     // Clock set forward again, past all pending messages.
     clock.set(400).expect("set");
-    comes(&mut client, "timed", &["a minute", "after", "before", "five minutes"]);
+    await_bodies(&mut client, "timed", &["a minute", "after", "before", "five minutes"]);
     send(&mut client, "timed", "TIMER_DELAY_MS", "700", "last");
     send(&mut client, "level", "DELAY", "1", "last");
-    comes(&mut client, "timed", &["a minute", "after", "before", "five minutes", "last"]);
-    comes(&mut client, "level", &["a minute", "at once", "last"]);
+    await_bodies(&mut client, "timed", &["a minute", "after", "before", "five minutes", "last"]);
+    await_bodies(&mut client, "level", &["a minute", "at once", "last"]);
     server.check_healthy(name);
 }
 
 #[test]
-fn a_clock_that_is_set_holds_up_nobody_on_one_shard() {
-    a_clock_that_is_set_holds_up_nobody("clock-1", "shards=1");
+fn a_clock_step_blocks_no_delivery_on_one_shard() {
+    a_clock_step_blocks_no_delivery("clock-1", "shards=1");
 }
 
 #[test]
-fn a_clock_that_is_set_holds_up_nobody_on_two_shards() {
-    a_clock_that_is_set_holds_up_nobody("clock-2", "shards=2");
+fn a_clock_step_blocks_no_delivery_on_two_shards() {
+    a_clock_step_blocks_no_delivery("clock-2", "shards=2");
 }

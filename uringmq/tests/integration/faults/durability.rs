@@ -41,23 +41,23 @@ fn operations(path: &Path) -> Vec<Op> {
 
 /// Counts the writes that started while another was in flight. Panics if two concurrent writes overlap in the log.
 fn count_concurrent_writes(ops: &[Op]) -> usize {
-    let (mut under_way, mut beside): (Vec<(u64, u64)>, _) = (Vec::new(), 0);
+    let (mut in_flight, mut concurrent): (Vec<(u64, u64)>, _) = (Vec::new(), 0);
     for op in ops {
         let (from, to) = (op.at, op.at + op.bytes);
         match op.kind.as_str() {
             "WriteStart" => {
-                assert!(under_way.iter().all(|(f, t)| to <= *f || *t <= from), "{from}..{to} beside {under_way:?}");
-                beside += usize::from(!under_way.is_empty());
-                under_way.push((from, to));
+                assert!(in_flight.iter().all(|(f, t)| to <= *f || *t <= from), "{from}..{to} beside {in_flight:?}");
+                concurrent += usize::from(!in_flight.is_empty());
+                in_flight.push((from, to));
             }
             "WriteEnd" => {
-                let ended = under_way.iter().position(|(f, _)| *f == from).expect("a write ends that began");
-                under_way.remove(ended);
+                let ended = in_flight.iter().position(|(f, _)| *f == from).expect("a write ends that began");
+                in_flight.remove(ended);
             }
             _ => {}
         }
     }
-    beside
+    concurrent
 }
 
 /// Maps the offset of each acknowledged record to the kind of acknowledgement. Panics if a record was acknowledged
@@ -176,7 +176,7 @@ fn sync_flush_answers_after_the_sync() {
 }
 
 #[test]
-fn on_one_core_too() {
+fn sync_flush_answers_after_the_sync_on_one_shard() {
     acknowledgements_follow_their_writes("SYNC_FLUSH", 1);
 }
 
@@ -199,7 +199,7 @@ fn async_flush_syncs_by_bytes_too() {
 }
 
 #[test]
-fn an_acknowledgement_too_early_is_found() {
+fn the_check_detects_a_premature_acknowledgement() {
     let op = |kind: &str, at, bytes| Op { kind: kind.to_owned(), at, bytes, segment: 0 };
     let right =
         || vec![op("WriteEnd", 0, 4096), op("SyncStart", 0, 0), op("SyncEnd", 0, 0), op("AckedDurable", 100, 200)];

@@ -7,7 +7,7 @@ const ON: &str = "enablePropertyFilter=true\nenableConsumeQueueExt=true\nenableC
                   mappedFileSizeConsumeQueue=400\nmappedFileSizeConsumeQueueExt=40960";
 pub const TOPIC: &str = "Numbers";
 const FROM_FIRST: &str = "CONSUME_FROM_FIRST_OFFSET";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn bodies(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("text")).collect()
@@ -23,7 +23,7 @@ fn send(client: &mut Client, queue: i32, numbers: std::ops::Range<i32>) {
 }
 
 /// The `QUERY_CONSUME_QUEUE` response for the first 50 entries of queue 0, evaluated with the filter of `group`.
-pub fn told(client: &mut Client, group: &str) -> serde_json::Value {
+pub fn query_queue(client: &mut Client, group: &str) -> serde_json::Value {
     let ext = [("topic", TOPIC), ("queueId", "0"), ("index", "0"), ("count", "50"), ("consumerGroup", group)];
     serde_json::from_slice(&client.ok(321, &ext, b"").body).expect("JSON")
 }
@@ -34,24 +34,24 @@ pub fn subscribe(client: &mut Client, group: &str, text: &str) {
     client.heartbeat(group, TOPIC, ("SQL92", text), FROM_FIRST);
     let begun = Instant::now();
     loop {
-        let data = told(client, group)["filterData"].as_str().expect("it is online").to_owned();
+        let data = query_queue(client, group)["filterData"].as_str().expect("it is online").to_owned();
         let data: serde_json::Value = serde_json::from_str(&data).expect("its filter");
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
         if data["expression"] == text && data["bornTime"].as_i64().expect("a time") < now_ms {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{data} at {now_ms}");
+        assert!(begun.elapsed() < TIMEOUT, "{data} at {now_ms}");
         crate::common::pause();
     }
 }
 
 /// The bodies that the group receives from a queue with its registered subscription.
-fn given(client: &mut Client, group: &str, queue: i32) -> Vec<String> {
-    given_to(client, Pull { group, ..Pull::at(TOPIC, queue, 0).of("") })
+fn received(client: &mut Client, group: &str, queue: i32) -> Vec<String> {
+    pull_to_end(client, Pull { group, ..Pull::at(TOPIC, queue, 0).of("") })
 }
 
 /// Repeats `pull` up to the end of the queue, and returns all bodies.
-fn given_to(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
+fn pull_to_end(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
     let (mut pull, mut all) = (Pull { count: 100, ..pull.now() }, Vec::new());
     loop {
         let pulled = client.pull(&pull);
@@ -64,7 +64,7 @@ fn given_to(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
     }
 }
 
-fn passed_by_bits(client: &mut Client) -> u64 {
+fn excluded_by_bitmap(client: &mut Client) -> u64 {
     let table: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("JSON");
     table["table"]["filterBitsExcluded"].as_str().and_then(|text| text.parse().ok()).expect("a number")
 }
@@ -83,11 +83,11 @@ fn check_store(server: &Server) {
 /// expression.
 fn check_reads(client: &mut Client, count: i32) {
     for queue in 0..3 {
-        assert_eq!(given(client, "first", queue), numbers(0..3), "queue {queue}");
+        assert_eq!(received(client, "first", queue), numbers(0..3), "queue {queue}");
         let even: Vec<String> = numbers(0..count).into_iter().step_by(2).collect();
-        assert_eq!(given_to(client, Pull::at(TOPIC, queue, 0).of("even")), even, "queue {queue}");
+        assert_eq!(pull_to_end(client, Pull::at(TOPIC, queue, 0).of("even")), even, "queue {queue}");
         let last = format!("n = {}", count - 1);
-        let found = given_to(client, Pull::at(TOPIC, queue, 0).sql(&last));
+        let found = pull_to_end(client, Pull::at(TOPIC, queue, 0).sql(&last));
         assert_eq!(found, [(count - 1).to_string()], "queue {queue}");
     }
 }
@@ -100,12 +100,12 @@ fn delivered(client: &mut Client) -> Vec<u8> {
         if let Some(message) = pulled.messages.first() {
             return message.body.clone();
         }
-        assert!(begun.elapsed() < PATIENCE, "{pulled:?}");
+        assert!(begun.elapsed() < TIMEOUT, "{pulled:?}");
     }
 }
 
 #[test]
-fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
+fn pulls_use_the_filter_bitmaps_and_miss_no_match() {
     for shards in [1, 2, 4] {
         let mut server = Server::start(&format!("faults-extension-{shards}"), &format!("{ON}\nshards={shards}"));
         let mut client = server.client();
@@ -115,16 +115,16 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
         send(&mut client, 0, 1..100);
         (1..3).for_each(|queue| send(&mut client, queue, 0..100));
         check_reads(&mut client, 100);
-        let passed = passed_by_bits(&mut client);
-        assert!(passed >= 3 * 97, "{passed} of those that do not match");
-        let data = &told(&mut client, "first")["queueData"];
+        let excluded = excluded_by_bitmap(&mut client);
+        assert!(excluded >= 3 * 97, "{excluded} of those that do not match");
+        let data = &query_queue(&mut client, "first")["queueData"];
         assert!(data[0]["bitMap"].is_null() && data[1]["bitMap"].as_str().expect("bits").contains('1'), "{data}");
         assert_eq!((&data[2]["eval"], &data[3]["eval"]), (&true.into(), &false.into()), "{data}");
         // A filter also matches messages that were stored before it was registered.
         subscribe(&mut client, "later", "n > 97");
-        assert_eq!(given(&mut client, "later", 1), numbers(98..100));
+        assert_eq!(received(&mut client, "later", 1), numbers(98..100));
         subscribe(&mut client, "later", "n > 98");
-        assert_eq!(given(&mut client, "later", 1), numbers(99..100), "another expression than its bits say");
+        assert_eq!(received(&mut client, "later", 1), numbers(99..100), "another expression than its bits say");
         // Restart after a clean stop, and then after a kill.
         for (round, count) in [(0, 110), (1, 120)] {
             match round {
@@ -134,9 +134,9 @@ fn pulls_ask_the_bit_maps_first_and_miss_nothing() {
             server.start_stopped();
             client = server.client();
             client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
-            let before = passed_by_bits(&mut client);
+            let before = excluded_by_bitmap(&mut client);
             check_reads(&mut client, count - 10);
-            assert!(round == 1 || passed_by_bits(&mut client) > before, "the filter of before the stop counts");
+            assert!(round == 1 || excluded_by_bitmap(&mut client) > before, "the saved filter still applies");
             (0..3).for_each(|queue| send(&mut client, queue, count - 10..count));
             check_reads(&mut client, count);
         }
@@ -178,8 +178,8 @@ fn a_store_with_extensions_is_read_without_them_too() {
     client = server.client();
     client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
     for queue in 0..3 {
-        assert_eq!(given(&mut client, "first", queue), numbers(0..3));
-        let even = given_to(&mut client, Pull::at(TOPIC, queue, 0).of("even"));
+        assert_eq!(received(&mut client, "first", queue), numbers(0..3));
+        let even = pull_to_end(&mut client, Pull::at(TOPIC, queue, 0).of("even"));
         assert!(numbers(0..70).iter().step_by(2).all(|n| even.contains(n)), "{even:?}");
     }
     server.check_healthy("lost extensions");
@@ -187,7 +187,7 @@ fn a_store_with_extensions_is_read_without_them_too() {
 
 /// If a delayed message's consume queue extension entry is lost, its due time comes from its commit log record.
 #[test]
-fn a_delayed_message_without_its_unit_is_not_early() {
+fn a_delayed_message_without_its_extension_entry_is_not_early() {
     let mut server = Server::start("faults-extension-delay", &format!("{ON}\nshards=2\nmessageDelayLevel=1s 8s"));
     let mut client = server.client();
     client.create_topic("Delayed", 1);

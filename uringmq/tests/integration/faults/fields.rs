@@ -25,7 +25,7 @@ pub struct Field {
 pub enum BodyFormat {
     /// A message payload, or no body.
     Bytes,
-    /// A JSON object, which is required unless `may_be_bare` is set.
+    /// A JSON object, which is required unless `body_optional` is set.
     Object,
     /// A properties file, so almost any text is valid.
     Lines,
@@ -39,9 +39,9 @@ pub struct Request {
     pub body: &'static str,
     pub takes: BodyFormat,
     /// Whether the request is also valid without a body.
-    pub may_be_bare: bool,
+    pub body_optional: bool,
     /// `(field, value)` pairs that are not tried, because they are valid but would block the test.
-    pub spared: &'static [(&'static str, &'static str)],
+    pub skipped: &'static [(&'static str, &'static str)],
 }
 
 impl Request {
@@ -62,7 +62,7 @@ const fn may(name: &'static str, kind: Kind, good: &'static str) -> Field {
 }
 
 const fn head(code: i32, fields: &'static [Field]) -> Request {
-    Request { code, fields, body: "", takes: BodyFormat::Bytes, may_be_bare: false, spared: &[] }
+    Request { code, fields, body: "", takes: BodyFormat::Bytes, body_optional: false, skipped: &[] }
 }
 
 const fn with_body(code: i32, body: &'static str) -> Request {
@@ -143,7 +143,7 @@ pub const BROKER: &[Request] = &[
     head(11, PULL),
     head(361, PULL),
     Request {
-        spared: FOREVER,
+        skipped: FOREVER,
         ..head(
             200050,
             &[
@@ -194,7 +194,7 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     Request {
-        spared: FOREVER,
+        skipped: FOREVER,
         ..head(
             200054,
             &[
@@ -270,7 +270,7 @@ pub const BROKER: &[Request] = &[
     with_body(41, "{\"clientId\":\"c\",\"consumerGroup\":\"g\",\"mqSet\":[]}"),
     with_body(42, "{\"clientId\":\"c\",\"consumerGroup\":\"g\",\"mqSet\":[]}"),
     head(17, CREATE),
-    Request { takes: BodyFormat::Object, may_be_bare: true, ..head(513, CREATE) },
+    Request { takes: BodyFormat::Object, body_optional: true, ..head(513, CREATE) },
     with_body(18, "{\"topicConfigList\":[]}"),
     head(215, &[must("topic", Text, "P-gone")]),
     head(351, &[must("topic", Text, "P"), may("lo", Bool, "true")]),
@@ -452,7 +452,7 @@ pub const BROKER: &[Request] = &[
         ],
     ),
     head(223, &[must("topic", Text, "P"), must("group", Text, "g"), may("clientAddr", Text, "")]),
-    // Testing the second field creates the user, so that later requests get consistent responses.
+    // `bname` is listed so that the requests which test it create the user `u`, whom the later requests name.
     Request {
         fields: &[may("username", Text, "u"), may("bname", Text, "")],
         ..with_body(3001, "{\"password\":\"p\"}")
@@ -501,7 +501,7 @@ pub const NAMESRV: &[Request] = &[
     head(31020, &[may("topic", Text, "P")]),
     head(31021, &[must("brokerName", Text, "gone")]),
     // `REGISTER_BROKER` without a body refreshes a registration.
-    Request { fields: REGISTERED, may_be_bare: true, ..with_body(103, "{}") },
+    Request { fields: REGISTERED, body_optional: true, ..with_body(103, "{}") },
     head(104, &BROKER_OF),
     Request { fields: &BROKER_OF, ..with_body(322, "{\"counter\":1,\"stateVersion\":0,\"timestamp\":1}") },
     head(

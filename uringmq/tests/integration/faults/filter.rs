@@ -22,7 +22,7 @@ fn send_numbers(client: &mut Client, topic: &str, queue: i32, count: i32) {
 }
 
 #[test]
-fn l03_expressions_are_refused_where_they_are_off() {
+fn sql_expressions_are_refused_when_property_filters_are_disabled() {
     let server = Server::start("faults-filter-off", "shards=2");
     let mut client = server.client();
     client.create_topic("Plain", 1);
@@ -43,7 +43,7 @@ fn l03_expressions_are_refused_where_they_are_off() {
 }
 
 #[test]
-fn l01_bad_expressions_are_refused_when_they_are_checked() {
+fn bad_expressions_are_refused_when_they_are_checked() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Checked", 1);
@@ -82,7 +82,7 @@ fn l01_bad_expressions_are_refused_when_they_are_checked() {
 /// `Aa` and `BB` have the same hash, so the broker returns both and leaves the exact match to the client. Also covers
 /// unusual tag expressions.
 #[test]
-fn l02_tags_of_one_hash_reach_the_client_and_the_offset_moves_on() {
+fn tags_with_the_same_hash_reach_the_client_and_the_offset_advances() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("OneHash", 1);
@@ -107,7 +107,7 @@ fn l02_tags_of_one_hash_reach_the_client_and_the_offset_moves_on() {
 /// Covers expressions from the pull header and from the group's heartbeat, with 1, 2 and 4 shards. "Hot" reads come
 /// from the cache, and "cold" reads from disk after a restart.
 #[test]
-fn expressions_choose_by_properties_hot_and_cold() {
+fn sql_expressions_filter_by_properties_from_the_cache_and_from_disk() {
     for shards in [1, 2, 4] {
         let settings = format!("shards={shards}\nenablePropertyFilter=true");
         let mut server = Server::start(&format!("faults-filtered-by-{shards}"), &settings);
@@ -142,7 +142,7 @@ fn expressions_choose_by_properties_hot_and_cold() {
 
 /// `nextBeginOffset` must advance with every pull, so that a single match far into the queue is found.
 #[test]
-fn f07_a_rare_match_is_found_by_following_the_offset() {
+fn a_rare_match_is_found_by_following_the_offset() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Rare", 1);
@@ -197,7 +197,7 @@ fn a_held_pull_waits_for_a_match() {
 
 /// With `filterSupportRetry`, a retried message is filtered by the group's subscription to its original topic.
 #[test]
-fn retried_messages_are_filtered_where_that_is_on() {
+fn retried_messages_are_filtered_with_filter_support_retry() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Origin", 1);

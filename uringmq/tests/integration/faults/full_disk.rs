@@ -16,11 +16,11 @@ pub struct Disk(pub PathBuf);
 impl Disk {
     /// Skips the test and returns `None` where this user may not mount.
     pub fn mount(dir: &Path) -> Option<Self> {
-        Disk::keeping(dir, 0)
+        Disk::with_reserve(dir, 0)
     }
 
     /// Mounts a disk with `percent` of its blocks reserved for root.
-    fn keeping(dir: &Path, percent: u8) -> Option<Self> {
+    fn with_reserve(dir: &Path, percent: u8) -> Option<Self> {
         Disk::formatted(dir, &["-m", &percent.to_string()])
     }
 
@@ -59,11 +59,11 @@ impl Drop for Frozen<'_> {
     }
 }
 
-fn fills_refuses_and_heals(flush: &str) {
+fn refuses_and_recovers(flush: &str) {
     let dir = test_dir(&format!("full-disk-{flush}"));
     let Some(disk) = Disk::mount(&dir) else { return };
     let ballast = disk.0.join("ballast");
-    std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("room for the ballast");
+    std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("free space for the ballast");
     // Keep the periodic disk check from running: it would reject sends by the usage ratio before the disk is really
     // full.
     let settings = format!(
@@ -108,13 +108,13 @@ fn fills_refuses_and_heals(flush: &str) {
 }
 
 #[test]
-fn async_flush() {
-    fills_refuses_and_heals("ASYNC_FLUSH");
+fn a_full_disk_refuses_sends_and_recovers_with_async_flush() {
+    refuses_and_recovers("ASYNC_FLUSH");
 }
 
 #[test]
-fn sync_flush() {
-    fills_refuses_and_heals("SYNC_FLUSH");
+fn a_full_disk_refuses_sends_and_recovers_with_sync_flush() {
+    refuses_and_recovers("SYNC_FLUSH");
 }
 
 /// A broker on a disk of its own, with small segments; `None` where this user may not mount.
@@ -124,7 +124,7 @@ fn on_small_disk(name: &str, settings: &str) -> Option<(Server, Disk)> {
 
 /// Like `on_small_disk`, with `kept_percent` of the disk's blocks reserved for root.
 fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk)> {
-    let disk = Disk::keeping(&test_dir(&format!("full-disk-{name}")), kept_percent)?;
+    let disk = Disk::with_reserve(&test_dir(&format!("full-disk-{name}")), kept_percent)?;
     let settings = format!(
         "storePathRootDir={}\nmappedFileSizeCommitLog=2097152\nshards=2\n{settings}",
         disk.0.join("store").display()
@@ -151,7 +151,7 @@ fn send_all(server: &Server, count: usize, body: &[u8]) {
 }
 
 /// Sends more than the disk holds, and asserts that the oldest segments are deleted and the newest message is readable.
-fn makes_room(name: &str, settings: &str) {
+fn frees_space(name: &str, settings: &str) {
     let Some((server, disk)) = on_small_disk(name, settings) else { return };
     let body = vec![7; BODY_BYTES];
     server.client().create_topic("Full", 1);
@@ -167,19 +167,19 @@ fn makes_room(name: &str, settings: &str) {
 }
 
 #[test]
-fn the_oldest_segments_go_by_force_before_anything_is_refused_by_ratio() {
-    makes_room("ratio", "cleanFileForciblyEnable=true\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0");
+fn the_oldest_segments_are_deleted_by_force_when_disk_usage_is_high() {
+    frees_space("ratio", "cleanFileForciblyEnable=true\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0");
 }
 
 #[test]
-fn the_oldest_segment_goes_when_the_next_one_cannot_be_made() {
-    makes_room("enospc", "cleanFileForciblyEnable=true\ncleanResourceInterval=600000\ndeleteCommitLogFilesInterval=0");
+fn the_oldest_segment_is_deleted_when_the_next_one_cannot_be_created() {
+    frees_space("enospc", "cleanFileForciblyEnable=true\ncleanResourceInterval=600000\ndeleteCommitLogFilesInterval=0");
 }
 
 /// Half of the disk is reserved for root. A broker that counted those blocks as used would consider the disk nearly
 /// full and delete its oldest segments.
 #[test]
-fn what_is_kept_for_root_is_not_used() {
+fn blocks_reserved_for_root_do_not_count_as_used() {
     let settings = "cleanFileForciblyEnable=true\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0";
     let Some((server, disk)) = on_disk("kept", 50, settings) else { return };
     let mut client = server.client();
@@ -195,21 +195,21 @@ fn what_is_kept_for_root_is_not_used() {
     let mut seen = Vec::new();
     // Retry, because the next segment may be allocated between the broker's measurement and that of `df`.
     let agrees = (0..1000).any(|_| {
-        let told = client.ok(28, &[], b"");
-        let table: serde_json::Value = serde_json::from_slice(&told.body).expect("code 28");
+        let reported = client.ok(28, &[], b"");
+        let table: serde_json::Value = serde_json::from_slice(&reported.body).expect("code 28");
         let ratio = table["table"]["commitLogDiskRatio"].as_str().and_then(|text| text.parse::<f64>().ok());
         seen.push((ratio.expect("a ratio") * 100.0, by_df()));
-        seen.last().is_some_and(|(told, by_df)| (told - by_df).abs() <= 1.0 && *by_df < 75.0)
+        seen.last().is_some_and(|(reported, by_df)| (reported - by_df).abs() <= 1.0 && *by_df < 75.0)
     });
-    assert!(agrees, "the ratio told and df's: {seen:?}");
-    assert_eq!(client.bounds("Kept", 0), (0, 32), "nothing went");
+    assert!(agrees, "the reported ratio and df's: {seen:?}");
+    assert_eq!(client.bounds("Kept", 0), (0, 32), "nothing was deleted");
     assert!(!server.log().contains("removed the oldest segment"), "{}", server.log());
     drop(server);
     drop(disk);
 }
 
 #[test]
-fn a_watermark_in_bytes_refuses_and_early_topics_go_first() {
+fn a_free_space_limit_refuses_sends_and_listed_topics_are_refused_earlier() {
     let free = 50 << 20; // the disk has 64 MiB, less filesystem overhead
     let settings = format!(
         "cleanResourceInterval=100\ndiskFullFreeBytes={free}\ndiskRefuseEarlyTopics=Early\ndiskRefuseEarlyRatio=10"
@@ -226,9 +226,9 @@ fn a_watermark_in_bytes_refuses_and_early_topics_go_first() {
         let found = found.expect("it is refused in the end");
         assert!(found.code == 14 && found.remark.contains(remark), "{}: {}", found.code, found.remark);
     };
-    std::fs::write(&ballast, vec![1; 6 << 20]).expect("room for the ballast");
+    std::fs::write(&ballast, vec![1; 6 << 20]).expect("free space for the ballast");
     refused("Early", &mut client, "topic[Early] is one of diskRefuseEarlyTopics");
-    std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("room for the ballast");
+    std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("free space for the ballast");
     refused("Full", &mut client, "the disk is nearly full");
     assert_eq!(client.pull(&Pull::at("Early", 0, 0)).messages[0].body, b"while there is room", "reads go on");
     std::fs::remove_file(&ballast).expect("the ballast");
@@ -241,7 +241,7 @@ fn a_watermark_in_bytes_refuses_and_early_topics_go_first() {
 }
 
 #[test]
-fn the_log_is_kept_below_its_size() {
+fn the_commit_log_is_kept_below_its_size_limit() {
     let settings = "mappedFileSizeCommitLog=1048576\ncommitLogBytesMax=4194304\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0";
     let server = Server::start("full-disk-size", settings);
     server.client().create_topic("Full", 1);

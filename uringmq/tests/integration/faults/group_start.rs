@@ -61,7 +61,7 @@ fn fill(client: &mut Client, queue: i32) {
 }
 
 #[test]
-fn a_start_outlasts_a_kill() {
+fn a_groups_start_offset_survives_a_kill() {
     let mut server = start("faults-group-start-kill");
     let mut client = server.client();
     client.create_topic("T", 1);

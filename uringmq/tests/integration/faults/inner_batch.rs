@@ -10,7 +10,7 @@ const TOPIC: &str = "Batches";
 const SETTINGS: &str =
     "mapperFileSizeBatchConsumeQueue=460\nmappedFileSizeConsumeQueue=400\nflushConsumerOffsetInterval=100";
 const ILLEGAL: i32 = 13;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The records stored in a queue: the first queue offset and the message count of each.
 type Stored = Vec<(i64, usize)>;
@@ -57,7 +57,7 @@ fn check(client: &mut Client, queue: i32, stored: &Stored) {
     let end = stored.last().map_or(0, |(at, count)| at + *count as i64);
     let begun = Instant::now();
     while client.bounds(TOPIC, queue).1 < end {
-        assert!(begun.elapsed() < PATIENCE, "queue {queue} ends at {:?}, not at {end}", client.bounds(TOPIC, queue));
+        assert!(begun.elapsed() < TIMEOUT, "queue {queue} ends at {:?}, not at {end}", client.bounds(TOPIC, queue));
         crate::common::pause();
     }
     assert_eq!(client.bounds(TOPIC, queue), (0, end));
@@ -293,7 +293,7 @@ fn pops_advance_by_whole_records() {
 }
 
 #[test]
-fn what_is_no_inner_batch_is_refused() {
+fn invalid_inner_batches_are_refused() {
     let server = Server::start("inner-batch-refused", &format!("{SETTINGS}\nshards=2"));
     let mut client = server.client();
     client.create_batch_topic(TOPIC, "1");

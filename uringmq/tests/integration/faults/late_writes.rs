@@ -17,10 +17,10 @@ const SENDS_AFTER: usize = 2000;
 
 /// A control group whose writes to one disk are throttled. Dropping the value removes the group if it has no processes
 /// left.
-struct Slow(PathBuf);
+struct Throttle(PathBuf);
 
-impl Slow {
-    /// Skips the test and returns `None` where this user cannot create one (cgroup version 1, blkio).
+impl Throttle {
+    /// Skips the test and returns `None` where this user cannot create a blkio control group of version 1.
     fn disk_of(dir: &Path, name: &str) -> Option<Self> {
         let device = std::fs::metadata(dir).expect("the directory").dev();
         let group = Path::new("/sys/fs/cgroup/blkio").join(format!("{name}-{}", std::process::id()));
@@ -30,7 +30,7 @@ impl Slow {
             skip(lack, &format!("cannot throttle the disk with a blkio control group of version 1: {error}"));
         };
         std::fs::create_dir(&group).map_err(skip_test).ok()?;
-        let slow = Slow(group);
+        let slow = Throttle(group);
         let rule = format!("{}:{} {SLOW_BYTES_PER_S}", libc::major(device), libc::minor(device));
         std::fs::write(slow.0.join("blkio.throttle.write_bps_device"), rule).map_err(skip_test).ok()?;
         Some(slow)
@@ -41,7 +41,7 @@ impl Slow {
     }
 }
 
-impl Drop for Slow {
+impl Drop for Throttle {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir(&self.0);
     }
@@ -49,7 +49,7 @@ impl Drop for Slow {
 
 /// Starts sends that are still being written when the broker is killed. The first is written alone, and the others are
 /// batched into one long write.
-fn leave_under_way(clients: &mut [Client]) {
+fn leave_sends_in_flight(clients: &mut [Client]) {
     let ext = send_ext(TOPIC, "0", "", "0");
     for client in clients {
         client.ask(310, 0, &ext, &vec![b'x'; BODY_BYTES]);
@@ -58,15 +58,15 @@ fn leave_under_way(clients: &mut [Client]) {
 }
 
 #[test]
-fn writes_of_a_killed_broker_do_not_arrive_over_those_of_the_next() {
+fn late_writes_of_a_killed_broker_do_not_overwrite_those_of_the_next() {
     let mut server = Server::start("late-writes", "shards=2\nwarmAheadBytes=4194304");
-    let Some(slow) = Slow::disk_of(&server.dir, "uringmq-late-writes") else { return };
+    let Some(slow) = Throttle::disk_of(&server.dir, "uringmq-late-writes") else { return };
     let mut client = server.client();
     client.create_topic(TOPIC, 1);
     client.send_many(TOPIC, 0, "", 100);
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| server.client()).collect();
     slow.put(server.pid());
-    leave_under_way(&mut clients);
+    leave_sends_in_flight(&mut clients);
     server.kill();
 
     server.start_stopped();

@@ -102,7 +102,7 @@ fn a_slave_learns_of_a_deletion_that_it_missed() {
 }
 
 #[test]
-fn modes_locks_and_filters_go_with_their_topic_or_group() {
+fn modes_locks_and_filters_are_deleted_with_their_topic_or_group() {
     let mut server = Server::start("lifecycle-tables", &format!("{SETTINGS}\nenablePropertyFilter=true"));
     let mut client = server.client();
     let pairs = [("Gone", "first"), ("Kept", "second"), ("Kept", "third")];
@@ -129,7 +129,7 @@ fn modes_locks_and_filters_go_with_their_topic_or_group() {
 }
 
 #[test]
-fn a_retry_topic_goes_with_its_last_possible_owner() {
+fn a_retry_topic_is_deleted_with_its_last_possible_owner() {
     let mut server = Server::start("lifecycle-retry-topics", SETTINGS);
     let mut client = server.client();
     let shared = "%RETRY%shop_eu_orders";

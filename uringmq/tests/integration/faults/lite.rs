@@ -10,7 +10,7 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names::lite_queue;
 
 pub const SETTINGS: &str = "enableLmq=true\nenableMultiDispatch=true\nflushConsumerOffsetInterval=100";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 pub const ME: Who<'_> = ("P", "g", "me");
 const OTHER: Who<'_> = ("P", "g", "other");
 /// Enough lite topics for every shard to own one.
@@ -87,7 +87,7 @@ pub fn broker_info(client: &mut Client) -> Value {
 fn wait_for_count(client: &mut Client, member: &str, count: usize) {
     let begun = Instant::now();
     while broker_info(client)[member] != count {
-        assert!(begun.elapsed() < PATIENCE, "{member} is not {count}: {}", broker_info(client));
+        assert!(begun.elapsed() < TIMEOUT, "{member} is not {count}: {}", broker_info(client));
         crate::common::pause();
     }
 }
@@ -115,7 +115,7 @@ fn refused(answer: &OwnedCommand, code: i32, text: &str) {
 }
 
 #[test]
-fn what_is_acknowledged_stays_so_and_the_rest_comes_again() {
+fn only_unacknowledged_messages_are_redelivered_after_a_restart() {
     for (clean, shards, then) in [(true, 2, 4), (false, 1, 2), (false, 2, 4), (false, 4, 1)] {
         let (mut server, mut client) = start(&format!("restart-{clean}"), shards, "");
         subscribe(&mut client, ME, LITES);
@@ -137,7 +137,7 @@ fn what_is_acknowledged_stays_so_and_the_rest_comes_again() {
 }
 
 #[test]
-fn an_acknowledgement_from_before_a_restart_passes_over_nothing() {
+fn an_acknowledgement_from_before_a_restart_skips_no_message() {
     let (mut server, mut client) = start("late-ack", 2, "");
     subscribe(&mut client, ME, "a");
     (0..3).for_each(|offset| send(&mut client, "a", offset));
@@ -212,7 +212,7 @@ fn clients_that_share_lite_topics_get_each_message_once_and_in_order() {
                 let (mut client, seen) = (server.client(), &seen);
                 scope.spawn(move || {
                     subscribe(&mut client, who, LITES);
-                    while seen.lock().unwrap().len() < 4 * EACH && begun.elapsed() < PATIENCE {
+                    while seen.lock().unwrap().len() < 4 * EACH && begun.elapsed() < TIMEOUT {
                         let popped = client.call(200_070, &lite::pop_ext(who, "3", AN_HOUR, "100"), b"");
                         if popped.code != NOTHING {
                             seen.lock().unwrap().extend(Message::all(&popped.body).into_iter().map(|m| m.body));
@@ -231,7 +231,7 @@ fn clients_that_share_lite_topics_get_each_message_once_and_in_order() {
 }
 
 #[test]
-fn idle_lite_topics_expire_and_begin_anew() {
+fn idle_lite_topics_expire_and_restart_at_offset_zero() {
     for shards in [1, 2, 4] {
         let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=20");
         let (mut server, clock) = clock::start(&format!("lite-expiry-{shards}"), &settings);
@@ -258,7 +258,7 @@ fn idle_lite_topics_expire_and_begin_anew() {
 }
 
 #[test]
-fn a_send_that_meets_the_expiry_is_not_lost() {
+fn a_send_that_races_with_the_expiry_is_not_lost() {
     for shards in [1, 4] {
         let settings = format!("{SETTINGS}\nshards={shards}\nminLiteTTl=0\nliteTtlCheckInterval=1");
         let (server, clock) = clock::start(&format!("lite-race-{shards}"), &settings);
@@ -275,7 +275,7 @@ fn a_send_that_meets_the_expiry_is_not_lost() {
 }
 
 #[test]
-fn a_silent_client_is_forgotten() {
+fn the_subscriptions_of_an_inactive_client_expire() {
     let (server, clock) =
         clock::start("lite-silent", &format!("{SETTINGS}\nshards=2\nliteSubscriptionCheckInterval=20"));
     let mut client = prepare(&server);
@@ -333,7 +333,7 @@ fn quotas_hold() {
 }
 
 #[test]
-fn names_and_numbers_that_cannot_be_are_refused() {
+fn invalid_names_and_numbers_are_refused() {
     let (mut server, mut client) = start("odd", 2, "");
     let longest = "x".repeat(255 - lite_queue("P", "").len());
     for lite in ["../../x", "a$b", "a@g", "a b", &format!("{longest}x")] {

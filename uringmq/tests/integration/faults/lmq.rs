@@ -6,18 +6,18 @@ use uringmq_proto::message::parse_offset_id;
 
 const SETTINGS: &str =
     "enableLmq=true\nenableMultiDispatch=true\nflushConsumerOffsetInterval=100\nmappedFileSizeConsumeQueue=400";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ILLEGAL: i32 = 13;
 
 /// The properties that dispatch a message to these comma-separated light queues.
-fn in_lights(lights: &str) -> String {
+fn dispatch_to(lights: &str) -> String {
     props(&[("INNER_MULTI_DISPATCH", lights), ("TAGS", "T")])
 }
 
 fn wait_for_end(client: &mut Client, light: &str, end: i64) {
     let begun = Instant::now();
     while client.bounds(light, 0).1 < end {
-        assert!(begun.elapsed() < PATIENCE, "{light} ends at {:?}, not at {end}", client.bounds(light, 0));
+        assert!(begun.elapsed() < TIMEOUT, "{light} ends at {:?}, not at {end}", client.bounds(light, 0));
         crate::common::pause();
     }
 }
@@ -54,7 +54,7 @@ fn survives(clean: bool, shards: usize) {
                 .into_iter()
                 .filter(|(name, _)| light(name))
                 .for_each(|(_, bodies)| bodies.push(body.clone()));
-            client.sent(topic, queue, &in_lights(lights), body.as_bytes());
+            client.sent(topic, queue, &dispatch_to(lights), body.as_bytes());
         }
         let all = [("%LMQ%a", &a), ("%LMQ%b", &b), ("%LMQ%c", &c)];
         check(&mut client, &all);
@@ -69,7 +69,7 @@ fn survives(clean: bool, shards: usize) {
                 let rows = [format!("\"%LMQ%a@%LMQ%g\":{at}"), format!("\"T@%LMQ%g\":{{1:{at}")];
                 let saved = |text: String| rows.iter().all(|row| text.contains(row));
                 while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
-                    assert!(begun.elapsed() < PATIENCE, "{} has not {at}", table.display());
+                    assert!(begun.elapsed() < TIMEOUT, "{} has not {at}", table.display());
                     crate::common::pause();
                 }
                 server.kill();
@@ -112,7 +112,7 @@ fn light_queues_are_built_again_from_the_log() {
         for clean in [false, true] {
             for n in 0..30 {
                 bodies.push(format!("{clean}-{n}"));
-                client.sent("T", 0, &in_lights("%LMQ%a"), bodies.last().expect("just pushed").as_bytes());
+                client.sent("T", 0, &dispatch_to("%LMQ%a"), bodies.last().expect("just pushed").as_bytes());
             }
             match clean {
                 true => assert!(server.stop().success()),
@@ -136,7 +136,7 @@ fn a_reader_waits_for_a_light_queue_that_is_not_there_yet() {
         client.create_topic("T", 1);
         let waiting =
             reader.ask_pull(&Pull { group: "%LMQ%readers", suspend_ms: 60_000, ..Pull::at("%LMQ%new", 0, 0) });
-        client.sent("T", 0, &in_lights("%LMQ%new"), b"first");
+        client.sent("T", 0, &dispatch_to("%LMQ%new"), b"first");
         let pulled = reader.pulled(waiting);
         assert_eq!((pulled.code, pulled.next), (0, 1), "{pulled:?}");
         assert_eq!(pulled.messages[0].body, b"first");
@@ -147,19 +147,19 @@ fn a_reader_waits_for_a_light_queue_that_is_not_there_yet() {
 
 /// A light queue's name must not escape the consume queue directory, or create a directory that breaks the next start.
 #[test]
-fn names_that_are_no_light_queues_are_refused() {
+fn invalid_light_queue_names_are_refused() {
     let mut server = Server::start("lmq-names", &format!("{SETTINGS}\nshards=2"));
     let mut client = server.client();
     client.create_topic("T", 1);
     let long = format!("%LMQ%{}", "x".repeat(251));
     let names = ["%LMQ%a/1", "%LMQ%../../x", "%LMQ%", "%LMQ%$SYS%a", "%LMQ%a\nb", "%LMQ%a@%LMQ%b", "plain", &long];
     for lights in names.into_iter().chain(["%LMQ%a,%LMQ%a", "%LMQ%a,,%LMQ%b"]) {
-        let sent = client.send("T", 0, &in_lights(lights), b"x");
+        let sent = client.send("T", 0, &dispatch_to(lights), b"x");
         assert_eq!(sent.code, ILLEGAL, "{lights}: {}", sent.remark);
         assert!(sent.remark.contains("INNER_MULTI_DISPATCH"), "{lights}: {}", sent.remark);
     }
     assert_ne!(client.send("%LMQ%a", 0, "", b"x").code, 0, "messages of a light queue have a topic");
-    client.sent("T", 0, &in_lights("%LMQ%a"), b"good");
+    client.sent("T", 0, &dispatch_to("%LMQ%a"), b"good");
     wait_for_end(&mut client, "%LMQ%a", 1);
     assert_eq!(client.bounds("T", 0), (0, 1));
     server.kill();
@@ -178,7 +178,7 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
     let mut server = Server::start("lmq-mqtt", &format!("{SETTINGS}\nshards=2"));
     let mut client = server.client();
     client.create_topic("T", 1);
-    client.send_many("T", 0, &in_lights(&lights.join(",")), 5);
+    client.send_many("T", 0, &dispatch_to(&lights.join(",")), 5);
     server.kill();
     server.start_stopped();
     client = server.client();
@@ -233,42 +233,42 @@ fn nothing_happens_where_light_queues_are_off() {
     let server = Server::start("lmq-off", "enableLmq=true\nshards=2");
     let mut client = server.client();
     client.create_topic("T", 1);
-    client.sent("T", 0, &in_lights("%LMQ%a"), b"x");
+    client.sent("T", 0, &dispatch_to("%LMQ%a"), b"x");
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].prop("INNER_MULTI_QUEUE_OFFSET"), None);
     assert!(!server.store().join("consumequeue/%LMQ%a").exists());
     server.check_healthy("no light queues");
 }
 
 #[test]
-fn the_quota_says_how_many_there_are() {
+fn the_light_queue_quota_is_enforced_and_named_in_the_remark() {
     let settings = format!("{SETTINGS}\nshards=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=2");
     let mut server = Server::start("lmq-quota", &settings);
     let mut client = server.client();
     client.create_topic("T", 1);
-    client.sent("T", 0, &in_lights("%LMQ%a,%LMQ%b"), b"x");
-    let sent = client.send("T", 0, &in_lights("%LMQ%a,%LMQ%c"), b"x");
+    client.sent("T", 0, &dispatch_to("%LMQ%a,%LMQ%b"), b"x");
+    let sent = client.send("T", 0, &dispatch_to("%LMQ%a,%LMQ%c"), b"x");
     assert_eq!(sent.code, 1, "{}", sent.remark);
     assert!(sent.remark.contains("maxLmqConsumeQueueNum") && sent.remark.contains('2'), "{}", sent.remark);
-    client.sent("T", 0, &in_lights("%LMQ%b"), b"x");
+    client.sent("T", 0, &dispatch_to("%LMQ%b"), b"x");
     server.kill();
     server.start_stopped();
     let mut client = server.client();
-    assert_eq!(client.send("T", 0, &in_lights("%LMQ%c"), b"x").code, 1);
+    assert_eq!(client.send("T", 0, &dispatch_to("%LMQ%c"), b"x").code, 1);
     client.delete_topic("%LMQ%a");
-    client.sent("T", 0, &in_lights("%LMQ%c"), b"x");
+    client.sent("T", 0, &dispatch_to("%LMQ%c"), b"x");
     server.check_healthy("the quota of light queues");
 }
 
 /// A delayed message enters its light queues when it is delivered, even if the broker was killed in between.
 #[test]
-fn delayed_messages_come_into_light_queues_late() {
+fn delayed_messages_enter_light_queues_on_delivery() {
     for shards in [1, 2] {
         let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=5s 6s");
         let mut server = Server::start(&format!("lmq-delay-{shards}"), &settings);
         let mut client = server.client();
         client.create_topic("T", 1);
-        client.sent("T", 0, &(in_lights("%LMQ%a") + &props(&[("DELAY", "1")])), b"late");
-        client.sent("T", 0, &in_lights("%LMQ%a"), b"now");
+        client.sent("T", 0, &(dispatch_to("%LMQ%a") + &props(&[("DELAY", "1")])), b"late");
+        client.sent("T", 0, &dispatch_to("%LMQ%a"), b"now");
         wait_for_end(&mut client, "%LMQ%a", 1);
         assert_eq!(client.pull_all("%LMQ%a", 0, 0, 1)[0].body, b"now");
         server.kill();
@@ -284,7 +284,7 @@ fn delayed_messages_come_into_light_queues_late() {
 fn a_timer_message_that_is_due_on_arrival_enters_its_light_queues() {
     let server = Server::start("lmq-due", SETTINGS);
     let mut client = server.client();
-    client.sent("T", 0, &(in_lights("%LMQ%a") + &props(&[("TIMER_DELIVER_MS", "1000")])), b"due");
+    client.sent("T", 0, &(dispatch_to("%LMQ%a") + &props(&[("TIMER_DELIVER_MS", "1000")])), b"due");
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].prop("INNER_MULTI_QUEUE_OFFSET"), Some("0"));
     assert_eq!(client.pull_all("%LMQ%a", 0, 0, 1)[0].body, b"due");
 }
@@ -314,7 +314,7 @@ fn a_half_message_comes_into_light_queues_once_it_is_committed() {
         client.ok(37, &fields, b"");
     };
     let (kept, dropped, late) = (half(&mut client, "kept"), half(&mut client, "dropped"), half(&mut client, "late"));
-    client.sent("T", 0, &in_lights("%LMQ%h"), b"plain");
+    client.sent("T", 0, &dispatch_to("%LMQ%h"), b"plain");
     let mut bodies = vec!["plain".to_owned()];
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &Vec::new())]);
     end(&mut client, &kept, "8");

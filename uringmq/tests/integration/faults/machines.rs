@@ -42,7 +42,7 @@ fn thirty_two_shards_start_within_the_usual_locked_memory() {
     thirty_two_shards_start_within(8192);
 }
 
-/// With 64 MiB the first shards can register their buffers.
+/// With 64 MiB of locked memory, the first shards can register their buffers.
 #[test]
 fn registered_buffers_leave_locked_memory_for_the_rings_of_later_shards() {
     thirty_two_shards_start_within(65_536);

@@ -37,7 +37,7 @@ fn route(client: &mut Client, topic: &str) -> Option<String> {
 }
 
 #[test]
-fn n01_the_end_of_an_old_connection_leaves_a_newer_registration() {
+fn closing_an_old_connection_keeps_a_newer_registration() {
     let server = SERVER.lease();
     let mut watcher = server.namesrv_client();
     for (old_id, new_id) in [("0", "0"), ("0", "1"), ("1", "0")] {
@@ -59,7 +59,7 @@ fn n01_the_end_of_an_old_connection_leaves_a_newer_registration() {
 }
 
 #[test]
-fn n03_one_topic_first_then_the_whole_list() {
+fn a_full_registration_applies_after_a_single_topic_one_with_the_same_version() {
     let server = SERVER.lease();
     let mut client = server.namesrv_client();
     register(&mut client, "n03", "0", "10.3.3.3:1", 5, &["n03-one"]);
@@ -75,7 +75,7 @@ fn n03_one_topic_first_then_the_whole_list() {
 }
 
 #[test]
-fn n05_unregistering_twice_is_harmless() {
+fn unregistering_twice_is_harmless() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("N05", 1);

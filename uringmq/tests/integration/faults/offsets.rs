@@ -13,7 +13,7 @@ fn create_group(client: &mut Client, group: &str) {
 }
 
 #[test]
-fn f01_a_question_about_offsets_changes_none() {
+fn a_correction_offset_query_changes_no_offset() {
     let mut server = Server::start("faults-offsets-query", "shards=3");
     let mut client = server.client();
     client.create_topic("Asked", 2);
@@ -68,7 +68,7 @@ fn pull_around(client: &mut Client, topic: &str, (min, max): (i64, i64)) {
 }
 
 #[test]
-fn f02_pulls_beyond_the_ends() {
+fn pulls_beyond_the_ends_of_a_queue_get_a_corrected_offset() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Ends", 2);
@@ -101,7 +101,7 @@ fn search_around(client: &mut Client, topic: &str, messages: &[Message]) {
 }
 
 #[test]
-fn f03_searches_by_time() {
+fn searches_and_resets_by_time_find_the_right_offset() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Times", 2);
@@ -142,7 +142,7 @@ fn lags(client: &mut Client, group: &str, topic: &str) -> Vec<i64> {
 }
 
 #[test]
-fn f05_a_topic_made_anew_begins_at_0() {
+fn a_recreated_topic_begins_at_offset_zero() {
     let server = SERVER.lease();
     let (mut client, mut waiting) = (server.client(), server.client());
     for round in 0..3 {
@@ -177,7 +177,7 @@ fn f05_a_topic_made_anew_begins_at_0() {
 /// If `topics.json` was lost or replaced, offsets can exist for an unknown topic. They must not apply to a new topic of
 /// that name.
 #[test]
-fn f05_offsets_of_an_unknown_topic_go_when_it_is_made() {
+fn offsets_of_an_unknown_topic_are_deleted_when_it_is_created() {
     let mut server = Server::start("faults-offsets-ghost", "shards=3\nflushConsumerOffsetInterval=100");
     let mut client = server.client();
     client.create_topic("Known", 1);
@@ -206,7 +206,7 @@ const START_MODES: [&str; 3] = ["CONSUME_FROM_LAST_OFFSET", "CONSUME_FROM_FIRST_
 /// A new group's offset is 0 while the queue's first message exists, whatever its start mode, and otherwise not found.
 /// Clients depend on this behaviour of the Apache broker.
 #[test]
-fn f06_a_new_group_on_a_small_topic() {
+fn a_new_group_starts_at_offset_zero_while_the_first_message_exists() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Small", 1);
@@ -226,7 +226,7 @@ fn f06_a_new_group_on_a_small_topic() {
 /// Checks out-of-range pulls, searches by time and a new group's offset on a queue whose first segment has been
 /// deleted.
 #[test]
-fn f02_f03_f06_on_a_queue_whose_head_is_gone() {
+fn pulls_searches_and_new_groups_follow_the_deletion_of_the_first_segment() {
     let server = Server::start("faults-offsets-head", "shards=3\ncleanResourceInterval=200");
     let mut client = server.client();
     client.create_topic("Head", 2);
@@ -253,7 +253,7 @@ fn f02_f03_f06_on_a_queue_whose_head_is_gone() {
 }
 
 #[test]
-fn f07_next_offsets_lead_on_to_a_rare_match() {
+fn following_the_next_offset_finds_a_rare_tag_match() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Rare", 1);

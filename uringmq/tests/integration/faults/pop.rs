@@ -33,7 +33,7 @@ fn retried(client: &mut Client, group: &str, topic: &str) -> i64 {
 }
 
 /// Acknowledges half of the popped messages, and asserts that exactly the other half is redelivered, once, as retries.
-fn unacked_come_back(name: &str, settings: &str) {
+fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     let server = start(name, settings);
     let mut client = server.client();
     client.create_topic("popped", 4);
@@ -73,24 +73,24 @@ fn unacked_come_back(name: &str, settings: &str) {
 }
 
 #[test]
-fn unacked_come_back_on_one_shard() {
-    unacked_come_back("pop-1", "shards=1");
+fn unacked_messages_are_redelivered_on_one_shard() {
+    unacked_messages_are_redelivered("pop-1", "shards=1");
 }
 
 #[test]
-fn unacked_come_back_on_two_shards() {
-    unacked_come_back("pop-2", "shards=2\nflushDiskType=SYNC_FLUSH");
+fn unacked_messages_are_redelivered_on_two_shards() {
+    unacked_messages_are_redelivered("pop-2", "shards=2\nflushDiskType=SYNC_FLUSH");
 }
 
 #[test]
-fn unacked_come_back_on_four_shards() {
-    unacked_come_back("pop-4", "shards=4");
+fn unacked_messages_are_redelivered_on_four_shards() {
+    unacked_messages_are_redelivered("pop-4", "shards=4");
 }
 
 /// Groups consume independently, and two clients of one group get each message once between them. Messages that do not
 /// match the filter are skipped.
 #[test]
-fn groups_share_nothing_and_members_share_all() {
+fn groups_pop_independently_and_members_split_the_messages() {
     let server = start("pop-groups", "shards=2");
     let (mut one, mut two) = (server.client(), server.client());
     one.create_topic("shared", 4);
@@ -119,7 +119,7 @@ fn groups_share_nothing_and_members_share_all() {
 /// A pop with an out-of-range count, invisible time or queue id, or with an invalid topic, filter or group, is
 /// rejected.
 #[test]
-fn odd_requests_are_refused() {
+fn invalid_pops_are_refused() {
     let server = start("pop-odd", "shards=2");
     let mut client = server.client();
     client.create_topic("odd", 1);
@@ -189,7 +189,7 @@ fn a_held_pop_is_answered_by_the_next_message() {
 }
 
 #[test]
-fn more_waiters_than_allowed_are_told() {
+fn long_polls_beyond_the_limit_get_polling_full() {
     let server = start("pop-full", "shards=1\npopPollingSize=1");
     let (mut client, mut waiter) = (server.client(), server.client());
     client.create_topic("full", 1);
@@ -203,7 +203,7 @@ fn more_waiters_than_allowed_are_told() {
     let born = crate::common::now_ms().to_string();
     let answer = client.ok(200_054, &[&ext[..], &[("bornTime", &born)]].concat(), b"");
     assert_eq!((answer.get("hasMsg"), answer.get("pollingFull")), (Some("false"), Some("true")));
-    assert_eq!(client.pop(&Pop::of("full", "h")).code, 210, "another group is another line");
+    assert_eq!(client.pop(&Pop::of("full", "h")).code, 210, "the polling limit is per group");
     server.check_healthy("too many waiters");
 }
 
@@ -423,7 +423,7 @@ fn a_reset_moves_a_pop_group() {
 /// A group that exceeds `popInflightMessageThreshold` gets no more messages until it acknowledges some, which also
 /// wakes a held pop. Messages whose invisible time has expired do not count as in flight, and the group can continue
 /// after a restart.
-fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
+fn threshold_limits_messages_in_flight(name: &str, settings: &str) {
     let limits = "enablePopMessageThreshold=true\npopInflightMessageThreshold=1";
     let mut server = start(name, &format!("{settings}\n{limits}"));
     let mut client = server.client();
@@ -436,7 +436,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
         let refused = client.pop(&pop);
         assert_eq!((refused.code, refused.rest), (210, 10), "what is left is counted");
     }
-    assert_eq!(client.pop(&Pop { group: "h", ..pop }).messages.len(), 2, "another group has hands of its own");
+    assert_eq!(client.pop(&Pop { group: "h", ..pop }).messages.len(), 2, "the threshold is per group");
     // A duplicate acknowledgement counts only once.
     client.acked("g", &first[0]);
     client.acked("g", &first[0]);
@@ -448,7 +448,7 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
     client.acked("g", &first[1]);
     client.acked("g", &second[0]);
     let third = waiter.popped(opaque, "g").messages;
-    assert_eq!(third.len(), 2, "an acknowledgement wakes who waits for room");
+    assert_eq!(third.len(), 2, "an acknowledgement wakes the held pop");
     [&second[1], &third[0], &third[1]].into_iter().for_each(|popped| client.acked("g", popped));
     // These messages are never acknowledged. Their expiry alone must lower the in-flight count and wake the held pop.
     let left = client.pop(&Pop { invisible_ms: 1500, ..pop }).messages;
@@ -471,13 +471,13 @@ fn the_threshold_limits_what_is_in_hand(name: &str, settings: &str) {
 }
 
 #[test]
-fn the_threshold_limits_what_is_in_hand_on_one_shard() {
-    the_threshold_limits_what_is_in_hand("pop-limit-1", "shards=1");
+fn threshold_limits_messages_in_flight_on_one_shard() {
+    threshold_limits_messages_in_flight("pop-limit-1", "shards=1");
 }
 
 #[test]
-fn the_threshold_limits_what_is_in_hand_on_four_shards() {
-    the_threshold_limits_what_is_in_hand("pop-limit-4", "shards=4");
+fn threshold_limits_messages_in_flight_on_four_shards() {
+    threshold_limits_messages_in_flight("pop-limit-4", "shards=4");
 }
 
 /// A message is stored in the queue whose id is its priority, and pops read the highest queue first, across shards and

@@ -43,7 +43,7 @@ fn check_remark(answer: &OwnedCommand, of: &str) {
 }
 
 #[test]
-fn p01_garbled_frames_end_their_connection_only() {
+fn garbled_frames_end_their_connection_only() {
     let server = SERVER.lease();
     let cases: [(&str, Vec<u8>); 11] = [
         ("length 0", vec![0; 4]),
@@ -77,7 +77,7 @@ fn p01_garbled_frames_end_their_connection_only() {
 }
 
 #[test]
-fn p03_binary_keys_up_to_32767_bytes() {
+fn binary_header_keys_may_have_up_to_32767_bytes() {
     let server = with_topic();
     for (addr, ask) in [(server.broker, (30, "queueId")), (server.namesrv, (105, "acceptStandardJsonOnly"))] {
         let (code, field) = ask;
@@ -97,7 +97,7 @@ fn p03_binary_keys_up_to_32767_bytes() {
 }
 
 #[test]
-fn p03_opaque_is_echoed_and_long_values_work() {
+fn opaque_is_echoed_and_long_values_work() {
     let server = with_topic();
     let long = "v".repeat(70_000);
     for binary in [false, true] {
@@ -124,7 +124,7 @@ fn p03_opaque_is_echoed_and_long_values_work() {
 }
 
 #[test]
-fn p04_other_protocols_are_closed_at_once_and_named() {
+fn other_protocols_are_closed_at_once_and_named() {
     let server = Server::start("faults-protocol-others", "tls.server.mode=disabled");
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xFC, 3, 3][..], &[7; 506]].concat();
     let cases: [(&str, &[u8]); 4] = [
@@ -149,7 +149,7 @@ fn p04_other_protocols_are_closed_at_once_and_named() {
 
 /// HTTP/2 clients that keep their rejected sockets open must not hold memory in the server.
 #[test]
-fn p04_nothing_is_kept_for_other_protocols() {
+fn nothing_is_kept_for_other_protocols() {
     let server = Server::start("faults-protocol-memory", "shards=2");
     server.check_healthy("the start");
     let before = resident_kib(&server);
@@ -178,7 +178,7 @@ fn resident_kib(server: &Server) -> u64 {
 const BINARY_CODE_MAX: i32 = 65_535;
 
 #[test]
-fn every_code_is_tried() {
+fn the_field_tables_list_every_served_request_code() {
     let codes = |table: &[Request]| {
         let mut codes: Vec<i32> = table.iter().map(|r| r.code).collect();
         codes.sort_unstable();
@@ -193,7 +193,7 @@ fn every_code_is_tried() {
 }
 
 #[test]
-fn p06_bodies_that_are_none_get_an_answer() {
+fn invalid_bodies_get_an_error_response() {
     let server = own_server("faults-protocol-bodies");
     let bodies: [&[u8]; 8] = [b"", b"null", b"[]", b"{}", b"{", b"7", b"\"text\"", b"\xff\xfe\0"];
     for (addr, table) in both(&server) {
@@ -210,12 +210,12 @@ fn p06_bodies_that_are_none_get_an_answer() {
                         }
                         // With a valid header, an invalid body alone must cause an error.
                         let header_right = !ext.is_empty() || request.fields.is_empty();
-                        let amiss = match request.takes {
-                            BodyFormat::Object => body != b"{}" && !(body.is_empty() && request.may_be_bare),
+                        let bad_body = match request.takes {
+                            BodyFormat::Object => body != b"{}" && !(body.is_empty() && request.body_optional),
                             BodyFormat::Lines => body.is_empty(),
                             BodyFormat::Bytes => false,
                         };
-                        assert!(!(header_right && amiss) || answer.code != 0, "{of}");
+                        assert!(!(header_right && bad_body) || answer.code != 0, "{of}");
                     }
                 }
             }
@@ -235,7 +235,7 @@ fn p06_bodies_that_are_none_get_an_answer() {
 }
 
 #[test]
-fn p08_fields_that_are_missing_or_unreadable_are_named() {
+fn fields_that_are_missing_or_unreadable_are_named() {
     let server = own_server("faults-protocol-fields");
     for (addr, table) in both(&server) {
         for binary in [false, true] {
@@ -292,7 +292,7 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
             Kind::Long => &["-1", "9223372036854775807", "-9223372036854775808"],
             Kind::Bool => &["TRUE", "false", "1", "0", "maybe", " "],
         };
-        for value in extreme.iter().filter(|value| !request.spared.contains(&(name, *value))) {
+        for value in extreme.iter().filter(|value| !request.skipped.contains(&(name, *value))) {
             let answer = with(name, Some(value));
             if answer.code > 0 && !matches!((code, answer.code), (11 | 361, 19..=21)) {
                 check_remark(&answer, &format!("{code} {name}={value:?}"));

@@ -28,7 +28,7 @@ fn bodies(messages: &[Message]) -> Vec<String> {
 }
 
 #[test]
-fn s01_equal_hashes_of_topic_and_key_are_told_apart() {
+fn equal_hashes_of_topic_and_key_are_told_apart() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.sent("AaTopic", 0, &props(&[("KEYS", "Aa")]), b"first");
@@ -43,7 +43,7 @@ fn s01_equal_hashes_of_topic_and_key_are_told_apart() {
 }
 
 #[test]
-fn s03_counts_and_times_at_their_limits_are_no_error() {
+fn extreme_counts_and_times_cause_no_error() {
     let server = SERVER.lease();
     let mut client = server.client();
     let text = props(&[("KEYS", "many")]);
@@ -81,7 +81,7 @@ fn s03_counts_and_times_at_their_limits_are_no_error() {
 }
 
 #[test]
-fn s04_each_word_of_the_keys_finds_its_message_once() {
+fn each_word_of_the_keys_finds_its_message_once() {
     let server = SERVER.lease();
     let mut client = server.client();
     for (n, keys) in ["k1 k2 k1", " lead", "trail ", "a1  a2"].iter().enumerate() {
@@ -105,7 +105,7 @@ fn s04_each_word_of_the_keys_finds_its_message_once() {
 }
 
 #[test]
-fn s05_both_copies_of_a_unique_key_are_found() {
+fn both_copies_of_a_unique_key_are_found() {
     let server = SERVER.lease();
     let mut client = server.client();
     let text = props(&[("UNIQ_KEY", "7F0000010001TWICE")]);

@@ -74,7 +74,7 @@ fn refusals_are_logged_on_one_line_at_a_limited_rate() {
 }
 
 #[test]
-fn a_subscription_counts_by_its_tags_whatever_codes_come_with_it() {
+fn a_subscription_filters_by_its_tags_whatever_hash_codes_the_client_sends() {
     let server = Server::start("refusals-codes", "");
     let mut client = server.client();
     for tag in ["Other", "Wanted"] {

@@ -177,7 +177,7 @@ changes! {
 }
 
 #[test]
-fn retries_are_read_after_their_form_of_topic_is_switched_off() {
+fn retries_are_still_read_after_v2_retry_topics_are_disabled() {
     let server = Server::start("relayout-retries", "enableRetryTopicV2=true\nbrokerName=broker-a");
     let mut client = server.client();
     client.sent("T", 0, "", b"x");

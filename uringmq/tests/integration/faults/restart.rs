@@ -78,12 +78,12 @@ fn survives(clean: bool) {
 }
 
 #[test]
-fn what_was_known_survives_a_stop() {
+fn metadata_offsets_and_delayed_messages_survive_a_stop() {
     survives(true);
 }
 
 #[test]
-fn what_was_known_survives_kill_9() {
+fn metadata_offsets_and_delayed_messages_survive_kill_9() {
     survives(false);
 }
 

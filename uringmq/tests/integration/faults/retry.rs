@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 static SERVER: Shared = Shared::new("faults-retry", "shards=2\nenablePropertyFilter=true");
 
 /// Sends a message with `reconsumeTimes` set to `times`, and returns it as stored.
-fn tried(client: &mut Client, topic: &str, properties: &str, times: &str) -> Message {
+fn send_retried(client: &mut Client, topic: &str, properties: &str, times: &str) -> Message {
     let answer = client.ok(310, &send_ext(topic, "0", properties, times), b"undigested");
     let offset = answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset");
     client.pull(&Pull::at(topic, 0, offset)).messages.remove(0)
@@ -27,14 +27,14 @@ pub fn send_back(client: &mut Client, message: &Message, group: &str, level: &st
 /// After its last attempt, a message goes to the dead-letter queue at once. The requested delay level 18 would take two
 /// hours.
 #[test]
-fn r01_dead_letters_are_not_delayed() {
+fn dead_letters_are_not_delayed() {
     let server = SERVER.lease();
     let mut client = server.client();
     for (limit, times) in [("0", "0"), ("1", "1"), ("16", "16"), ("1", "16"), ("-1", "0")] {
         let group = format!("R01-{limit}-{times}");
         client.heartbeat(&group, "Undigested", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
         let text = props(&[("UNIQ_KEY", &format!("UNIQ-{group}")), ("KEYS", "key"), ("DELAY", "0")]);
-        let message = tried(&mut client, "Undigested", &text, times);
+        let message = send_retried(&mut client, "Undigested", &text, times);
         send_back(&mut client, &message, &group, "18", limit);
         let dead = client.pull_all(&format!("%DLQ%{group}"), 0, 0, 1).remove(0);
         assert_eq!(dead.body, b"undigested");
@@ -53,7 +53,7 @@ fn r01_dead_letters_are_not_delayed() {
 }
 
 #[test]
-fn r03_what_a_filter_let_through_comes_back() {
+fn a_message_that_matched_a_filter_is_delivered_as_a_retry() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Filtered", 1);
@@ -61,7 +61,7 @@ fn r03_what_a_filter_let_through_comes_back() {
         [("R03-tag", ("TAG", "TagA")), ("R03-tags", ("TAG", "TagA || TagB")), ("R03-sql", ("SQL92", "a > 5"))]
     {
         client.heartbeat(group, "Filtered", expression, "CONSUME_FROM_FIRST_OFFSET");
-        let message = tried(&mut client, "Filtered", &props(&[("TAGS", "TagA"), ("a", "6")]), "0");
+        let message = send_retried(&mut client, "Filtered", &props(&[("TAGS", "TagA"), ("a", "6")]), "0");
         send_back(&mut client, &message, group, "1", "16"); // delay level 1 is 1 s
         let retry = format!("%RETRY%{group}");
         // Pull with the group's registered subscription, as a push consumer does.
@@ -82,7 +82,7 @@ fn r03_what_a_filter_let_through_comes_back() {
 }
 
 /// Waits for a message with this body at or after offset `from`, and returns its queue offset.
-fn comes(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
+fn await_body(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
     let began = Instant::now();
     let mut at = from;
     loop {
@@ -98,7 +98,7 @@ fn comes(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
 /// A message just under `maxMessageSize` grows when it is delayed or sent back. It must neither block its delay level
 /// nor be copied in an endless loop.
 #[test]
-fn s11_what_just_fits_blocks_no_level() {
+fn a_message_near_the_size_limit_blocks_no_delay_level() {
     let mut server =
         Server::start("faults-retry-large", "shards=2\nmaxMessageSize=65536\nmessageDelayLevel=1s 2s 3s 4s");
     let mut client = server.client();
@@ -116,7 +116,7 @@ fn s11_what_just_fits_blocks_no_level() {
     assert!(stored > 0, "{refused} refused");
     let small = props(&[("DELAY", "1")]);
     client.sent("Large", 0, &small, b"small behind the large");
-    comes(&mut client, "Large", 0, b"small behind the large");
+    await_body(&mut client, "Large", 0, b"small behind the large");
     let (_, delivered) = client.bounds("Large", 0);
     assert_eq!(delivered, stored + 1, "each that was accepted is delivered, once");
 
@@ -126,16 +126,16 @@ fn s11_what_just_fits_blocks_no_level() {
     let large = client.pull(&Pull::at("Large", 0, 0)).messages.remove(0);
     send_back(&mut client, &large, group, "1", "16");
     let retry = format!("%RETRY%{group}");
-    comes(&mut client, &retry, 0, &large.body);
+    await_body(&mut client, &retry, 0, &large.body);
     client.sent("Large", 0, &small, b"small behind the retry");
-    comes(&mut client, "Large", delivered, b"small behind the retry");
+    await_body(&mut client, "Large", delivered, b"small behind the retry");
     server.kill();
     server.start_stopped();
     let mut client = server.client();
     client.sent("Large", 0, &small, b"small after a restart");
-    let at = comes(&mut client, "Large", delivered, b"small after a restart");
+    let at = await_body(&mut client, "Large", delivered, b"small after a restart");
     // Delay offsets are saved periodically, so messages delivered before the kill may be delivered once more.
-    assert!(at <= 2 * (delivered + 1), "nothing goes round: offset {at} of {delivered}");
+    assert!(at <= 2 * (delivered + 1), "no endless redelivery: offset {at} of {delivered}");
     server.check_healthy("S11");
 }
 
@@ -185,19 +185,19 @@ fn retry_policies_of_groups_are_kept() {
         }
         let mut client = server.client();
         for (group, policy) in policies {
-            let told: serde_json::Value =
+            let config: serde_json::Value =
                 serde_json::from_slice(&client.ok(352, &[("group", group)], b"").body).expect("a group");
             let want: serde_json::Value = serde_json::from_str(policy).expect("JSON");
-            assert_eq!(told["groupRetryPolicy"], want, "{group}, restarted: {restarted}");
+            assert_eq!(config["groupRetryPolicy"], want, "{group}, restarted: {restarted}");
         }
     }
     let mut client = server.client();
     client.create_topic("Policies", 1);
     for (group, _) in policies {
         client.heartbeat(group, "Policies", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
-        let message = tried(&mut client, "Policies", "", "0");
+        let message = send_retried(&mut client, "Policies", "", "0");
         send_back(&mut client, &message, group, "0", "16"); // the policy would delay this by an hour
-        comes(&mut client, &format!("%RETRY%{group}"), 0, b"undigested");
+        await_body(&mut client, &format!("%RETRY%{group}"), 0, b"undigested");
     }
     server.check_healthy("retry policies");
 }

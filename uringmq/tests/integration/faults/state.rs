@@ -52,7 +52,7 @@ fn wait_for_persist(server: &Server, name: &str, text: &str) {
 }
 
 /// Sends a message with delay level 1 and waits for its delivery.
-fn delayed_message_comes(client: &mut Client, body: &[u8]) {
+fn deliver_delayed_message(client: &mut Client, body: &[u8]) {
     let end = client.bounds("Kept", 1).1;
     client.sent("Kept", 1, &props(&[("DELAY", "1")]), body);
     let began = Instant::now();
@@ -78,7 +78,7 @@ fn prepared(name: &str) -> (Server, PathBuf) {
         client.ok(200, &[], group.as_bytes());
         assert_eq!(client.commit("kept-group", "Kept", 0, offset).code, 0);
         wait_for_persist(&server, "consumerOffset.json", &offset.to_string());
-        delayed_message_comes(&mut client, b"one");
+        deliver_delayed_message(&mut client, b"one");
     }
     wait_for_persist(&server, "delayOffset.json", "2");
     assert!(server.stop().success());
@@ -97,12 +97,12 @@ fn check(server: &Server, what: &str) {
     assert!(groups.contains("\"kept-group\""), "{what}: {groups}");
     let committed = client.committed("kept-group", "Kept", 0);
     assert!(matches!(committed, Some(41 | 43)), "{what}: {committed:?}");
-    delayed_message_comes(&mut client, what.as_bytes());
+    deliver_delayed_message(&mut client, what.as_bytes());
     server.check_healthy(what);
 }
 
 #[test]
-fn a10_a_damaged_table_gives_way_to_its_backup() {
+fn a_damaged_table_is_loaded_from_its_backup() {
     let (mut server, saved) = prepared("faults-state-main");
     let config = server.store().join("config");
     type Damage = fn(&Path, &str);
@@ -137,7 +137,7 @@ fn a10_a_damaged_table_gives_way_to_its_backup() {
 }
 
 #[test]
-fn a10_with_both_bad_it_refuses_and_names_the_table() {
+fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
     let (mut server, saved) = prepared("faults-state-both");
     let config = server.store().join("config");
     for (name, needle) in TABLES {
@@ -175,7 +175,7 @@ fn a10_with_both_bad_it_refuses_and_names_the_table() {
 }
 
 #[test]
-fn a_table_that_was_edited_is_used_and_told() {
+fn an_edited_table_is_used_with_a_warning() {
     let (mut server, _) = prepared("faults-state-edited");
     let path = table(&server, "consumerOffset.json");
     let text = std::fs::read_to_string(&path).expect("a table");
@@ -192,15 +192,15 @@ fn a_table_that_was_edited_is_used_and_told() {
 fn check_offset_survives(server: &mut Server) {
     assert_eq!(server.client().commit("kept-group", "Kept", 0, 18).code, 0);
     assert!(server.stop().success());
-    let told = server.log().matches("table was written by another").count();
+    let warnings = server.log().matches("table was written by another").count();
     server.start_stopped();
     assert_eq!(server.client().committed("kept-group", "Kept", 0), Some(18));
-    assert_eq!(server.log().matches("table was written by another").count(), told, "no warning about our own");
+    assert_eq!(server.log().matches("table was written by another").count(), warnings, "no warning about our own");
     server.check_healthy("an edited table");
 }
 
 #[test]
-fn d03_delay_offsets_ahead_of_their_queue_stop_no_level() {
+fn delay_offsets_ahead_of_their_queue_stop_no_level() {
     let (mut server, saved) = prepared("faults-state-delay");
     let config = server.store().join("config");
     for offset in ["999999", "-5", "9223372036854775807"] {
@@ -210,7 +210,7 @@ fn d03_delay_offsets_ahead_of_their_queue_stop_no_level() {
         std::fs::write(config.join("delayOffset.json"), text).expect("written");
         server.start_stopped();
         assert!(server.log().contains(offset), "a warning names it: {}", server.log());
-        delayed_message_comes(&mut server.client(), offset.as_bytes());
+        deliver_delayed_message(&mut server.client(), offset.as_bytes());
         server.check_healthy(offset);
         server.kill();
     }

@@ -128,7 +128,7 @@ fn static_topics_survive_kill_9_on_four_shards() {
 /// After a logical queue has moved to another broker, that broker also serves the offsets that are stored on the old
 /// one.
 #[test]
-fn an_older_part_is_asked_of_the_broker_that_has_it() {
+fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
     let mut pair = Pair::new("static-two", "flushConsumerOffsetInterval=100", "");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true", "");
     for (node, name) in [(&mut pair.master, "broker-a"), (&mut pair.slave, "broker-b")] {

@@ -6,7 +6,7 @@ use uringmq_proto::codes::response as code;
 static SERVER: Shared = Shared::new("faults-store", "shards=2");
 
 #[test]
-fn s07_batch_properties_without_their_last_separator() {
+fn batch_properties_may_lack_their_last_separator() {
     let server = SERVER.lease();
     let mut client = server.client();
     let ended = props(&[("K", "v"), ("TAGS", "TagX")]);
@@ -30,7 +30,7 @@ fn s07_batch_properties_without_their_last_separator() {
 }
 
 #[test]
-fn s08_properties_that_should_be_numbers() {
+fn malformed_properties_are_refused_or_stored_unchanged() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Odd", 1);
@@ -77,7 +77,7 @@ fn mixed(seed: usize, n: usize, most: usize) -> Vec<u8> {
 }
 
 #[test]
-fn s09_batches_between_singles() {
+fn batches_and_concurrent_single_sends_get_contiguous_offsets() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.create_topic("Batches", 1);
@@ -131,7 +131,7 @@ fn queue_files(store: &Path, topic: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn s12_damaged_queue_files_are_made_again() {
+fn damaged_queue_files_are_rebuilt() {
     let mut server = Server::start("faults-store-queues", "shards=2\nmappedFileSizeConsumeQueue=2000");
     let mut client = server.client();
     client.create_topic("Damaged", 1);
@@ -179,7 +179,7 @@ fn s12_damaged_queue_files_are_made_again() {
 }
 
 #[test]
-fn s14_light_queue_names_lead_to_no_directory() {
+fn light_queue_names_create_no_directory_when_light_queues_are_disabled() {
     let mut server = Server::start("faults-store-light", "shards=2");
     let mut client = server.client();
     client.create_topic("Plain", 1);
@@ -212,7 +212,7 @@ fn in_log(store: &Path, at: u64) -> (PathBuf, u64) {
 /// If the last record is damaged after a kill, recovery truncates the log there. Messages that are sent afterwards must
 /// all be readable.
 #[test]
-fn s15_what_follows_a_damaged_tail_is_kept() {
+fn messages_sent_after_recovery_from_a_damaged_tail_are_kept() {
     let mut server = Server::start("faults-store-tail", "shards=2");
     server.client().create_topic("Tail", 1);
     let mut kept: Vec<Vec<u8>> = Vec::new();
@@ -267,7 +267,7 @@ fn names_below(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn s16_questions_about_unknown_topics_make_nothing() {
+fn queries_for_unknown_topics_create_nothing() {
     let server = Server::start("faults-store-unknown", "shards=2");
     let mut client = server.client();
     client.create_topic("Known", 4);
@@ -312,7 +312,7 @@ fn ask_about(client: &mut Client, code: i32, topic: &str) {
 }
 
 #[test]
-fn s16_a_topic_deleted_under_a_waiting_pull_is_gone() {
+fn deleting_a_topic_wakes_its_held_pulls_and_removes_its_queues() {
     let server = SERVER.lease();
     let (mut client, mut waiting) = (server.client(), server.client());
     client.create_topic("Leaving", 2);

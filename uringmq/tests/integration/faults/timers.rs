@@ -143,7 +143,7 @@ fn each_message_comes_at_its_time_on_four_shards() {
 /// An unparsable or too long delay is rejected, and must not overflow into the past. A time in the past is delivered at
 /// once. Neither is stored in the timer topic.
 #[test]
-fn odd_times_are_refused_or_past() {
+fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
     let server = Server::start("timers-odd", "shards=2");
     let mut client = server.client();
     client.create_topic("odd", 1);
@@ -198,7 +198,7 @@ fn odd_times_are_refused_or_past() {
     assert_eq!(
         (client.bounds("odd", 0).1, client.bounds(TIMER, 0)),
         (stored + 1, (0, 3)),
-        "the item of the batch is all"
+        "only the batch item was delivered"
     );
     server.check_healthy("odd times");
 }
@@ -217,7 +217,7 @@ fn switched_off_timers_are_refused() {
 
 /// Also checks that repeated and invalid recalls leave the count of pending timers at 0.
 #[test]
-fn a_recalled_message_does_not_come() {
+fn a_recalled_message_is_not_delivered() {
     let server = Server::start("timers-recall", &format!("shards=2\n{RECALLS}"));
     let mut client = server.client();
     client.create_topic("recalled", 1);
@@ -301,7 +301,7 @@ fn recalls_are_off_by_default() {
 /// Pending timers survive a clean stop and a kill, whether they become due during or after the restart. Messages
 /// delivered before a clean stop are not delivered again.
 #[test]
-fn what_waits_survives_restarts_and_kills() {
+fn pending_timers_survive_restarts_and_kills() {
     for (name, settings) in [("timers-again-1", "shards=1"), ("timers-again-2", "shards=2\nflushDiskType=SYNC_FLUSH")] {
         let mut server = Server::start(name, settings);
         let mut client = server.client();
@@ -378,7 +378,7 @@ fn no_acknowledged_message_is_lost_by_kills() {
 
 /// A timer message whose topic has been deleted is skipped.
 #[test]
-fn a_message_without_a_topic_holds_up_nobody() {
+fn a_timer_of_a_deleted_topic_blocks_no_other_timer() {
     let server = Server::start("timers-poison", "shards=2\ntimerStopDequeue=true");
     let mut client = server.client();
     client.create_topic("gone", 1);
@@ -390,10 +390,10 @@ fn a_message_without_a_topic_holds_up_nobody() {
     assert_eq!(keys(&wait_for(&mut client, "here", 1)), ["sound"]);
     let info = client.ok(28, &[], b"").body;
     let info: serde_json::Value = serde_json::from_slice(&info).expect("a table");
-    let figure = |key: &str| info["table"][key].as_str().expect("text").to_owned();
-    assert_eq!((figure("timerSkipped"), figure("timerOffsetBehind")), ("1".into(), "0".into()));
+    let statistic = |key: &str| info["table"][key].as_str().expect("text").to_owned();
+    assert_eq!((statistic("timerSkipped"), statistic("timerOffsetBehind")), ("1".into(), "0".into()));
     for key in ["timerReadBehind", "timerCongestNum", "timerEnqueueTps", "timerDequeueTps"] {
-        assert!(figure(key).parse::<f64>().is_ok(), "{key}");
+        assert!(statistic(key).parse::<f64>().is_ok(), "{key}");
     }
     server.check_healthy("a poison message");
 }
@@ -422,7 +422,7 @@ fn a_delayed_message_without_a_topic_stops_no_level() {
 }
 
 #[test]
-fn what_is_too_far_for_the_window_is_enqueued_anew() {
+fn a_timer_beyond_the_roll_window_is_enqueued_again() {
     let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=8");
     let mut client = server.client();
     client.create_topic("rolled", 1);
@@ -437,7 +437,7 @@ fn what_is_too_far_for_the_window_is_enqueued_anew() {
 }
 
 #[test]
-fn a_full_slot_takes_no_more() {
+fn a_full_timer_slot_rejects_sends() {
     let server = Server::start("timers-full", "shards=2\ntimerCongestNumEachSlot=3");
     let mut client = server.client();
     client.create_topic("full", 1);
@@ -466,7 +466,7 @@ fn a_full_slot_takes_no_more() {
 
 /// The `timercheck` file and the `GET_TIMER_CHECK_POINT` response have the binary layout that Apache slaves read.
 #[test]
-fn progress_is_told_in_apaches_bytes() {
+fn the_timer_checkpoint_has_apaches_binary_layout() {
     let mut server = Server::start("timers-check", "shards=1\ntimerFlushIntervalMs=50");
     let mut client = server.client();
     client.create_topic("check", 1);
@@ -492,7 +492,7 @@ fn progress_is_told_in_apaches_bytes() {
 }
 
 /// A numeric value from `GET_BROKER_RUNTIME_INFO`.
-pub fn figure(client: &mut Client, key: &str) -> i64 {
+pub fn statistic(client: &mut Client, key: &str) -> i64 {
     let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("a table");
     info["table"][key].as_str().and_then(|text| text.parse().ok()).unwrap_or_else(|| panic!("no number {key}: {info}"))
 }
@@ -500,7 +500,7 @@ pub fn figure(client: &mut Client, key: &str) -> i64 {
 /// Startup scans only the timer log entries after the last checkpoint, however many timers are pending. They are
 /// counted in the background.
 #[test]
-fn a_start_does_not_read_what_waits() {
+fn startup_does_not_scan_all_pending_timers() {
     let mut server = Server::start("timers-many", "shards=2\ntimerFlushIntervalMs=100");
     let mut client = server.client();
     client.create_topic("many", 1);
@@ -516,14 +516,14 @@ fn a_start_does_not_read_what_waits() {
     server.stop();
     server.start_stopped();
     let mut client = server.client();
-    assert_eq!(figure(&mut client, "timerStartWalked"), 0, "after a clean stop");
+    assert_eq!(statistic(&mut client, "timerStartWalked"), 0, "after a clean stop");
     await_pending_timers(&mut client, "many", 600);
     some(&mut client, 20);
     await_pending_timers(&mut client, "many", 620);
     server.kill();
     server.start_stopped();
     let mut client = server.client();
-    let walked = figure(&mut client, "timerStartWalked");
+    let walked = statistic(&mut client, "timerStartWalked");
     assert!((0..=40).contains(&walked), "{walked} units read, and 20 came after the clean stop");
     await_pending_timers(&mut client, "many", 620);
     // If the `timermetrics` file is lost, the counts of pending timers are rebuilt.

@@ -33,7 +33,7 @@ fn keys(messages: &[Message]) -> Vec<String> {
 }
 
 /// Waits for `count` discarded half messages in `TRANS_CHECK_MAX_TIME_TOPIC`, which is created with the first of them.
-fn aside(client: &mut Client, count: usize) -> Vec<Message> {
+fn discarded(client: &mut Client, count: usize) -> Vec<Message> {
     let (mut all, mut pull) = (Vec::new(), Pull::at(DISCARD_TOPIC, 0, 0));
     for _ in 0..1000 {
         let pulled = client.pull(&pull);
@@ -47,7 +47,7 @@ fn aside(client: &mut Client, count: usize) -> Vec<Message> {
             _ => pull.offset = pulled.next,
         }
     }
-    panic!("only {} of {count} were set aside", all.len());
+    panic!("only {} of {count} were discarded", all.len());
 }
 
 /// Waits until op messages mark `count` half messages as ended, and returns their queue offsets.
@@ -67,7 +67,7 @@ fn await_ops(client: &mut Client, count: usize) -> Vec<i64> {
 }
 
 #[test]
-fn a_half_is_seen_when_it_is_committed_and_only_then() {
+fn a_half_message_is_visible_only_after_its_commit() {
     for shards in [1, 2, 4] {
         let server = Server::start(&format!("faults-transactions-{shards}"), &format!("{SLOW}\nshards={shards}"));
         let mut client = server.client();
@@ -123,7 +123,7 @@ fn a_half_is_seen_when_it_is_committed_and_only_then() {
 }
 
 #[test]
-fn an_end_that_names_no_half_changes_nothing() {
+fn an_invalid_or_repeated_end_transaction_changes_nothing() {
     let server = Server::start("faults-transactions-bad", SLOW);
     let mut client = server.client();
     client.create_topic("Bad", 1);
@@ -163,7 +163,7 @@ fn an_end_that_names_no_half_changes_nothing() {
 }
 
 #[test]
-fn halves_are_refused_where_they_are_switched_off_or_in_a_batch() {
+fn half_messages_are_refused_when_transactions_are_disabled() {
     let server = Server::start("faults-transactions-off", "rejectTransactionMessage=true");
     let mut client = server.client();
     client.create_topic("Off", 1);
@@ -181,7 +181,7 @@ fn halves_are_refused_where_they_are_switched_off_or_in_a_batch() {
 
 /// The delay starts at the commit, not when the half message is stored.
 #[test]
-fn a_committed_half_keeps_its_delay() {
+fn a_committed_half_message_keeps_its_delay() {
     let server = Server::start("faults-transactions-delay", SLOW);
     let mut client = server.client();
     client.create_topic("Later", 1);
@@ -198,7 +198,7 @@ fn a_committed_half_keeps_its_delay() {
 /// The check immunity time does not use up a half message's checks. After `transactionCheckMax` checks the message is
 /// discarded, and `RESUME_CHECK_HALF_MESSAGE` restores it.
 #[test]
-fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
+fn immunity_uses_up_no_check_and_a_discarded_half_message_can_be_resumed() {
     let server = Server::start("faults-transactions-immune", QUICK);
     let (mut client, mut producer) = (server.client(), server.client());
     client.create_topic("Immune", 1);
@@ -222,9 +222,9 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
         assert_eq!(late.code, 604, "{:?}", late.remark);
     }
     client.create_topic("Pause", 1);
-    let aside = aside(&mut client, 1).remove(0);
-    assert_eq!((aside.prop("REAL_TOPIC"), aside.body.as_slice()), (Some("Immune"), &b"k"[..]));
-    let id = format!("7F000001{:08X}{:016X}", server.broker.port(), aside.phy_offset);
+    let discarded = discarded(&mut client, 1).remove(0);
+    assert_eq!((discarded.prop("REAL_TOPIC"), discarded.body.as_slice()), (Some("Immune"), &b"k"[..]));
+    let id = format!("7F000001{:08X}{:016X}", server.broker.port(), discarded.phy_offset);
     for bad in ["", "x", &id[..30], &format!("{}{:016X}", &id[..16], 0)] {
         assert_eq!(client.call(323, &[("topic", "Immune"), ("msgId", bad)], b"").code, 1, "{bad}");
     }
@@ -240,7 +240,7 @@ fn t01_immunity_costs_no_check_and_what_is_set_aside_can_be_resumed() {
 
 /// Half messages with invalid properties or no live producer must not block the checks of later ones.
 #[test]
-fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
+fn bad_half_messages_are_discarded_and_good_ones_are_checked() {
     // The check limit is lowered only after the commits, so that no valid half message is discarded first.
     let server = Server::start("faults-transactions-odd", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
     let (mut client, mut producer) = (server.client(), server.client());
@@ -276,15 +276,15 @@ fn t03_bad_halves_are_set_aside_and_the_good_ones_are_checked() {
     join(&mut silent, "nobody-is-there");
     // Every unresolved half message ends up in the discard topic; none is lost.
     client.create_topic("Pause", 1);
-    let mut aside = keys(&aside(&mut client, 8));
-    aside.sort_unstable();
-    assert_eq!(aside, ["bad0", "bad1", "bad2", "bad3", "lost0", "lost1", "lost2", "lost3"]);
+    let mut discarded = keys(&discarded(&mut client, 8));
+    discarded.sort_unstable();
+    assert_eq!(discarded, ["bad0", "bad1", "bad2", "bad3", "lost0", "lost1", "lost2", "lost3"]);
     server.check_healthy("T03");
 }
 
 /// Ended transactions are not checked after a clean stop, or after kill -9 once their op messages are written.
 #[test]
-fn t04_what_is_over_is_not_checked_after_a_restart() {
+fn ended_transactions_are_not_checked_after_a_restart() {
     // Leave enough time to end each transaction before its first check.
     let settings = QUICK.replace("TimeOut=500", "TimeOut=3000");
     let mut server = Server::start("faults-transactions-over", &format!("{settings}\nshards=2"));
@@ -318,7 +318,7 @@ fn t04_what_is_over_is_not_checked_after_a_restart() {
 /// Each check stores a new copy of the half message. Ending any copy ends the transaction, and a commit delivers the
 /// message once.
 #[test]
-fn any_copy_of_a_half_ends_it_once() {
+fn any_copy_of_a_half_message_ends_its_transaction_once() {
     let server = Server::start("faults-transactions-copies", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
     let (mut client, mut producer) = (server.client(), server.client());
     client.create_topic("Copies", 1);
@@ -352,7 +352,7 @@ fn any_copy_of_a_half_ends_it_once() {
 
 /// Kills the broker while checks keep copying half messages. No transaction may be lost or duplicated.
 #[test]
-fn open_halves_survive_kill_nine_as_one() {
+fn open_transactions_survive_kill_9_without_duplicates() {
     let mut server = Server::start(
         "faults-transactions-killed",
         &format!("{}\nshards=4", QUICK.replace("CheckMax=3", "CheckMax=1000")),
@@ -393,7 +393,7 @@ fn open_halves_survive_kill_nine_as_one() {
 
 /// Any live producer of the group can receive the check and end the transaction.
 #[test]
-fn another_producer_of_the_group_is_asked() {
+fn another_producer_of_the_group_gets_the_check() {
     let server = Server::start("faults-transactions-group", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
     let (mut client, mut gone, mut stays, mut stranger) =
         (server.client(), server.client(), server.client(), server.client());
@@ -408,7 +408,7 @@ fn another_producer_of_the_group_is_asked() {
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
     assert_eq!(keys(&all(&mut client, "Group", 0)), ["k"]);
     send_half(&mut client, "Group", 0, "other", "marker", &[]);
-    assert_eq!(checks_until(&mut stranger, "marker", 1), ["marker"], "a stranger is never asked of k");
+    assert_eq!(checks_until(&mut stranger, "marker", 1), ["marker"], "other groups get no check of k");
     server.check_healthy("checks of a group");
 }
 
@@ -424,7 +424,7 @@ fn a_check_that_reaches_nobody_does_not_count() {
     assert!(stays(|| client.bounds(HALF, 0).1 <= 1), "it is copied although nobody can be asked");
     join(&mut present, "q");
     send_half(&mut client, "Absent", 0, "q", "marker", &[]);
-    assert_eq!(keys(&aside(&mut client, 1)), ["marker"]);
+    assert_eq!(keys(&discarded(&mut client, 1)), ["marker"]);
     client.ok(25, &[], b"transactionCheckMax=100000");
     join(&mut late, "p");
     let (half, message) = next_check(&mut late);
@@ -457,7 +457,7 @@ fn a_late_commit_stores_only_a_discarded_half_message() {
     end(&mut client, "p", &halves[1], ROLLBACK);
     checks_until(&mut producer, "discarded", 3);
     client.ok(25, &[], b"transactionCheckMax=3");
-    assert_eq!(keys(&aside(&mut client, 1)), ["discarded"]);
+    assert_eq!(keys(&discarded(&mut client, 1)), ["discarded"]);
     assert_eq!(try_end(&mut client, "p", &checked, COMMIT, true).code, 0);
     halves.iter().chain(&halves).for_each(|half| end(&mut client, "p", half, COMMIT));
     assert_eq!(keys(&all(&mut client, "Late", 0)), ["committed", "discarded"]);

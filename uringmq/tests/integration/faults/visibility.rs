@@ -5,7 +5,7 @@ use uringmq_proto::body::stats::{ConsumeStats, TopicStatsTable};
 use uringmq_proto::fastjson;
 use uringmq_proto::message::parse_offset_id;
 
-/// More shards than CI has cores, so that the writer is often preempted by a shard that it has just woken.
+/// The test uses more shards than CI has cores, so that the writer is often preempted by a shard that it just woke.
 #[test]
 fn a_pull_finds_what_was_just_acknowledged_on_its_connection() {
     const QUEUES: i32 = 4;

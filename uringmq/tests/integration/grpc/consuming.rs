@@ -131,7 +131,7 @@ fn acknowledgements_that_arrive_together_settle_their_own_messages_only() {
 }
 
 #[test]
-fn an_expired_or_damaged_handle_is_refused_and_repeated() {
+fn an_expired_or_damaged_handle_is_refused_and_echoed_in_the_response() {
     let (_server, grpc) = serve("grpc-handles", "", &["t"]);
     grpc.send(&message("t", "x", |_| {}));
     let brief = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(0)), ..ask("g", "t") };

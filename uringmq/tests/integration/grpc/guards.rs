@@ -12,7 +12,7 @@ fn signing(server: &Process, name: &str, secret: &str) -> Grpc {
 fn every_method(grpc: &Grpc, handle: &str) -> Vec<(&'static str, Code)> {
     let (topic, group, receipt_handle) = (|| Resource::named("t"), || Resource::named("g"), handle.to_owned());
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..Default::default() }];
-    let told = |settings| grpc.telemetry(settings).1.status.unwrap().code();
+    let telemetry_code = |settings| grpc.telemetry(settings).1.status.unwrap().code();
     macro_rules! of {
         ($method:literal, $request:expr) => {
             ($method, grpc.status($method, &$request).code())
@@ -43,8 +43,8 @@ fn every_method(grpc: &Grpc, handle: &str) -> Vec<(&'static str, Code)> {
             "SyncLiteSubscription",
             SyncLiteSubscriptionRequest { topic: topic(), group: group(), ..Default::default() }
         ),
-        ("Telemetry of a producer", told(publishing("t"))),
-        ("Telemetry of a consumer", told(subscribing(ClientType::SimpleConsumer, "g", "t"))),
+        ("Telemetry of a producer", telemetry_code(publishing("t"))),
+        ("Telemetry of a consumer", telemetry_code(subscribing(ClientType::SimpleConsumer, "g", "t"))),
     ]
 }
 
@@ -114,7 +114,7 @@ fn the_tls_mode_decides_what_the_port_takes() {
 }
 
 #[test]
-fn unfinished_requests_are_refused_at_the_ceiling_and_their_memory_comes_back() {
+fn unfinished_requests_are_refused_at_the_memory_limit_and_their_memory_is_freed() {
     let (server, grpc) = serve("grpc-ceiling", "memoryLimitBytes=67108864", &["t"]);
     let used = || Http::of(&server).metric("uringmq_grpc_memory_bytes", &[("pool", "request")]).unwrap();
     let start = [&[0, 0, 0x3f, 0, 0][..], &vec![0; 1 << 20]].concat();

@@ -67,7 +67,7 @@ fn consumers_that_do_not_read_their_pops_are_closed() {
 }
 
 #[test]
-fn clients_that_do_not_read_their_views_are_closed() {
+fn clients_that_do_not_read_their_view_message_responses_are_closed() {
     stalled_consumers("limits-views", |client, _, _| {
         _ = client.ask(33, 0, &[("offset", "0"), ("topic", "Large")], b"")
     });

@@ -103,7 +103,7 @@ pub fn verify(server: &mut Server) {
 }
 
 #[test]
-fn journaled_changes_survive_a_kill_and_are_folded_while_the_broker_runs() {
+fn journaled_changes_survive_a_kill_and_are_merged_while_the_broker_runs() {
     let mut server = killed("limits-journal");
     verify(&mut server);
     let has = |server: &Server, name| fs::read_to_string(config(server, "topics.json")).unwrap().contains(name);
@@ -124,7 +124,7 @@ fn journals_of_format_1_are_replayed() {
 }
 
 #[test]
-fn store_replay_folds_the_journals() {
+fn store_replay_merges_the_journals() {
     let server = killed("limits-journal-tool");
     let output = Command::new(binary()).args(["store", "replay"]).arg(server.store()).output().unwrap();
     assert!(

@@ -119,18 +119,18 @@ fn with_acl_only_an_enabled_user_sees_anything() {
 }
 
 #[test]
-fn a_closed_cluster_serves_the_console_by_tls_and_admin_with_its_files() {
+fn a_secured_cluster_serves_the_console_by_tls_and_admin_with_its_credentials() {
     let mut server = Server::stopped("console-closed", "");
-    let closed = SecuritySetup::make(&server.dir, "security");
-    server.settings = closed.settings.clone();
+    let setup = SecuritySetup::make(&server.dir, "security");
+    server.settings = setup.settings.clone();
     server.start_stopped();
-    let tools = closed.dir.join("tools.yml");
+    let tools = setup.dir.join("tools.yml");
     let password = uringmq_security::signature::Credentials::from_file(&tools).unwrap().secret().to_owned();
     let http = Http { transport: Transport::for_client(None, true).unwrap(), ..Http::of(&server) };
     let session = log_in(&http, "admin", &password).unwrap();
     assert!(http.call("GET /api/overview", &[&session], "").1.contains(r#""state":"ready""#));
 
-    let tls = format!("--tls-ca {}", closed.dir.join("ca.pem").display());
+    let tls = format!("--tls-ca {}", setup.dir.join("ca.pem").display());
     let refusal = |line: &str| String::from_utf8(super::try_admin(server.namesrv, line).stderr).unwrap();
     assert!(refusal("lag").contains("--tls") && refusal(&format!("lag {tls}")).contains("--credentials"));
     let other = SecuritySetup::make(&server.dir, "other").dir.join("ca.pem");

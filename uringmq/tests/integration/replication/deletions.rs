@@ -82,7 +82,7 @@ fn applies_missed_deletions(name: &str, mode: &str) {
 }
 
 #[test]
-fn what_was_deleted_or_recreated_while_a_slave_was_away_goes_there_too() {
+fn a_slave_applies_the_deletions_and_recreations_that_it_missed() {
     applies_missed_deletions("replication-tombstones", "");
 }
 

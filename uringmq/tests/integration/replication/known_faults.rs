@@ -17,7 +17,7 @@ fn report(slave: &mut TcpStream, offset: i64) -> std::io::Result<()> {
 }
 
 /// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
-fn dropped(slave: &mut TcpStream) -> bool {
+fn is_closed(slave: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
         match slave.read(&mut buffer) {
@@ -36,26 +36,26 @@ fn unacknowledged(client: &mut Client, what: &str) {
 
 /// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
-fn what_a_replica_cannot_have_counts_for_nothing() {
+fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
     let mut pair = Pair::new("replication-h01", "", ALONE);
     pair.master.start();
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
-    for lie in [i64::MAX, -1, i64::MIN, 0] {
-        let lie = if lie == 0 { master_log_end(&mut client) + 1 } else { lie };
+    for bad_offset in [i64::MAX, -1, i64::MIN, 0] {
+        let bad_offset = if bad_offset == 0 { master_log_end(&mut client) + 1 } else { bad_offset };
         let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-        report(&mut slave, lie).expect("sent");
-        assert!(dropped(&mut slave), "{lie}");
-        unacknowledged(&mut client, &format!("{lie} as the first report"));
+        report(&mut slave, bad_offset).expect("sent");
+        assert!(is_closed(&mut slave), "{bad_offset}");
+        unacknowledged(&mut client, &format!("{bad_offset} as the first report"));
     }
     // An invalid offset is also rejected after a valid first report.
-    for lie in [i64::MAX, 1 << 40] {
+    for bad_offset in [i64::MAX, 1 << 40] {
         let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
         report(&mut slave, master_log_end(&mut client)).expect("sent");
-        report(&mut slave, lie).expect("sent");
-        assert!(dropped(&mut slave), "{lie}");
-        unacknowledged(&mut client, &format!("{lie} as the second report"));
+        report(&mut slave, bad_offset).expect("sent");
+        assert!(is_closed(&mut slave), "{bad_offset}");
+        unacknowledged(&mut client, &format!("{bad_offset} as the second report"));
     }
     // A replica that reports 0 is sent the last segment, but counts as having none of it until it reports again.
     let mut empty = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
@@ -69,7 +69,7 @@ fn what_a_replica_cannot_have_counts_for_nothing() {
 /// A report of an offset that the master has not yet sent to that replica must not count, even after a valid first
 /// report.
 #[test]
-fn what_a_replica_was_not_sent_counts_for_nothing() {
+fn an_offset_reported_for_unsent_data_does_not_count_as_replicated() {
     let mut pair = Pair::new("replication-h01-unsent", "", &ALONE.replace("300", "2000"));
     pair.master.start();
     let mut client = pair.master.client();
@@ -92,7 +92,7 @@ fn what_a_replica_was_not_sent_counts_for_nothing() {
     let end = until("the message in the log", || Some(master_log_end(&mut at_master)).filter(|end| *end > before));
     report(&mut slave, end).expect("sent");
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
-    until("the master's word", || pair.master.log().contains("the commit logs have diverged").then_some(()));
+    until("the master's log line", || pair.master.log().contains("the commit logs have diverged").then_some(()));
 }
 
 /// A replica that reconnects while its old connection is still open must not count twice. So a connection counts only
@@ -151,8 +151,8 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
         let (at, bytes) = head.split_at(8);
         assert_eq!((at, bytes), (&end.to_be_bytes()[..], &[0; 4][..]), "heartbeat {n}");
     }
-    assert!(dropped(&mut slave), "it says nothing any more");
-    until("the master's word", || pair.master.log().contains("it reported nothing for 4s").then_some(()));
+    assert!(is_closed(&mut slave), "it says nothing any more");
+    until("the master's log line", || pair.master.log().contains("it reported nothing for 4s").then_some(()));
 }
 
 /// Between a real master and slave, heartbeats and reports keep an idle connection open beyond

@@ -3,9 +3,9 @@ use super::*;
 
 /// Waits until the slave's queue holds exactly `count` messages whose body is the byte `count`, which identifies the
 /// topic's generation.
-fn has(slave: &Node, topic: &str, count: u8) {
+fn await_generation(slave: &Node, topic: &str, count: u8) {
     let mut client = slave.client();
-    until(&format!("the life of {count} messages at the slave"), || {
+    until(&format!("the generation with {count} messages at the slave"), || {
         let got = client.pull(&Pull::at(topic, 0, 0).now()).messages;
         (got.len() == usize::from(count) && got.iter().all(|m| m.body == [count])).then_some(())
     });
@@ -14,31 +14,31 @@ fn has(slave: &Node, topic: &str, count: u8) {
 /// A slave learns only from the commit log that a lite topic was deleted and recreated. This must work while it is
 /// connected, and for several generations in one catch-up.
 #[test]
-fn a_slave_follows_a_lite_topic_through_its_lives() {
+fn a_slave_follows_a_lite_topic_through_its_generations() {
     const QUEUE: &str = "%LMQ%$P$a";
     let mut pair = Pair::new("replication-lite", "enableLmq=true\nenableMultiDispatch=true", "brokerRole=ASYNC_MASTER");
     pair.master.start();
     let mut client = pair.master.client();
     client.create_topic_with("P", "1", "+message.type=LITE");
-    let mut live = |count: u8| {
+    let mut recreate = |count: u8| {
         client.delete_topic(QUEUE);
         (0..count).for_each(|_| _ = client.sent("P", 0, &crate::common::props(&[("__LITE_TOPIC", "a")]), &[count]));
     };
     pair.slave.start();
     for count in [5, 4] {
-        live(count);
-        has(&pair.slave, QUEUE, count);
+        recreate(count);
+        await_generation(&pair.slave, QUEUE, count);
     }
     pair.slave.kill();
-    live(3);
-    live(2);
+    recreate(3);
+    recreate(2);
     pair.slave.start();
-    has(&pair.slave, QUEUE, 2);
+    await_generation(&pair.slave, QUEUE, 2);
     pair.slave.kill();
     pair.slave.start();
-    has(&pair.slave, QUEUE, 2);
+    await_generation(&pair.slave, QUEUE, 2);
     client.delete_topic("P");
-    has(&pair.slave, QUEUE, 0);
+    await_generation(&pair.slave, QUEUE, 0);
 }
 
 #[test]
@@ -53,8 +53,8 @@ fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
     }
     client.delete_topic("gone");
     pair.slave.start();
-    let noted = pair.slave.store().join("config/deletedTopics.json");
-    until("the deletion noted", || std::fs::read_to_string(&noted).ok().filter(|text| text.contains("$gone$a")));
+    let deleted = pair.slave.store().join("config/deletedTopics.json");
+    until("the saved deletion", || std::fs::read_to_string(&deleted).ok().filter(|text| text.contains("$gone$a")));
     let mut slave = pair.slave.client();
     let mut count = |queue| slave.pull(&Pull::at(queue, 0, 0).now()).messages.len();
     until("the other one", || (count("%LMQ%$kept$a") == 1).then_some(()));
@@ -63,35 +63,35 @@ fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
 
 /// The topic's configuration is the same before and after, so the slave cannot detect the recreation by comparing it.
 #[test]
-fn a_slave_serves_the_new_messages_of_a_topic_that_was_made_anew_while_it_was_away() {
+fn a_slave_serves_the_new_messages_of_a_topic_that_was_recreated_while_it_was_down() {
     let mut pair = Pair::new("replication-anew", "slaveTablesPeriodMs=1000", "brokerRole=ASYNC_MASTER");
     pair.master.start();
     let mut client = pair.master.client();
-    let live = |client: &mut Client, count: u8| {
+    let recreate = |client: &mut Client, count: u8| {
         client.delete_topic(TOPIC);
         client.create_topic(TOPIC, 1);
         (0..count).for_each(|_| _ = client.sent(TOPIC, 0, "", &[count]));
     };
-    live(&mut client, 5);
+    recreate(&mut client, 5);
     client.heartbeat("readers", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
     assert_eq!(client.commit("readers", TOPIC, 0, 2).code, 0);
     pair.slave.start();
-    has(&pair.slave, TOPIC, 5);
+    await_generation(&pair.slave, TOPIC, 5);
     let mut slave = pair.slave.client();
     until("the offset at the slave", || slave.committed("readers", TOPIC, 0).filter(|offset| *offset == 2));
     pair.slave.stop();
-    [7, 1, 3].into_iter().for_each(|count| live(&mut client, count));
+    [7, 1, 3].into_iter().for_each(|count| recreate(&mut client, count));
     pair.slave.start();
-    has(&pair.slave, TOPIC, 3);
+    await_generation(&pair.slave, TOPIC, 3);
     assert_eq!(pair.slave.client().committed("readers", TOPIC, 0).unwrap_or(0), 0, "it would skip new messages");
     pair.slave.kill();
     pair.slave.start();
-    has(&pair.slave, TOPIC, 3);
+    await_generation(&pair.slave, TOPIC, 3);
     pair.slave.stop();
     pair.slave.start();
-    has(&pair.slave, TOPIC, 3);
+    await_generation(&pair.slave, TOPIC, 3);
     pair.slave.kill();
     std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).expect("the queues");
     pair.slave.start();
-    has(&pair.slave, TOPIC, 3);
+    await_generation(&pair.slave, TOPIC, 3);
 }

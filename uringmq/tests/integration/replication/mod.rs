@@ -28,8 +28,9 @@ const PULL_NOT_FOUND: i32 = 19;
 const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
 /// The timeout for a slave to reach an expected state.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Sends the request `code`, and returns the first number named `field` in its JSON response.
 pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
     let body = client.ok(code, &[], b"").body;
     let text = String::from_utf8(body).expect("JSON");
@@ -72,7 +73,7 @@ fn same_logs(pair: &Pair, from: u64, end: u64) {
 }
 
 #[test]
-fn a_send_waits_for_the_slave_and_says_so_when_there_is_none() {
+fn a_send_waits_for_the_slave_and_times_out_when_there_is_none() {
     let mut pair = Pair::new("replication-status", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
     pair.master.start();
     let mut client = pair.master.client();
@@ -83,7 +84,7 @@ fn a_send_waits_for_the_slave_and_says_so_when_there_is_none() {
     assert_eq!(unwaited.queue_offset, 1);
     pair.slave.start();
     let mut sent = 2;
-    until("the slave in step", || {
+    until("the slave in sync", || {
         sent += 1;
         let got = client.send(TOPIC, 0, "", b"in step?");
         assert!([0, FLUSH_SLAVE_TIMEOUT].contains(&got.code), "{got:?}");
@@ -101,7 +102,7 @@ fn a_send_waits_for_the_slave_and_says_so_when_there_is_none() {
 }
 
 #[test]
-fn with_one_copy_asked_for_nobody_waits_and_the_start_says_so() {
+fn a_sync_master_that_requires_one_replica_does_not_wait_and_warns() {
     let mut pair = Pair::new("replication-warning", "", "brokerRole=SYNC_MASTER");
     pair.master.start();
     let mut client = pair.master.client();
@@ -127,7 +128,7 @@ fn records_longer_than_a_batch_are_copied_also_under_flow_control() {
 }
 
 #[test]
-fn a_slave_copies_the_log_to_the_byte_in_step_behind_and_after_a_kill() {
+fn a_slave_has_an_identical_log_when_in_sync_after_lagging_and_after_a_kill() {
     let mut pair = Pair::new("replication-bytes", "", WAITING);
     pair.master.start();
     pair.slave.start();
@@ -204,7 +205,7 @@ fn a_slave_catches_up_beside_a_producer() {
 }
 
 #[test]
-fn a_slave_that_syncs_each_piece_catches_up_beside_a_producer_that_comes_first() {
+fn a_sync_flush_slave_catches_up_while_producers_have_priority() {
     catches_up_beside_a_producer("replication-gives-way", "haProducersFirst=true\nflushDiskType=SYNC_FLUSH");
 }
 
@@ -241,12 +242,12 @@ fn an_empty_slave_begins_with_the_last_segment() {
     assert!(pair.slave.stop().success());
     pair.slave.start();
     check(&pair);
-    readers_before_its_first(&mut pair, first);
+    check_pulls_before_first_offset(&mut pair, first);
 }
 
 /// A slave that lacks part of a queue must not move a consumer's offset past messages that its master has, unless
 /// `offsetCheckInSlave` is set.
-fn readers_before_its_first(pair: &mut Pair, first: i64) {
+fn check_pulls_before_first_offset(pair: &mut Pair, first: i64) {
     let mut slave = pair.slave.client();
     let before = Pull { suspend_ms: 50, ..Pull::at(TOPIC, 0, 3) };
     until("the master there", || (slave.pull(&before).code == PULL_RETRY_IMMEDIATELY).then_some(()));
@@ -309,8 +310,8 @@ fn copies_the_tables(name: &str, mode: &str) {
     });
 
     // The topic stays deleted on the slave, even when all queues are rebuilt from the commit log.
-    let noted = pair.slave.store().join("config/deletedTopics.json");
-    until("the deletion noted", || std::fs::read_to_string(&noted).ok().filter(|text| text.contains("\"gone\"")));
+    let deleted = pair.slave.store().join("config/deletedTopics.json");
+    until("the saved deletion", || std::fs::read_to_string(&deleted).ok().filter(|text| text.contains("\"gone\"")));
     pair.slave.kill();
     std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).expect("the queues");
     pair.slave.start();
@@ -464,7 +465,7 @@ fn repeats_no_old_timer(name: &str, mode: &str) {
 }
 
 #[test]
-fn what_the_masters_timers_delivered_is_not_delivered_again_by_the_slave_that_follows_it() {
+fn a_promoted_slave_repeats_no_timer_that_its_master_delivered() {
     repeats_no_old_timer("replication-timers", "");
 }
 
@@ -474,14 +475,14 @@ fn a_polling_slave_repeats_no_old_timer() {
 }
 
 #[test]
-fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
+fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
     let mut pair = Pair::new("replication-diverged", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
     pair.master.start();
     pair.slave.start();
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
     let mut sent = 0;
-    until("the slave in step", || {
+    until("the slave in sync", || {
         sent += 1;
         (client.send(TOPIC, 0, "", b"of the first master").code == 0).then_some(())
     });
@@ -491,7 +492,7 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
     pair.master.start();
-    until("the slave's word", || {
+    until("the slave's log line", || {
         let says_so =
             |line: &str| line.contains("slave is ahead of master") && line.contains("; no record in this log matches");
         pair.slave.log().lines().any(says_so).then_some(())
@@ -500,8 +501,8 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
     assert_eq!(client.send(TOPIC, 0, "", &[b'x'; 200_000]).code, FLUSH_SLAVE_TIMEOUT);
-    let word = "differs from the master's; no record in this log matches the master's";
-    until("the slave's second word", || pair.slave.log().contains(word).then_some(()));
+    let expected = "differs from the master's; no record in this log matches the master's";
+    until("the slave's second log line", || pair.slave.log().contains(expected).then_some(()));
     let still = pulled(&pair.slave, 0, 0, sent);
     assert_eq!(still.len(), kept);
     assert!(still.iter().all(|message| message.body == b"of the first master"));
@@ -510,8 +511,8 @@ fn a_slave_whose_log_is_not_its_masters_says_so_and_keeps_what_it_has() {
 /// The bodies of all successfully sent messages, by queue id and queue offset.
 type AckedMessages = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
 
-/// Sends to one queue until `stop` is set, reconnecting as needed, and records each successful send in `book`.
-fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &AtomicU64, book: &AckedMessages) {
+/// Sends to one queue until `stop` is set, reconnecting as needed, and records each successful send in `acked`.
+fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &AtomicU64, acked: &AckedMessages) {
     let mut client = None;
     for n in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -527,7 +528,7 @@ fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &Atom
         let body = format!("{queue}/{n} {}", "y".repeat(n % 900));
         match open.try_send(TOPIC, queue, body.as_bytes()) {
             Some(sent) if sent.code == 0 => {
-                book.lock().unwrap().insert((queue, sent.queue_offset), body);
+                acked.lock().unwrap().insert((queue, sent.queue_offset), body);
                 count.fetch_add(1, Ordering::Relaxed);
             }
             Some(_) => {}
@@ -545,12 +546,13 @@ fn killed_under_load(name: &str, flush: &str) {
     until("the topic at the slave", || {
         (pair.slave.client().call(351, &[("topic", TOPIC)], b"").code == 0).then_some(())
     });
-    let (book, stop, count) = (AckedMessages::default(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let (acked, stop, count) =
+        (AckedMessages::default(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let addr = pair.master.addr;
     let writers: Vec<_> = (0..4)
         .map(|queue| {
-            let (book, stop, count) = (book.clone(), stop.clone(), count.clone());
-            std::thread::spawn(move || write(addr, queue, &stop, &count, &book))
+            let (acked, stop, count) = (acked.clone(), stop.clone(), count.clone());
+            std::thread::spawn(move || write(addr, queue, &stop, &count, &acked))
         })
         .collect();
     let more = |what: &str| {
@@ -572,10 +574,10 @@ fn killed_under_load(name: &str, flush: &str) {
     stop.store(true, Ordering::Relaxed);
     writers.into_iter().for_each(|writer| writer.join().expect("a writer"));
     pair.slave.start();
-    let book = book.lock().unwrap();
-    assert!(book.len() >= 500);
+    let acked = acked.lock().unwrap();
+    assert!(acked.len() >= 500);
     for queue in 0..4 {
-        let acknowledged: Vec<_> = book.iter().filter(|((of, _), _)| *of == queue).collect();
+        let acknowledged: Vec<_> = acked.iter().filter(|((of, _), _)| *of == queue).collect();
         let end = acknowledged.last().map_or(0, |((_, offset), _)| offset + 1);
         let found: BTreeMap<i64, Vec<u8>> =
             pulled(&pair.slave, queue, 0, end).into_iter().map(|m| (m.queue_offset, m.body)).collect();
@@ -661,7 +663,7 @@ fn a_slave_has_batch_queues_and_light_queues() {
 /// The dispatcher reads the commit log in chunks of 1 MiB when it has missed the writer's notifications or, as here,
 /// rebuilds a queue.
 #[test]
-fn queues_are_made_from_a_log_with_a_record_longer_than_a_read() {
+fn queues_are_built_from_a_log_with_a_record_longer_than_a_read() {
     let mut pair = Pair::new("replication-reput-long", "mappedFileSizeCommitLog=8388608", WAITING);
     pair.master.start();
     pair.slave.start();
@@ -699,7 +701,7 @@ fn a_reader_that_is_far_behind_is_sent_to_the_slave_that_its_group_names() {
 }
 
 #[test]
-fn a_slave_that_may_act_follows_a_master_that_only_itself_names() {
+fn a_slave_follows_an_unregistered_master_after_exchange_broker_ha_info() {
     let mut pair = Pair::new("replication-told", "enableSlaveActingMaster=true", WAITING);
     pair.master.set("namesrvAddr=", "#namesrvAddr=");
     pair.master.start();
@@ -709,12 +711,12 @@ fn a_slave_that_may_act_follows_a_master_that_only_itself_names() {
     let fields = ["masterHaAddress", "masterAddress", "masterFlushOffset"];
     pair.slave.client().ok(906, &fields.map(|field| (field, said.get(field).expect(field))), b"");
     client.create_topic(TOPIC, 1);
-    until("the slave in step", || (client.send(TOPIC, 0, "", b"copied").code == 0).then_some(()));
+    until("the slave in sync", || (client.send(TOPIC, 0, "", b"copied").code == 0).then_some(()));
     assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"copied");
 }
 
 #[test]
-fn where_slaves_may_act_a_master_without_them_refuses_or_does_with_fewer_copies() {
+fn in_acting_master_mode_a_master_without_slaves_refuses_sends_or_needs_fewer_replicas() {
     let of_master = "shards=1\nbrokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300";
     let mut pair = Pair::new("replication-fewer", "enableSlaveActingMaster=true", of_master);
     pair.master.start();

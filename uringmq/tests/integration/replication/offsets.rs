@@ -24,7 +24,7 @@ fn committed(node: &Node, group: &str) -> Option<i64> {
 }
 
 #[track_caller]
-fn comes_to(node: &Node, group: &str, offset: i64) {
+fn await_offset(node: &Node, group: &str, offset: i64) {
     assert!(eventually(|| committed(node, group) == Some(offset)), "{group} is at {:?}", committed(node, group));
 }
 
@@ -50,7 +50,7 @@ fn pair(name: &str, both: &str, messages: i64, groups: &[&str]) -> Pair {
     groups.iter().for_each(|group| commit(&pair.master, group, 10));
     assert!(pair.master.stop().success());
     pair.master.start();
-    groups.iter().for_each(|group| comes_to(&pair.slave, group, 10));
+    groups.iter().for_each(|group| await_offset(&pair.slave, group, 10));
     pair
 }
 
@@ -94,8 +94,8 @@ fn resets_and_deletions_at_the_master_outlast_what_the_slave_had_not_copied() {
     let wanted = [Some(2), Some(3), None, Some(50), Some(4), Some(40)];
     let all = || Vec::from_iter(groups.iter().chain(&["new"]).map(|group| committed(&pair.master, group)));
     assert_eq!(all(), wanted, "{}", pair.master.log());
-    comes_to(&pair.slave, "reset-and-read", 3);
-    comes_to(&pair.slave, "ahead", 50);
+    await_offset(&pair.slave, "reset-and-read", 3);
+    await_offset(&pair.slave, "ahead", 50);
     assert_eq!(all(), wanted, "the slave has forwarded none of them");
 }
 
@@ -120,7 +120,7 @@ fn commits_of_many_groups_outlast_a_restart_of_the_slave() {
 }
 
 #[test]
-fn a_master_that_lost_its_end_takes_offsets_only_for_messages_that_both_have() {
+fn a_master_that_lost_its_log_tail_takes_offsets_only_for_messages_that_both_have() {
     let (mut pair, _) = ahead("offsets-lost-end", COPIES_OFTEN, 40);
     let slave_end = pair.slave.client().bounds(TOPIC, 0).1;
     commit(&pair.slave, "beyond", slave_end);
@@ -150,13 +150,13 @@ fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_
         pair.master.start();
         signal(&pair, "CONT");
         assert!(pair.master.log().contains(warning), "{}", pair.master.log());
-        comes_to(&pair.master, GROUP, offset);
+        await_offset(&pair.master, GROUP, offset);
     }
     // A client keeps committing to the slave until it refreshes its route.
     commit(&pair.slave, GROUP, 40);
-    comes_to(&pair.master, GROUP, 40);
+    await_offset(&pair.master, GROUP, 40);
     reset(&pair.master, GROUP, 35);
-    comes_to(&pair.slave, GROUP, 35);
+    await_offset(&pair.slave, GROUP, 35);
     assert!(stays(|| committed(&pair.master, GROUP) == Some(35)));
 }
 
@@ -166,6 +166,6 @@ fn with_skip_pre_online_the_masters_offsets_stay() {
     pair.master.kill();
     commit(&pair.slave, GROUP, 40);
     pair.master.start();
-    comes_to(&pair.slave, GROUP, 10);
+    await_offset(&pair.slave, GROUP, 10);
     assert_eq!(committed(&pair.master, GROUP), Some(10));
 }

@@ -77,7 +77,7 @@ fn a_slow_master_is_followed() {
 fn a_master_is_reached_at_the_second_address_of_its_name() {
     let mut pair = unregistered("replication-two-addresses", "bindAddress=127.0.0.2");
     let Some(hosts) = Hosts::new(&pair.slave.dir) else { return };
-    hosts.say("127.0.0.1 master.test\n127.0.0.2 master.test");
+    hosts.set_entries("127.0.0.1 master.test\n127.0.0.2 master.test");
     pair.slave.through = hosts.wrapper();
     pair.master.addr.set_ip([127, 0, 0, 2].into());
     let port = pair.master.addr.port();

@@ -102,20 +102,20 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
 }
 
 #[test]
-fn a_slave_that_is_ahead_is_cut_back_to_its_master() {
-    cut_back("truncation-ahead", "", None);
+fn a_slave_that_is_ahead_is_truncated_to_its_masters_log() {
+    truncates_to_master("truncation-ahead", "", None);
 }
 
 #[test]
-fn a_polling_slave_lowers_its_offsets_to_the_cut() {
+fn a_polling_slave_lowers_its_offsets_to_the_truncation_point() {
     // Queue 0 has 16 messages before the truncation point. The offset must not skip the message that was sent
     // afterwards.
-    cut_back("truncation-ahead-polling", POLLING, Some(16));
+    truncates_to_master("truncation-ahead-polling", POLLING, Some(16));
 }
 
 /// Asserts that a slave that is ahead truncates its log and resumes replication. `offset` is the expected offset of a
 /// group that had committed beyond the truncation point.
-fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
+fn truncates_to_master(name: &str, mode: &str, offset: Option<i64>) {
     let (mut pair, kept_to) = ahead(name, &format!("{CUT}\n{mode}\noffsetCheckInSlave=true"), 800);
     let pid = pair.slave.pid();
     pair.master.start();
@@ -138,7 +138,7 @@ fn cut_back(name: &str, mode: &str, offset: Option<i64>) {
 
 /// Both brokers accepted writes as masters, and their logs diverge for more than one segment.
 #[test]
-fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
+fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
     let mut pair = Pair::new("truncation-diverged", CUT, WAITING);
     pair.master.start();
     start_slave(&mut pair);
@@ -175,11 +175,11 @@ fn a_slave_that_took_writes_as_a_master_is_cut_back_to_what_both_have() {
 }
 
 #[test]
-fn what_is_more_than_the_limit_stays_until_it_is_raised() {
+fn a_truncation_beyond_the_limit_waits_until_the_limit_is_raised() {
     let (mut pair, kept_to) = ahead("truncation-limit", "slaveTruncateBytesMax=5000", 40);
     pair.master.start();
-    let word = format!("the two agree up to {kept_to}, and the ");
-    until("the slave's word", || pair.slave.log().contains(&word).then_some(()));
+    let expected = format!("the two agree up to {kept_to}, and the ");
+    until("the slave's log line", || pair.slave.log().contains(&expected).then_some(()));
     assert!(pair.slave.log().contains("slaveTruncateBytesMax=5000 does not allow"), "{}", pair.slave.log());
     assert_eq!(pulled(&pair.slave, 0, 0, 16 + 20).len(), 36, "it keeps what it has");
     pair.slave.client().ok(25, &[], CUT.as_bytes());
@@ -189,7 +189,7 @@ fn what_is_more_than_the_limit_stays_until_it_is_raised() {
 
 /// Kills the slave after each step of the truncation and of the restart that performs it.
 #[test]
-fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
+fn a_truncation_that_a_kill_interrupts_is_completed_by_the_next_start() {
     let (mut pair, kept_to) = ahead("truncation-kill", CUT, 900);
     pair.master.start();
     let steps = [
@@ -211,7 +211,7 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
         let reached =
             |log: String| log[from..].contains(step) || log[before..].contains("broker is accepting requests");
         while !reached(pair.slave.log()) {
-            assert!(begun.elapsed() < super::PATIENCE, "{step}: not within {:?}", super::PATIENCE);
+            assert!(begun.elapsed() < super::TIMEOUT, "{step}: not within {:?}", super::TIMEOUT);
             std::thread::yield_now();
         }
         pair.slave.kill();
@@ -224,7 +224,7 @@ fn a_slave_that_is_killed_while_it_is_cut_is_cut_by_the_next_start() {
 /// A scheduled truncation is performed only by a slave. A broker that is started as master cancels it and keeps its
 /// data.
 #[test]
-fn an_order_to_cut_is_for_a_slave() {
+fn only_a_slave_performs_a_scheduled_truncation() {
     let mut pair = Pair::new("truncation-promoted", "", "");
     let (slave, master) = ("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.set(slave, master);

@@ -1,5 +1,5 @@
 //! Keys and certificates as OpenSSL writes them, their expiry and their host names. Each test generates its own.
-use super::doors::gives_log;
+use super::doors::serves_log;
 use super::tls::answers;
 use super::{SECRET, SecuritySetup};
 use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, uringmq};
@@ -198,7 +198,7 @@ fn a_certificate_of_the_authority_for_another_host_is_not_a_node() {
         let mut slave = SecurityConfig::default();
         (slave.ha_tls, slave.trusted_for_servers) = (true, dir.join("ca.pem"));
         (slave.server_chain, slave.server_key) = (dir.join("own.pem"), dir.join("own.key"));
-        assert_eq!(gives_log(&server, &Transport::load(&slave).unwrap()), is_node, "{host}");
+        assert_eq!(serves_log(&server, &Transport::load(&slave).unwrap()), is_node, "{host}");
         foreign.start();
         assert_eq!(admin(&dir, foreign.addr, SHOWS_OWN), Ok(()));
         assert_eq!(admin(&dir, foreign.addr, &format!("{SHOWS_OWN} --tls-hosts {hosts}")).is_ok(), is_node, "{host}");
@@ -211,8 +211,8 @@ fn a_certificate_of_the_authority_for_another_host_is_not_a_node() {
 #[test]
 fn the_grpc_port_has_its_own_rule_for_client_certificates() {
     let mut server = Server::stopped("security-grpc-certificates", "");
-    let (closed, port) = (SecuritySetup::make(&server.dir, "tls"), free_port());
-    let (anonymous, known) = (closed.client(None), closed.client(Some(closed.dir.join("client"))));
+    let (setup, port) = (SecuritySetup::make(&server.dir, "tls"), free_port());
+    let (anonymous, known) = (setup.client(None), setup.client(Some(setup.dir.join("client"))));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let serves_grpc = |transport: &Transport| {
         let call = async {
@@ -227,7 +227,7 @@ fn the_grpc_port_has_its_own_rule_for_client_certificates() {
     {
         server.kill();
         let rules = format!("tls.server.need.client.auth={remoting}\ntls.grpc.need.client.auth={grpc}");
-        server.settings = format!("{}grpcPort={port}\n{rules}", closed.settings);
+        server.settings = format!("{}grpcPort={port}\n{rules}", setup.settings);
         server.start_stopped();
         assert!(serves_grpc(&known));
         assert_eq!([answers(server.broker, &anonymous), serves_grpc(&anonymous)], admits, "{rules}");

@@ -15,7 +15,7 @@ use uringmq_security::tls::blocking::Stream;
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Whether the HA port answers a slave's first report.
-pub(super) fn gives_log(server: &Server, transport: &Transport) -> bool {
+pub(super) fn serves_log(server: &Server, transport: &Transport) -> bool {
     let socket = TcpStream::connect((server.broker.ip(), server.broker.port() + 1)).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     Stream::handshake(socket, transport.client_tls(Purpose::Replication))
@@ -40,7 +40,7 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
         };
         let shown = [ours.dir.join("node"), ours.dir.join("client"), theirs.dir.join("node")];
         let by_tls = shown.into_iter().filter(|_| settings.contains("haTls")).map(showing);
-        Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| gives_log(&server, &transport)))
+        Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| serves_log(&server, &transport)))
     };
     assert_eq!(restart("nodeAddresses=127.0.0.1"), [true]);
     assert_eq!(restart("nodeAddresses=10.0.0.0/8"), [false]);
@@ -54,15 +54,15 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
     config.assign("haTlsEnable", "true").unwrap().unwrap();
     (config.server_chain, config.server_key) = (ours.dir.join("node.pem"), ours.dir.join("node.key"));
     config.trusted_for_servers = ours.dir.join("ca.pem");
-    assert!(!gives_log(&server, &Transport::load(&config).unwrap()));
+    assert!(!serves_log(&server, &Transport::load(&config).unwrap()));
     until("the cause in the log", || server.log().contains("set haTlsEnable on the master").then_some(()));
 }
 
 #[test]
-fn a_closed_group_fails_over_and_loses_nothing() {
-    let closed = SecuritySetup::make(&test_dir("security-failover-keys"), "keys");
-    let _login = Client::log_in(closed.client(None));
-    let mut group = Group::start_with("security-failover", 3, ALL_ACK, &closed.settings);
+fn a_secured_group_fails_over_and_loses_nothing() {
+    let setup = SecuritySetup::make(&test_dir("security-failover-keys"), "keys");
+    let _login = Client::log_in(setup.client(None));
+    let mut group = Group::start_with("security-failover", 3, ALL_ACK, &setup.settings);
     add_user(&mut group.client_of_master(), "app", &["Topic:failover Get"]);
     let app = Transport::for_client(Some(Credentials::new("app", "app-s3cret")), true).unwrap();
     for broker in &group.brokers {
@@ -84,17 +84,17 @@ fn a_closed_group_fails_over_and_loses_nothing() {
 }
 
 #[test]
-fn closed_controllers_elect_a_leader() {
+fn secured_controllers_elect_a_leader() {
     let dir = test_dir("security-controllers");
-    let closed = SecuritySetup::make(&dir, "keys");
-    let _login = Client::log_in(closed.client(None));
+    let setup = SecuritySetup::make(&dir, "keys");
+    let _login = Client::log_in(setup.client(None));
     let ports = [(); 3].map(|()| free_port());
     let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
     let nodes = [0, 1, 2].map(|n| {
         let conf = format!(
             "bindAddress=127.0.0.1\ncontrollerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
              controllerStorePath=store\nnodeAddresses=127.0.0.1\n{}",
-            closed.settings
+            setup.settings
         );
         let mut node = Node::new("controller", dir.join(n.to_string()), conf, ports[n]);
         node.start();
@@ -118,9 +118,9 @@ fn an_allow_list_closes_the_name_server_and_the_controller() {
 }
 
 #[test]
-fn a_server_that_other_hosts_can_reach_says_so_once() {
+fn an_unsecured_server_that_other_hosts_can_reach_warns_once() {
     let mut server = Server::stopped("security-open", "");
-    let closed = SecuritySetup::make(&server.dir, "keys");
+    let setup = SecuritySetup::make(&server.dir, "keys");
     // Run the server in its own network namespace, so that binding 0.0.0.0 exposes nothing.
     let Some(isolated) = needs::namespaces("--net") else { return };
     server.through = isolated;
@@ -136,5 +136,5 @@ fn a_server_that_other_hosts_can_reach_says_so_once() {
         open.len() == 2 && open[0].contains("authenticationEnabled") && open[0].contains("haTlsEnable"),
         "{open:?}"
     );
-    assert_eq!(warnings(&format!("bindAddress=0.0.0.0\n{}", closed.settings)), [""; 0]);
+    assert_eq!(warnings(&format!("bindAddress=0.0.0.0\n{}", setup.settings)), [""; 0]);
 }

@@ -42,7 +42,7 @@ fn state(root: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn each_code_of_the_broker_serves_the_entitled_and_nobody_else() {
+fn every_broker_request_is_served_only_to_authorized_users() {
     const QUIET: &str = "transactionTimeOut=600000\n";
     let (server, mut root) = secured("security-codes", QUIET);
     let open = Server::start("security-codes-open", &format!("shards=2\n{QUIET}"));

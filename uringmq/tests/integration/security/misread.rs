@@ -14,7 +14,7 @@ fn load(dir: &Path, server: &str, text: &str) -> (bool, String) {
 }
 
 #[test]
-fn every_server_refuses_it_by_name() {
+fn every_server_refuses_an_unrecognized_security_setting_by_name() {
     let dir = test_dir("security-misread");
     for (text, named) in [
         ("aclEnabled=true", "line 1: aclEnabled"),

@@ -10,7 +10,7 @@ fn offset_of(sent: &Sent) -> String {
 }
 
 #[test]
-fn a_message_is_judged_by_its_own_topic() {
+fn access_to_a_message_is_authorized_by_its_own_topic() {
     let (server, mut root) = secured("security-reach", "");
     add_user(&mut root, "app", &MINE);
     add_user(&mut root, "wide", &["Topic:* Sub", "Topic:theirs All Deny", "Group:team Sub"]);

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use uringmq_security::Transport;
 
-/// Whether the server answers at all.
+/// Whether the server responds to a request over this transport, with any response code.
 pub(super) fn answers(addr: SocketAddr, transport: &Arc<Transport>) -> bool {
     Client::through(addr, transport).is_ok_and(|mut client| {
         client.ask(106, 0, &[], b"");
@@ -15,7 +15,7 @@ pub(super) fn answers(addr: SocketAddr, transport: &Arc<Transport>) -> bool {
 }
 
 #[test]
-fn each_mode_takes_what_it_says() {
+fn each_tls_mode_accepts_only_its_kinds_of_connection() {
     let tls = Transport::for_client(None, true).unwrap();
     for (mode, takes) in [("permissive", [true, true]), ("disabled", [true, false]), ("enforcing", [false, true])] {
         let server = Server::start("security-tls-modes", &format!("tls.server.mode={mode}"));
@@ -78,7 +78,7 @@ fn certificates_are_verified_on_both_ends_and_reloaded() {
 }
 
 #[test]
-fn keys_come_from_the_tls_file_too_and_a_promise_without_its_files_stops_the_start() {
+fn the_tls_file_is_read_and_incomplete_tls_settings_stop_the_start() {
     let mut server = Server::stopped("security-tls-file", "");
     for (line, why) in [
         ("tls.server.mode=enforcing\ntls.test.mode.enable=false", "needs tls.server.certPath"),

@@ -74,7 +74,7 @@ fn a_revocation_ends_a_held_pull_and_a_grant_does_not() {
 }
 
 #[test]
-fn a_lesser_user_sees_no_secret_and_makes_no_super_user() {
+fn a_normal_user_sees_no_secret_and_cannot_create_a_super_user() {
     let (server, mut root) =
         secured("security-secrets", "tls.server.keyPassword=key-s3cret\nformerAuthenticationUser=x-s3cret");
     add_user(&mut root, "operator", &["Cluster:* All"]);

@@ -91,7 +91,7 @@ fn none_early(due: &BTreeMap<String, i64>, got: &BTreeMap<String, Vec<i64>>) {
 }
 
 #[test]
-fn delayed_messages_of_a_dead_master_come_to_another_one_and_the_master_goes_on() {
+fn delayed_messages_of_a_dead_master_escape_and_are_not_repeated_on_its_return() {
     let dir = test_dir("several-escape");
     let mut group = group(&dir, true);
     let mut due = put(&mut group.leader.client(), "first");
@@ -171,7 +171,7 @@ fn timer(client: &mut Client, topic: &str, body: &str, due_ms: i64) -> (String, 
 }
 
 #[test]
-fn timers_come_once_by_the_slave_or_by_the_master() {
+fn timers_are_delivered_once_by_the_slave_or_by_the_master() {
     let mut group = group(&test_dir("several-timers"), true);
     let mut client = group.leader.client();
     client.create_topic("only-here", 1);
@@ -209,7 +209,7 @@ fn timers_come_once_by_the_slave_or_by_the_master() {
 }
 
 #[test]
-fn open_halves_are_checked_by_another_master_and_ended_ones_by_nobody() {
+fn open_transactions_are_checked_by_another_master_and_ended_ones_are_not() {
     let mut group = group(&test_dir("several-halves"), true);
     let mut client = group.leader.client();
     client.create_topic("only-here", 1);
@@ -309,7 +309,7 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
 /// The master returns with an empty disk and stores new messages at offsets that the slave has already delivered. It
 /// must not adopt the slave's progress.
 #[test]
-fn a_slave_with_another_log_hands_nothing_over() {
+fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
     let mut group = group(&test_dir("several-other-log"), true);
     let fill = |node: &Node, name: &str| {
         let mut due = put(&mut node.client(), name);
@@ -331,7 +331,7 @@ fn a_slave_with_another_log_hands_nothing_over() {
 }
 
 #[test]
-fn a_notice_has_a_slave_ask_who_is_alive_before_its_period_is_over() {
+fn a_min_broker_id_notification_makes_a_slave_take_over_before_its_next_poll() {
     let mut group = group(&test_dir("several-notice"), true);
     assert!(group.slave.stop().success());
     group.slave.set("brokerId=1", "brokerId=1\nsyncBrokerMemberGroupPeriod=3600000");

@@ -138,7 +138,7 @@ fn every_address_of_a_name_is_a_name_server() {
         names.start();
         names
     });
-    hosts.say("127.0.0.1 names.test\n127.0.0.2 names.test");
+    hosts.set_entries("127.0.0.1 names.test\n127.0.0.2 names.test");
     let settings = "fetchNameSrvAddrByDnsLookup=true\nupdateNameServerAddrPeriod=1000";
     let mut broker = master(&dir, "broker-a", &[format!("names.test:{port}")], settings);
     broker.through = hosts.wrapper();
@@ -146,12 +146,12 @@ fn every_address_of_a_name_is_a_name_server() {
     broker.client().create_topic(TOPIC, 1);
     [&first, &second].into_iter().for_each(|names| routed(names, TOPIC, &["broker-a"]));
 
-    hosts.say("");
+    hosts.set_entries("");
     logs(&broker, "cannot be resolved");
     broker.client().create_topic("later", 1);
     [&first, &second].into_iter().for_each(|names| routed(names, "later", &["broker-a"]));
 
-    hosts.say("127.0.0.3 names.test\n127.0.0.2 names.test");
+    hosts.set_entries("127.0.0.3 names.test\n127.0.0.2 names.test");
     routed(&third, TOPIC, &["broker-a"]);
     routed(&first, TOPIC, &[]);
     assert_eq!(brokers_of(&second, TOPIC), ["broker-a"]);

@@ -122,7 +122,7 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     }
     // The broker has sent a request to the unresponsive NameServer and is still waiting for the response.
     let (mut call, _) = accepting.accept().expect("the broker's call");
-    assert!(silent::hears_something(&mut call));
+    assert!(silent::receives_data(&mut call));
 
     let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
     groups.iter().for_each(|group| beat(&mut client, group));
@@ -145,7 +145,7 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
 /// A paused or killed NameServer misses registrations while the other one keeps serving. It must get all topics when it
 /// returns.
 #[test]
-fn a_name_server_that_comes_back_is_told_what_it_missed() {
+fn a_returning_name_server_gets_the_registrations_that_it_missed() {
     let dir = test_dir("several-back");
     let mut names = name_servers(&dir);
     let mut broker =
@@ -191,9 +191,9 @@ fn a_name_servers_new_address_is_found() {
     broker.client().create_topic(TOPIC, QUEUES);
     routed(&by_address, TOPIC, &["broker-a"]);
 
-    hosts.say("127.0.0.2 names.test");
+    hosts.set_entries("127.0.0.2 names.test");
     routed(&first, TOPIC, &["broker-a"]);
-    hosts.say("127.0.0.3 names.test");
+    hosts.set_entries("127.0.0.3 names.test");
     routed(&second, TOPIC, &["broker-a"]);
     routed(&first, TOPIC, &[]);
     assert_eq!(brokers_of(&by_address, TOPIC), ["broker-a"], "the other one is not touched");
@@ -202,7 +202,7 @@ fn a_name_servers_new_address_is_found() {
 /// A killed master's routes are removed when its connections close, and a paused master's when its heartbeat times out.
 /// Each NameServer detects this independently, and keeps the other master's routes.
 #[test]
-fn a_dead_masters_routes_go_at_every_name_server_and_come_back_with_it() {
+fn every_name_server_removes_a_dead_masters_routes_and_restores_them_on_its_return() {
     let dir = test_dir("several-masters");
     let names = name_servers(&dir);
     let addrs = texts(names.iter().map(|names| &names.addr));
@@ -262,20 +262,20 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
         client.sent(TOPIC, 0, "", format!("message {n}").as_bytes());
     }
     // Returns the route's addresses by broker id, and whether any queue is writable.
-    let led = |names: &Node| {
+    let routes = |names: &Node| {
         let route = route(names, TOPIC);
         let addrs: Vec<(i64, String)> =
             route.broker_datas.into_iter().flat_map(|broker| broker.broker_addrs.0).collect();
         (addrs, route.queue_datas.iter().any(|queues| queues.perm & WRITE != 0))
     };
     let of_both = (vec![(0, leader.addr.to_string()), (1, slave.addr.to_string())], true);
-    until("both", || (led(&names) == of_both).then_some(()));
+    until("both", || (routes(&names) == of_both).then_some(()));
     until("the topic at the slave", || {
         let got = slave.client().pull(&Pull::at(TOPIC, 0, 0).now());
         (got.code == 0 && got.messages.len() == 10).then_some(())
     });
     leader.kill();
-    until("the slave in its place", || (led(&names) == (vec![(0, slave.addr.to_string())], false)).then_some(()));
+    until("the slave in its place", || (routes(&names) == (vec![(0, slave.addr.to_string())], false)).then_some(()));
     let mut at_slave = slave.client();
     beat(&mut at_slave, "readers");
     assert_eq!(at_slave.pull(&Pull::at(TOPIC, 0, 4).now()).messages.len(), 6);
@@ -283,7 +283,7 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
     assert_eq!(at_slave.committed("readers", TOPIC, 0), Some(7));
     assert_eq!(at_slave.send(TOPIC, 0, "", b"never").code, SYSTEM_BUSY);
     leader.start();
-    until("both again", || (led(&names) == of_both).then_some(()));
+    until("both again", || (routes(&names) == of_both).then_some(()));
     wait_for_slave(&leader);
     leader.client().sent(TOPIC, 0, "", b"after it");
 }

@@ -16,13 +16,13 @@ impl Hosts {
     pub fn new(dir: &Path) -> Option<Self> {
         let hosts = Hosts { dir: dir.to_owned(), mounted: needs::mounts(SCRIPT)? };
         std::fs::write(dir.join("nsswitch.conf"), "hosts: files\n").expect("the resolver's configuration");
-        hosts.say("");
+        hosts.set_entries("");
         Some(hosts)
     }
 
     /// Replaces all entries except `localhost` with `line`. The file is rewritten in place, because a bind mount would
     /// not follow a rename.
-    pub fn say(&self, line: &str) {
+    pub fn set_entries(&self, line: &str) {
         std::fs::write(self.dir.join("hosts"), format!("127.0.0.1 localhost\n{line}\n")).expect("the hosts file");
     }
 

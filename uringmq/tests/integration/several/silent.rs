@@ -14,7 +14,7 @@ pub fn accepting() -> TcpListener {
 }
 
 /// Whether any data arrives on the connection within 60 s.
-pub fn hears_something(conn: &mut TcpStream) -> bool {
+pub fn receives_data(conn: &mut TcpStream) -> bool {
     conn.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     conn.read(&mut [0; 16]).is_ok_and(|bytes| bytes > 0)
 }

@@ -72,7 +72,8 @@ pub fn fill(client: &mut Client, bytes: u64) {
     (0..bytes.div_ceil(100_000)).for_each(|_| drop(client.sent("Filler", 0, "", &[7; 100_000])));
 }
 
-/// Makes retention on `of` delete everything that its log holds now, while `master` takes the filler.
+/// Makes retention on the broker `of` delete all current messages from its commit log. The filler messages that this
+/// needs are sent to `master`.
 pub fn expire_log_of(master: &mut Client, of: &mut Client) {
     let end = log_range(master).end;
     fill(master, 3 * SEGMENT_BYTES);
@@ -102,7 +103,7 @@ pub fn send(client: &mut Client, topic: &str, numbers: Range<i64>) -> Vec<Messag
     client.pull_all(topic, 0, first.unwrap(), numbers.count())
 }
 
-/// What must be equal between a message and its replay.
+/// The fields that must be equal in a message and in its copy from the tier.
 pub fn identities(messages: &[Message]) -> Vec<(i64, i64, i64, &str, &[u8])> {
     messages.iter().map(|m| (m.queue_offset, m.phy_offset, m.store_timestamp_ms, &*m.properties, &*m.body)).collect()
 }
@@ -143,7 +144,7 @@ fn admin(server: &Server, line: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// A pull at offset 0 of queue 0, for responses that have no offsets.
+/// The header fields of a pull at offset 0 of queue 0, for tests that expect an error response without offsets.
 fn pull_header(topic: &str) -> Vec<(&str, &str)> {
     let mut ext =
         vec![("consumerGroup", "g"), ("topic", topic), ("subscription", "*"), ("sysFlag", "4"), ("maxMsgNums", "32")];

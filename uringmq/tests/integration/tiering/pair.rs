@@ -33,7 +33,7 @@ fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     await_upload(&mut master);
     assert_eq!((&status(&mut slave)["traffic"]["puts"], &status(&mut slave)["isWriter"]), (&0.into(), &false.into()));
     pair.master.kill();
-    // Without its files, only the tier tells where the queue ends.
+    // With the consume queue files deleted, the promoted slave can learn the queue's end offset only from the tier.
     pair.slave.kill();
     let _ = std::fs::remove_dir_all(pair.slave.store().join("consumequeue/Idle")); // it may have none yet
     let mut promoted = promote(&mut pair.slave);

@@ -58,7 +58,7 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     client.ok(370, &[("producerGroup", "p"), ("topic", "T"), ("recallHandle", &recalled)], b"");
     client.sent("T", 0, &props(&[("DELAY", "2")]), b"delayed");
     send_half(&mut client, "T", 0, "p", "open", &[]);
-    // The topic of these is deleted and created again.
+    // The next three messages must not be delivered, because their topic is deleted and recreated.
     send_timer(&mut client, "Gone", "orphan", due_ms);
     client.sent("Gone", 0, &props(&[("DELAY", "2")]), b"orphan");
     send_half(&mut client, "Gone", 0, "p", "orphan", &[]);
@@ -69,7 +69,7 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     send_timer(&mut client, "Done", "early", now_ms() + 100);
     client.sent("Done", 0, &props(&[("DELAY", "1")]), b"soon");
     client.pull_all("Done", 0, 0, 3);
-    // The progress of timers and the op messages follow within seconds.
+    // The broker persists its timer progress and writes its op messages within seconds.
     std::thread::sleep(std::time::Duration::from_secs(5));
     until("a snapshot has that progress", || {
         await_snapshot(&mut client);
@@ -142,7 +142,7 @@ fn a_compaction_topic_comes_back_compacted() {
 }
 
 #[test]
-fn a_restore_refuses_what_would_do_harm_and_an_empty_master_names_it() {
+fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_restore() {
     let (mut server, mut client) = start("restore-refusals", "");
     let sent = send(&mut client, "T", 0..5);
     await_snapshot(&mut client);
@@ -169,7 +169,7 @@ fn a_restore_refuses_what_would_do_harm_and_an_empty_master_names_it() {
     assert_replays(&mut server.client(), &sent);
 }
 
-/// `TIER_FIXTURE_OUTPUT` names a file that gets what this build writes.
+/// If `TIER_FIXTURE_OUTPUT` is set, the test first writes a new fixture from this build to that file.
 #[test]
 fn tier_format_1_is_restored_and_read() {
     const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tier-format-1.tar.gz");

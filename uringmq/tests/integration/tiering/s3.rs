@@ -116,7 +116,8 @@ fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
     let log = log_range(&mut client);
     client.ok(25, &[], b"commitLogBytesMax=2097152");
     sent.extend(send(&mut client, "T", 50..60));
-    // More searches and pulls than there are permits for local reads wait, while sends and local pulls go on.
+    // Make more searches and pulls wait for the bucket than there are permits for local reads. Sends and local pulls
+    // must still succeed.
     let search = [("topic", "T"), ("queueId", "0"), ("timestamp", "1")];
     let waiting = Vec::from_iter(
         (0..100).flat_map(|_| [searcher.ask(29, 0, &search, b""), searcher.ask(11, 0, &pull_header("T"), b"")]),
@@ -136,8 +137,8 @@ fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
     (0..2).for_each(|_| drop(client.pop_all(&local, 1)));
     assert!(stays(|| log_range(&mut client).start <= log.end));
     assert!(eventually(|| Http::of(&server).metric("uringmq_tier_up", &[]) == Some(0.0)));
-    let (is_well, report) = admin(&server, "doctor");
-    assert!(!is_well && report.contains("the tier is unavailable"), "{report}");
+    let (is_healthy, report) = admin(&server, "doctor");
+    assert!(!is_healthy && report.contains("the tier is unavailable"), "{report}");
     minio.process.signal(Signal::SIGCONT);
     assert!(eventually(|| log_range(&mut client).start > log.end && client.call(11, &pull_header("T"), b"").code == 0));
     assert_replays(&mut client, &sent);

@@ -12,7 +12,7 @@ fn short() -> Pop<'static> {
 }
 
 #[test]
-fn they_cause_no_timer_and_are_settled_on_both_sides_of_a_kill() {
+fn short_pops_use_no_timer_and_can_be_acknowledged_before_and_after_a_kill() {
     let (mut server, clock) = clock::start("owed-direct", SETTINGS);
     let mut client = server.client();
     fill(&mut client, "T", &["before", "renewed", "prolonged", "after", "shortened", "left"]);
@@ -32,7 +32,7 @@ fn they_cause_no_timer_and_are_settled_on_both_sides_of_a_kill() {
 }
 
 #[test]
-fn their_checkpoints_outlive_their_segments() {
+fn checkpoints_of_short_pops_outlive_their_segments() {
     let (mut server, clock) = clock::start("owed-direct-expiry", &format!("{}\n{SETTINGS}", compaction::SETTINGS));
     let mut client = server.client();
     client.create_topic("Filler", 1);

@@ -30,7 +30,7 @@ fn messages_in_flight_and_waiting_retries_outlive_their_segments() {
 }
 
 #[test]
-fn a_kept_message_of_a_compaction_topic_becomes_a_dead_letter() {
+fn a_compacted_message_becomes_a_dead_letter() {
     let mut server = Server::start("owed-compacted", compaction::SETTINGS);
     let mut client = server.client();
     compaction::create(&mut client, "2");

@@ -50,7 +50,7 @@ fn bit_maps(key: &Key) {
     extension::subscribe(&mut client, "g", "n > 5");
     let has_bit_map = |client: &mut Client, offset: usize| {
         send(client);
-        extension::told(client, "g")["queueData"].get(offset).expect("an entry")["bitMap"].is_string()
+        extension::query_queue(client, "g")["queueData"].get(offset).expect("an entry")["bitMap"].is_string()
     };
     assert!(!has_bit_map(&mut client, 1));
     key.set(&mut client, "true");

@@ -3,7 +3,7 @@ use super::{HOUR_MS, Key, SETTINGS, TOPIC, allow_time, end_of, start};
 use crate::common::{Client, Pull, eventually, now_ms, props};
 use crate::faults::clock;
 use crate::faults::restart::wait_for_end;
-use crate::faults::timers::{TIMER, await_pending_timers, figure};
+use crate::faults::timers::{TIMER, await_pending_timers, statistic};
 use uringmq_proto::body::{self, offset::DelayOffsetTable};
 use uringmq_proto::recall;
 
@@ -91,7 +91,7 @@ fn stop_enqueue(key: &Key) {
     assert_eq!(send_in(&mut client, 50), 0);
     wait_for_end(&mut client, TIMER, 0, 1);
     allow_time();
-    assert_eq!((figure(&mut client, "timerOffsetBehind"), end_of(&mut client, TOPIC)), (1, 0));
+    assert_eq!((statistic(&mut client, "timerOffsetBehind"), end_of(&mut client, TOPIC)), (1, 0));
     key.set(&mut client, "false");
     wait_for_end(&mut client, TOPIC, 0, 1);
 }

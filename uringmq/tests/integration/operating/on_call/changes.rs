@@ -1,4 +1,4 @@
-//! Rewinding a group, changing one setting, and the options that save typing.
+//! Tests offset resets, `--merge` updates of topics and groups, and the connection profiles of `uringmq admin`.
 use super::*;
 use crate::common::now_ms;
 

@@ -56,7 +56,7 @@ fn a_filtered_redrive_leaves_the_others_and_a_second_run_resends_nothing() {
     assert_eq!(redrive(&server, " --again --to-topic -k m7"), 1);
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].prop("UNIQ_KEY"), Some("m7"));
 
-    // The letters of a recreated group have the same offsets.
+    // A recreated group's dead letters reuse the old offsets, but must not count as redriven.
     admin(server.namesrv, "deleteSubGroup -g g");
     add_letters(&server, &mut client, 0..10);
     assert_eq!(redrive(&server, ""), 10);

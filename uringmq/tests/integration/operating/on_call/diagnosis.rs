@@ -1,4 +1,4 @@
-//! Is the cluster well, and why does a group fail?
+//! Tests the `uringmq admin` commands that report the cluster's health and why a consumer group fails.
 use super::*;
 use crate::common::{Node, Pair, Pop, Pull, free_port};
 use crate::faults::retry::send_back;
@@ -97,7 +97,7 @@ fn a_pulling_group_shows_its_failures_and_the_true_state_of_each_message() {
     assert_eq!(admin(server.namesrv, "lag -g g")["failures"]["notRedriven"], 0);
 }
 
-/// gRPC groups consume by these requests too.
+/// This also covers gRPC consumer groups, because the gateway consumes for them with POP requests.
 #[test]
 fn a_popping_group_shows_its_failures_and_the_true_state_of_each_message() {
     let (server, mut client) = start("pop-failures", "");

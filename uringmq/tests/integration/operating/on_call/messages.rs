@@ -3,7 +3,7 @@ use super::*;
 use crate::common::{Message, Pull, send_ext};
 use std::process::Stdio;
 
-/// The bodies of all pages.
+/// Runs `admin find` on the topic `Many` until no cursor is returned, and returns the bodies of each page.
 fn pages(server: &Server, flags: &[&str]) -> Vec<Vec<String>> {
     let (mut all, mut cursor) = (Vec::new(), Vec::new());
     for _ in 0..50 {

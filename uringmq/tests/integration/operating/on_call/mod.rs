@@ -28,7 +28,7 @@ fn create(server: &Server, client: &mut Client, topic: &str, queues: i32) {
     await_route(server, topic);
 }
 
-/// `uringmq admin` with words that may have spaces, in the server's directory.
+/// A `uringmq admin` command with these arguments, which may contain spaces. It runs in the server's directory.
 fn command(server: &Server, words: &[&str]) -> Command {
     let mut command = uringmq();
     command.arg("admin").args(words).args(["-n", &server.namesrv.to_string()]).current_dir(&server.dir);

@@ -1,4 +1,4 @@
-//! Where is a timer, delayed or half message?
+//! Tests `uringmq admin waiting`, which lists, recalls and rechecks pending timer, delayed and half messages.
 use super::*;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
 use crate::common::stays;
@@ -12,7 +12,7 @@ fn counts(server: &Server) -> [u64; 4] {
 fn waiting_messages_are_counted_listed_found_and_recalled() {
     let (mut server, mut client) = start("waiting", "messageDelayLevel=1s 1h\ntransactionTimeOut=3600000");
     create(&server, &mut client, "Other", 1);
-    // More than one request scans.
+    // These timers of another topic make the listing need more than one request.
     (0..4200).for_each(|_| drop(client.sent("Other", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"x")));
     for (id, delay) in
         [("later", ("TIMER_DELAY_SEC", "7200")), ("sooner", ("TIMER_DELAY_SEC", "600")), ("level", ("DELAY", "2"))]
