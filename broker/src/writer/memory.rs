@@ -77,6 +77,7 @@ impl WriteBehind {
                 let bytes = self.unwritten();
                 error!(error = %e, bytes, "writes are stopped; acknowledged messages stay in the ring, and the next start writes them");
                 shard.on_disk.failed.store(true, Ordering::Release);
+                shard.on_disk.watch.note_failure();
             }
             self.writes.increment();
             if written.is_err() {
@@ -107,7 +108,7 @@ impl WriteBehind {
         }
         self.since.set(None);
         self.awaited.set(false);
-        let begun = Instant::now();
+        let (begun, _pending) = (Instant::now(), shard.on_disk.watch.begin());
         let landed = self.with_log(|log| log.start(None, false)).run().await;
         let Written { from, to, .. } = self.with_log(|log| log.land(landed))?;
         shard.waited_for_disk(Stage::Write, begun);
@@ -218,6 +219,7 @@ async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
         return;
     }
     let mut log = behind.log.take().expect("only this task takes it out");
+    let _pending = shard.on_disk.watch.begin();
     let written = log.write(false).await;
     behind.log.replace(Some(log));
     match written {

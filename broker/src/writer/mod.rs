@@ -482,10 +482,20 @@ pub(crate) async fn sync_log(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Syncs the commit log, and returns its durable offset, which covers everything written before the call.
 async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
-    let writer = shard.get::<Writer>();
-    let _pending = shard.on_disk.watch.begin();
-    writer.drain_ring(shard).await?;
-    let durable = writer.keeper.sync().await?;
+    shard.get::<Writer>().drain_ring(shard).await?;
+    sync_written(shard).await
+}
+
+/// Syncs the records that are in the log's files, without waiting for those in the ring.
+async fn sync_written(shard: &Shard) -> Result<PhyOffset, StoreError> {
+    let (keeper, watch) = (&shard.get::<Writer>().keeper, &shard.on_disk.watch);
+    // A sync with nothing to do returns at once. Counted as progress, it would hide a write that hangs.
+    let _pending = (keeper.written() > keeper.durable()).then(|| watch.begin());
+    let durable = keeper.sync().await.inspect_err(|error| {
+        if matches!(error, StoreError::Poisoned { .. }) {
+            watch.note_failure();
+        }
+    })?;
     marks::advance_durable(&shard.marks, durable);
     Ok(durable)
 }

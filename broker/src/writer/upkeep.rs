@@ -2,7 +2,6 @@
 //! and retention.
 mod disks;
 
-use super::marks;
 use crate::shard::Shard;
 use crate::writer::Writer;
 use crate::writer::removal::remove_oldest;
@@ -104,14 +103,11 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
             }
         })
         .await;
-        let (marks, begun) = (&shard.marks, Instant::now());
+        let begun = Instant::now();
         let needed = writer(&shard).keeper.written() > writer(&shard).keeper.durable();
-        match writer(&shard).keeper.sync().await {
-            Ok(durable) => marks::advance_durable(marks, durable),
-            Err(e) => {
-                error!(error = %e, "failed to sync the commit log; writes are stopped, stored messages remain readable");
-                return;
-            }
+        if let Err(e) = super::sync_written(&shard).await {
+            error!(error = %e, "failed to sync the commit log; writes are stopped, stored messages remain readable");
+            return;
         }
         if needed {
             sleep(spacing.after(begun.elapsed())).await;

@@ -2,6 +2,7 @@
 //! stop, a kill and a simulated reboot.
 use crate::common::{Client, Message, Pair, Process, Pull, Server, eventually, halves, stays, test_dir, uringmq};
 use crate::faults::full_disk::{Disk, Frozen};
+use crate::operating::{Http, PROM};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -204,6 +205,22 @@ fn a_stalled_disk_holds_producers_back_only_when_the_ring_is_full() {
     drop(frozen);
     filling.join().unwrap();
     assert_eq!(other.pull_all(TOPIC, 2, 0, 10).len(), 10);
+}
+
+#[test]
+fn a_broker_whose_ring_cannot_be_written_to_disk_is_not_ready() {
+    let Some(disk) = Disk::mount(&test_dir("ring-unready-disk")) else { return };
+    let ((_dir, ring), root) = (ring_dir(), disk.0.display());
+    let settings = format!("{PROM}{ring}\ndiskStallTimeoutMillis=1000\nstorePathRootDir={root}/store");
+    let server = Server::start("ring-unready", &settings);
+    let (mut client, http) = (server.client(), Http::of(&server));
+    client.sent(TOPIC, 0, "", b"first");
+    assert!(eventually(|| http.get("/readyz").0 == 200));
+    let frozen = Frozen::of(&disk);
+    client.sent(TOPIC, 0, "", b"second");
+    assert!(eventually(|| http.get("/readyz").1.contains("disk has stalled")));
+    drop(frozen);
+    assert!(eventually(|| http.get("/readyz").0 == 200));
 }
 
 #[test]
