@@ -275,11 +275,22 @@ mod tests {
         (0..30).for_each(|n| add(&store, n, n as i64 % 3));
         block_on(store.wheel.flush()).unwrap();
         // The commit log ends in the middle of message 24.
-        let again = start(&io.after_kill(), TimerCheck::default(), PhyOffset(2450));
+        let later = io.after_kill();
+        let again = start(&later, TimerCheck::default(), PhyOffset(2450));
         let all: Vec<u64> = pending(&again).into_iter().flat_map(|(_, chain)| chain).collect();
         assert_eq!((all.len(), all.iter().max()), (24, Some(&23)));
         add(&again, 24, 1);
-        assert_eq!(pending(&start(&io.after_kill(), TimerCheck::default(), EVERYTHING)).len(), 3);
+        assert_eq!(pending(&start(&later.after_kill(), TimerCheck::default(), EVERYTHING)), pending(&again));
+    }
+
+    #[test]
+    fn after_a_failed_sync_all_later_syncs_fail() {
+        let io = disk(3);
+        let store = start(&io, TimerCheck::default(), EVERYTHING);
+        add(&store, 0, 1);
+        io.set_faults(Faults { sync_error_at: Some(io.counts().syncs), ..Faults::none() });
+        assert!(block_on(store.log.sync()).is_err());
+        assert!(block_on(store.log.sync()).unwrap_err().to_string().contains("an earlier sync failed"));
     }
 
     /// Startup scans only the units after the timer checkpoint, however many timers are pending, and loses none.

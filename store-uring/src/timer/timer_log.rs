@@ -127,6 +127,7 @@ pub struct TimerLog<I: Io> {
     unwritten: RefCell<Vec<(u64, Vec<u8>)>>,
     /// Start positions of the files written since their last sync.
     unsynced: RefCell<Vec<u64>>,
+    has_sync_failed: Cell<bool>,
     lock: Turn,
 }
 
@@ -162,6 +163,7 @@ impl<I: Io> TimerLog<I> {
             end: Cell::new(first),
             unwritten: RefCell::default(),
             unsynced: RefCell::default(),
+            has_sync_failed: Cell::new(false),
             lock: Turn::default(),
         })
     }
@@ -256,14 +258,18 @@ impl<I: Io> TimerLog<I> {
         self.io.open(path, Open { access, direct: false }).await.map_err(|e| failed("open", path, e))
     }
 
-    /// Syncs all units written before the call.
+    /// Syncs all units written before the call. After a failed sync, every later call fails too: the kernel may have
+    /// discarded the unsynced pages, and would report success for them the next time.
     pub async fn sync(&self) -> Result<(), StoreError> {
         let _guard = self.lock.take().await;
         loop {
             let Some(start) = self.unsynced.borrow().first().copied() else { return Ok(()) };
             let path = self.path(start);
+            if self.has_sync_failed.get() {
+                return Err(failed("sync", &path, std::io::Error::other("an earlier sync failed; restart the broker")));
+            }
             let file = self.open_file(&path, Access::Write).await?;
-            file.sync().await.map_err(|e| failed("sync", &path, e))?;
+            file.sync().await.inspect_err(|_| self.has_sync_failed.set(true)).map_err(|e| failed("sync", &path, e))?;
             self.unsynced.borrow_mut().retain(|other| *other != start);
         }
     }

@@ -24,8 +24,6 @@ const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 /// How often the next due time is checked against the clock, in case the system time changes.
 const CLOCK_CHECK_MS: i64 = 100;
-/// How many times a failed read is retried before its message is skipped. A corrupt record is not retried.
-const READ_TRIES: u32 = 20;
 
 pub async fn run(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
@@ -61,14 +59,12 @@ pub async fn run(shard: Rc<Shard>) {
 /// Delivers a batch, retrying until every message is stored, recalled or skipped. Returns false if shutdown begins
 /// first.
 async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> bool {
-    let mut tries = 0;
     while !batch.is_empty() {
-        let failed = try_deliver(shard, &mut batch, tries).await;
+        let failed = try_deliver(shard, &mut batch).await;
         let Some(e) = failed else { break };
         if shard.doors.is_closed() {
             return false;
         }
-        tries += 1;
         log_failure(shard, &e, "failed to store due timer messages");
         sleep(shard, super::RETRY_MS).await;
     }
@@ -77,19 +73,19 @@ async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> boo
 
 /// Makes one attempt to deliver `batch` in order: reads the records that are not in memory, submits the copies to the
 /// writer, and waits for the results. Removes finished messages from `batch`, and returns the first error, if any.
-async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>, tries: u32) -> Option<StoreError> {
+async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -> Option<StoreError> {
     let reads = records_of(shard, batch).await;
     let _delivery = Delivery::begin(shard);
     let (mut failed, mut due, mut left) = (None, Vec::with_capacity(batch.len()), Vec::new());
     for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
-            Err(e) if tries < READ_TRIES => {
+            Err(e) => {
                 failed = failed.or(Some(e));
                 left.push((phy, waiting));
                 continue;
             }
-            Ok(None) | Err(_) => {
+            Ok(None) => {
                 skip(shard, phy, &waiting, None, "record is missing or corrupt");
                 continue;
             }
@@ -142,7 +138,8 @@ async fn records_of(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Re
     let missing =
         batch.iter().filter(|(_, waiting)| waiting.record.is_none()).map(|(phy, waiting)| (*phy, waiting.bytes));
     let mut reads = shard.stored_records(missing).await.into_iter().map(|read| Ok(read?.map(Into::into)));
-    batch.iter_mut()
+    batch
+        .iter_mut()
         .filter_map(|(_, waiting)| waiting.record.take().map(Some).map(Ok).or_else(|| reads.next()))
         .collect()
 }

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use tracing::error;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
-use uringmq_store::StoreError;
 use uringmq_store::timer_log::{Unit, Window};
 use uringmq_store::timer_wheel::Slot;
 
@@ -18,8 +17,6 @@ const LOAD_RATE_PER_MS: i64 = 10;
 /// The number of records read per batch.
 const READS: usize = 64;
 const IDLE_MS: i64 = 500;
-/// The number of attempts at a read that fails with an I/O error. Corrupt data is not retried.
-const TRIES: u32 = 5;
 
 pub async fn run(shard: Rc<Shard>) {
     while !shard.doors.is_closed() {
@@ -53,17 +50,19 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
     let mut chain = Chain { window: Window::default(), next: Some(slot.last) };
     let mut knows_recalls = false;
     loop {
-        if shard.doors.is_closed() {
-            return; // the slot stays marked as loading, so it is not saved as finished
-        }
         let units = chain.take(shard, slot_ms).await;
-        if units.is_empty() {
-            break;
-        }
         let reads = read_all(shard, &units).await;
         if !knows_recalls && reads.iter().flatten().any(|bytes| is_copy(bytes)) {
             load_recalls(shard, slot_ms, chain.next).await;
             knows_recalls = true;
+        }
+        // Shutdown interrupts failing reads, so their results may be incomplete. The slot stays marked as loading, and
+        // is not saved as finished.
+        if shard.doors.is_closed() {
+            return;
+        }
+        if units.is_empty() {
+            break;
         }
         for (unit, bytes) in units.iter().zip(reads) {
             match bytes {
@@ -112,20 +111,17 @@ async fn read_all(shard: &Shard, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
     }
 }
 
-/// Reads a unit's commit log record, with retries. Returns `None` if it is missing, corrupt or unreadable.
+/// Reads a unit's commit log record, and retries I/O errors until shutdown begins. Returns `None` then, or if the record
+/// is missing or corrupt.
 async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
-    let mut tries = 0;
-    loop {
-        tries += 1;
+    while !shard.doors.is_closed() {
         match shard.stored_record(unit.phy, unit.bytes).await {
             Ok(bytes) => return bytes,
-            Err(e) if tries < TRIES => {
-                log_failure(shard, &e, "failed to read a timer message");
-                sleep(shard, super::RETRY_MS).await;
-            }
-            Err(_) => return None,
+            Err(e) => log_failure(shard, &e, "failed to read a timer message"),
         }
+        sleep(shard, super::RETRY_MS).await;
     }
+    None
 }
 
 fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
@@ -166,17 +162,17 @@ impl<F: uringmq_store::io::File> Chain<F>
 where
     crate::Io: uringmq_store::io::Io<File = F>,
 {
-    /// Reads the next batch of units, newest first. Returns an empty list at the end of the chain.
+    /// Reads the next batch of units, newest first. Returns an empty list at the end of the chain. Retries I/O errors
+    /// until shutdown begins.
     async fn take(&mut self, shard: &Shard, slot_ms: i64) -> Vec<Unit> {
         let log = &shard.get::<Timers>().store().log;
         let mut units = Vec::with_capacity(READS);
-        let mut tries = 0;
         // Stop at a deleted timer log file: the commit log records of its units are deleted too.
         while let Some(at) = self.next.filter(|at| *at >= log.first())
             && units.len() < READS
+            && !shard.doors.is_closed()
         {
-            let unit: Result<Option<Unit>, StoreError> = log.unit(at, &mut self.window).await;
-            match unit {
+            match log.unit(at, &mut self.window).await {
                 // Retention has copied or deleted this timer. It works in log order, so the older units can be ignored
                 // too.
                 Ok(Some(unit)) if carried::is_replaced(shard, unit.phy) => self.next = None,
@@ -190,14 +186,8 @@ where
                     self.next = None;
                 }
                 Err(e) => {
-                    tries += 1;
                     log_failure(shard, &e, "failed to read the timer log");
                     sleep(shard, super::RETRY_MS).await;
-                    if tries == TRIES || shard.doors.is_closed() {
-                        error!(at, slot_ms, error = %e, "failed to read the timer log; the slot's remaining messages will not be \
-                         delivered");
-                        self.next = None;
-                    }
                 }
             }
         }

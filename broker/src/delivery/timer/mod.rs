@@ -14,8 +14,8 @@
 //! Differences from Apache's broker:
 //!
 //! - A relative delay that overflows is rejected. Apache treats it as a past time and delivers immediately.
-//! - An undeliverable message is skipped and counted, so it does not block others. One that cannot be stored now is
-//!   retried until it can be.
+//! - An undeliverable message is skipped and counted, so it does not block others. One that cannot be read or stored
+//!   now is retried until it can be.
 //! - A message that rolls over carries its exact delivery time in `TIMER_DELIVER_MS`.
 pub mod acting;
 mod carried;

@@ -538,3 +538,22 @@ fn startup_does_not_scan_all_pending_timers() {
     assert_eq!(keys(&wait_for(&mut client, "many", 1)), ["soon"]);
     server.check_healthy("many timers");
 }
+
+#[test]
+fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
+    let (mut server, clock) = crate::faults::clock::start("timers-unreadable", "");
+    send(&mut server.client(), "unreadable", "kept", &[("TIMER_DELAY_SEC", "600")]);
+    let (file, aside) = (server.store().join("timerlog/00000000000000000000"), server.dir.join("aside"));
+    assert!(eventually(|| file.exists()) && server.stop().success());
+    server.start_stopped();
+    // A directory can be opened, but every read of it fails.
+    std::fs::rename(&file, &aside).and_then(|()| std::fs::create_dir(&file)).unwrap();
+    clock.set(700).unwrap();
+    assert!(eventually(|| server.log().contains("failed to read the timer log")));
+    // The outage lasts for many retries, and ends only after a shutdown.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    server.stop();
+    std::fs::remove_dir(&file).and_then(|()| std::fs::rename(&aside, &file)).unwrap();
+    server.start_stopped();
+    assert_eq!(keys(&wait_for(&mut server.client(), "unreadable", 1)), ["kept"]);
+}
