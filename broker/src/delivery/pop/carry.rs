@@ -147,7 +147,8 @@ async fn await_copies(owner: &Shard, copies: Vec<Pending>, tally: &mut Tally) ->
     for Pending { key, lease, from, bytes, gathered } in copies {
         let to = match gathered.stored().await {
             Err(StoreError::TooLarge { .. }) => {
-                warn!(topic = %lease.grant.topic, bytes, "popped message too large to copy from expiring segment");
+                warn!(topic = %lease.grant.topic, bytes, "a popped message is too large to copy; its segment is kept");
+                tally.left += 1;
                 continue;
             }
             stored => stored?.phy.0,

@@ -119,11 +119,11 @@ async fn destination(
         properties = message::without(&properties, &[prop::RETRY_TOPIC]);
     }
     let topic = if how == Move::ToPull {
-        message::push_property(&mut properties, prop::RETRY_TOPIC, first);
+        retry::push_if_it_fits(&mut properties, prop::RETRY_TOPIC, first);
         let name = names::retry_topic(group);
         owner.topic(&name).ok_or(BrokerError::NoTopic(name))?
     } else {
-        message::push_property(&mut properties, prop::ORIGIN_GROUP, group);
+        retry::push_if_it_fits(&mut properties, prop::ORIGIN_GROUP, group);
         retry::topic(owner, first, group).await?
     };
     Ok(Some((topic, properties)))

@@ -16,7 +16,7 @@ pub use table::Open;
 use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::carry::wait_until;
 use crate::delivery::pop::log::{self, Entry, Key, Route};
-use crate::delivery::pop::{Pop, progress};
+use crate::delivery::pop::{Pop, progress, retry};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::metadata::snapshot::Topic;
@@ -332,8 +332,8 @@ fn retry_properties(record: &Record<'_>, c: &CheckPoint) -> String {
     let first = first.map_or_else(|| c.pop_ms.to_string(), str::to_owned);
     let mut text =
         message::without(record.properties, &[prop::FIRST_POP_TIME, prop::ORIGIN_GROUP, prop::POP_CK, prop::CRC32]);
-    message::push_property(&mut text, prop::FIRST_POP_TIME, &first);
-    message::push_property(&mut text, prop::ORIGIN_GROUP, &c.group);
+    retry::push_if_it_fits(&mut text, prop::FIRST_POP_TIME, &first);
+    retry::push_if_it_fits(&mut text, prop::ORIGIN_GROUP, &c.group);
     text
 }
 

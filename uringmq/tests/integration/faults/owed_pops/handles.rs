@@ -126,3 +126,14 @@ fn a_held_pop_ends_although_the_clients_clock_is_ahead() {
     clock.set(-3600).unwrap();
     assert_eq!(client.pop(&Pop { poll_ms: 200, ..pop("T", "g") }).code, response::POLLING_TIMEOUT);
 }
+
+#[test]
+fn a_message_whose_properties_are_at_the_limit_is_retried() {
+    let server = Server::start("owed-long-properties", SETTINGS);
+    let mut client = server.client();
+    client.create_topic("T", 1);
+    let is_accepted = |bytes| client.send("T", 0, &props(&[("long", &"x".repeat(bytes))]), b"long").code == 0;
+    assert!((32_500..32_767).rev().any(is_accepted));
+    super::fail(&mut client, "T", "g", 1);
+    assert_eq!(drain(&mut client, "T", "g"), ["long"]);
+}
