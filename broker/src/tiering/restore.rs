@@ -19,7 +19,7 @@ use tables::Tables;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::derived::compaction;
 use uringmq_store::{StoreError, lock};
-use uringmq_tier::{Tier, TierError};
+use uringmq_tier::{Settings, Tier, TierError};
 use waiting::Waiting;
 
 /// This file exists in the store's root until the restore is complete, and keeps a broker from starting.
@@ -93,15 +93,12 @@ pub fn restore(
     root.clone_into(&mut config.store_root);
     let memory_bytes = config.memory_plan(machine::available_memory_bytes(), 1).tier;
     let settings = config.tier_settings(memory_bytes).ok_or(RestoreError::NoTier)?;
+    let was_empty = !root.join(MARKER).exists();
     let _lock = prepare(root, &dirs)?;
-    let tier = Tier::open(&settings, || ())?;
-    tier.read_manifest()?;
-    if tier.is_unused() {
-        return Err(RestoreError::NoData(settings.location.to_string(), settings.broker, settings.cluster));
-    }
-    if let Some(address) = tier.last_master().filter(|address| !is_forced && is_listening(address)) {
-        return Err(RestoreError::MasterRuns(address.to_string()));
-    }
+    let tier = match open_restorable(settings, is_forced) {
+        Err(refusal) if was_empty => return undo_prepare(root).and(Err(refusal)),
+        opened => opened?,
+    };
     let backup = tier.claim_for_restore()?;
     let (snapshot, tables_of_ms) = backup.snapshot()?.unzip();
     let mut tables = Tables::of(snapshot.unwrap_or_default())?;
@@ -124,6 +121,29 @@ pub fn restore(
     backup.finish(log_start)?;
     fs::remove_file(root.join(MARKER)).and_then(|()| File::open(root)?.sync_all()).map_err(at(root))?;
     Ok(Restored { messages_to_ms, tables_of_ms, topics, groups, tiered_messages, timers, delayed, log_start })
+}
+
+/// Reads the manifest, and checks that the tier has something to restore and that its last master is gone.
+fn open_restorable(settings: Settings, is_forced: bool) -> Result<Tier, RestoreError> {
+    let tier = Tier::open(&settings, || ())?;
+    tier.read_manifest()?;
+    if tier.is_unused() {
+        return Err(RestoreError::NoData(settings.location.to_string(), settings.broker, settings.cluster));
+    }
+    match tier.last_master().filter(|address| !is_forced && is_listening(address)) {
+        Some(address) => Err(RestoreError::MasterRuns(address.to_string())),
+        None => Ok(tier),
+    }
+}
+
+/// Empties the store again after a refusal. A [`MARKER`] left behind would stop a broker from starting there, and would
+/// make the next restore delete files without checking that the store is empty.
+fn undo_prepare(root: &Path) -> Result<(), RestoreError> {
+    let config = root.join("config");
+    if config.exists() {
+        fs::remove_dir_all(&config).map_err(at(&config))?;
+    }
+    [root.join("lock"), root.join(MARKER)].iter().try_for_each(|file| fs::remove_file(file).map_err(at(file)))
 }
 
 fn is_listening(address: &str) -> bool {

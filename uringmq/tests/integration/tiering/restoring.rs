@@ -75,9 +75,9 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
         await_snapshot(&mut client);
         let copy = server.dir.join("copy");
         let _ = std::fs::remove_dir_all(&copy); // from the last attempt
-        assert!(
-            std::process::Command::new("cp").arg("-r").args([server.dir.join("tier"), copy.clone()]).status().is_ok()
-        );
+        // The copy fails if the broker deletes an object meanwhile.
+        let copied = std::process::Command::new("cp").arg("-r").args([server.dir.join("tier"), copy.clone()]).status();
+        copied.unwrap().success().then_some(())?;
         let trial = uringmq()
             .args(["store", "restore", "--force", "-c"])
             .arg(server.conf_path())
@@ -153,6 +153,8 @@ fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_resto
     };
     assert!(refusal(&server, &server.store()).contains("is not empty"));
     assert!(refusal(&server, &server.dir.join("other")).contains("--force"));
+    assert!(!server.dir.join("other/restoring").exists());
+    assert!(refusal(&server, &server.dir.join("other")).contains("--force"), "the directory is empty again");
     server.kill();
     std::fs::remove_dir_all(server.store()).unwrap();
     assert!(server.refusal().contains("uringmq store restore"));
