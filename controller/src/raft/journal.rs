@@ -199,7 +199,11 @@ pub fn sync_dir(dir: &Path) -> Result<(), DiskError> {
 
 /// Creates `dir` if needed, and locks it against other controllers until the returned file is dropped.
 pub fn lock(dir: &Path) -> Result<File, DiskError> {
+    let absolute = std::path::absolute(dir).map_err(io_error("create", dir))?;
+    let missing = absolute.ancestors().take_while(|dir| !dir.exists()).count();
     fs::create_dir_all(dir).map_err(io_error("create", dir))?;
+    // A new directory survives a power failure only once its parent is synced.
+    absolute.ancestors().skip(1).take(missing).try_for_each(sync_dir)?;
     let path = dir.join("lock");
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(io_error("open", &path))?;
