@@ -39,7 +39,8 @@ impl Form<'_> {
     pub fn filter(&self) -> Outcome<Filter> {
         let text = |name| self.get(name).map(str::to_owned);
         Ok(Filter {
-            from_ms: self.time("from")?,
+            // A cursor already starts there. A relative time would move on with each call, and skip messages.
+            from_ms: self.time("from")?.filter(|_| self.get("cursor").is_none()),
             to_ms: self.time("to")?,
             body: text("body"),
             charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,

@@ -117,7 +117,8 @@ impl Cluster {
         let result = self.sender_of(letter, group, to_topic)?.send_copy(letter)?;
         let mut offsets = Offsets::default();
         offsets.add(letter.offset as u64, letter.offset as u64 + 1);
-        if let Err(failure) = self.mark_redriven(group, &(letter.broker.clone(), letter.queue), &offsets) {
+        let queue = (letter.broker.clone(), letter.queue);
+        if let Err(failure) = result.confirmed().and_then(|()| self.mark_redriven(group, &queue, &offsets)) {
             self.warn(format!("the dead letter was sent, but is not marked as redriven: {}", failure.text));
         }
         Ok(result)
@@ -187,9 +188,7 @@ impl<'a> Redrive<'a> {
         let lacks_marks = |(broker, queue): &(&Broker, i32)| !marks.0.contains_key(&(broker.name.clone(), *queue));
         if let Some((broker, _)) = scan.queues().find(lacks_marks).filter(|_| !plan.again) {
             let name = &broker.name;
-            return Err(
-                format!("broker {name} does not record redrives; --again sends all its dead letters").into()
-            );
+            return Err(format!("broker {name} does not record redrives; --again sends all its dead letters").into());
         }
         let (tally, senders, unsaved, saved) =
             (Tally::default(), HashMap::new(), Marks::default(), (Instant::now(), 0));

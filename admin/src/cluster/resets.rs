@@ -2,6 +2,7 @@
 use super::{Broker, Cluster, Outcome, number};
 use crate::time::{self, now_ms};
 use serde::Serialize;
+use std::collections::HashMap;
 use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
@@ -50,10 +51,11 @@ impl Cluster {
         let mut rows = Vec::new();
         for (broker, queues) in holders {
             let ids = if header.queue_id < 0 { 0..*queues } else { header.queue_id..header.queue_id.saturating_add(1) };
-            let before = Vec::from_iter(ids.clone().map(|queue| self.committed(broker, header, queue)));
+            let committed = |queue| Some((queue, self.committed(broker, header, queue)?));
+            let before: HashMap<i32, i64> = ids.clone().filter_map(committed).collect();
             let after: Vec<(String, i32, i64)> = if is_dry_run {
                 let row = |queue| Ok((broker.name.clone(), queue, self.target(broker, header, queue)?));
-                ids.clone().map(row).collect::<Outcome<_>>()?
+                ids.map(row).collect::<Outcome<_>>()?
             } else {
                 let moved: ResetOffsetBody =
                     self.get(&broker.address, request::INVOKE_BROKER_TO_RESET_OFFSET, &header.ext())?;
@@ -65,7 +67,7 @@ impl Cluster {
                     .collect()
             };
             for (broker, queue, offset) in after {
-                let before = ids.clone().zip(&before).find(|(id, _)| *id == queue).and_then(|(_, before)| *before);
+                let before = before.get(&queue).copied();
                 let (repeated, skipped) =
                     before.map(|before| ((before - offset).max(0), (offset - before).max(0))).unzip();
                 rows.push(QueueReset { broker, queue, before, offset, repeated, skipped });

@@ -177,7 +177,12 @@ fn pull_forward(cluster: &Cluster, topic: &str, source: &mut Source, order: Orde
     match pulled.next > source.left.start {
         true => source.left.start = pulled.next,
         false if order == Order::Live => source.is_drained = true,
-        false => source.left.start = source.left.end,
+        false => {
+            let Source { broker, queue, left, .. } = &*source;
+            let (name, from, to) = (&broker.name, left.start, left.end - 1);
+            cluster.warn(format!("{name} did not return offsets {from} to {to} of queue {queue}; they are left out"));
+            source.left.start = source.left.end;
+        }
     }
     Ok(())
 }

@@ -247,10 +247,17 @@ impl Cluster {
         {
             return Err("the group consumes in order, so the broker would make a retry a dead letter again; resend it to the topic".into());
         }
-        // Prefer the broker that stores the dead letter, because it also hosts the original topic.
+        // Prefer the broker that stores the dead letter. Any other must also have the original topic, because it would
+        // otherwise discard the retry of a group that consumes by POP.
         let retry = names::retry_topic(group);
-        let sender = Sender::new(self, &retry, Some(&letter.broker), Some(0))
-            .or_else(|_| Sender::new(self, &retry, None, Some(0)))?;
+        let sender = Sender::new(self, &retry, Some(&letter.broker), Some(0)).or_else(|_| {
+            let holders = letter.first_topic().map(|topic| self.holders(topic, None)).transpose()?;
+            let has_topic = |name: &str| holders.as_ref().is_none_or(|all| all.iter().any(|of| of.0.name == name));
+            Sender::choose(self, &retry, "such ", |mut queues| {
+                queues.retain(|(master, id)| *id == 0 && has_topic(&master.name));
+                fastrand::choice(queues)
+            })
+        })?;
         if letter.property(prop::LITE_TOPIC).is_some() {
             let ext = [("group", group.into())];
             let answer = self.ok(&sender.broker.address, request::GET_SUBSCRIPTIONGROUP_CONFIG, &ext, b"")?;
