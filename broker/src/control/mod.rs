@@ -42,6 +42,7 @@ use offsets_file::OffsetsFile;
 use peers::Peers;
 use persist::Saver;
 use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::Value;
 use uringmq_proto::names::{self, BootNames};
+use uringmq_proto::types::TopicId;
 use uringmq_remoting::ConnId;
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
@@ -104,6 +106,8 @@ pub struct Control {
     generations_file: generations::GenerationsFile,
     pending_resets_file: pending_resets::PendingResetsFile,
     topics_file: JournaledFile,
+    /// The topics that [`ensure_saved_topic`] has already waited for.
+    saved_topics: RefCell<HashSet<TopicId>>,
     groups_file: JournaledFile,
     modes_file: Saver,
     mappings_file: Saver,
@@ -188,6 +192,7 @@ impl Control {
             filters_file: Saver::new("consumerFilter.json"),
             offsets_file: OffsetsFile::default(),
             offsets_due: Event::default(),
+            saved_topics: RefCell::default(),
             stopping: Cell::new(false),
         };
         if topics_made {
@@ -426,8 +431,11 @@ pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Re
 /// existing topic may still be unsaved, and a crash would then hide its messages.
 pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<Arc<Topic>, BrokerError> {
     let (control, topic) = (shard.get::<Control>(), ensure_topic(shard, name, 1, 0)?);
-    control.topics_saved(control.topics_made()).await?;
-    shard.taken_by_all().await;
+    if !control.saved_topics.borrow().contains(&topic.id) {
+        control.topics_saved(control.topics_made()).await?;
+        shard.taken_by_all().await;
+        control.saved_topics.borrow_mut().insert(topic.id);
+    }
     Ok(topic)
 }
 

@@ -24,7 +24,7 @@ mod producers;
 
 pub use policy::immunity_ms;
 
-use crate::base::error::{BrokerError, stopping};
+use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::control;
 use crate::delivery::append;
@@ -40,7 +40,7 @@ use futures_lite::future;
 use halves::{Claim, Halves, State};
 use passed::Passed;
 use policy::{CheckAction, Policy, action_for};
-use producers::{send_check, lacks_producer};
+use producers::{lacks_producer, send_check};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
@@ -88,8 +88,6 @@ pub struct HalfMessages {
     /// The offset in the state log's queue from which a new master must read to find the transactions that have ended
     /// but have no op message yet.
     lists_from: Cell<u64>,
-    /// The id of `TRANS_CHECK_MAX_TIME_TOPIC`, once that topic's configuration is known to be saved on disk.
-    saved_discard_topic: Cell<Option<TopicId>>,
     checks: Cell<u64>,
     discarded: Cell<u64>,
 }
@@ -487,20 +485,12 @@ fn copy_of<'a>(half: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties:
     NewMessage { sys_flag, ..NewMessage::copy_of(half, topic, queue, properties) }
 }
 
-async fn discard_topic(shard: &Rc<Shard>) -> Result<Arc<Topic>, BrokerError> {
-    let (name, saved) = (names::TRANS_CHECK_MAX_TIME_TOPIC, &shard.get::<HalfMessages>().saved_discard_topic);
-    match shard.topic(name).filter(|topic| saved.get() == Some(topic.id)) {
-        Some(topic) => Ok(topic),
-        None => control::ensure_saved_topic(shard, name).await.inspect(|topic| saved.set(Some(topic.id))),
-    }
-}
-
 /// Moves a half message to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it and [`resume`] its checks.
 async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), StoreError> {
     let (offset, phy) = (half.queue_offset, half.phy_offset);
     warn!(offset, phy, properties = half.properties, why, "discarding half message");
     shard.get::<HalfMessages>().passed.borrow_mut().discard(first_offset(half));
-    let topic = match discard_topic(shard).await {
+    let topic = match control::ensure_saved_topic(shard, names::TRANS_CHECK_MAX_TIME_TOPIC).await {
         Ok(topic) => topic,
         Err(e) => {
             error!(error = %e, "failed to create the topic for discarded half messages");
