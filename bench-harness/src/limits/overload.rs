@@ -100,7 +100,10 @@ impl Tally {
             self.fault.take().map_or(Ok(()), Err)?;
             sleep(Duration::from_millis(10)).await;
         }
-        Ok(rates)
+        match self.in_flight() {
+            0 => Ok(rates),
+            count => Err(BenchError::Wrong(format!("{count} sends got no response within {SETTLE_MAX:?}"))),
+        }
     }
 
     /// How many acknowledged messages of a queue are not at their offset.

@@ -246,11 +246,10 @@ fn a_read_error_is_returned_and_not_cached() {
         let limit = log.written();
         let (at, bytes) = &placed[0];
         // A read that fails once is tried again.
-        for number in 0..20 {
-            disk.set_faults(Faults { read_error_at: Some(number), ..Faults::none() });
-            let fresh = LogReader::new(disk.clone(), &config);
-            assert_eq!(read(&fresh, *at, 500, limit).await.unwrap(), *bytes);
-        }
+        let reads = disk.counts().reads;
+        disk.set_faults(Faults { read_error_at: Some(reads), ..Faults::none() });
+        assert_eq!(read(&LogReader::new(disk.clone(), &config), *at, 500, limit).await.unwrap(), *bytes);
+        assert!(disk.counts().reads > reads + 1);
         let segment = config.commit_log_dir.join(format!("{:020}", at.0 - at.0 % config.segment_bytes));
         let block = at.0 % config.segment_bytes / 4096 * 4096;
         let reader = LogReader::new(disk.clone(), &config);

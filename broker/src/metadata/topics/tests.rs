@@ -64,7 +64,7 @@ fn a_malformed_topics_file_is_refused() {
     }
 }
 
-/// Explicit creation and auto-creation use the same name rule, and a refused request changes nothing.
+/// Auto-creation checks only the syntax of a name. Explicit creation also refuses the names of system topics.
 #[test]
 fn odd_names_are_refused_and_leave_the_file_as_it_was() {
     let mut topics = fresh();
@@ -75,18 +75,16 @@ fn odd_names_are_refused_and_leave_the_file_as_it_was() {
     {
         let error = topics.put(TopicConfig::new(bad, 4), POLICY, 8).unwrap_err();
         assert_eq!(error.code(), code::INVALID_PARAMETER, "{bad}");
-        let error = topics.auto_create(bad, template("TBW102", 4), 8);
-        assert!(names::check_topic(bad).is_ok() || error.is_err(), "{bad}");
+        assert!(names::check_topic(bad).is_ok() || topics.auto_create(bad, template("TBW102", 4), 8).is_err(), "{bad}");
     }
-    let mut fresh = fresh();
     for (key, value) in [("+message.type", "MIXED"), ("+no.such", "1"), ("-message.type", "")] {
         let mut config = TopicConfig::new("T", 4);
         config.attributes.insert(key.into(), value.into());
-        assert!(fresh.put(config, POLICY, 8).is_err(), "{key}");
+        assert!(topics.put(config, POLICY, 8).is_err(), "{key}");
     }
-    assert!(fresh.put(TopicConfig::new("T", -1), POLICY, 8).is_err());
-    assert_eq!(fresh.file_text(), before);
-    assert!(fresh.put(TopicConfig::new("x".repeat(127), 4), POLICY, 8).unwrap().is_some());
+    assert!(topics.put(TopicConfig::new("T", -1), POLICY, 8).is_err());
+    assert_eq!(topics.file_text(), before);
+    assert!(topics.put(TopicConfig::new("x".repeat(127), 4), POLICY, 8).unwrap().is_some());
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
     let (at, _, records) = reported_truncation(&pair);
     assert_eq!((at, records), (agreed, 603));
     let mut slave = pair.slave.client();
-    assert!(slave.query(TOPIC, "of the second", &[]).1.is_empty());
+    assert!(slave.query(TOPIC, "second", &[]).1.is_empty());
     assert_eq!(slave.bounds("only-here", 0), (0, 0));
 }
 

@@ -91,7 +91,7 @@ fn an_interrupted_redrive_loses_nothing_and_repeats_at_most_a_batch() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; ./test.sh bulk runs it"]
 fn a_hundred_thousand_letters_are_redriven() {
     interrupt_and_resume(100_000);
 }

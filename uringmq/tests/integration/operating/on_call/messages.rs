@@ -107,7 +107,10 @@ fn copy_both_ways(count: usize) {
         ];
         let (queue, properties) = (random.i32(0..4).to_string(), props(&all[..1 + number % 5]));
         // The flag 1 marks a compressed body, which must stay as it is.
-        client.ok(310, &send_ext("From", &queue, &properties, if number % 4 == 3 { "1" } else { "0" }), &body);
+        let mut ext = send_ext("From", &queue, &properties, "0");
+        ext.retain(|(name, _)| *name != "f");
+        ext.push(("f", if number % 4 == 3 { "1" } else { "0" }));
+        client.ok(310, &ext, &body);
     }
     let (peak_kib, exported) = with_peak(command(&server, &["export", "-t", "From", "-o", "live.jsonl", "--json"]));
     assert!(
@@ -144,7 +147,7 @@ fn both_exports_are_imported_unchanged() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; ./test.sh bulk runs it"]
 fn a_hundred_thousand_messages_are_exported_and_imported() {
     copy_both_ways(100_000);
 }
