@@ -3,7 +3,7 @@ use super::error::{Error, Result};
 use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
 use super::targets::server_at;
-use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, QueueReset, OFFSET_BY_TIME, parse_target};
+use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, OFFSET_BY_TIME, QueueReset, parse_target};
 use crate::cluster::{Cluster, number, unless};
 use crate::time;
 use clap::{Args, Subcommand};

@@ -2,7 +2,7 @@
 //! `--rmqload` names it.
 use super::outcome::Outcome;
 use super::rounds::Ticks;
-use super::server::{query, broker};
+use super::server::{broker, query};
 use super::{CompareArgs, QUEUES, rmqload, sides};
 use crate::support::error::BenchError;
 use std::path::Path;

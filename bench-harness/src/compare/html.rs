@@ -60,8 +60,7 @@ fn latency_plot(out: &mut String, title: &str, lines: &[Option<[f64; 6]>]) {
 
 fn throughput_plot(out: &mut String, title: &str, lines: &[Option<[f64; 6]>], sides: &[&str]) {
     let measured = lines.iter().zip(sides).zip(COLOURS);
-    let bars =
-        measured.filter_map(|((values, side), colour)| Some((colour, (*side).to_owned(), values.as_ref()?[5])));
+    let bars = measured.filter_map(|((values, side), colour)| Some((colour, (*side).to_owned(), values.as_ref()?[5])));
     *out += &plot::bars(title, SIZE, &bars.collect::<Vec<_>>());
 }
 

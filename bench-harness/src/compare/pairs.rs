@@ -6,7 +6,7 @@ use super::fio::Log;
 use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
 use super::rounds::Ticks;
-use super::server::{query, first_answer, stop};
+use super::server::{first_answer, query, stop};
 use super::sides::{self, Flush};
 use super::{Bench, QUEUES, calm};
 use crate::on_executor;

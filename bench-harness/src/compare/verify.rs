@@ -1,7 +1,7 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
 use super::generator::Load;
 use super::outcome::Outcome;
-use super::server::{query, broker};
+use super::server::{broker, query};
 use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;

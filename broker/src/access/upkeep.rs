@@ -45,8 +45,7 @@ fn review(shard: &Shard) {
     let access = shard.get::<Access>();
     let table = access.keeper.table();
     for (id, users) in access.delivery_conns.borrow_mut().iter_mut() {
-        if let Some(conn) =
-            shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
+        if let Some(conn) = shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
         {
             info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
             conn.close("its user has changed");

@@ -113,8 +113,7 @@ mod tests {
         assert_eq!(shares.map(|bytes| bytes / MIB), [20, 10, 20, 30, 20, 10]);
         for (limit, tail, shards) in [(32, 64, 1), (32, 64, 64), (256, 128, 1024), (1024, 64, 32)] {
             let p = config(limit, tail).memory_plan(1 << 40, shards);
-            let all =
-                p.tail_cache + p.shard_read_cache * shards + p.requests + p.responses + p.sends + p.work + p.held;
+            let all = p.tail_cache + p.shard_read_cache * shards + p.requests + p.responses + p.sends + p.work + p.held;
             assert!(p.work > 0 && all < p.limit, "{p:?}");
         }
     }

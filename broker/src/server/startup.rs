@@ -331,8 +331,8 @@ fn executor(config: &BrokerConfig, name: &str) -> Executor {
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
     let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
-    let bound = ports
-        .listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
+    let bound =
+        ports.listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })
 }
 

@@ -9,7 +9,7 @@ use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::mesh::Msg;
 use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
-use crate::writer::{Writer, await_checkpoint, sync, notify_all};
+use crate::writer::{Writer, await_checkpoint, notify_all, sync};
 use smallvec::smallvec;
 use std::cell::RefCell;
 use std::rc::Rc;

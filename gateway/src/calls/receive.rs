@@ -212,7 +212,8 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     {
         return refuse(Code::MessageNotFound, "no new message");
     }
-    let frame = asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
+    let frame =
+        asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
     let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
     let (all, mut attempts_max) = (popped::read(&frame, &subject, target.broker, is_lite)?, group.attempts_max);
     // Refresh the retry limit first: it may have been raised during the poll, and dead-lettering cannot be undone.

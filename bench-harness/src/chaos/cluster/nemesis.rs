@@ -196,9 +196,7 @@ impl Fault {
             Kind::SlowDisk => (FaultAction::SlowDisk { bytes: rng.pick(&[64 << 10, 512 << 10]) }, false),
             // 30 s exceeds a heartbeat timeout, and an hour exceeds every timeout. The maximum is a day, so that the
             // steps in both directions together stay within `fileReservedTime`.
-            Kind::Clock => {
-                (FaultAction::Clock { seconds: rng.pick(&[30, 3600, 86_400]) * rng.pick(&[1, -1]) }, false)
-            }
+            Kind::Clock => (FaultAction::Clock { seconds: rng.pick(&[30, 3600, 86_400]) * rng.pick(&[1, -1]) }, false),
             Kind::ReplaceController => (FaultAction::ReplaceController { killed: rng.below(2) == 0 }, false),
             Kind::ReplaceBroker => (FaultAction::ReplaceBroker, true),
             Kind::Elect => (FaultAction::Elect { slave: slave(rng) }, true),
@@ -223,9 +221,7 @@ impl Fault {
                 _,
             ) => 0,
             (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + rng.below(2000),
-            (Kind::Kill | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => {
-                rng.below(3000)
-            }
+            (Kind::Kill | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => rng.below(3000),
             (Kind::Pause, _) => 2000 + rng.below(5000),
             (Kind::Clock, _) => 6000 + rng.below(2000), // Controllers and NameServers scan for dead brokers every 5 s.
             _ => 6000 + rng.below(14_000),

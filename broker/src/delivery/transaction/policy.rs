@@ -90,12 +90,9 @@ mod tests {
 
     #[test]
     fn a_half_message_is_checked_when_it_is_old_enough() {
-        for (now, want) in [
-            (1, CheckAction::Wait),
-            (6001, CheckAction::Wait),
-            (6002, CheckAction::Check),
-            (0, CheckAction::Check),
-        ] {
+        for (now, want) in
+            [(1, CheckAction::Wait), (6001, CheckAction::Wait), (6002, CheckAction::Check), (0, CheckAction::Check)]
+        {
             assert_eq!(action(now, &[]), want, "{now}");
         }
         assert!(matches!(action(3_600_002, &[]), CheckAction::Discard(_)));

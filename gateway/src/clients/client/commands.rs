@@ -65,8 +65,7 @@ impl Commands {
 
     pub fn deliver_reply(&self, nonce: &str, reply: TelemetryCommand) {
         let mut pending = lock(&self.pending);
-        if let Some((_, asker)) =
-            pending.iter().position(|(known, _)| known == nonce).and_then(|at| pending.remove(at))
+        if let Some((_, asker)) = pending.iter().position(|(known, _)| known == nonce).and_then(|at| pending.remove(at))
         {
             let _ = asker.send(reply); // The receiver may have timed out.
         }

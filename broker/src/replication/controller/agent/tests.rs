@@ -203,7 +203,7 @@ fn heartbeats_continue_without_the_agent_and_their_sockets_survive_its_end() {
     let [silent, hearing] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let agent = agent(&format!("{};{}", silent.local_addr().unwrap(), hearing.local_addr().unwrap()));
     agent.beat();
-    agent.beats.keep_on(1);
+    agent.beats.start_periodic(1);
     let (mut stream, mut bytes) = (hearing.accept().unwrap().0, Vec::new());
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     for _ in 0..3 {
