@@ -15,7 +15,7 @@ use uringmq_monitor::report::Scope;
 #[non_exhaustive]
 pub enum Access {
     /// Viewing names, settings and statistics.
-    Look,
+    View,
     /// Reading messages.
     Read,
     /// Changing the cluster, which includes sending messages.
@@ -25,15 +25,15 @@ pub enum Access {
 pub struct Call(&'static str, Access, fn(&Cluster, &Form<'_>) -> Outcome<Value>);
 
 const CALLS: &[Call] = &[
-    Call("overview", Access::Look, status::overview),
-    Call("history", Access::Look, status::history),
-    Call("latency", Access::Look, |cluster, _| Ok(json!(cluster.nodes()?))),
-    Call("topics", Access::Look, |cluster, _| Ok(views::topics(&cluster.reports(&Scope::All)?).into())),
-    Call("topic", Access::Look, |cluster, form| cluster.topic_view(form.need("name")?)),
-    Call("groups", Access::Look, |cluster, _| Ok(views::groups(&cluster.reports(&Scope::All)?).into())),
-    Call("group", Access::Look, |cluster, form| cluster.group_view(form.need("name")?, None)),
-    Call("settings", Access::Look, status::settings),
-    Call("reset-preview", Access::Look, |cluster, form| changes::reset(cluster, form, true)),
+    Call("overview", Access::View, status::overview),
+    Call("history", Access::View, status::history),
+    Call("latency", Access::View, |cluster, _| Ok(json!(cluster.nodes()?))),
+    Call("topics", Access::View, |cluster, _| Ok(views::topics(&cluster.reports(&Scope::All)?).into())),
+    Call("topic", Access::View, |cluster, form| cluster.topic_view(form.need("name")?)),
+    Call("groups", Access::View, |cluster, _| Ok(views::groups(&cluster.reports(&Scope::All)?).into())),
+    Call("group", Access::View, |cluster, form| cluster.group_view(form.need("name")?, None)),
+    Call("settings", Access::View, status::settings),
+    Call("reset-preview", Access::View, |cluster, form| changes::reset(cluster, form, true)),
     Call("messages", Access::Read, messages::look_up),
     Call("search", Access::Read, messages::search),
     Call("body", Access::Read, messages::body),

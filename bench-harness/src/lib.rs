@@ -20,6 +20,8 @@ mod compare;
 
 mod limits;
 
+mod compat;
+
 use crate::chaos::{cluster, kill};
 use crate::compare::sweep;
 use crate::load::{e2e, mixed, null, pop, pull, send};

@@ -2,10 +2,13 @@
 //! `./test.sh tree` checks that.
 mod components;
 mod figures;
+mod renamed_methods;
 mod shard_members;
 mod waiting;
 
 pub(crate) mod errors;
+pub(crate) mod renamed_functions;
+pub(crate) mod renamed_types;
 
 pub use crate::base::{descriptors, error, machine, placement, responses, stop_signal};
 pub use crate::control::registration;
@@ -18,8 +21,9 @@ pub use crate::shard::stages;
 
 pub mod delay {
     #[allow(deprecated)]
+    pub use super::renamed_types::in_base_quiet::Quiet;
+    #[allow(deprecated)]
     pub use super::waiting::join::run_all;
-    pub use crate::base::quiet::Quiet;
     pub use crate::delivery::append::{destination, real_topic};
     pub use crate::delivery::delay::*;
     pub use crate::delivery::system_queue::{Fetched, fetch};
@@ -37,6 +41,7 @@ pub mod lite {
     pub mod expiry {
         pub use crate::delivery::light_queues::{Sends, admit};
         pub use crate::delivery::lite::expiry::*;
+        #[allow(deprecated)]
         pub use crate::shard::dispatch::{Lives, is_former};
     }
 

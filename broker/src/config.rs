@@ -20,6 +20,9 @@ mod rates;
 mod rules;
 mod tier;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_config::*;
+
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub const QUEUES_MAX: i64 = 65_536;
 
@@ -35,7 +38,7 @@ pub use rates::Rates;
 pub use tier::TierConfig;
 pub use uringmq_proto::settings::key::Effect;
 pub use uringmq_proto::settings::listed::UpdateError;
-pub use uringmq_proto::settings::{ConfigError, ConfigValue, Place};
+pub use uringmq_proto::settings::{ConfigError, ConfigValue, ValueSource};
 pub use values::{
     AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, HostPortError, Hours, NamesrvAddrs,
 };
@@ -172,7 +175,7 @@ impl BrokerConfig {
         machine: &Machine,
     ) -> Result<Loaded<BrokerConfig>, ConfigError> {
         Self::read_with(reader, path, text, machine, &|reader| {
-            namesrv_flag.map_or(Ok(()), |addr| reader.set("namesrvAddr", addr, Place::Flag("-n")))
+            namesrv_flag.map_or(Ok(()), |addr| reader.set("namesrvAddr", addr, ValueSource::Flag("-n")))
         })
     }
 
@@ -189,7 +192,7 @@ impl BrokerConfig {
         if let Some(addr) = machine.namesrv_addr.as_deref().filter(|text| !text.trim().is_empty())
             && reader.config().namesrv_addr.0.is_empty()
         {
-            reader.set("namesrvAddr", addr, Place::Environment("NAMESRV_ADDR"))?;
+            reader.set("namesrvAddr", addr, ValueSource::Environment("NAMESRV_ADDR"))?;
         }
         more(&mut reader)?;
         reader.finish(|config, warnings| config.complete(machine, warnings))
@@ -209,12 +212,12 @@ impl BrokerConfig {
         let changes = update.changes();
         let mut config = update.running;
         config.pending = update.pending;
-        config.restamp();
+        config.rebuild_added_properties();
         (config, changes)
     }
 
     /// Rebuilds `stamp`, the encoded region, trace and cluster properties that are added to sent messages.
-    pub(crate) fn restamp(&mut self) {
+    pub(crate) fn rebuild_added_properties(&mut self) {
         self.stamp.clear();
         message::push_property(&mut self.stamp, prop::MSG_REGION, &self.region_id);
         message::push_property(&mut self.stamp, prop::TRACE_ON, if self.trace_on { "true" } else { "false" });

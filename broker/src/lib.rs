@@ -40,5 +40,5 @@ pub type Log = uringmq_store::commit_log::Appender<Io>;
 pub type Keeper = uringmq_store::commit_log::Keeper<Io>;
 pub type LogReader = uringmq_store::log_reader::LogReader<Io>;
 pub type ConsumeQueue = uringmq_store::consume_queue::ConsumeQueue<Io>;
-pub(crate) type Kept = uringmq_store::derived::compaction::Kept<Io>;
+pub(crate) type CompactionStore = uringmq_store::derived::compaction::CompactionStore<Io>;
 pub type Index = uringmq_store::index::Index<Io>;

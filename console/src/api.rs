@@ -15,9 +15,9 @@ use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_admin::calls::{Access, Call};
 use uringmq_admin::cluster::Cluster;
-use uringmq_monitor::watch::Seen;
+use uringmq_monitor::watch::ServerStatus;
 use uringmq_proto::codes::response::NO_PERMISSION;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 use uringmq_security::signature::Credentials;
 
 const FORM_BYTES_MAX: usize = 8 * 1024;
@@ -54,11 +54,12 @@ pub(crate) async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incomi
         Some(permit) => permit,
         None => acquire().await,
     };
-    let seen = match health::query_status(&port.settings.servers[0], false).await {
-        Ok(seen) => seen,
+    let server_status = match health::query_status(&port.settings.servers[0], false).await {
+        Ok(server_status) => server_status,
         Err(why) => return refuse((StatusCode::SERVICE_UNAVAILABLE, why)),
     };
-    let work = move || call(&port, peer, &head, &form, *seen).map(|result| replies::held(result.to_string(), permit));
+    let work =
+        move || call(&port, peer, &head, &form, *server_status).map(|result| replies::held(result.to_string(), permit));
     let outcome = tokio::task::spawn_blocking(work).await.expect("a panic ends the process");
     outcome.map_or_else(refuse, |body| replies::reply(StatusCode::OK, JSON, body))
 }
@@ -88,15 +89,16 @@ fn is_local(peer: Peer, head: &Parts) -> bool {
     peer.ip.is_loopback() && host.is_some_and(|host| is_loopback(host.host())) && !is_relayed(head)
 }
 
-fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Result<Value, Refusal> {
-    let (password, broker) = port.settings.console.as_ref().zip(seen.broker).expect("only a broker has a console");
+fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: ServerStatus) -> Result<Value, Refusal> {
+    let (password, broker) =
+        port.settings.console.as_ref().zip(server_status.broker).expect("only a broker has a console");
     let (name, is_post, is_local) =
         (head.uri.path().trim_start_matches("/api/"), head.method == Method::POST, is_local(peer, head));
     // CSRF protection: another site can set a custom header only after a CORS preflight, which is never granted.
     if is_post && header(head, "x-requested-with") != Some("uringmq") {
         return Err((StatusCode::FORBIDDEN, "a POST needs the header X-Requested-With: uringmq".to_owned()));
     }
-    if seen.transport.enforces_tls() && !peer.has_tls && !peer.ip.is_loopback() {
+    if server_status.transport.enforces_tls() && !peer.has_tls && !peer.ip.is_loopback() {
         return Err((StatusCode::FORBIDDEN, "this broker enforces TLS: open the console by https".to_owned()));
     }
     let admits = |user: &Credentials| password.admits(&broker.users, user).map_err(internal_error);
@@ -123,16 +125,18 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
     let call = found.ok_or((StatusCode::NOT_FOUND, "there is no such call".to_owned()))?;
     let why = match call.access() {
         _ if user.is_some() => None,
-        _ if broker.users.authenticates() || seen.transport.enforces_tls() => Some("This broker needs a login."),
-        Access::Look => None,
+        _ if broker.users.authenticates() || server_status.transport.enforces_tls() => {
+            Some("This broker needs a login.")
+        }
+        Access::View => None,
         Access::Read => (!is_local).then_some("Reading messages from another host needs a login."),
         _ => Some("A change needs a login."),
     };
     why.map_or(Ok(()), |why| Err((StatusCode::UNAUTHORIZED, why.to_owned())))?;
     let (signer, can_act) =
-        (user.clone().filter(|_| broker.users.authenticates()), seen.transport.credentials().is_some());
+        (user.clone().filter(|_| broker.users.authenticates()), server_status.transport.credentials().is_some());
     let needs_address = signer.as_ref().is_some_and(|user| depends_on_address(&broker.users, user));
-    let mut cluster = Cluster::new(&broker.namesrv, seen.transport, signer);
+    let mut cluster = Cluster::new(&broker.namesrv, server_status.transport, signer);
     cluster.fallback = Some(broker.own.clone());
     if needs_address {
         let refuse =
@@ -165,7 +169,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, seen: Seen) -> Resul
 
 /// Whether the user's permissions depend on the client address. The console must then pass that address to the brokers,
 /// which would otherwise see the console's address.
-fn depends_on_address(users: &Keeper, user: &Credentials) -> bool {
+fn depends_on_address(users: &AclStore, user: &Credentials) -> bool {
     let table = users.table();
     table.user(user.name()).is_none_or(|user| table.depends_on_address(user))
 }

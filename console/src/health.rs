@@ -8,18 +8,18 @@ use tokio::time::timeout;
 use uringmq_monitor::Watch;
 use uringmq_monitor::metrics::{self, names};
 use uringmq_monitor::report::Scope;
-use uringmq_monitor::watch::Seen;
+use uringmq_monitor::watch::ServerStatus;
 
 const HEALTH_MAX: Duration = Duration::from_secs(5);
 const SURVEY_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn query_status(server: &Watch, wants_metrics: bool) -> Result<Box<Seen>, String> {
+pub(crate) async fn query_status(server: &Watch, wants_metrics: bool) -> Result<Box<ServerStatus>, String> {
     if !server.has_started() {
         return Err("the server is starting".to_owned());
     }
     let limit = if wants_metrics { SURVEY_MAX } else { HEALTH_MAX };
-    let seen = timeout(limit, server.ask(wants_metrics)).await.ok().flatten();
-    seen.ok_or_else(|| format!("the server has not responded for {} s", limit.as_secs()))
+    let server_status = timeout(limit, server.ask(wants_metrics)).await.ok().flatten();
+    server_status.ok_or_else(|| format!("the server has not responded for {} s", limit.as_secs()))
 }
 
 fn verdict(fault: Option<String>) -> Reply {
@@ -40,7 +40,7 @@ pub(crate) async fn alive(port: &Port) -> Reply {
 pub(crate) async fn ready(port: &Port) -> Reply {
     let mut fault = None;
     for server in &port.settings.servers {
-        fault = fault.or(query_status(server, false).await.map_or_else(Some, |seen| seen.unready));
+        fault = fault.or(query_status(server, false).await.map_or_else(Some, |server_status| server_status.unready));
     }
     verdict(fault)
 }
@@ -50,12 +50,12 @@ pub(crate) async fn metrics(port: Arc<Port>) -> Reply {
     let mut all = Vec::new();
     for server in &port.settings.servers {
         match query_status(server, true).await {
-            Ok(seen) => all.push(*seen),
+            Ok(server_status) => all.push(*server_status),
             Err(why) => return verdict(Some(why)),
         }
     }
     let encode = move || {
-        let complete = |Seen { mut metrics, survey, unready, transport, .. }| {
+        let complete = |ServerStatus { mut metrics, survey, unready, transport, .. }| {
             for (key, seconds) in transport.certificate_expiries() {
                 metrics.add(names::CERTIFICATE_EXPIRY, &[key], seconds as f64);
             }

@@ -59,7 +59,7 @@ pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<So
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("http-work")
         .max_blocking_threads(SCRAPES_MAX + CALLS_MAX)
-        .on_thread_start(priority::give_way)
+        .on_thread_start(priority::lower_thread_priority)
         .enable_io()
         .enable_time()
         .build()?;
@@ -67,7 +67,7 @@ pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<So
     let hosts = AllowedHosts::new(allowed_hosts, addr.ip());
     let port = Arc::new(Port { settings, hosts, sessions: login::Sessions::default(), scrapes, calls });
     std::thread::Builder::new().name("http".to_owned()).spawn(move || {
-        priority::give_way();
+        priority::lower_thread_priority();
         runtime.spawn(login::prepare(port.clone()));
         runtime.block_on(listener::accept(socket, port));
     })?;

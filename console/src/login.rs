@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::text_file;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 use uringmq_security::config::Secret;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::TlsError;
@@ -70,7 +70,7 @@ impl Password {
     }
 
     /// Whether `given` may use the console. With ACL any user may, because the brokers authorize each request.
-    pub(crate) fn admits(&self, users: &Keeper, given: &Credentials) -> Result<bool, LoginError> {
+    pub(crate) fn admits(&self, users: &AclStore, given: &Credentials) -> Result<bool, LoginError> {
         if users.authenticates() {
             Ok(users.table().logged_in(given).is_some())
         } else {

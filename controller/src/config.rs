@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home};
-use uringmq_proto::settings::{ConfigError, Place};
+use uringmq_proto::settings::{ConfigError, ValueSource};
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that are accepted but have no effect, with their defaults. Most configure the Java server's thread
@@ -124,7 +124,7 @@ impl Settings for ControllerConfig {
         self.store_path = path.to_owned();
     }
 
-    fn note_given(&mut self, is_given: impl Fn(&str) -> bool) {
+    fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
         self.listen_port_given = is_given("listenPort");
     }
 
@@ -144,7 +144,7 @@ impl ControllerConfig {
         let (mut config, warnings) = Self::load(file)?;
         if config.all_peers().is_empty() {
             return Err(ConfigError::Value {
-                place: Place::Default,
+                place: ValueSource::Default,
                 key: "controllerDLegerPeers".to_owned(),
                 value: String::new(),
                 why: "is missing: enableControllerInNamesrv needs to know where the controller listens".to_owned(),

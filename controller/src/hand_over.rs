@@ -1,7 +1,7 @@
 //! Elections that replace a live master: at its own request, or at an operator's.
 use crate::Controller;
 use crate::node::NodeError;
-use crate::state::{Ask, Group, Outcome};
+use crate::state::{ChangeRequest, Group, Outcome};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,8 +23,14 @@ impl Controller {
         let mut alive = group.map(|group| self.candidates(name, &group, false).0).unwrap_or_default();
         let cluster = self.group(name).map(|group| group.cluster).unwrap_or_default();
         alive.retain(|one| one.id != id && !self.live().is_unverified(&cluster, name, one.id));
-        self.hold_election(Ask::Elect { group: name.to_owned(), by: Some(id), designate: false, unclean: false, alive })
-            .await
+        self.hold_election(ChangeRequest::Elect {
+            group: name.to_owned(),
+            by: Some(id),
+            designate: false,
+            unclean: false,
+            alive,
+        })
+        .await
     }
 
     /// Lets a live master complete its sends before `successor` is elected. Any response is accepted, because Apache's

@@ -1,7 +1,7 @@
 //! Request handlers. Each one takes a decoded header and returns the response.
 use crate::call::Call;
 use crate::raft::{log_store::blocking, network};
-use crate::state::{Ask, Group, Outcome, Refusal};
+use crate::state::{ChangeRequest, Group, Outcome, Refusal};
 use crate::{Controller, ControllerError};
 use std::collections::BTreeSet;
 use tracing::{info, warn};
@@ -83,13 +83,13 @@ pub async fn next_broker_id(server: &Controller, header: GetNextBrokerId<'_>, _:
 }
 
 pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: &Call<'_>) -> Handled {
-    let ask = Ask::ApplyBrokerId {
+    let req = ChangeRequest::ApplyBrokerId {
         cluster: bounded("clusterName", header.cluster_name)?,
         group: bounded("brokerName", header.broker_name)?,
         id: header.applied_broker_id,
         check_code: bounded("registerCheckCode", header.register_check_code)?,
     };
-    let outcome = server.node.decide(ask).await?;
+    let outcome = server.node.decide(req).await?;
     let response = outcome.refusal.as_ref().map_or_else(Response::ok, refused);
     Ok(response.with("clusterName", header.cluster_name.to_owned()).with("brokerName", header.broker_name.to_owned()))
 }
@@ -99,8 +99,8 @@ pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: 
 pub async fn register_broker(server: &Controller, header: RegisterToController<'_>, _: &Call<'_>) -> Handled {
     let name = bounded("brokerName", header.broker_name)?;
     let address = bounded("brokerAddress", header.broker_address)?;
-    let ask = Ask::Register { group: name.clone(), id: header.broker_id, address };
-    let outcome = server.node.decide(ask).await?;
+    let req = ChangeRequest::Register { group: name.clone(), id: header.broker_id, address };
+    let outcome = server.node.decide(req).await?;
     let response = outcome.refusal.as_ref().map_or_else(Response::ok, refused);
     let mut response =
         response.with("clusterName", header.cluster_name.to_owned()).with("brokerName", header.broker_name.to_owned());
@@ -153,7 +153,7 @@ pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet
     let alive = server.alive_ids_of(header.broker_name);
     let outcome = server
         .node
-        .decide(Ask::AlterSyncStateSet {
+        .decide(ChangeRequest::AlterSyncStateSet {
             group: header.broker_name.to_owned(),
             master: header.master_broker_id,
             master_epoch: header.master_epoch,
@@ -248,13 +248,13 @@ fn replicas_info(name: &str, group: &Group, living: &BTreeSet<i64>) -> ReplicasI
 pub async fn clean_broker_data(server: &Controller, header: CleanBrokerData<'_>, call: &Call<'_>) -> Handled {
     let listed = header.broker_controller_ids_to_clean.unwrap_or_default();
     let ids: Result<BTreeSet<i64>, _> = listed.split(';').filter(|id| !id.trim().is_empty()).map(parse_id).collect();
-    let ask = Ask::Clean {
+    let req = ChangeRequest::Clean {
         group: header.broker_name.to_owned(),
         ids: ids?,
         living: header.clean_living_broker,
         alive: server.alive_ids_of(header.broker_name),
     };
-    let outcome = server.node.decide(ask).await?;
+    let outcome = server.node.decide(req).await?;
     if outcome.refusal.is_none() {
         info!(group = header.broker_name, ids = listed, "broker data cleaned by {}", call.peer);
     }

@@ -2,6 +2,7 @@
 //! brokers. The Raft library openraft orders and replicates the state among controllers. As part of the control plane,
 //! the controller runs on its own tokio runtime and shares nothing with the shards.
 mod call;
+mod compat;
 pub mod config;
 pub mod elect;
 mod front;
@@ -26,7 +27,7 @@ use live::{DEFAULT_TIMEOUT_MS, Live};
 use node::{Node, NodeError, NodeStartError};
 use raft::log_store::blocking;
 use raft::rejoin::{self, History};
-use state::{Ask, Group, Outcome};
+use state::{ChangeRequest, Group, Outcome};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
@@ -181,13 +182,19 @@ impl Controller {
         let config = self.config();
         let is_forced = config.unclean || (designate && by.is_some());
         let (alive, is_substitute) = group.map(|group| self.candidates(name, &group, is_forced)).unwrap_or_default();
-        let ask = Ask::Elect { group: name.to_owned(), by, designate, unclean: config.unclean || is_substitute, alive };
-        self.hold_election(ask).await
+        let req = ChangeRequest::Elect {
+            group: name.to_owned(),
+            by,
+            designate,
+            unclean: config.unclean || is_substitute,
+            alive,
+        };
+        self.hold_election(req).await
     }
 
-    async fn hold_election(&self, ask: Ask) -> Result<Outcome, NodeError> {
-        let name = &*ask.group().to_owned();
-        let outcome = self.node.decide(ask).await?;
+    async fn hold_election(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
+        let name = &*req.group().to_owned();
+        let outcome = self.node.decide(req).await?;
         if let (true, Some(group)) = (outcome.role_changed, &outcome.group) {
             match group.master {
                 Some(id) => info!(group = name, master = id, epoch = group.master_epoch, "master elected"),

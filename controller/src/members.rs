@@ -8,7 +8,7 @@
 use crate::call::Call;
 use crate::node::NodeError;
 use crate::peers::Peers;
-use crate::raft::network::{STATUS, ToPeer, Way};
+use crate::raft::network::{PeerClient, STATUS, ToPeer};
 use crate::{Controller, ControllerError, handlers};
 use openraft::{BasicNode, ChangeMembers};
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,8 @@ fn own_status(server: &Controller) -> Status {
 }
 
 fn ask_status(server: &Controller, number: u64, address: &str) -> impl Future<Output = Result<Status, String>> + use<> {
-    let mut client = Way::new(number, address.to_owned(), server.node.group.clone(), server.config().transport.clone());
+    let mut client =
+        PeerClient::new(number, address.to_owned(), server.node.group.clone(), server.config().transport.clone());
     async move {
         let answer = tokio::time::timeout(STATUS_TIMEOUT, client.call(STATUS, &())).await;
         answer.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())

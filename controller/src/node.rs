@@ -7,7 +7,7 @@ use crate::raft::journal::{self, DiskError};
 use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::{Network, Secured};
-use crate::state::{Ask, Outcome};
+use crate::state::{ChangeRequest, Outcome};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
@@ -217,16 +217,16 @@ impl Node {
     }
 
     /// Evaluates a request, and commits it through the Raft log if it changes the state. The returned outcome is final.
-    pub async fn decide(&self, ask: Ask) -> Result<Outcome, NodeError> {
+    pub async fn decide(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
         self.up_to_date().await?;
         {
             let applied = self.applied();
-            let verdict = applied.state.judge(&ask);
+            let verdict = applied.state.judge(&req);
             if !verdict.changes() {
-                return Ok(applied.state.outcome(&ask, verdict));
+                return Ok(applied.state.outcome(&req, verdict));
             }
         }
-        Ok(written(self.raft.client_write(ask)).await?.data)
+        Ok(written(self.raft.client_write(req)).await?.data)
     }
 }
 

@@ -6,6 +6,8 @@
 //! a request first and appends it to the Raft log only if it changes something, so rejected and repeated requests cause
 //! no disk writes. The request is evaluated again when it is applied in log order, which takes intervening changes into
 //! account.
+#[doc(hidden)]
+pub use crate::compat::in_state::*;
 use crate::elect::{self, Alive, Choice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +24,7 @@ const FOREIGN_EPOCH_MAX: i32 = 1 << 30;
 
 /// A request that may change the state; an entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum ChangeRequest {
     /// `CONTROLLER_APPLY_BROKER_ID`: claims a broker id.
     ApplyBrokerId { cluster: String, group: String, id: i64, check_code: String },
     /// `CONTROLLER_REGISTER_BROKER`: records a broker's address.
@@ -42,14 +44,14 @@ pub enum Ask {
     Clean { group: String, ids: BTreeSet<i64>, living: bool, alive: BTreeSet<i64> },
 }
 
-impl Ask {
+impl ChangeRequest {
     pub fn group(&self) -> &str {
         match self {
-            Ask::ApplyBrokerId { group, .. }
-            | Ask::Register { group, .. }
-            | Ask::Elect { group, .. }
-            | Ask::AlterSyncStateSet { group, .. }
-            | Ask::Clean { group, .. } => group,
+            ChangeRequest::ApplyBrokerId { group, .. }
+            | ChangeRequest::Register { group, .. }
+            | ChangeRequest::Elect { group, .. }
+            | ChangeRequest::AlterSyncStateSet { group, .. }
+            | ChangeRequest::Clean { group, .. } => group,
         }
     }
 }
@@ -195,38 +197,40 @@ impl State {
     }
 
     /// Evaluates a request without applying it.
-    pub fn judge(&self, ask: &Ask) -> Verdict {
-        match ask {
-            Ask::ApplyBrokerId { cluster, group, id, check_code } => self.judge_id(cluster, group, *id, check_code),
-            Ask::Register { group, id, address } => self.judge_register(group, *id, address),
-            Ask::Elect { group, by, designate, unclean, alive } => {
+    pub fn judge(&self, req: &ChangeRequest) -> Verdict {
+        match req {
+            ChangeRequest::ApplyBrokerId { cluster, group, id, check_code } => {
+                self.judge_id(cluster, group, *id, check_code)
+            }
+            ChangeRequest::Register { group, id, address } => self.judge_register(group, *id, address),
+            ChangeRequest::Elect { group, by, designate, unclean, alive } => {
                 self.judge_elect(group, *by, *designate, *unclean, alive)
             }
-            Ask::AlterSyncStateSet { group, master, master_epoch, set, set_epoch, alive } => {
+            ChangeRequest::AlterSyncStateSet { group, master, master_epoch, set, set_epoch, alive } => {
                 let judged = self.judge_alter(group, (*master, *master_epoch), set, *set_epoch, alive);
                 match judged {
                     Ok(()) => Verdict::granted(Change::SetAltered(set.clone())),
                     Err(refusal) => Verdict::refused(refusal),
                 }
             }
-            Ask::Clean { group, ids, living, alive } => self.judge_clean(group, ids, *living, alive),
+            ChangeRequest::Clean { group, ids, living, alive } => self.judge_clean(group, ids, *living, alive),
         }
     }
 
     /// Evaluates a request and applies its change, if any.
-    pub fn apply(&mut self, ask: &Ask) -> Outcome {
-        let Verdict { refusal, change } = self.judge(ask);
+    pub fn apply(&mut self, req: &ChangeRequest) -> Outcome {
+        let Verdict { refusal, change } = self.judge(req);
         let role_changed = matches!(change, Some(Change::Elected { .. }));
         if let Some(change) = change {
-            self.perform(ask.group(), change);
+            self.perform(req.group(), change);
         }
-        Outcome { refusal, group: self.group(ask.group()).cloned(), role_changed }
+        Outcome { refusal, group: self.group(req.group()).cloned(), role_changed }
     }
 
     /// The outcome of a request that changes nothing.
-    pub fn outcome(&self, ask: &Ask, verdict: Verdict) -> Outcome {
+    pub fn outcome(&self, req: &ChangeRequest, verdict: Verdict) -> Outcome {
         assert!(!verdict.changes(), "a change has to be applied");
-        Outcome { refusal: verdict.refusal, group: self.group(ask.group()).cloned(), role_changed: false }
+        Outcome { refusal: verdict.refusal, group: self.group(req.group()).cloned(), role_changed: false }
     }
 
     fn judge_id(&self, cluster: &str, group: &str, id: i64, check_code: &str) -> Verdict {

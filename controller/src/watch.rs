@@ -2,7 +2,7 @@
 use crate::front::Front;
 use std::sync::Arc;
 use uringmq_monitor::metrics::{Metrics, names as m};
-use uringmq_monitor::watch::Seen;
+use uringmq_monitor::watch::ServerStatus;
 
 pub(crate) async fn answer(front: Arc<Front>) {
     loop {
@@ -10,7 +10,7 @@ pub(crate) async fn answer(front: Arc<Front>) {
     }
 }
 
-fn observe(front: &Front) -> Seen {
+fn observe(front: &Front) -> ServerStatus {
     let mut metrics = Metrics::of_node("", "controller", &format!("n{}", front.config.number()));
     let node = front.controller.get().map(|controller| &controller.node);
     let leader = node.and_then(|node| node.leader());
@@ -25,5 +25,5 @@ fn observe(front: &Front) -> Seen {
         }
     }
     let unready = leader.is_none().then(|| "the controller knows no leader".to_owned());
-    Seen { unready, transport: front.config.transport.clone(), metrics, ..Seen::default() }
+    ServerStatus { unready, transport: front.config.transport.clone(), metrics, ..ServerStatus::default() }
 }

@@ -12,9 +12,9 @@ use uringmq_proto::body::{self, offset, pop, timer};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::properties;
 use uringmq_proto::settings::listed::{Listed, Settings};
-use uringmq_security::acl::{Actions, Keeper, Kind};
+use uringmq_security::acl::{AclStore, Actions, Kind};
 use uringmq_security::{AclConfig, SecurityConfig};
-use uringmq_store::consume_queue::{Form, extension};
+use uringmq_store::consume_queue::{QueueType, extension};
 use uringmq_store::{checkpoint, index_file, journal, timer_check, timer_log};
 
 const KINDS: &[fn(&[u8])] = &[broker, other_servers, properties_file, tables, journals, small_texts, binary, access];
@@ -139,7 +139,8 @@ fn binary(bytes: &[u8]) {
         extension::Unit::decode(bytes),
         index_file::Header::decode(bytes, &index_file::Layout { slots: 10, items: 40 }),
     );
-    let _ = [Form::Plain, Form::Batch].map(|form| bytes.get(..form.entry_bytes()).map(|entry| form.decode(0, entry)));
+    let _ = [QueueType::Plain, QueueType::Batch]
+        .map(|form| bytes.get(..form.entry_bytes()).map(|entry| form.decode(0, entry)));
 }
 
 /// Loads the input both as ACL 2.0 users and policies and as an ACL 1.0 file.
@@ -150,8 +151,8 @@ fn access(text: &[u8]) {
     std::fs::write(&config.plain_file, text).expect("a temporary file");
     for plain in [false, true] {
         config.plain = plain;
-        let Ok(keeper) = Keeper::load(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
-        let (table, peer) = (keeper.table(), Ipv4Addr::new(10, 3, 0, 1).into());
+        let Ok(acl_store) = AclStore::load(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
+        let (table, peer) = (acl_store.table(), Ipv4Addr::new(10, 3, 0, 1).into());
         let _ = (
             table.caller(None, peer),
             table.user("app").map(|user| user.decide(Kind::Topic, "ab", Actions::PUB, peer)),

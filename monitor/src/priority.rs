@@ -1,5 +1,7 @@
 //! Lowers the scheduling priority of the threads that build and send reports and metrics, because they share cores with
 //! the shards.
+#[doc(hidden)]
+pub use crate::compat::in_priority::*;
 
 /// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` would give a fifth of that, so a busy broker's
 /// scrapes would time out.
@@ -10,7 +12,7 @@ const SLICE_NS: u64 = 100_000_000;
 
 /// Lowers the calling thread's priority below that of the shards. If a sandbox denies the system call, the priority
 /// stays unchanged.
-pub fn give_way() {
+pub fn lower_thread_priority() {
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_BATCH as u32,
@@ -39,7 +41,7 @@ mod tests {
     #[test]
     fn only_the_calling_thread_is_deprioritized() {
         let before = nice_and_policy();
-        let lowered = std::thread::spawn(|| (give_way(), nice_and_policy()).1).join().unwrap();
+        let lowered = std::thread::spawn(|| (lower_thread_priority(), nice_and_policy()).1).join().unwrap();
         assert_eq!((lowered, nice_and_policy()), ([19, libc::SCHED_BATCH], before));
     }
 }

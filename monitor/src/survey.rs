@@ -1,5 +1,7 @@
 //! The raw rows that a broker's shards copy from their tables, and the joins that turn them into a [`Report`]. The cost
 //! of the joins grows with the tables, so they never run on a shard.
+#[doc(hidden)]
+pub use crate::compat::in_survey::*;
 use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -16,7 +18,7 @@ pub struct Survey {
     pub subscribed: Vec<(Arc<str>, TopicId)>,
     pub counts: Vec<(Series, Traffic)>,
     pub locks: Vec<(QueueKey, Lock)>,
-    pub shards: Vec<Share>,
+    pub shards: Vec<ShardRows>,
 }
 
 /// Identifies a traffic counter.
@@ -36,7 +38,7 @@ pub enum Series {
 
 /// One shard's queues and offsets.
 #[derive(Default)]
-pub struct Share {
+pub struct ShardRows {
     /// Each queue with its minimum and maximum offset.
     pub bounds: Vec<(QueueKey, u64, u64)>,
     pub offsets: Vec<Offset>,
@@ -75,7 +77,8 @@ struct GroupOnTopic<'a> {
 impl Survey {
     /// Returns the number of rows, as an estimate of the cost of [`Survey::into_report`].
     pub fn rows(&self) -> usize {
-        let of_shards: usize = self.shards.iter().map(|share| share.bounds.len() + share.offsets.len()).sum();
+        let of_shards: usize =
+            self.shards.iter().map(|shard_rows| shard_rows.bounds.len() + shard_rows.offsets.len()).sum();
         of_shards + self.topics.len() + self.report.groups.len()
     }
 
@@ -85,7 +88,7 @@ impl Survey {
         let Survey { mut report, topics, subscribed, counts, locks, shards } = self;
         let mut topics: HashMap<TopicId, (Topic, Vec<_>)> =
             topics.into_iter().map(|(id, row)| (id, (row, Vec::new()))).collect();
-        for &(key, min, max) in shards.iter().flat_map(|share| &share.bounds) {
+        for &(key, min, max) in shards.iter().flat_map(|shard_rows| &shard_rows.bounds) {
             if let Some((topic, queues)) = topics.get_mut(&key.topic) {
                 topic.stored += max.saturating_sub(min);
                 queues.push((key, min, max));
@@ -95,7 +98,7 @@ impl Survey {
         for (group, topic) in &subscribed {
             pairs.entry((group, *topic)).or_default().is_subscribed = true;
         }
-        for offset in shards.iter().flat_map(|share| &share.offsets) {
+        for offset in shards.iter().flat_map(|shard_rows| &shard_rows.offsets) {
             pairs.entry((&offset.group, offset.key.topic)).or_default().offsets.push(offset);
         }
         for (series, count) in &counts {
@@ -210,7 +213,7 @@ mod tests {
         let members = members.iter().map(|text| Member { subscribes: (*text).into(), ..Member::default() }).collect();
         survey.report.groups.push(Group { name: "g".into(), mode: mode.to_owned(), members, ..Group::default() });
         let offset = Offset { key, group: "g".into(), committed, pulled: 0, last_pull: None, oldest_ms: None };
-        survey.shards.push(Share { bounds: vec![(key, 10, 30)], offsets: vec![offset] });
+        survey.shards.push(ShardRows { bounds: vec![(key, 10, 30)], offsets: vec![offset] });
         survey.into_report(&Scope::All).subscriptions.first()?.lag
     }
 

@@ -1,12 +1,14 @@
 //! The channel through which the HTTP thread queries a running server's status. The server responds from its own
 //! executor, so a response proves that it is alive.
+#[doc(hidden)]
+pub use crate::compat::in_watch::*;
 use crate::metrics::Metrics;
 use crate::survey::Survey;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use uringmq_proto::body::route::BrokerData;
 use uringmq_security::Transport;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 
 const QUESTIONS_MAX: usize = 16;
 
@@ -20,11 +22,11 @@ pub struct Watch {
 
 pub struct Question {
     pub wants_metrics: bool,
-    reply: flume::Sender<Box<Seen>>,
+    reply: flume::Sender<Box<ServerStatus>>,
 }
 
 #[derive(Default)]
-pub struct Seen {
+pub struct ServerStatus {
     /// Why the server is not ready for clients, or `None` if it is ready.
     pub unready: Option<String>,
     pub transport: Arc<Transport>,
@@ -39,7 +41,7 @@ pub struct Broker {
     pub own: BrokerData,
     /// The NameServer addresses, separated by `;`.
     pub namesrv: String,
-    pub users: Arc<Keeper>,
+    pub users: Arc<AclStore>,
 }
 
 impl Default for Watch {
@@ -65,7 +67,7 @@ impl Watch {
     }
 
     /// Requests the server's status, without a timeout. Returns `None` if the server stops before responding.
-    pub async fn ask(&self, wants_metrics: bool) -> Option<Box<Seen>> {
+    pub async fn ask(&self, wants_metrics: bool) -> Option<Box<ServerStatus>> {
         let (reply, replied) = flume::bounded(1);
         self.ask.send_async(Question { wants_metrics, reply }).await.ok()?;
         replied.recv_async().await.ok()
@@ -73,7 +75,7 @@ impl Watch {
 }
 
 impl Question {
-    pub fn answer(self, seen: Seen) {
-        let _ = self.reply.try_send(Box::new(seen)); // The requester may have timed out.
+    pub fn answer(self, server_status: ServerStatus) {
+        let _ = self.reply.try_send(Box::new(server_status)); // The requester may have timed out.
     }
 }

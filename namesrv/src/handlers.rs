@@ -1,7 +1,7 @@
 //! Request handlers. Each one takes a decoded header and returns the response.
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::route_table::{Registration, UnitTopics, keep_zone};
-use crate::{Answer, Ask, Namesrv, NamesrvError};
+use crate::{Answer, Namesrv, NamesrvError, Request};
 use tracing::{debug, info};
 use uringmq_proto::body;
 use uringmq_proto::body::register::{Part, RegisterBrokerBody};
@@ -38,33 +38,33 @@ fn require_non_blank<'a>(field: &'static str, text: &'a str) -> Result<&'a str, 
 
 // Handlers for the key-value table.
 
-pub fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, ask: &Ask<'_>) -> Handled {
+pub fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, req: &Request<'_>) -> Handled {
     if header.namespace.is_empty() || header.key.is_empty() {
         return Err(NamesrvError::KvNull);
     }
     server.kv.borrow_mut().put(header.namespace, header.key, header.value);
     info!(namespace = header.namespace, key = header.key, "key-value entry set");
-    server.save_kv(ask);
+    server.save_kv(req);
     Ok(Answer::Later)
 }
 
-pub fn get_kv(server: &Namesrv, header: KvKey<'_>, _: &Ask<'_>) -> Handled {
+pub fn get_kv(server: &Namesrv, header: KvKey<'_>, _: &Request<'_>) -> Handled {
     match server.kv.borrow().get(header.namespace, header.key) {
         Some(value) => now(Response::ok().with("value", value.to_owned())),
         None => Err(NamesrvError::NoKv(format!("Namespace: {} Key: {}", header.namespace, header.key))),
     }
 }
 
-pub fn delete_kv(server: &Namesrv, header: KvKey<'_>, ask: &Ask<'_>) -> Handled {
+pub fn delete_kv(server: &Namesrv, header: KvKey<'_>, req: &Request<'_>) -> Handled {
     if !server.kv.borrow_mut().delete(header.namespace, header.key) {
         return now(Response::ok());
     }
     info!(namespace = header.namespace, key = header.key, "key-value entry deleted");
-    server.save_kv(ask);
+    server.save_kv(req);
     Ok(Answer::Later)
 }
 
-pub fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Ask<'_>) -> Handled {
+pub fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Request<'_>) -> Handled {
     match server.kv.borrow().list(header.namespace) {
         Some(table) => json(&KvTable { table: table.clone() }),
         None => Err(NamesrvError::NoKv(format!("Namespace: {}", header.namespace))),
@@ -73,11 +73,11 @@ pub fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Ask<'_>) -> Handle
 
 // Handlers for broker registration and liveness.
 
-pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'_>) -> Handled {
-    if header.body_crc32 != 0 && body_crc(ask.cmd.body) != header.body_crc32 as u32 {
+pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Request<'_>) -> Handled {
+    if header.body_crc32 != 0 && body_crc(req.cmd.body) != header.body_crc32 as u32 {
         return Err(NamesrvError::Crc);
     }
-    let body = registration_body(&header, ask)?;
+    let body = registration_body(&header, req)?;
     let registration = Registration {
         cluster: require_non_blank("clusterName", header.cluster_name)?,
         name: require_non_blank("brokerName", header.broker_name)?,
@@ -88,9 +88,9 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
         timeout_ms: header.heartbeat_timeout_ms,
         acting_master: header.enable_acting_master,
         body: &body,
-        conn: ask.conn.id(),
+        conn: req.conn.id(),
     };
-    let part = ask.cmd.ext.get(Part::FIELD).map(Part::of);
+    let part = req.cmd.ext.get(Part::FIELD).map(Part::of);
     let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
     debug!(broker = header.broker_name, id = header.broker_id, addr = header.broker_addr, "broker registered");
     server.send_notices(registered.notice);
@@ -107,8 +107,8 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, ask: &Ask<'
 }
 
 /// Decodes the body of `REGISTER_BROKER`. A missing body means an empty topic table with data version 0.
-fn registration_body(header: &RegisterBroker<'_>, ask: &Ask<'_>) -> Result<RegisterBrokerBody, NamesrvError> {
-    let (bytes, version) = (ask.cmd.body, ask.cmd.version);
+fn registration_body(header: &RegisterBroker<'_>, req: &Request<'_>) -> Result<RegisterBrokerBody, NamesrvError> {
+    let (bytes, version) = (req.cmd.body, req.cmd.version);
     if bytes.is_empty() {
         return Ok(RegisterBrokerBody::default());
     }
@@ -122,42 +122,42 @@ fn registration_body(header: &RegisterBroker<'_>, ask: &Ask<'_>) -> Result<Regis
     })
 }
 
-pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, ask: &Ask<'_>) -> Handled {
+pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, req: &Request<'_>) -> Handled {
     let UnregisterBroker { broker_name, broker_addr, cluster_name, broker_id } = header;
-    let gone = server.table.borrow_mut().unregister(cluster_name, broker_addr, broker_name, broker_id, ask.conn.id());
+    let gone = server.table.borrow_mut().unregister(cluster_name, broker_addr, broker_name, broker_id, req.conn.id());
     info!(broker = broker_name, id = broker_id, addr = broker_addr, "broker unregistered");
     server.send_notices(gone);
     now(Response::ok())
 }
 
-pub fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, ask: &Ask<'_>) -> Handled {
-    let version: DataVersion = body::parse_request(ask.cmd.body)?;
+pub fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, req: &Request<'_>) -> Handled {
+    let version: DataVersion = body::parse_request(req.cmd.body)?;
     let mut table = server.table.borrow_mut();
     let answer = table.query_data_version(header.cluster_name, header.broker_addr, version, server.now_ms());
     let body = answer.stored.map(|stored| fastjson::to_vec(&stored)).unwrap_or_default();
     now(Response::ok().with("changed", answer.changed).body(body))
 }
 
-pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Ask<'_>) -> Handled {
+pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Request<'_>) -> Handled {
     server.table.borrow_mut().heartbeat(header.cluster_name, header.broker_addr, server.now_ms());
     now(Response::ok())
 }
 
 // Handlers for topics and routes.
 
-pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, ask: &Ask<'_>) -> Handled {
-    let route: TopicRouteData = body::parse_request(ask.cmd.body)?;
+pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, req: &Request<'_>) -> Handled {
+    let route: TopicRouteData = body::parse_request(req.cmd.body)?;
     server.table.borrow_mut().register_topic(require_non_blank("topic", header.topic)?, &route);
     now(Response::ok())
 }
 
-pub fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Ask<'_>) -> Handled {
+pub fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Request<'_>) -> Handled {
     server.table.borrow_mut().delete_topic(header.topic, header.cluster_name);
     info!(topic = header.topic, cluster = header.cluster_name, "topic deleted");
     now(Response::ok())
 }
 
-pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, ask: &Ask<'_>) -> Handled {
+pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> Handled {
     let config = server.config.borrow();
     if server.waits_for_brokers() {
         return Err(NamesrvError::NotReady);
@@ -174,35 +174,35 @@ pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, ask: &Ask<'_>) -> Handl
     {
         keep_zone(&mut route, zone);
     }
-    now(Response::ok().body(route.encode(ask.cmd.version, header.accept_standard_json_only)))
+    now(Response::ok().body(route.encode(req.cmd.version, header.accept_standard_json_only)))
 }
 
-pub fn cluster_info(server: &Namesrv, _: NoHeader, _: &Ask<'_>) -> Handled {
+pub fn cluster_info(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     json(&server.table.borrow().cluster_info())
 }
 
-pub fn member_group(server: &Namesrv, header: GetBrokerMemberGroup<'_>, _: &Ask<'_>) -> Handled {
+pub fn member_group(server: &Namesrv, header: GetBrokerMemberGroup<'_>, _: &Request<'_>) -> Handled {
     let group = server.table.borrow().member_group(header.cluster_name, header.broker_name);
     json(&BrokerMemberGroupBody { broker_member_group: group })
 }
 
-pub(crate) fn missing_brokers(server: &Namesrv, header: GetMissingBrokers<'_>, _: &Ask<'_>) -> Handled {
+pub(crate) fn missing_brokers(server: &Namesrv, header: GetMissingBrokers<'_>, _: &Request<'_>) -> Handled {
     json(&server.table.borrow().missing_brokers(header.topic))
 }
 
-pub(crate) fn forget_missing_brokers(server: &Namesrv, header: BrokerNameOnly<'_>, ask: &Ask<'_>) -> Handled {
+pub(crate) fn forget_missing_brokers(server: &Namesrv, header: BrokerNameOnly<'_>, req: &Request<'_>) -> Handled {
     let count = server.table.borrow_mut().forget_missing(header.broker_name);
-    info!(broker = header.broker_name, count, by = %ask.conn.peer(), "missing brokers forgotten");
+    info!(broker = header.broker_name, count, by = %req.conn.peer(), "missing brokers forgotten");
     now(Response::ok().with("count", count as u64))
 }
 
-pub fn wipe_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Ask<'_>) -> Handled {
+pub fn wipe_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
     let count = server.table.borrow_mut().wipe_write_perm(header.broker_name);
     info!(broker = header.broker_name, topics = count, "write permission wiped");
     now(Response::ok().with("wipeTopicCount", count as u64))
 }
 
-pub fn add_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Ask<'_>) -> Handled {
+pub fn add_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
     let count = server.table.borrow_mut().add_write_perm(header.broker_name);
     info!(broker = header.broker_name, topics = count, "write permission added");
     now(Response::ok().with("addTopicCount", count as u64))
@@ -213,20 +213,20 @@ fn list(enabled: bool, list: impl FnOnce() -> TopicList) -> Handled {
     if enabled { json(&list()) } else { Err(NamesrvError::Disabled) }
 }
 
-pub fn all_topics(server: &Namesrv, _: NoHeader, _: &Ask<'_>) -> Handled {
+pub fn all_topics(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     list(server.config.borrow().all_topic_list, || server.table.borrow().all_topics())
 }
 
-pub fn topics_of_cluster(server: &Namesrv, header: GetTopicsByCluster<'_>, _: &Ask<'_>) -> Handled {
+pub fn topics_of_cluster(server: &Namesrv, header: GetTopicsByCluster<'_>, _: &Request<'_>) -> Handled {
     list(server.config.borrow().topic_list, || server.table.borrow().topics_of_cluster(header.cluster))
 }
 
-pub fn system_topics(server: &Namesrv, _: NoHeader, _: &Ask<'_>) -> Handled {
+pub fn system_topics(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     json(&server.table.borrow().system_topics())
 }
 
-pub fn unit_topics(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
-    let which = match ask.cmd.code {
+pub fn unit_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+    let which = match req.cmd.code {
         request::GET_UNIT_TOPIC_LIST => UnitTopics::Unit,
         request::GET_HAS_UNIT_SUB_TOPIC_LIST => UnitTopics::UnitSub,
         _ => UnitTopics::UnitSubNotUnit,
@@ -236,11 +236,11 @@ pub fn unit_topics(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
 
 // Handlers for the NameServer's configuration.
 
-pub fn update_config(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
-    if ask.cmd.body.is_empty() {
+pub fn update_config(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+    if req.cmd.body.is_empty() {
         return Err(body::BodyError::Missing.into());
     }
-    let text = std::str::from_utf8(ask.cmd.body).map_err(|_| UpdateError::Syntax)?;
+    let text = std::str::from_utf8(req.cmd.body).map_err(|_| UpdateError::Syntax)?;
     let update = Update::of_request(&*server.config.borrow(), &server.pending.borrow(), text)?;
     if update.next.controller_inside && update.next.get("controllerDLegerPeers").is_none_or(|peers| peers.is_empty()) {
         let why = "needs controllerDLegerPeers in the configuration file".to_owned();
@@ -253,11 +253,11 @@ pub fn update_config(server: &Namesrv, _: NoHeader, ask: &Ask<'_>) -> Handled {
     uringmq_monitor::logs::follow(&server.config.borrow().monitor, &update.running.monitor);
     *server.config.borrow_mut() = update.running;
     *server.pending.borrow_mut() = update.pending;
-    info!("configuration updated by {}", ask.conn.peer());
-    server.save_config(changes, ask);
+    info!("configuration updated by {}", req.conn.peer());
+    server.save_config(changes, req);
     Ok(Answer::Later)
 }
 
-pub fn get_config(server: &Namesrv, _: NoHeader, _: &Ask<'_>) -> Handled {
+pub fn get_config(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     now(update::show(&*server.config.borrow(), &server.pending.borrow(), 1))
 }

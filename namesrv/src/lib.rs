@@ -1,6 +1,7 @@
 //! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its
 //! own process or, in standalone mode, on the broker's shard 0.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+mod compat;
 pub mod config;
 pub mod disk;
 mod handlers;
@@ -9,6 +10,8 @@ pub mod requests;
 pub mod route_table;
 mod watch;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use config::NamesrvConfig;
 
 use disk::{DiskError, Saver};
@@ -34,7 +37,7 @@ use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::{Changes, Pending};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::{self, Spread};
+use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::{Executor, Semaphore, Timer, blocking, spawn_local};
@@ -119,7 +122,7 @@ impl NamesrvError {
 }
 
 /// A request with the connection that it came on.
-pub struct Ask<'a> {
+pub struct Request<'a> {
     pub conn: &'a Rc<Conn>,
     pub cmd: &'a Command<'a>,
 }
@@ -181,14 +184,14 @@ impl Namesrv {
     }
 
     /// Saves the key-value table, and responds to the request once the write has succeeded or failed.
-    fn save_kv(&self, ask: &Ask<'_>) {
+    fn save_kv(&self, req: &Request<'_>) {
         let bytes = self.kv.borrow().encode();
-        self.saver.submit(&self.config.borrow().kv_path, bytes, respond_when_saved(ask));
+        self.saver.submit(&self.config.borrow().kv_path, bytes, respond_when_saved(req));
     }
 
     /// Saves `changes` to the configuration file, and responds to the request once the write has succeeded or failed.
-    fn save_config(&self, changes: Changes, ask: &Ask<'_>) {
-        let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
+    fn save_config(&self, changes: Changes, req: &Request<'_>) {
+        let (conn, opaque, oneway) = (req.conn.clone(), req.cmd.opaque, req.cmd.is_oneway());
         let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
         spawn_local(async move {
             let _writing = file.acquire_permit(1).await;
@@ -229,8 +232,8 @@ impl Namesrv {
     }
 }
 
-fn respond_when_saved(ask: &Ask<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
-    let (conn, opaque, oneway) = (ask.conn.clone(), ask.cmd.opaque, ask.cmd.is_oneway());
+fn respond_when_saved(req: &Request<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
+    let (conn, opaque, oneway) = (req.conn.clone(), req.cmd.opaque, req.cmd.is_oneway());
     move |outcome| {
         let response = match outcome {
             Ok(()) => Response::ok(),
@@ -254,7 +257,7 @@ impl Service for Namesrv {
         };
         let outcome = admitted
             .map_err(|why| Response::err(response::NO_PERMISSION, why.to_string()))
-            .and_then(|()| requests::dispatch(self, &Ask { conn, cmd }).map_err(|error| error.response()));
+            .and_then(|()| requests::dispatch(self, &Request { conn, cmd }).map_err(|error| error.response()));
         let answer = outcome.unwrap_or_else(|response| {
             if let Some(line) = self.refusals.borrow_mut().line(conn.peer(), cmd.code, &response, Instant::now) {
                 warn!("{line}");
@@ -298,7 +301,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
         Limits { idle_ms: config.idle_seconds.saturating_mul(1000), read_bytes: READ_BYTES, ..Limits::default() };
     let conns = Rc::new(Conns::default());
     let server = Namesrv::new(config, kv.unwrap_or_default(), conns.clone());
-    let spread = Spread::new(1);
+    let balancer = ConnectionBalancer::new(1);
     let spawn = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
             spawn_local(async move {
@@ -308,8 +311,8 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
             .detach();
         }
     };
-    spawn(Box::pin(listener::accept(bound, spread.clone(), gate.clone())));
-    spawn(Box::pin(listener::serve(spread, 0, conns.clone(), server.clone(), limits, gate.clone())));
+    spawn(Box::pin(listener::accept(bound, balancer.clone(), gate.clone())));
+    spawn(Box::pin(listener::serve(balancer, 0, conns.clone(), server.clone(), limits, gate.clone())));
     spawn(Box::pin(scan_until_closed(server.clone(), gate.clone())));
     spawn(Box::pin(watch::answer_until_closed(server.clone(), addr, gate.clone())));
     server.config.borrow().monitor.watch.start();

@@ -1,6 +1,6 @@
 //! Maps each request code to its handler. Any other code gets `REQUEST_CODE_NOT_SUPPORTED`.
 use crate::handlers as h;
-use crate::{Answer, Ask, Namesrv, NamesrvError};
+use crate::{Answer, Namesrv, NamesrvError, Request};
 use uringmq_proto::codes::request as codes;
 use uringmq_proto::headers::route::*;
 use uringmq_proto::headers::{Header, NoHeader};
@@ -33,9 +33,9 @@ macro_rules! requests {
         }
 
         /// Decodes the header of a request and hands it to its handler.
-        pub fn dispatch(server: &Namesrv, ask: &Ask<'_>) -> Result<Answer, NamesrvError> {
-            match ask.cmd.code {
-                $(codes::$code => $handler(server, <$header as Header>::decode(ask.cmd)?, ask),)*
+        pub fn dispatch(server: &Namesrv, req: &Request<'_>) -> Result<Answer, NamesrvError> {
+            match req.cmd.code {
+                $(codes::$code => $handler(server, <$header as Header>::decode(req.cmd)?, req),)*
                 other => Err(NamesrvError::UnknownCode(other)),
             }
         }

@@ -4,7 +4,7 @@ use futures_lite::future::or;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use uringmq_monitor::metrics::{Metrics, names as m};
-use uringmq_monitor::watch::Seen;
+use uringmq_monitor::watch::ServerStatus;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::Backend;
 
@@ -18,7 +18,7 @@ pub(crate) async fn answer_until_closed(server: Rc<Namesrv>, addr: SocketAddr, g
     or(answering, gate.closed()).await;
 }
 
-fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
+fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> ServerStatus {
     let mut metrics = Metrics::of_node("", "namesrv", &addr.to_string());
     let (brokers, topics) = server.table.borrow().sizes();
     metrics.set(m::NAMESRV_BROKERS, brokers as f64);
@@ -30,7 +30,7 @@ fn health_and_metrics(server: &Namesrv, addr: SocketAddr) -> Seen {
     metrics.set(m::NAMESRV_REQUESTS, server.requests.get() as f64);
     metrics.add(m::IO_BACKEND, &[Backend::current().name()], 1.0);
     let unready = unready(server, brokers).map(str::to_owned);
-    Seen { unready, transport: server.transport.clone(), metrics, ..Seen::default() }
+    ServerStatus { unready, transport: server.transport.clone(), metrics, ..ServerStatus::default() }
 }
 
 /// Returns the reason why `/readyz` fails, if it does. `brokers` is the number of registered brokers.

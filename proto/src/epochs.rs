@@ -109,7 +109,7 @@ impl Epochs {
 
     /// Returns the offset up to which two logs are identical, or `None` if they share no epoch. This log ends at `own`;
     /// the other has the epochs `other` and ends at `end`.
-    pub fn agree(&self, own: u64, other: &Epochs, end: u64) -> Option<u64> {
+    pub fn common_prefix_end(&self, own: u64, other: &Epochs, end: u64) -> Option<u64> {
         let ends = |of: &Epochs, index: usize, end: u64| of.0.get(index + 1).map_or(end, |next| next.start);
         self.0.iter().enumerate().rev().find_map(|(index, entry)| {
             let there = other.0.iter().position(|one| one == entry)?;
@@ -236,7 +236,11 @@ mod tests {
             ((&[], 900), (&[(1, 0)], 1000), None),
         ];
         for ((own, end), (other, there), wanted) in rows {
-            assert_eq!(epochs(own).agree(end, &epochs(other), there), wanted, "{own:?} to {end}, {other:?} to {there}");
+            assert_eq!(
+                epochs(own).common_prefix_end(end, &epochs(other), there),
+                wanted,
+                "{own:?} to {end}, {other:?} to {there}"
+            );
         }
     }
 }

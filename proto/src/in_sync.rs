@@ -1,12 +1,14 @@
 //! The SyncStateSet rules (controller mode), free of sockets and clocks. They decide whether an update from the
 //! controller is new, which state a change of the set is based on, and which replicas an acknowledgement waits for.
 //! Both the broker and the model in `controller/tests/model` use them.
+#[doc(hidden)]
+pub use crate::compat::in_in_sync::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of a SyncStateSet. The controller increments `epoch` when the master changes, and `set_epoch` when the
 /// set changes. It accepts a change only if the change is based on the current value of both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Stamp {
+pub struct SyncStateVersion {
     pub epoch: i32,
     pub set_epoch: i32,
 }
@@ -17,20 +19,20 @@ pub struct Change {
     pub set: BTreeSet<i64>,
     /// The version that the change is based on. The controller rejects the change once that version has been
     /// superseded.
-    pub of: Stamp,
+    pub of: SyncStateVersion,
 }
 
 /// Whether the outcome of every requested change is certain, given the latest `known` version of the set. `unanswered`
 /// is the newest base version of a request that got no response. The controller may apply such a request at any later
 /// time while its base version is current, and rejects it afterwards.
-pub fn is_settled(unanswered: Option<Stamp>, known: Stamp) -> bool {
+pub fn is_settled(unanswered: Option<SyncStateVersion>, known: SyncStateVersion) -> bool {
     unanswered.is_none_or(|of| known > of)
 }
 
 /// Replicas that acknowledgements wait for in addition to the SyncStateSet: those about to be proposed as members, and
 /// those that the controller may add at any moment. The value is the base version of the proposal, once one is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Joining(BTreeMap<i64, Option<Stamp>>);
+pub struct Joining(BTreeMap<i64, Option<SyncStateVersion>>);
 
 impl Joining {
     /// Starts waiting for replica `id`, before it is proposed.
@@ -40,7 +42,7 @@ impl Joining {
 
     /// Records that replica `id` is proposed in a change based on version `of`. The controller may add the replica
     /// until that version is superseded.
-    pub fn propose(&mut self, id: i64, of: Stamp) {
+    pub fn propose(&mut self, id: i64, of: SyncStateVersion) {
         self.0.insert(id, Some(of));
     }
 
@@ -59,7 +61,7 @@ impl Joining {
 
     /// Stops tracking replicas whose proposal is based on a version older than `known`. Such a proposal has either been
     /// applied or will be rejected.
-    pub fn settle(&mut self, known: Stamp) {
+    pub fn settle(&mut self, known: SyncStateVersion) {
         self.0.retain(|_, of| !of.is_some_and(|of| is_settled(Some(of), known)));
     }
 
@@ -94,7 +96,7 @@ pub fn lowest(mut confirmed: impl Iterator<Item = Option<u64>>) -> Option<u64> {
 ///
 /// `before` is the current watermark, and `lowest` is the result of [`lowest`]. The watermark never decreases, except
 /// that it falls from [`ALONE`] to `shown`, the offset exposed so far.
-pub fn next_mark(before: u64, lowest: Option<u64>, shown: u64) -> u64 {
+pub fn next_confirm_offset(before: u64, lowest: Option<u64>, shown: u64) -> u64 {
     let before = if before == ALONE { shown } else { before };
     lowest.map_or(before, |lowest| lowest.max(before))
 }
@@ -103,8 +105,8 @@ pub fn next_mark(before: u64, lowest: Option<u64>, shown: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn stamp(epoch: i32, set_epoch: i32) -> Stamp {
-        Stamp { epoch, set_epoch }
+    fn stamp(epoch: i32, set_epoch: i32) -> SyncStateVersion {
+        SyncStateVersion { epoch, set_epoch }
     }
 
     #[test]
@@ -146,10 +148,17 @@ mod tests {
         assert_eq!(lowest([].into_iter()), Some(ALONE), "the master alone");
         assert_eq!(lowest([Some(9), Some(5), Some(7)].into_iter()), Some(5));
         assert_eq!(lowest([Some(9), None].into_iter()), None);
-        assert_eq!([next_mark(40, Some(50), 30), next_mark(40, Some(30), 30), next_mark(40, None, 30)], [50, 40, 40]);
-        assert_eq!([next_mark(40, Some(ALONE), 30), next_mark(ALONE, Some(ALONE), 30)], [ALONE; 2]);
-        assert_eq!(next_mark(ALONE, None, 30), 30, "a replica is awaited again, but is not connected");
-        assert_eq!([next_mark(ALONE, Some(20), 30), next_mark(ALONE, Some(35), 30)], [30, 35]);
+        assert_eq!(
+            [
+                next_confirm_offset(40, Some(50), 30),
+                next_confirm_offset(40, Some(30), 30),
+                next_confirm_offset(40, None, 30)
+            ],
+            [50, 40, 40]
+        );
+        assert_eq!([next_confirm_offset(40, Some(ALONE), 30), next_confirm_offset(ALONE, Some(ALONE), 30)], [ALONE; 2]);
+        assert_eq!(next_confirm_offset(ALONE, None, 30), 30, "a replica is awaited again, but is not connected");
+        assert_eq!([next_confirm_offset(ALONE, Some(20), 30), next_confirm_offset(ALONE, Some(35), 30)], [30, 35]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod body;
 pub mod codes;
 pub mod command;
 mod command_types;
+mod compat;
 pub mod compressed;
 pub mod epochs;
 pub mod fastjson;

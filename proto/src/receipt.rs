@@ -17,15 +17,15 @@ pub enum Source {
 }
 
 impl Source {
-    pub fn mark(self) -> &'static str {
+    pub fn retry_flag(self) -> &'static str {
         match self {
             Source::Topic => "0",
             Source::RetryV1 => "1",
             Source::RetryV2 => "2",
         }
     }
-    pub fn of_mark(mark: &str) -> Option<Self> {
-        [Source::Topic, Source::RetryV1, Source::RetryV2].into_iter().find(|source| source.mark() == mark)
+    pub fn from_retry_flag(flag: &str) -> Option<Self> {
+        [Source::Topic, Source::RetryV1, Source::RetryV2].into_iter().find(|source| source.retry_flag() == flag)
     }
 }
 
@@ -72,7 +72,8 @@ impl<'a> Receipt<'a> {
         let pop_ms = number(fields.next(), "the pop time is not a number")?;
         let invisible_ms = number(fields.next(), "the invisible time is not a number")?;
         let revive_queue = number(fields.next(), "the revive queue is not a number")?;
-        let source = fields.next().and_then(Source::of_mark).ok_or(ReceiptError("the retry flag is not 0, 1 or 2"))?;
+        let source =
+            fields.next().and_then(Source::from_retry_flag).ok_or(ReceiptError("the retry flag is not 0, 1 or 2"))?;
         let rest = fields.next().unwrap_or_default();
         let is_number = |text: &str| text.split(' ').next().is_some_and(|field| field.parse::<i64>().is_ok());
         let mut ends = rest.match_indices(' ').map(|(at, _)| at).filter(|at| is_number(&rest[at + 1..]));
@@ -94,7 +95,7 @@ impl<'a> Receipt<'a> {
             self.pop_ms,
             self.invisible_ms,
             self.revive_queue,
-            self.source.mark(),
+            self.source.retry_flag(),
             self.broker_name,
             self.queue_id,
             self.queue_offset
@@ -116,7 +117,7 @@ impl Infos {
             text.push(';');
         }
         // Writing to a `String` cannot fail.
-        let _ = write!(text, "{} {queue} ", source.mark());
+        let _ = write!(text, "{} {queue} ", source.retry_flag());
     }
 
     /// Adds the messages popped from one queue. `offsets` must be in the order of the response body.

@@ -14,6 +14,9 @@ pub mod security;
 pub mod unmet;
 pub mod update;
 
+#[doc(hidden)]
+pub use crate::compat::in_settings::*;
+
 use crate::properties::{self, PropertiesError};
 use key::Effect;
 use listed::{ByCores, Listed, UpdateError};
@@ -27,7 +30,7 @@ use update::{Pending, Update};
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ValueSource {
     File {
         path: PathBuf,
         line: usize,
@@ -38,13 +41,13 @@ pub enum Place {
     Default,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ValueSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::File { path, line } => write!(f, "{} line {line}", path.display()),
-            Place::Flag(flag) => write!(f, "flag {flag}"),
-            Place::Environment(name) => write!(f, "environment variable {name}"),
-            Place::Default => write!(f, "default"),
+            ValueSource::File { path, line } => write!(f, "{} line {line}", path.display()),
+            ValueSource::Flag(flag) => write!(f, "flag {flag}"),
+            ValueSource::Environment(name) => write!(f, "environment variable {name}"),
+            ValueSource::Default => write!(f, "default"),
         }
     }
 }
@@ -58,7 +61,7 @@ pub enum ConfigError {
     Syntax { path: PathBuf, source: PropertiesError },
     /// An invalid value. `why` continues the sentence after the value, as in "is not a whole number".
     #[error("{place}: {key} = '{value}' {why}")]
-    Value { place: Place, key: String, value: String, why: String },
+    Value { place: ValueSource, key: String, value: String, why: String },
 }
 
 /// A type that a configuration key may have.
@@ -162,7 +165,7 @@ pub trait Settings: Listed {
     /// Whether an ignored key's value must have the same type as its default. If false, a wrong type only causes a
     /// warning.
     const CHECKS_IGNORED: bool = false;
-    /// Values that prevent startup, in addition to [`security::PROMISES`].
+    /// Values that prevent startup, in addition to [`security::REFUSED_SECURITY_SETTINGS`].
     const REFUSED: &'static [Refused] = &[];
     /// Wrong key names that appear in old tutorials and that no release understands, each paired with the correct name.
     const MISSPELT: &'static [(&'static str, &'static str)] = &[];
@@ -175,7 +178,7 @@ pub trait Settings: Listed {
     fn read_from(&mut self, path: &Path, names: impl Fn(&str) -> bool);
 
     /// Called when all sources have been read. `is_given` reports whether any of them set a key.
-    fn note_given(&mut self, is_given: impl Fn(&str) -> bool) {
+    fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
         let _ = is_given;
     }
 
@@ -244,7 +247,7 @@ pub trait Settings: Listed {
 
     /// All rules for values that prevent startup.
     fn refused() -> impl Iterator<Item = &'static Refused> {
-        security::PROMISES.iter().chain(Self::REFUSED)
+        security::REFUSED_SECURITY_SETTINGS.iter().chain(Self::REFUSED)
     }
 
     /// Finds the first value that prevents startup. Returns the key, the value and the reason for the error message.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use uringmq_proto::command::{Command, Response};
 use uringmq_remoting::client::{NoService, connect};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::{self, Spread};
+use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::Executor;
@@ -31,9 +31,9 @@ fn main() {
     let bound = listener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
     let addr = bound.addr;
     let server = Executor::for_tool("server").expect("a back end").cpu(Some(0)).spawn(move || async move {
-        let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-        spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
-        listener::serve(spread, 0, conns, Rc::new(Responder), Limits::default(), gate).await;
+        let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+        spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
+        listener::serve(balancer, 0, conns, Rc::new(Responder), Limits::default(), gate).await;
     });
     let server = server.expect("an executor");
     let client = Executor::for_tool("client").expect("a back end").cpu(Some(1)).spawn(move || async move {

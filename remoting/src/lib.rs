@@ -6,6 +6,7 @@
 //! out in one write.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod client;
+mod compat;
 pub mod connection;
 pub mod greeting;
 pub mod listener;

@@ -2,6 +2,8 @@
 //!
 //! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances
 //! by connection count instead.
+#[doc(hidden)]
+pub use crate::compat::in_listener::*;
 use crate::connection::{self, Conns, Start};
 use crate::party::Party;
 use crate::stop::Gate;
@@ -51,23 +53,23 @@ pub fn configure_connections(most: usize) {
 }
 
 /// A permit for one connection under the process-wide limit, released on drop.
-pub struct Seat(());
+pub struct ConnectionPermit(());
 
-impl Seat {
+impl ConnectionPermit {
     /// Acquires a permit. The error says which limit was reached.
     pub fn take() -> Result<Self, String> {
         let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
         let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
-        let (before, seat) = (CONNECTIONS.fetch_add(1, Ordering::Relaxed), Seat(()));
+        let (before, permit) = (CONNECTIONS.fetch_add(1, Ordering::Relaxed), ConnectionPermit(()));
         match before < most {
-            true => Ok(seat),
+            true => Ok(permit),
             false if most < by_files => Err(format!("maxConnections allows {most} connections")),
             false => Err(format!("the open-file limit allows {most} connections; raise it (ulimit -n)")),
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         CONNECTIONS.fetch_sub(1, Ordering::Relaxed);
     }
@@ -76,7 +78,7 @@ impl Drop for Seat {
 /// Balances connections across shards, with a socket queue and a connection count for each shard. Create one per server
 /// before the shards start, and clone it into each.
 #[derive(Clone)]
-pub struct Spread {
+pub struct ConnectionBalancer {
     queues: Arc<[ShardQueue]>,
     /// The preferred shard, where requests have the shortest path. Ties go to it, and then to the following shards in
     /// order.
@@ -92,7 +94,7 @@ struct ShardQueue {
     count: Arc<AtomicUsize>,
 }
 
-impl Spread {
+impl ConnectionBalancer {
     pub fn new(shards: usize) -> Self {
         Self::preferring(shards, 0)
     }
@@ -104,19 +106,19 @@ impl Spread {
             let (sender, receiver) = flume::bounded(QUEUED_SOCKETS_MAX);
             ShardQueue { sender, receiver, count: Arc::default() }
         };
-        Spread { queues: (0..shards).map(queue).collect(), first, spared: 0..0 }
+        ConnectionBalancer { queues: (0..shards).map(queue).collect(), first, spared: 0..0 }
     }
 
     /// Like `new`, but assigns no connections to shard `spared`. Ties go to the shard after it. Requires at least two
     /// shards.
     pub fn sparing(shards: usize, spared: usize) -> Self {
-        Self::sparing_range(shards, spared..spared + 1)
+        Self::excluding_range(shards, spared..spared + 1)
     }
 
     /// Like `sparing`, but assigns no connections to any shard in the range `spared`.
-    pub fn sparing_range(shards: usize, spared: Range<usize>) -> Self {
+    pub fn excluding_range(shards: usize, spared: Range<usize>) -> Self {
         assert!(shards > spared.len(), "at least one shard must take connections");
-        Spread { spared: spared.clone(), ..Self::preferring(shards, spared.end % shards) }
+        ConnectionBalancer { spared: spared.clone(), ..Self::preferring(shards, spared.end % shards) }
     }
 
     /// Returns the shard with the fewest connections. Ties are broken in order, starting at `first`.
@@ -129,10 +131,13 @@ impl Spread {
 
     /// Assigns a connection to the least loaded shard. Returns that shard's socket queue, and a guard that counts the
     /// connection.
-    pub(crate) fn assign(&self, seat: Seat) -> (&flume::Sender<(QueuedSocket, ConnectionGuard)>, ConnectionGuard) {
+    pub(crate) fn assign(
+        &self,
+        permit: ConnectionPermit,
+    ) -> (&flume::Sender<(QueuedSocket, ConnectionGuard)>, ConnectionGuard) {
         let queue = &self.queues[self.least_loaded()];
         queue.count.fetch_add(1, Ordering::Relaxed);
-        (&queue.sender, ConnectionGuard { count: queue.count.clone(), _seat: seat })
+        (&queue.sender, ConnectionGuard { count: queue.count.clone(), _permit: permit })
     }
 
     /// Connections of each shard, for logs and metrics.
@@ -194,13 +199,13 @@ fn bind_once(addr: SocketAddr) -> std::io::Result<Bound> {
 
 /// The accepting task of one shard: runs until `gate` closes. Each accepted socket goes to the shard with the fewest
 /// connections.
-pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
+pub async fn accept(bound: Bound, balancer: ConnectionBalancer, gate: Rc<Gate>) {
     let mut accepting = Accepting::new(bound, gate);
     let mut refusals = RefusalLog::default();
     while let Some(stream) = accepting.accept().await {
-        match Seat::take() {
-            Ok(seat) => {
-                let (queue, guard) = spread.assign(seat);
+        match ConnectionPermit::take() {
+            Ok(permit) => {
+                let (queue, guard) = balancer.assign(permit);
                 let handed = queue.send_async((QueuedSocket::Accepted(stream), guard)).await;
                 assert!(handed.is_ok(), "`Spread` keeps a receiver of each queue");
             }
@@ -219,9 +224,9 @@ pub async fn accept(bound: Bound, spread: Spread, gate: Rc<Gate>) {
 }
 
 /// Continues a connection that was [detached](connection::Conn::detach). The frames in `unread` are served first.
-pub async fn resume(spread: &Spread, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
-    let Ok(seat) = Seat::take() else { return };
-    let (queue, guard) = spread.assign(seat);
+pub async fn resume(balancer: &ConnectionBalancer, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
+    let Ok(permit) = ConnectionPermit::take() else { return };
+    let (queue, guard) = balancer.assign(permit);
     let handed = queue.send_async((QueuedSocket::Resumed(socket, peer, unread), guard)).await;
     assert!(handed.is_ok(), "`Spread` keeps a receiver of each queue");
 }
@@ -291,14 +296,14 @@ fn is_exhaustion(error: &std::io::Error) -> bool {
 /// The serving task of shard `shard`: takes the sockets handed to it and runs each as a task of its own, until `gate`
 /// closes. The connections outlive it: [`Conns::close_all`] ends them, [`Conns::emptied`] waits for their end.
 pub async fn serve<S: Service>(
-    spread: Spread,
+    balancer: ConnectionBalancer,
     shard: u16,
     conns: Rc<Conns>,
     service: Rc<S>,
     limits: Limits,
     gate: Rc<Gate>,
 ) {
-    let receiver = spread.queues[shard as usize].receiver.clone();
+    let receiver = balancer.queues[shard as usize].receiver.clone();
     loop {
         let handed = or(async { receiver.recv_async().await.ok() }, async {
             gate.closed().await;
@@ -351,7 +356,7 @@ impl QueuedSocket {
 /// Counts one connection of a shard until it ends.
 pub(crate) struct ConnectionGuard {
     count: Arc<AtomicUsize>,
-    _seat: Seat,
+    _permit: ConnectionPermit,
 }
 
 impl Drop for ConnectionGuard {
@@ -366,28 +371,28 @@ mod tests {
 
     #[test]
     fn the_least_loaded_shard_is_next_and_the_preferred_one_wins_among_equals() {
-        let spread = Spread::preferring(3, 1);
+        let balancer = ConnectionBalancer::preferring(3, 1);
         let handed = || {
-            let shard = spread.least_loaded();
-            spread.queues[shard].count.fetch_add(1, Ordering::Relaxed);
+            let shard = balancer.least_loaded();
+            balancer.queues[shard].count.fetch_add(1, Ordering::Relaxed);
             shard
         };
         assert_eq!([handed(), handed(), handed()], [1, 2, 0]);
         assert_eq!(handed(), 1);
         assert_eq!(handed(), 2, "shard 1 has one more by now");
-        drop(ConnectionGuard { count: spread.queues[2].count.clone(), _seat: Seat::take().unwrap() });
-        assert_eq!(spread.counts(), [1, 2, 1]);
+        drop(ConnectionGuard { count: balancer.queues[2].count.clone(), _permit: ConnectionPermit::take().unwrap() });
+        assert_eq!(balancer.counts(), [1, 2, 1]);
     }
 
     #[test]
     fn an_excluded_shard_gets_no_connections() {
-        let spread = Spread::sparing(3, 2);
+        let balancer = ConnectionBalancer::sparing(3, 2);
         let handed = [0; 4].map(|_| {
-            let shard = spread.least_loaded();
-            spread.queues[shard].count.fetch_add(1, Ordering::Relaxed);
+            let shard = balancer.least_loaded();
+            balancer.queues[shard].count.fetch_add(1, Ordering::Relaxed);
             shard
         });
-        assert_eq!((handed, spread.counts()), ([0, 1, 0, 1], vec![2, 2, 0]));
+        assert_eq!((handed, balancer.counts()), ([0, 1, 0, 1], vec![2, 2, 0]));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Deprecated functions from earlier releases, kept for programs outside this workspace.
-use crate::acl::{Caller, Keeper, Table};
+//! Deprecated items from earlier releases, kept for programs outside this workspace.
+use crate::acl::{AclStore, Caller, Table};
 use crate::config::{AclConfig, SecurityConfig};
 use crate::signature::Credentials;
 use crate::tls::Purpose;
@@ -21,7 +21,7 @@ impl Credentials {
     }
 }
 
-impl Keeper {
+impl AclStore {
     #[doc(hidden)]
     #[deprecated(note = "use Keeper::load")]
     pub fn open(
@@ -91,6 +91,12 @@ impl Transport {
     }
 }
 
+pub(crate) mod in_acl {
+    #[doc(hidden)]
+    #[deprecated(note = "use `AclStore`")]
+    pub type Keeper = crate::acl::AclStore;
+}
+
 pub(crate) mod in_certificates {
     use crate::tls::certificates::{Cluster, generate_cluster, generate_secret};
 
@@ -139,8 +145,8 @@ mod tests {
         ] {
             std::fs::write(&path, text).unwrap();
             let expected = format!("{}: {message}", path.display());
-            assert_eq!(Keeper::open(&security, &acl, dir.path(), None).err(), Some(expected));
-            let error = Keeper::load(&security, &acl, dir.path(), None).err().unwrap();
+            assert_eq!(AclStore::open(&security, &acl, dir.path(), None).err(), Some(expected));
+            let error = AclStore::load(&security, &acl, dir.path(), None).err().unwrap();
             assert!(!format!("{error:?}").contains("topsecret"), "{error:?}");
         }
     }

@@ -301,7 +301,7 @@ impl SecurityConfig {
                 assigned.map_err(|why| invalid(key, why))?;
                 if security::is_secret(key)
                     && !pair.value.is_empty()
-                    && let Some(warning) = security::exposure(path)
+                    && let Some(warning) = security::world_readable_warning(path)
                 {
                     warn!("{warning}");
                 }

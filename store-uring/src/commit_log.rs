@@ -23,15 +23,18 @@ pub mod retention;
 pub mod ring;
 pub mod segment;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_commit_log::*;
+
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
 use crate::commit_log::places::SegmentDirs;
-use crate::commit_log::retention::Room;
+use crate::commit_log::retention::SpaceLimits;
 use crate::commit_log::segment::{Segment, store_error};
 use crate::io::seeded::{Bug, bug};
-use crate::io::turn::Turn;
+use crate::io::turn::AsyncLock;
 use crate::io::{File, Io, write_all, write_whole, write_zeros};
 use crate::{StoreConfig, StoreError};
-pub use flight::{Flight, Landed};
+pub use flight::{Flight, WriteOutcome};
 use hashbrown::HashMap;
 pub use keeper::Keeper;
 use std::cell::{Cell, RefCell};
@@ -99,7 +102,7 @@ struct Shared<I: Io> {
     io: I,
     places: SegmentDirs,
     /// The free space that a directory needs to take part in the round-robin for new segments.
-    room: Cell<Room>,
+    space_limits: Cell<SpaceLimits>,
     segment_bytes: u64,
     record_bytes_max: usize,
     batch_bytes_max: usize,
@@ -118,7 +121,7 @@ struct Shared<I: Io> {
     making: Cell<bool>,
     made: Progress,
     /// Async lock that serializes syncs, because the kernel reports a writeback failure to only one of them.
-    syncing: Turn,
+    syncing: AsyncLock,
     /// The commit log offset up to which appends have been submitted to the disk. Writing zeros ahead of the tail must
     /// stay beyond it.
     submitted_to: Cell<u64>,
@@ -127,7 +130,7 @@ struct Shared<I: Io> {
     warm_at: Cell<u64>,
     /// Whether the zeroed range ahead of the tail is being extended to `warm_ahead_bytes`.
     warm_refill: Cell<bool>,
-    /// Whether the log is idle: nothing has been appended since [`Keeper::note_lull`].
+    /// Whether the log is idle: nothing has been appended since [`Keeper::mark_idle`].
     idle: Cell<bool>,
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
@@ -455,7 +458,7 @@ impl<I: Io> Shared<I> {
         Shared {
             io,
             places,
-            room: Cell::new(Room::ANY),
+            space_limits: Cell::new(SpaceLimits::ANY),
             segment_bytes: config.segment_bytes,
             record_bytes_max: config.record_bytes_max,
             batch_bytes_max: config.batch_bytes_max,
@@ -469,7 +472,7 @@ impl<I: Io> Shared<I> {
             open: RefCell::new(VecDeque::new()),
             making: Cell::new(false),
             made: Progress::default(),
-            syncing: Turn::default(),
+            syncing: AsyncLock::default(),
             submitted_to: Cell::new(align_up(end)),
             warm_at: Cell::new(align_up(end)),
             warm_refill: Cell::new(false),
@@ -615,7 +618,7 @@ impl<I: Io> Shared<I> {
             self.made.changed().await;
         }
         self.making.set(true);
-        let made = segment::make(&self.io, &self.places, (start, self.segment_bytes), self.room.get()).await;
+        let made = segment::make(&self.io, &self.places, (start, self.segment_bytes), self.space_limits.get()).await;
         self.making.set(false);
         let made = made.map(Rc::new).map_err(|e| match e {
             // Nothing was written yet (too many open files, for example), so the log stays usable.

@@ -1,5 +1,8 @@
 //! Re-exports that give other crates short module paths. Code inside this crate uses the real paths; `./test.sh tree`
 //! checks that.
+pub(crate) mod renamed_items;
+mod renamed_methods;
+
 pub use crate::commit_log::{batch, late_writes, log_reader, retention, segment};
 pub use crate::derived::{consume_queue, dispatch, index, index_file};
 #[cfg(feature = "seeded-bugs")]

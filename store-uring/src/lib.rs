@@ -21,7 +21,7 @@ pub use compat::*;
 pub use state::journal;
 
 use crate::commit_log::dirs::LogDirs;
-use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form, extension};
+use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, QueueType, extension};
 use io::Io;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ pub struct StoreConfig {
     pub extension_file_bytes: u64,
     pub extensions: Extensions,
     /// The queue type of every existing topic. Recovery rebuilds queues with this type.
-    pub topic_forms: HashMap<String, Form>,
+    pub topic_forms: HashMap<String, QueueType>,
     /// Whether records are also dispatched to light queues (`enableLmq` and `enableMultiDispatch`).
     pub light_queues: bool,
     /// `messageIndexEnable`.
@@ -151,14 +151,14 @@ impl StoreConfig {
         LogDirs::unpack(&self.commit_log_dir)
     }
     /// Returns the consume queue file size for queue type `form`.
-    pub fn file_bytes_of(&self, form: Form) -> u64 {
+    pub fn file_bytes_of(&self, form: QueueType) -> u64 {
         match form {
-            Form::Plain => self.queue_file_bytes,
-            Form::Batch => self.batch_file_bytes,
+            QueueType::Plain => self.queue_file_bytes,
+            QueueType::Batch => self.batch_file_bytes,
         }
     }
     /// Returns the directory of a consume queue's files.
-    pub fn queue_dir(&self, form: Form, topic: &str, queue: u32) -> PathBuf {
+    pub fn queue_dir(&self, form: QueueType, topic: &str, queue: u32) -> PathBuf {
         self.root.join(form.dir()).join(topic).join(queue.to_string())
     }
     /// Constructs the consume queue with bounds `at`, attaching its `consumequeue_ext` files if enabled. `pending`
@@ -166,7 +166,7 @@ impl StoreConfig {
     pub fn queue<I: Io>(
         &self,
         io: I,
-        form: Form,
+        form: QueueType,
         topic: &str,
         queue: u32,
         at: Bounds,
@@ -174,11 +174,11 @@ impl StoreConfig {
     ) -> ConsumeQueue<I> {
         let dir = self.queue_dir(form, topic, queue);
         let made = ConsumeQueue::with_pending(form, io, dir, self.file_bytes_of(form), at, pending);
-        if form == Form::Batch || self.extensions == Extensions::None {
+        if form == QueueType::Batch || self.extensions == Extensions::None {
             return made;
         }
         let dir = self.root.join(EXTENSION_DIR).join(topic).join(queue.to_string());
         let writes = self.extensions == Extensions::Write;
-        made.extended(extension::Place { dir, file_bytes: self.extension_file_bytes, writes })
+        made.extended(extension::ExtensionConfig { dir, file_bytes: self.extension_file_bytes, writes })
     }
 }

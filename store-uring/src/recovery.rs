@@ -21,7 +21,7 @@ mod rebuild;
 mod renumbered;
 mod several_dirs;
 
-use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, Form};
+use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, QueueType};
 use crate::derived::dispatch;
 use crate::derived::index::{Index, IndexDamage};
 use crate::io::Io;
@@ -246,13 +246,13 @@ impl<'a, I: Io> Recovery<'a, I> {
         let trust = Trust { below: start.trust_below, log_min: self.segments.min() };
         let mut notes = Vec::new();
         let mut all = Vec::new();
-        for form in Form::ALL {
+        for form in QueueType::ALL {
             let kind = (form, self.config.file_bytes_of(form));
             all.extend(queue_scan::scan(&self.io, &self.config.root, kind, trust, &mut notes).await?);
         }
         notes.into_iter().for_each(|note| self.report.note(note));
         for mut found in all {
-            if found.form != self.form_of(&found.topic, found.form == Form::Batch) {
+            if found.form != self.form_of(&found.topic, found.form == QueueType::Batch) {
                 self.drop_foreign(found).await?;
                 continue;
             }
@@ -276,11 +276,11 @@ impl<'a, I: Io> Recovery<'a, I> {
     }
 
     /// Returns a topic's configured queue type. For a topic that no longer exists, returns the type found on disk.
-    fn form_of(&self, topic: &str, found_batch: bool) -> Form {
+    fn form_of(&self, topic: &str, found_batch: bool) -> QueueType {
         match self.config.topic_forms.get(topic) {
             Some(form) => *form,
-            None if found_batch => Form::Batch,
-            None => Form::Plain,
+            None if found_batch => QueueType::Batch,
+            None => QueueType::Plain,
         }
     }
 
@@ -292,7 +292,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         let io = self.io.clone();
         let files = self.config.queue(io, found.form, &found.topic, found.queue, Bounds::default(), &[]);
         files.destroy().await?;
-        let form = if found.form == Form::Plain { Form::Batch } else { Form::Plain };
+        let form = if found.form == QueueType::Plain { QueueType::Batch } else { QueueType::Plain };
         if self.by_name.get(&found.topic).is_none_or(|queues| !queues.contains_key(&found.queue)) {
             let QueueFound { topic, queue, .. } = found;
             let damage = Some("its files had the wrong queue.type");
@@ -452,7 +452,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             self.dispatch_record(d).await?;
             if self.config.light_queues && !bug(Bug::LightQueuesForgotten) {
                 let mut lights = Vec::new();
-                dispatch::light_places(&d, |light| lights.push(light));
+                dispatch::for_each_light_queue(&d, |light| lights.push(light));
                 for light in lights {
                     self.dispatch_record(light).await?;
                 }

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
 use uringmq_broker::config::{BrokerConfig, HostPort};
-use uringmq_broker::server::guest::{Guest, Host};
+use uringmq_broker::server::embedded::{EmbeddedService, Host};
 use uringmq_gateway::{Broker, Settings};
 use uringmq_monitor::Watch;
 
@@ -55,9 +55,9 @@ impl Gateway {
 
     /// Returns the callback with which the broker starts the gateway. The port opens only once the broker is serving,
     /// so that a client with several endpoints does not wait on this broker during recovery.
-    pub fn into_guest(self) -> Guest {
+    pub fn into_embedded_service(self) -> EmbeddedService {
         Box::new(move |mut host| {
-            let stop = host.leaving.clone();
+            let stop = host.shutdown.clone();
             let socket =
                 match host.listen(self.wanted).map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted))
                 {

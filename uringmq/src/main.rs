@@ -17,7 +17,7 @@ mod watching;
 
 use clap::Parser;
 use cli::{Cli, Command};
-use uringmq_broker::stop_signal::is_leftover;
+use uringmq_broker::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
 fn main() {
@@ -52,7 +52,7 @@ fn main() {
 fn die_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        while is_leftover() {
+        while can_ignore_panic() {
             // A runtime helper thread panicked after shutdown. Park it until the process exits, since returning would
             // unwind or abort.
             std::thread::park();

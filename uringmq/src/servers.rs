@@ -15,13 +15,13 @@ use uringmq_broker::base::descriptors;
 use uringmq_broker::base::stop_signal::StopHandle;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker::server::start_checks;
-use uringmq_broker::server::startup::Beside;
+use uringmq_broker::server::startup::EmbeddedServer;
 use uringmq_broker::{BrokerRun, Ended};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
-use uringmq_proto::settings::{ConfigError, Place, file};
+use uringmq_proto::settings::{ConfigError, ValueSource, file};
 
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
 /// port.
@@ -79,8 +79,8 @@ pub fn broker(args: BrokerArgs) -> i32 {
             "The broker[{name}, {listens}] boot success. serializeType=JSON{with}\nuringmq ready: broker {name} at {listens}\n"
         ));
     };
-    let guest = gateway.map(Gateway::into_guest);
-    end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, guest))
+    let embedded = gateway.map(Gateway::into_embedded_service);
+    end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
 }
 
 /// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
@@ -203,18 +203,18 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
         if !reader.is_given("metricsExporterType")
             || (args.console_port.is_some() && !reader.config().monitor.serves_http())
         {
-            reader.set("metricsExporterType", "PROM", Place::Default)?;
+            reader.set("metricsExporterType", "PROM", ValueSource::Default)?;
             if !reader.is_given("metricsPromExporterHost") {
-                reader.set("metricsPromExporterHost", "127.0.0.1", Place::Default)?;
+                reader.set("metricsPromExporterHost", "127.0.0.1", ValueSource::Default)?;
             }
         }
         if !reader.is_given("grpcPort") {
-            reader.set("grpcPort", "8081", Place::Default)?;
+            reader.set("grpcPort", "8081", ValueSource::Default)?;
         }
         let mut namesrv = reader.config().namesrv_addr.0.clone();
         if namesrv.is_empty() {
             namesrv.push(NAMESRV_DEFAULT.parse::<HostPort>().expect("the default address is valid"));
-            reader.set("namesrvAddr", NAMESRV_DEFAULT, Place::Default)?;
+            reader.set("namesrvAddr", NAMESRV_DEFAULT, ValueSource::Default)?;
         }
         let namesrv = args.namesrv_port.map(|port| {
             namesrv[0].port = port;
@@ -226,7 +226,7 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
             ("metricsPromExporterPort", "--console-port", args.console_port.map(|port| port.to_string())),
             ("grpcPort", "--grpc-port", args.grpc_port.map(|port| port.to_string())),
         ] {
-            value.map_or(Ok(()), |value| reader.set(key, &value, Place::Flag(flag)))?;
+            value.map_or(Ok(()), |value| reader.set(key, &value, ValueSource::Flag(flag)))?;
         }
         Ok(())
     };
@@ -254,13 +254,13 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
-    let guest = gateway.clone().map(Gateway::into_guest);
+    let embedded = gateway.clone().map(Gateway::into_embedded_service);
     let ready = move |addr: SocketAddr| {
         let grpc = gateway.and_then(|gateway| gateway.address());
         announce(&startup_banner(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));
     };
     let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
-    end("standalone", uringmq_broker::run_with(run, guest))
+    end("standalone", uringmq_broker::run_with(run, embedded))
 }
 
 /// Builds the startup banner: the addresses, the store path, a sample command, and the `uringmq ready` line that
@@ -314,7 +314,7 @@ fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
     config
 }
 
-fn in_process(config: NamesrvConfig) -> Beside {
+fn in_process(config: NamesrvConfig) -> EmbeddedServer {
     Box::new(move |gate: Rc<_>| {
         Box::pin(async move {
             uringmq_namesrv::start(config, gate).await.map(drop).map_err(|error| format!("name server: {error}"))

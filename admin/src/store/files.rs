@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::body;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::names::LMQ_PREFIX;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::journal;
 use uringmq_store::lock;
 use uringmq_store::segment::Contents;
@@ -201,7 +201,7 @@ impl SegmentFiles {
 }
 
 /// Returns the consume queue kind of each topic in `topics.json`, or `None` if the file is missing or invalid.
-pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, ToolError> {
+pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueType>>, ToolError> {
     let path = root.join("config").join("topics.json");
     let text = match fs::read(&path) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(ToolError::io("read", &path)(e)),
@@ -214,15 +214,15 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, Form>>, 
     }
     let form = |topic: &TopicConfig| match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH)
     {
-        true => Form::Batch,
-        false => Form::Plain,
+        true => QueueType::Batch,
+        false => QueueType::Plain,
     };
     Ok(file.map(|file| file.topic_config_table.iter().map(|(name, topic)| (name.clone(), form(topic))).collect()))
 }
 
 /// Whether the store has light queues (LMQ), which index records of other topics.
 pub(crate) fn has_light_queues(root: &Path) -> Result<bool, ToolError> {
-    Ok(names(&root.join(Form::Plain.dir()))?.iter().any(|name| name.starts_with(LMQ_PREFIX)))
+    Ok(names(&root.join(QueueType::Plain.dir()))?.iter().any(|name| name.starts_with(LMQ_PREFIX)))
 }
 
 /// Reads from byte `at` until `out` is full or the file ends. Returns the number of bytes read.

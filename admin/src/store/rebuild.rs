@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::checkpoint::{self, Checkpoint};
 use uringmq_store::commit_log::known_dirs;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, StoreConfig, open};
@@ -26,7 +26,7 @@ const STAGING_DIR: &str = "rebuild.new";
 const OLD: &str = "rebuild.old";
 /// The directories that a rebuild replaces. `consumequeue_ext` is removed but not rebuilt; without it, filters are
 /// evaluated on the records themselves.
-const DERIVED: [&str; 4] = [Form::Plain.dir(), EXTENSION_DIR, Form::Batch.dir(), "index"];
+const DERIVED: [&str; 4] = [QueueType::Plain.dir(), EXTENSION_DIR, QueueType::Batch.dir(), "index"];
 
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {
@@ -62,10 +62,10 @@ fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> R
         Some(config) => config.clone(),
         None => {
             let mut config = read_config(None).map_err(ToolError::Unusable)?;
-            if let Some(bytes) = queue_file_bytes(&store.root, Form::Plain)? {
+            if let Some(bytes) = queue_file_bytes(&store.root, QueueType::Plain)? {
                 config.queue_file_bytes = bytes;
             }
-            if let Some(bytes) = queue_file_bytes(&store.root, Form::Batch)? {
+            if let Some(bytes) = queue_file_bytes(&store.root, QueueType::Batch)? {
                 config.batch_file_bytes = bytes;
             }
             config.light_queues = has_light_queues(&store.root)?;
@@ -76,8 +76,8 @@ fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> R
         }
     };
     config.topic_forms = topic_forms(&store.root)?.unwrap_or_default();
-    for topic in names(&store.root.join(Form::Batch.dir()))? {
-        config.topic_forms.entry(topic).or_insert(Form::Batch); // The topic may have been deleted.
+    for topic in names(&store.root.join(QueueType::Batch.dir()))? {
+        config.topic_forms.entry(topic).or_insert(QueueType::Batch); // The topic may have been deleted.
     }
     config.commit_log_dir = store.log_dirs().pack();
     config.root = store.root.join(STAGING_DIR);
@@ -86,7 +86,7 @@ fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> R
 }
 
 /// Returns the file size of the first well-formed consume queue of this kind, if any.
-fn queue_file_bytes(root: &Path, form: Form) -> Result<Option<u64>, ToolError> {
+fn queue_file_bytes(root: &Path, form: QueueType) -> Result<Option<u64>, ToolError> {
     let dir = root.join(form.dir());
     for topic in names(&dir)? {
         for queue in names(&dir.join(&topic))? {

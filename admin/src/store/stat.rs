@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::EXTENSION_DIR;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::dispatch::{self, Dispatch};
 
 #[derive(Args, Debug)]
@@ -128,12 +128,12 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
                 bar.at(walk.at());
                 let d = dispatch::of_record(&r, PhyOffset(walk.at()), &[]);
                 // A batch record counts as several messages only in a batch consume queue.
-                let batch = d.count.is_some() && forms.get(d.topic) != Some(&Form::Plain);
+                let batch = d.count.is_some() && forms.get(d.topic) != Some(&QueueType::Plain);
                 let messages = if batch { d.messages() as u64 } else { 1 };
                 stat.count.add((messages, r.bytes), r.store_timestamp_ms);
                 stat.add(&d, r.queue_id, batch);
                 if lights {
-                    dispatch::light_places(&d, |light| stat.add(&light, 0, false));
+                    dispatch::for_each_light_queue(&d, |light| stat.add(&light, 0, false));
                 }
             }
             Step::Bad { at, to, .. } => stat.damaged_bytes += to - at,

@@ -24,7 +24,7 @@ use uringmq_proto::headers::transaction::EndTransaction;
 use uringmq_proto::message::{self, batch_items, prop, sys_flag};
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::{self, Spread};
+use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::{Timer, spawn_local};
@@ -210,10 +210,10 @@ fn serve(faults: Faults) -> SocketAddr {
     let addr = bound.addr;
     std::thread::spawn(move || {
         on_executor(None, move || async move {
-            let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-            spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+            let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+            spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
             let fake = Rc::new(Fake { faults, ..Fake::default() });
-            listener::serve(spread, 0, conns, fake, Limits::default(), gate).await;
+            listener::serve(balancer, 0, conns, fake, Limits::default(), gate).await;
             Ok(())
         })
         .unwrap();

@@ -19,7 +19,7 @@ use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::batch_items;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::{self, Bound, Spread};
+use uringmq_remoting::listener::{self, Bound, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::spawn_local;
@@ -65,9 +65,9 @@ pub(crate) fn main(args: NullArgs) -> Result<(), BenchError> {
 
 /// Serves until the process ends.
 pub(crate) async fn serve(bound: Bound, null: Null) {
-    let (gate, spread, conns) = (Gate::new(), Spread::new(1), Rc::new(Conns::default()));
-    spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
-    listener::serve(spread, 0, conns, Rc::new(null), Limits::default(), gate).await;
+    let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+    spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
+    listener::serve(balancer, 0, conns, Rc::new(null), Limits::default(), gate).await;
 }
 
 /// The null server's state: a message count per queue id, regardless of topic, and one record that is returned for

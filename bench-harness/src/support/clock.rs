@@ -32,7 +32,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 "#;
 
-/// The adjustable wall clock of a process started with the command prefix from [`Clock::through`].
+/// The adjustable wall clock of a process started with the command prefix from [`Clock::command_prefix`].
 pub struct Clock {
     path: PathBuf,
     file: File,
@@ -52,7 +52,7 @@ impl Clock {
     }
 
     /// Returns the command prefix that makes a process use this clock.
-    pub fn through(&self) -> Vec<String> {
+    pub fn command_prefix(&self) -> Vec<String> {
         let library = self.path.with_extension("so");
         vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("CLOCK={}", self.path.display())]
     }

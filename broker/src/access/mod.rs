@@ -21,10 +21,10 @@ use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
 use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::Conn;
-use uringmq_security::acl::{Actions, Caller, Keeper, User};
+use uringmq_security::acl::{AclStore, Actions, Caller, User};
 use uringmq_security::signature::ACCESS_KEY;
 use uringmq_store::StoreError;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The maximum number of users tracked per connection. A proxy may serve many users over one connection.
 const USERS_PER_CONN_MAX: usize = 256;
@@ -33,7 +33,7 @@ const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// A shard's access control state. Every shard has an instance.
 pub struct Access {
-    pub keeper: Arc<Keeper>,
+    pub keeper: Arc<AclStore>,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
     delivery_conns: RefCell<HashMap<ConnId, ConnectionUsers>>,
@@ -41,7 +41,7 @@ pub struct Access {
     clients: RefCell<HashMap<ConnId, Client>>,
     claims: Cell<u64>,
     /// An async lock that serializes blocking calls to `keeper`, the user store. Used only on shard 0.
-    turn: Turn,
+    lock: AsyncLock,
 }
 
 impl Component for Access {
@@ -106,13 +106,13 @@ impl Sender {
 }
 
 impl Access {
-    pub fn new(keeper: Arc<Keeper>) -> Self {
+    pub fn new(keeper: Arc<AclStore>) -> Self {
         Access {
             keeper,
             delivery_conns: RefCell::default(),
             clients: RefCell::default(),
             claims: Cell::new(0),
-            turn: Turn::default(),
+            lock: AsyncLock::default(),
         }
     }
 

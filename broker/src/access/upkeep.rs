@@ -4,7 +4,7 @@
 //! transaction checks. A connection that may get such deliveries is therefore closed when one of its users may have
 //! lost a right. The client then reconnects.
 use super::{Access, ConnectionUsers};
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::shard::Shard;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -12,21 +12,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_runtime::sleep;
-use uringmq_security::acl::{Caller, Keeper, Table};
+use uringmq_security::acl::{AclStore, Caller, Table};
 
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs a blocking call to the user store on another thread. On return, its changes are enforced on every connection.
-pub async fn with_keeper<T: Send + 'static>(shard: &Rc<Shard>, call: impl FnOnce(&Keeper) -> T + Send + 'static) -> T {
+pub async fn with_keeper<T: Send + 'static>(
+    shard: &Rc<Shard>,
+    call: impl FnOnce(&AclStore) -> T + Send + 'static,
+) -> T {
     let access = shard.get::<Access>();
-    let _turn = access.turn.take().await;
+    let _turn = access.lock.take().await;
     let keeper = access.keeper.clone();
     let work = move || {
         // Keep a reference to the old user table on this helper thread, so that no shard spends time freeing it.
         let before = Arc::clone(&keeper.table());
         (call(&keeper), !Arc::ptr_eq(&before, &keeper.table()))
     };
-    let (outcome, has_changed) = aside(usize::MAX, work).await;
+    let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
     if has_changed {
         shard.run_on_all(|each| async move { review(&each) }).await;
     }
@@ -35,8 +38,8 @@ pub async fn with_keeper<T: Send + 'static>(shard: &Rc<Shard>, call: impl FnOnce
 
 /// Reloads the files of ACL 1.0 until the broker stops.
 pub async fn watch_files(shard: Rc<Shard>) {
-    while shard.get::<Access>().keeper.is_plain() && !shard.doors.is_closed() {
-        with_keeper(&shard, Keeper::reload).await;
+    while shard.get::<Access>().keeper.is_plain() && !shard.stopping.is_closed() {
+        with_keeper(&shard, AclStore::reload).await;
         sleep(RELOAD_PERIOD).await;
     }
 }

@@ -42,7 +42,7 @@ impl DiskWatch {
     }
 
     /// Records that the commit log has failed and accepts no more writes until a restart.
-    pub fn note_failure(&self) {
+    pub fn record_failure(&self) {
         self.has_failed.store(true, Relaxed);
     }
 

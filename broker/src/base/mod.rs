@@ -1,10 +1,10 @@
 //! Utilities shared by all layers: errors, response codes, queue placement and machine information.
-pub(crate) mod aside;
 pub mod descriptors;
 pub(crate) mod disk_watch;
 pub mod error;
 pub(crate) mod lease;
 pub mod machine;
+pub(crate) mod off_shard;
 pub(crate) mod pace;
 pub mod placement;
 pub(crate) mod poll;

@@ -1,5 +1,5 @@
 //! Yields periodically during a long table scan, so that the shard keeps serving requests.
-use super::aside::INLINE_ENTRIES_MAX;
+use super::off_shard::INLINE_ENTRIES_MAX;
 use uringmq_runtime::yield_to_io;
 
 /// Statistics rows to process per event loop iteration. The number is small because most rows miss the CPU caches, and
@@ -9,7 +9,7 @@ pub(crate) const STATISTICS_ROWS: usize = 32;
 pub(crate) const OFFSET_ROWS: usize = INLINE_ENTRIES_MAX;
 
 /// Called for each row; yields after every `step` rows.
-pub(crate) async fn pace(row: usize, step: usize) {
+pub(crate) async fn yield_periodically(row: usize, step: usize) {
     if row % step == step - 1 {
         yield_to_io().await;
     }

@@ -1,14 +1,16 @@
 //! Limits the rate of a log line.
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_base_quiet::*;
 use std::cell::Cell;
 use uringmq_base::log_limiter::LogLimiter;
 
 /// A [`LogLimiter`] that allows one log line per time window, and that the tasks of a shard can share.
 #[derive(Default)]
-pub struct Quiet {
+pub struct SharedLogLimiter {
     limiter: Cell<LogLimiter<1>>,
 }
 
-impl Quiet {
+impl SharedLogLimiter {
     /// Returns how many occurrences to report, including this one, or `None` if the line is suppressed.
     pub fn note(&self, now_ms: i64) -> Option<u64> {
         let mut limiter = self.limiter.get();
@@ -25,9 +27,9 @@ mod tests {
 
     #[test]
     fn repeated_warnings_are_counted() {
-        let quiet = Quiet::default();
-        assert_eq!((quiet.note(0), quiet.note(1), quiet.note(WINDOW_MS - 1)), (Some(1), None, None));
-        assert_eq!(quiet.note(WINDOW_MS), Some(3));
-        assert_eq!(quiet.note(5), Some(1), "the clock was set back");
+        let limiter = SharedLogLimiter::default();
+        assert_eq!((limiter.note(0), limiter.note(1), limiter.note(WINDOW_MS - 1)), (Some(1), None, None));
+        assert_eq!(limiter.note(WINDOW_MS), Some(3));
+        assert_eq!(limiter.note(5), Some(1), "the clock was set back");
     }
 }

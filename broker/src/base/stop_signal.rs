@@ -1,5 +1,7 @@
 //! Delivers a shutdown request from a signal or a caller to all threads. The handle is created once and cloned for each
 //! core. Each receiver implements its own shutdown.
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_base_stop_signal::*;
 use nix::sys::signal::{SigSet, Signal};
 use std::io;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ pub fn note_done() {
 
 /// Whether a panic on the current thread can be ignored: shutdown has finished, and this is one of the runtime's
 /// unnamed threads for blocking calls. Such a thread panics if its call outlives the executor that submitted it.
-pub fn is_leftover() -> bool {
+pub fn can_ignore_panic() -> bool {
     DONE.load(Ordering::SeqCst) && std::thread::current().name().is_none()
 }
 
@@ -50,7 +52,7 @@ impl StopHandle {
     }
 
     /// Requests a graceful shutdown followed by a restart. Does nothing if a shutdown was already requested.
-    pub fn request_again(&self) {
+    pub fn request_restart(&self) {
         if !self.requested.swap(true, Ordering::SeqCst) {
             self.again.store(true, Ordering::SeqCst);
             self.wake_tx.send(()).expect("this handle holds a receiver");
@@ -58,7 +60,7 @@ impl StopHandle {
     }
 
     /// Whether the server should restart after the shutdown.
-    pub fn again(&self) -> bool {
+    pub fn should_restart(&self) -> bool {
         self.again.load(Ordering::SeqCst)
     }
 
@@ -135,13 +137,14 @@ mod tests {
             other.join().unwrap();
         }
         assert_eq!(block_on(poll_once(stop.clone().wait())), Some(()));
-        assert!(!stop.again());
+        assert!(!stop.should_restart());
     }
 
     #[test]
     fn panics_are_ignored_only_on_unnamed_threads_after_shutdown() {
-        let nameless = || std::thread::spawn(is_leftover).join().unwrap();
-        let named = || std::thread::Builder::new().name("shard-0".into()).spawn(is_leftover).unwrap().join().unwrap();
+        let nameless = || std::thread::spawn(can_ignore_panic).join().unwrap();
+        let named =
+            || std::thread::Builder::new().name("shard-0".into()).spawn(can_ignore_panic).unwrap().join().unwrap();
         assert!(!nameless() && !named());
         note_done();
         assert!(nameless() && !named());
@@ -150,11 +153,11 @@ mod tests {
     #[test]
     fn a_restart_request_stops_but_does_not_override_an_earlier_shutdown() {
         let (over, plain) = (StopHandle::new(), StopHandle::new());
-        over.request_again();
+        over.request_restart();
         block_on(over.wait());
-        assert!(over.requested() && over.again() && !over.request());
+        assert!(over.requested() && over.should_restart() && !over.request());
         plain.request();
-        plain.request_again();
-        assert!(plain.requested() && !plain.again());
+        plain.request_restart();
+        assert!(plain.requested() && !plain.should_restart());
     }
 }

@@ -1,7 +1,7 @@
 //! Deprecated accessors for the traffic statistics. They delegate to `History`.
-use crate::handlers::stats::{Figures, Totals};
+use crate::handlers::stats::{AdminState, Totals};
 
-impl Figures {
+impl AdminState {
     #[doc(hidden)]
     #[deprecated(note = "use `handlers::admin::runtime_info`")]
     pub fn mornings(&self) -> (Totals, Totals) {

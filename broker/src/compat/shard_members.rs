@@ -129,9 +129,9 @@ impl Shard {
     }
 
     #[doc(hidden)]
-    #[deprecated(note = "use `delivery::pop::park::ring_pollers`")]
+    #[deprecated(note = "use `delivery::pop::park::notify_queue_changed`")]
     pub fn ring_pollers(&self, key: QueueKey) {
-        park::ring_pollers(self, key);
+        park::notify_queue_changed(self, key);
     }
 
     #[doc(hidden)]
@@ -141,9 +141,9 @@ impl Shard {
     }
 
     #[doc(hidden)]
-    #[deprecated(note = "use `delivery::pop::park::rung`")]
+    #[deprecated(note = "use `delivery::pop::park::wake_wait_lists`")]
     pub fn rung(&self, topic: Option<TopicId>) {
-        park::rung(self, topic);
+        park::wake_wait_lists(self, topic);
     }
 
     #[doc(hidden)]

@@ -29,7 +29,7 @@ listed_config! {
         /// `brokerIP1` resolved: the store host of every record.
         pub store_ip: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
         pub(crate) pending: Pending = Pending::new();
-        /// The properties that every single send gets: region, trace switch, cluster. See `restamp`.
+        /// The properties that every single send gets: region, trace switch, cluster. See `rebuild_added_properties`.
         pub(crate) stamp: String = String::new();
         /// The TLS and signing state, built from `security` when the broker starts.
         pub(crate) transport: Arc<Transport> = Arc::default();

@@ -34,7 +34,7 @@ pub(crate) struct LogQueue {
     /// master.
     pub wants_record: Cell<bool>,
     pub users_changed: Cell<bool>,
-    pub bell: Event,
+    pub wakeup: Event,
     /// The sequence number of the latest write request. `served` is the latest that has been processed.
     pub wanted: Cell<u64>,
     pub served: Progress,
@@ -48,7 +48,7 @@ impl LogQueue {
     /// Wakes the state log task to write all changes so far. Returns the sequence number to wait for on `served`.
     pub fn wake(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
-        self.bell.set();
+        self.wakeup.set();
         self.wanted.get()
     }
 

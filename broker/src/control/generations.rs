@@ -3,7 +3,7 @@
 use super::Control;
 use super::confirm::StateEvent;
 use super::table_file::{self, TableFile};
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::metadata::generations::{Generation, Generations};
 use crate::shard::Shard;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use tracing::warn;
 use uringmq_proto::names;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 const FILE: &str = "generations.json";
 /// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a request, it selects the generations table (the record
@@ -27,7 +27,7 @@ const MARGIN_MS: i64 = 7 * 24 * 3_600_000;
 pub(super) struct GenerationsFile {
     table: TableFile,
     /// An async lock, held from reading the generations table until the updated table is published.
-    changing: Turn,
+    changing: AsyncLock,
 }
 
 /// Returns the cutoff for a deletion or reset that happens now: every record written so far is below `phy`, and every
@@ -48,7 +48,7 @@ pub(crate) fn parse(text: &[u8]) -> Result<Generations, serde_json::Error> {
 
 pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
     let table = shard.generations.borrow().clone();
-    aside(table.count(), move || serde_json::to_vec(&*table).expect("numbers and texts")).await
+    run_off_shard(table.count(), move || serde_json::to_vec(&*table).expect("numbers and texts")).await
 }
 
 /// Applies `edit` to the generations table. On return, every shard sees the change. The next save of the consumer
@@ -58,7 +58,7 @@ pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations
     let _turn = file.changing.take().await;
     let (current, log_min, now_ms) = (shard.generations.borrow().clone(), shard.marks.min(), shard.now_ms());
     let keep_ms = keep_ms(shard);
-    let changed = aside(current.count(), move || {
+    let changed = run_off_shard(current.count(), move || {
         let mut table = Generations::clone(&current);
         edit(&mut table);
         table.seal(log_min, now_ms, keep_ms);
@@ -77,7 +77,7 @@ fn keep_ms(shard: &Shard) -> i64 {
 /// Merges a patch from the state log into the generations table, then publishes and saves the table.
 pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
     let (current, log_min, keep_ms) = (shard.generations.borrow().clone(), shard.marks.min(), keep_ms(shard));
-    let merged = aside(current.count(), move || {
+    let merged = run_off_shard(current.count(), move || {
         let mut table = Generations::clone(&current);
         table.merge(patch, log_min, keep_ms);
         table
@@ -101,14 +101,14 @@ async fn publish(shard: &Rc<Shard>, table: Generations) {
         async {}
     };
     shard.run_on_all(show).await;
-    aside(former.count(), move || drop(former)).await;
+    run_off_shard(former.count(), move || drop(former)).await;
 }
 
 /// Lowers deletion and reset times that lie in the future, because they would invalidate new pops. That happens when
 /// the clock was set back, or is behind the former master's.
 pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
     let is_ahead = shard.generations.borrow().version() > shard.now_ms() + 1;
-    if is_ahead && !shard.follows() {
+    if is_ahead && !shard.is_slave() {
         change(shard, |_| {}).await;
     }
 }

@@ -2,8 +2,8 @@
 //! Apache broker. A change to a large table is appended to its [`journal`], which is merged ("folded") into the file in
 //! the background.
 use crate::Io;
-use crate::base::aside::aside;
 use crate::base::error::BrokerError;
+use crate::base::off_shard::run_off_shard;
 use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::listing::{self, Range};
@@ -21,7 +21,7 @@ use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
 use uringmq_runtime::{Task, Timer, spawn_local};
 use uringmq_store::StoreError;
-use uringmq_store::journal::{self, Journal, Journaled, Patch, Place, Replayed};
+use uringmq_store::journal::{self, Journal, JournalPosition, Journaled, Patch, Replayed};
 
 /// A table with up to this many entries is rewritten on each save instead of journaled, because the disk syncs dominate
 /// the cost either way.
@@ -145,7 +145,7 @@ async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Re
         let mut table = T::copy(shard).await;
         written = version.unwrap_or(*table.version());
         *table.version() = written;
-        Ok(aside(T::count(control), move || fastjson::to_vec_pretty(&table)).await)
+        Ok(run_off_shard(T::count(control), move || fastjson::to_vec_pretty(&table)).await)
     };
     file.saver.table.mark_changed();
     file.saver.table.save(shard, T::FILE, text).await?;
@@ -153,7 +153,7 @@ async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Re
     Ok(())
 }
 
-type Fold = (Place, Task<Result<(), StoreError>>);
+type Fold = (JournalPosition, Task<Result<(), StoreError>>);
 
 /// The state of the only task that writes a table's journal.
 struct JournalWriter<T> {
@@ -170,7 +170,7 @@ async fn run<T: Table>(shard: Rc<Shard>) {
     loop {
         let folded = async {
             match &mut writer.fold {
-                Some((place, task)) => Some((*place, task.await)),
+                Some((position, task)) => Some((*position, task.await)),
                 None => future::pending().await,
             }
         };
@@ -178,9 +178,9 @@ async fn run<T: Table>(shard: Rc<Shard>) {
             or(file.saver.due(), async { _ = Timer::new(tick.saturating_duration_since(Instant::now())).await }).await;
             None
         };
-        if let Some((place, outcome)) = or(folded, due).await {
+        if let Some((position, outcome)) = or(folded, due).await {
             writer.fold = None;
-            writer.end_fold(place, outcome).await;
+            writer.end_fold(position, outcome).await;
             tick = Instant::now() + RETRY;
             continue;
         }
@@ -233,18 +233,18 @@ impl<T: Table> JournalWriter<T> {
 
     fn begin_fold(&mut self) {
         let whole = T::file(self.shard.get::<Control>()).whole.get();
-        if let Some(place) = self.journal.end().filter(|_| self.fold.is_none() && !whole) {
+        if let Some(position) = self.journal.end().filter(|_| self.fold.is_none() && !whole) {
             let shard = self.shard.clone();
-            let task = spawn_local(async move { save_whole::<T>(&shard, Some(place.version)).await });
-            self.fold = Some((place, task));
+            let task = spawn_local(async move { save_whole::<T>(&shard, Some(position.version)).await });
+            self.fold = Some((position, task));
         }
     }
 
-    async fn end_fold(&mut self, place: Place, saved: Result<(), StoreError>) {
+    async fn end_fold(&mut self, position: JournalPosition, saved: Result<(), StoreError>) {
         let file = T::file(self.shard.get::<Control>());
         let dropped = async {
             saved?;
-            self.journal.drop_before(place).await.inspect_err(|_| file.whole.set(true))
+            self.journal.drop_before(position).await.inspect_err(|_| file.whole.set(true))
         };
         match dropped.await {
             Ok(()) => file.has_journal.set(self.journal.end().is_some()),

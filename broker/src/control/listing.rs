@@ -1,6 +1,6 @@
 //! Copies the topic or group table page by page, so that the shard can serve requests in between. A copy carries the
 //! data version from when copying began, and may include later changes.
-use crate::base::aside::INLINE_ENTRIES_MAX;
+use crate::base::off_shard::INLINE_ENTRIES_MAX;
 use crate::control::Control;
 use crate::shard::Shard;
 use std::collections::BTreeMap;

@@ -4,6 +4,10 @@
 //! stay in order while they wait for that. The files of a deleted topic must be removed before the topic is recreated,
 //! or the new topic would keep stale offsets.
 use crate::base::error::BrokerError;
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_control_making::*;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_control_making::*;
 use crate::control::confirm::StateEvent;
 use crate::control::{Change, Control, generations, persist};
 use crate::metadata::generations::{Generation, Generations};
@@ -21,12 +25,12 @@ use uringmq_remoting::memory::Charge;
 use uringmq_store::{StoreError, deleted_topics};
 
 #[derive(Default)]
-pub struct Making {
+pub struct PendingCreations {
     waiting: RefCell<HashMap<String, Vec<Forward>>>,
     charges: RefCell<HashMap<String, Vec<Charge>>>,
 }
 
-impl Making {
+impl PendingCreations {
     /// Marks `topic` as being created, and queues the request that triggered the creation.
     pub fn begin(&self, topic: &str, request: Forward) {
         self.waiting.borrow_mut().entry(topic.to_owned()).or_default().push(request);
@@ -90,7 +94,7 @@ impl Deletions {
 ///
 /// # Errors
 /// Fails if the topic table cannot be saved.
-pub async fn bury(
+pub async fn finish_deletion(
     shard: &Rc<Shard>,
     deleting: Deleting,
     gone: &[Arc<str>],
@@ -103,7 +107,7 @@ pub async fn bury(
 /// Deleted topics, each with a group that consumed it.
 pub(crate) type FormerConsumers = Vec<(Arc<str>, Arc<str>)>;
 
-/// As [`bury`], but the caller keeps the `Deleting` guard so that it can do further cleanup.
+/// As [`finish_deletion`], but the caller keeps the `Deleting` guard so that it can do further cleanup.
 pub(crate) async fn purge(
     shard: &Rc<Shard>,
     _: &Deleting,
@@ -132,7 +136,7 @@ pub(crate) async fn purge(
     if let Err(e) = record_deletions(shard, gone, deleted_at).await {
         warn!(error = %e, "failed to record topic deletions; crash recovery may rebuild their queues");
     }
-    if !shard.follows() {
+    if !shard.is_slave() {
         // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so
         // a lagging shard would add those records to a recreated topic.
         shard.run_on_all(|s| async move { s.caught_up().await }).await;
@@ -163,7 +167,7 @@ async fn end_generations(
     }
     let end = move |table: &mut Generations| {
         ended.into_iter().for_each(|(topic, next)| table.end_topic(topic, next));
-        consumers.into_iter().for_each(|(topic, group)| table.add_heir(topic, group));
+        consumers.into_iter().for_each(|(topic, group)| table.add_former_consumer(topic, group));
     };
     generations::change(shard, end).await;
 }
@@ -209,13 +213,13 @@ mod tests {
 
     #[test]
     fn requests_wait_in_order_until_the_topic_is_there() {
-        let making = Making::default();
-        assert!(making.join("t", request(1)).is_err(), "nobody makes it");
-        making.begin("t", request(1));
-        assert!(making.join("t", request(2)).is_ok() && making.join("u", request(3)).is_err());
-        let opaques: Vec<i32> = making.end("t").iter().map(|waiting| waiting.origin.opaque).collect();
+        let creations = PendingCreations::default();
+        assert!(creations.join("t", request(1)).is_err(), "nobody makes it");
+        creations.begin("t", request(1));
+        assert!(creations.join("t", request(2)).is_ok() && creations.join("u", request(3)).is_err());
+        let opaques: Vec<i32> = creations.end("t").iter().map(|waiting| waiting.origin.opaque).collect();
         assert_eq!(opaques, [1, 2]);
-        assert!(making.join("t", request(4)).is_err());
+        assert!(creations.join("t", request(4)).is_err());
     }
 
     #[test]

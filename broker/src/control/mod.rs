@@ -16,6 +16,9 @@ pub(crate) mod slave_commits;
 pub(crate) mod table_file;
 
 #[doc(hidden)]
+pub use crate::compat::renamed_functions::in_control::*;
+
+#[doc(hidden)]
 pub use crate::compat::in_control::*;
 
 use crate::Io;
@@ -37,7 +40,7 @@ use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
 use futures_lite::future;
 use journaled::JournaledFile;
-use making::{Deletions, Making};
+use making::{Deletions, PendingCreations};
 use offsets_file::OffsetsFile;
 use peers::Peers;
 use persist::Saver;
@@ -60,10 +63,10 @@ use uringmq_proto::types::TopicId;
 use uringmq_remoting::ConnId;
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::Io as _;
 use uringmq_store::open::QueueState;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 pub use persist::load_offsets;
 
@@ -94,12 +97,12 @@ pub struct Control {
     pub cold: RefCell<Thresholds>,
     pub registration: Registration,
     pub peers: Peers,
-    pub making: Making,
+    pub making: PendingCreations,
     pub deletions: Rc<Deletions>,
     /// An async lock that serializes writes to the file of deleted topics.
-    pub deleted_turn: Turn,
+    pub deleted_turn: AsyncLock,
     /// An async lock, held while building a response that lists a large table.
-    pub(crate) listing_turn: Turn,
+    pub(crate) listing_lock: AsyncLock,
     pub(crate) resets: resets::Resets,
     pub(crate) log_queue: confirm::LogQueue,
     commits_file: slave_commits::CommitsFile,
@@ -151,8 +154,8 @@ impl Control {
         let (file, groups_file) = JournaledFile::load(io, config, metadata::groups::decode_file).await?;
         let (mut groups, groups_made) = Groups::load(file, now_ms);
         if config.light_queues() {
-            topics.show_lights();
-            groups.show_lights();
+            topics.enable_light_queues();
+            groups.enable_light_queues();
         }
         let modes =
             Modes::load(table_file::load(io, config, "messageRequestMode.json", metadata::modes::decode_file).await?);
@@ -176,10 +179,10 @@ impl Control {
             cold: RefCell::default(),
             registration: Registration::default(),
             peers: Peers::secured(&config.transport),
-            making: Making::default(),
+            making: PendingCreations::default(),
             deletions: Rc::default(),
-            deleted_turn: Turn::default(),
-            listing_turn: Turn::default(),
+            deleted_turn: AsyncLock::default(),
+            listing_lock: AsyncLock::default(),
             resets: Default::default(),
             log_queue: Default::default(),
             commits_file: Default::default(),
@@ -217,7 +220,7 @@ impl Control {
         if !self.mappings.borrow().all().is_empty() {
             self.publish_mappings(shard);
         }
-        let filters = self.filters.borrow().to_show();
+        let filters = self.filters.borrow().unpublished_table();
         if let Some((table, shown)) = filters {
             self.publish_filters(shard, table);
             self.filters.borrow_mut().born(shown, shard.now_ms());
@@ -346,7 +349,7 @@ impl Control {
 
     /// Updates a group's filters from a heartbeat that includes its subscriptions.
     pub fn filters_heard(&self, consumer: &ConsumerData, now_ms: i64) {
-        if self.filters.borrow_mut().hear(consumer, now_ms) {
+        if self.filters.borrow_mut().update_from_heartbeat(consumer, now_ms) {
             self.filters_changed.set();
         }
     }
@@ -433,7 +436,7 @@ pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<
     let (control, topic) = (shard.get::<Control>(), ensure_topic(shard, name, 1, 0)?);
     if !control.saved_topics.borrow().contains(&topic.id) {
         control.topics_saved(control.topics_made()).await?;
-        shard.taken_by_all().await;
+        shard.barrier().await;
         control.saved_topics.borrow_mut().insert(topic.id);
     }
     Ok(topic)
@@ -446,7 +449,7 @@ pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<
 pub async fn topic_forms(
     io: &Io,
     config: &BrokerConfig,
-) -> Result<std::collections::HashMap<String, Form>, StoreError> {
+) -> Result<std::collections::HashMap<String, QueueType>, StoreError> {
     let (file, _) = journaled::read(io, config, metadata::topics::decode_file).await?;
     let topics = file.into_iter().flat_map(|file| file.topic_config_table);
     Ok(topics.map(|(name, topic)| (name, metadata::attributes::form_of(&topic))).collect())
@@ -454,7 +457,7 @@ pub async fn topic_forms(
 
 /// Adds placeholders for topics that a slave finds in the replicated log before it has their configuration. On return,
 /// every shard builds their queues. `names` gives each topic's observed queue count and format. Must run on shard 0.
-pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, Form)>) {
+pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
     let control = shard.get::<Control>();
     control.deletions.over().await;
     let names = names.into_iter().map(|(name, (queues, form))| (name, queues, form));
@@ -469,7 +472,7 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
 ///
 /// # Errors
 /// Fails if that would exceed `maxQueues`, or `maxLmqConsumeQueueNum` when `enableLmqQuota` is on.
-pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
+pub fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
     let (control, config) = (shard.get::<Control>(), shard.config());
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
     let (mut made, mut over, mut within_limit) = (false, None, Ok(()));
@@ -479,7 +482,7 @@ pub fn make_lights<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> R
             if !topics.has_light(name) {
                 within_limit = within_limit.and_then(|()| ranges::check_queue_count(&config, &topics, 1));
             }
-            made |= within_limit.is_ok() && topics.make_light(name, max);
+            made |= within_limit.is_ok() && topics.create_light_queue(name, max);
             if !topics.has_light(name) {
                 over = Some(name.to_owned());
             }
@@ -523,8 +526,8 @@ pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<Subsc
 }
 
 /// Returns each topic that has consume queue files, with its queue count (highest queue id + 1) and format.
-fn on_disk(queues: &[QueueState]) -> impl Iterator<Item = (String, u32, Form)> {
-    let mut topics: std::collections::BTreeMap<&str, (u32, Form)> = std::collections::BTreeMap::new();
+fn on_disk(queues: &[QueueState]) -> impl Iterator<Item = (String, u32, QueueType)> {
+    let mut topics: std::collections::BTreeMap<&str, (u32, QueueType)> = std::collections::BTreeMap::new();
     for queue in queues {
         let (count, form) = topics.entry(&queue.topic).or_default();
         *count = (*count).max(queue.queue.saturating_add(1));
@@ -655,12 +658,12 @@ async fn keep_filters(shard: Rc<Shard>) {
             Timer::new(SCAN).await;
         };
         future::or(control.filters_changed.wait(), scan).await;
-        let to_show = {
+        let unpublished_table = {
             let mut filters = control.filters.borrow_mut();
             filters.clean(shard.config.borrow().filter_keep_ms, shard.now_ms());
-            filters.to_show()
+            filters.unpublished_table()
         };
-        if let Some((table, shown)) = to_show {
+        if let Some((table, shown)) = unpublished_table {
             let saved = control.filters_file.want();
             if control.filters_file.saved(saved).await.is_err() {
                 continue; // the saver logs the error; the shards keep their current filters
@@ -729,11 +732,11 @@ mod tests {
         let state = |topic: &str, queue| QueueState {
             topic: topic.into(),
             queue,
-            form: Form::Plain,
+            form: QueueType::Plain,
             bounds: Bounds::plain(QueueOffset(0), QueueOffset(1)),
             pending: Vec::new(),
         };
         let found: Vec<_> = on_disk(&[state("b", 2), state("a", 0), state("b", 0)]).collect();
-        assert_eq!(found, [("a".to_owned(), 1, Form::Plain), ("b".to_owned(), 3, Form::Plain)]);
+        assert_eq!(found, [("a".to_owned(), 1, QueueType::Plain), ("b".to_owned(), 3, QueueType::Plain)]);
     }
 }

@@ -2,7 +2,7 @@
 //! that keeps running across a broker restart would overwrite the reset with its old offset.
 use super::Control;
 use super::table_file::{self, TableFile};
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::shard::Shard;
 use crate::shard::offsets::PendingReset;
 use std::cell::Cell;
@@ -47,7 +47,7 @@ pub(super) async fn save(shard: &Shard, resets: Vec<PendingReset>) -> Result<(),
     if file.has_rows.replace(!resets.is_empty()) || !resets.is_empty() {
         file.table.mark_changed();
     }
-    let text = aside(resets.len(), move || Ok(serde_json::to_vec(&resets).expect("numbers and texts")));
+    let text = run_off_shard(resets.len(), move || Ok(serde_json::to_vec(&resets).expect("numbers and texts")));
     file.table.save(shard, FILE, text).await.map(drop)
 }
 

@@ -11,12 +11,12 @@ use crate::control::table_file::TableFile;
 pub use crate::control::table_file::{Watch, path};
 use uringmq_runtime::{Timer, spawn_local};
 
-use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
+use crate::base::off_shard::run_off_shard;
 use crate::config::BrokerConfig;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::{
-    Control, generations, is_stopping, make_lights, pending_resets, resets, slave_commits, table_file,
+    Control, create_light_queues, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
 };
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
@@ -171,7 +171,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if config.light_queues() {
         // An empty light queue has no files, so recreate it here to keep its consumer offsets.
         let topics = stored.rows().filter_map(|(name, ..)| Some(names::split_topic_group(name)?.0));
-        if let Err(e) = make_lights(shard, topics) {
+        if let Err(e) = create_light_queues(shard, topics) {
             warn!(error = %e, "light queue limit reached; some consumer offsets stay inactive until there are fewer queues");
         }
     }
@@ -266,7 +266,7 @@ async fn with_table<T: Send + 'static>(
     then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
 ) -> T {
     let count = parts.iter().map(Rows::count).sum();
-    aside(count, move || then(table_of(version, parts.into_iter().flat_map(Rows::into_named), light))).await
+    run_off_shard(count, move || then(table_of(version, parts.into_iter().flat_map(Rows::into_named), light))).await
 }
 
 /// Builds the table in Apache's file format from `(topic@group, queue id, offset)` rows.
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_due_until_something_changes() {
+    fn save_is_due_only_after_a_change() {
         block_on(async {
             let saver = Saver::new("topics.json");
             assert!(poll_once(saver.due()).await.is_none());

@@ -366,7 +366,7 @@ fn period(config: &BrokerConfig) -> Duration {
 /// Whether this is a slave that still has to learn its master's address from a registration response.
 fn lacks_master(shard: &Shard) -> bool {
     let config = shard.config.borrow();
-    let needs_one = shard.follows() && !config.controller_mode && config.ha_master_address.is_empty();
+    let needs_one = shard.is_slave() && !config.controller_mode && config.ha_master_address.is_empty();
     needs_one && shard.get::<Control>().registration.master.borrow().is_none()
 }
 
@@ -499,7 +499,7 @@ async fn register_part(
         ext.push(("heartbeatTimeoutMillis", Value::from(config.broker_not_active_ms)));
     }
     let answer = expect_ok(conn.call(request::REGISTER_BROKER, &ext, body, timeout).await?)?;
-    if shard.follows() && !config.controller_mode {
+    if shard.is_slave() && !config.controller_mode {
         shard.get::<Control>().registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));
     }
     if !answer.body.is_empty() {

@@ -70,7 +70,7 @@ impl Resets {
 /// run on shard 0.
 pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
     let is_valid = shard.get::<Control>().groups.borrow().check_name(group).is_ok();
-    if is_valid && !shard.follows() && !shard.config().controller_mode {
+    if is_valid && !shard.is_slave() && !shard.config().controller_mode {
         let resets = &shard.get::<Control>().resets;
         resets.add(format!("{}@{group}", topic.unwrap_or_default()), Instant::now());
         resets.file.mark_changed();
@@ -90,7 +90,7 @@ pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
 
 pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let resets = &shard.get::<Control>().resets;
-    if resets.expire(shard.follows() || shard.marks.slaves.load(Ordering::Relaxed) > 0, Instant::now()) {
+    if resets.expire(shard.is_slave() || shard.marks.slaves.load(Ordering::Relaxed) > 0, Instant::now()) {
         resets.file.mark_changed();
     }
     let text = async { Ok(serde_json::to_vec(&resets.recent().0).expect("texts")) };

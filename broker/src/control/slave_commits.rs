@@ -2,8 +2,8 @@
 //! `config/slaveCommits.json`, and returns the same JSON to a starting master.
 use super::Control;
 use super::table_file::{self, TableFile};
-use crate::base::aside::aside;
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -61,7 +61,7 @@ impl Commit {
 /// Whether this broker tracks offsets committed on it as a slave. Controller mode does not need that, because a slave
 /// is promoted with all its offsets.
 pub(crate) fn are_recorded(shard: &Shard) -> bool {
-    shard.follows() && !shard.config.borrow().controller_mode
+    shard.is_slave() && !shard.config.borrow().controller_mode
 }
 
 /// Collects the offsets committed on this slave from all shards.
@@ -69,7 +69,7 @@ pub(crate) async fn gather(shard: &Rc<Shard>) -> Vec<Commit> {
     let of_shard = |owner: Rc<Shard>| async move {
         let mut commits = Vec::new();
         for index in 0.. {
-            pace(index, OFFSET_ROWS).await;
+            yield_periodically(index, OFFSET_ROWS).await;
             let Some((key, group, offset, copied)) = owner.offsets.own_commit(index) else { break };
             let Some(topic) = owner.topics.borrow().by_id(key.topic).map(|topic| topic.name.clone()) else { continue };
             commits.push(Commit { topic, group, queue: key.queue, offset, basis: Basis::Copied(copied) });
@@ -77,7 +77,7 @@ pub(crate) async fn gather(shard: &Rc<Shard>) -> Vec<Commit> {
         commits
     };
     let parts = shard.run_on_all(of_shard).await;
-    aside(parts.iter().map(Vec::len).sum(), move || parts.into_iter().flatten().collect()).await
+    run_off_shard(parts.iter().map(Vec::len).sum(), move || parts.into_iter().flatten().collect()).await
 }
 
 pub(crate) fn encode(commits: &[Commit]) -> Vec<u8> {
@@ -122,7 +122,7 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if file.has_rows.replace(!commits.is_empty()) || !commits.is_empty() {
         file.table.mark_changed();
     }
-    let text = async { Ok(aside(commits.len(), move || encode(&commits)).await) };
+    let text = async { Ok(run_off_shard(commits.len(), move || encode(&commits)).await) };
     file.table.save(shard, FILE, text).await.map(drop)
 }
 

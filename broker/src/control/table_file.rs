@@ -9,7 +9,7 @@ use tracing::warn;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::json_table::{self, Broken};
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 pub fn path(store_root: &Path, file: &str) -> PathBuf {
     store_root.join("config").join(file)
@@ -75,7 +75,7 @@ impl Watch {
 /// process rewrote is restored.
 #[derive(Default)]
 pub(crate) struct TableFile {
-    turn: Turn,
+    lock: AsyncLock,
     changed: Cell<bool>,
     watch: Watch,
     /// Whether the file was loaded or saved, so that `watch` has a baseline.
@@ -106,7 +106,7 @@ impl TableFile {
         file: &str,
         text: impl Future<Output = Result<Vec<u8>, StoreError>>,
     ) -> Result<bool, StoreError> {
-        let _turn = self.turn.take().await;
+        let _turn = self.lock.take().await;
         let is_due = self.changed.replace(false) || self.is_foreign(shard, file).await;
         if !is_due {
             return Ok(false);

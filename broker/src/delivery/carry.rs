@@ -30,7 +30,7 @@ pub(crate) enum Mode {
     /// Store the messages again at the end of the log. Used only on a master. The caller syncs the log.
     Copy,
     /// Store nothing, and only report whether any message is pending. Counting may stop at the first.
-    Look,
+    Check,
     /// The disk is full, so the messages will be lost. Store nothing, and count them all.
     Drop,
 }
@@ -111,7 +111,7 @@ pub(crate) fn batch_len(sizes: impl Iterator<Item = u32>) -> usize {
 /// Waits until `holds` is true. Returns false after [`WAIT_TIMEOUT`], or when shutdown begins.
 pub(crate) async fn wait_until(shard: &Shard, holds: impl Fn() -> bool) -> bool {
     let begun = Instant::now();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if holds() {
             return true;
         }

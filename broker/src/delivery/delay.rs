@@ -14,7 +14,7 @@ pub(crate) mod carry;
 
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::control::is_stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::{self, live_destination, real_topic};
@@ -207,7 +207,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         // On a slave, the offset is not raised to `min`: the master may still have undelivered entries from before the
         // start of the slave's queue. The offset is capped at `max`, because it would otherwise skip the entries that
         // are appended after a log truncation.
-        let offset = match shard.follows() {
+        let offset = match shard.is_slave() {
             true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max),
             false => clamp(found, min, max),
         };
@@ -296,24 +296,25 @@ struct Level {
     shard: Rc<Shard>,
     number: usize,
     delay_ms: i64,
-    failures: Quiet,
-    skips: Quiet,
+    failures: SharedLogLimiter,
+    skips: SharedLogLimiter,
 }
 
 async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
-    let level = Level { shard, number, delay_ms, failures: Quiet::default(), skips: Quiet::default() };
+    let level =
+        Level { shard, number, delay_ms, failures: SharedLogLimiter::default(), skips: SharedLogLimiter::default() };
     let mut ahead: VecDeque<Entry> = VecDeque::new();
     let mut retry_ms = *RETRY_MS.start();
     let delay = level.shard.get::<Delay>();
     // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
     // turned earlier entries into timers, which must be delivered first.
     let (mut ahead_at, mut follows_timers) = (delay.offset(number), true);
-    while !level.shard.doors.is_closed() {
+    while !level.shard.stopping.is_closed() {
         if ahead_at != delay.offset(number) {
             (ahead_at, follows_timers) = (delay.offset(number), true);
             ahead.clear();
         }
-        if !escape::on_duty(&level.shard) {
+        if !escape::is_master_or_acting(&level.shard) {
             ahead.clear(); // the master may advance the level's offset meanwhile
             level.sleep(ACTING_CHECK_MS).await;
             continue;
@@ -394,7 +395,7 @@ impl Level {
         let from = self.shard.get::<Delay>().offset(self.number);
         let step = system_queue::step(&self.shard, key, from).await?;
         if let Step::Outside(corrected) = step
-            && !self.shard.follows()
+            && !self.shard.is_slave()
             && from == self.shard.get::<Delay>().offset(self.number)
         {
             warn!(level = self.number, from, corrected, "delay offset was out of range; corrected");
@@ -417,7 +418,7 @@ impl Level {
             batch.iter().map(|entry| Delivered::of(&self.shard).was_finished(entry.phy)).collect();
         let mut retry_ms = *RETRY_MS.start();
         loop {
-            let failed = match self.shard.follows() {
+            let failed = match self.shard.is_slave() {
                 true => self.try_escape(batch, &mut done).await,
                 false => self.try_deliver(first, batch, &mut done).await,
             };
@@ -426,7 +427,7 @@ impl Level {
                 self.advance(first + finished);
             }
             let Some(e) = failed else { return true };
-            if self.shard.doors.is_closed() || !escape::on_duty(&self.shard) {
+            if self.shard.stopping.is_closed() || !escape::is_master_or_acting(&self.shard) {
                 return false;
             }
             self.failed(&e, "failed to store delayed messages");

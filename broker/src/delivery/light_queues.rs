@@ -104,7 +104,7 @@ pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreErro
     if control.deletions.pending() {
         return Err(refused("create a light queue during a deletion"));
     }
-    if let Err(e) = control::make_lights(shard, lights.split(',')) {
+    if let Err(e) = control::create_light_queues(shard, lights.split(',')) {
         warn!(error = %e, topic = %m.topic.name, lights, "failed to create light queues; the message is not added to any of them");
     }
     Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default())

@@ -32,7 +32,7 @@ pub async fn each_record(
     mut at: u64,
     mut each: impl FnMut(u64, &Entry, &Record<'_>),
 ) -> Result<u64, StoreError> {
-    while !shard.doors.is_closed() && escape::on_duty(shard) {
+    while !shard.stopping.is_closed() && escape::is_master_or_acting(shard) {
         let entries = match step(shard, key, at).await? {
             Step::Entries(entries) if !entries.is_empty() => entries,
             Step::Outside(first) if first > at => {
@@ -91,7 +91,7 @@ pub(crate) async fn step_below(
     mut from: u64,
     end: PhyOffset,
 ) -> Result<(u64, Vec<Entry>), StoreError> {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         yield_to_io().await;
         match step(shard, key, from).await? {
             Step::Outside(first) if first > from => from = first,

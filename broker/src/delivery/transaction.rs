@@ -54,7 +54,7 @@ use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The tag of every op message.
 const OP_TAG: &str = "d";
@@ -81,7 +81,7 @@ pub struct HalfMessages {
     /// A round-robin counter that spreads check requests over a group's producers.
     round_robin: Cell<usize>,
     /// Serializes the tasks that advance through the half queue: the check scan and retention.
-    scan_lock: Turn,
+    scan_lock: AsyncLock,
     /// The commit log offset at which the last expiring segment ends. Earlier records may be deleted at any moment, so
     /// a half message stored there is read from its newest copy.
     carried_to: Cell<u64>,
@@ -237,7 +237,7 @@ fn number_of(record: &Record<'_>, name: &str) -> Option<u64> {
 
 /// Writes an op message whenever one is full, and otherwise every `transactionOpBatchInterval`.
 async fn write_ops(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let period = Duration::from_millis(shard.config.borrow().transaction_op_batch_ms.max(1));
         future::or(shard.sleep(period), shard.get::<HalfMessages>().full.wait()).await;
         if let Err(e) = flush_ops(&shard).await {
@@ -299,7 +299,7 @@ async fn check_periodically(shard: Rc<Shard>) {
     loop {
         let period = Duration::from_millis(shard.config.borrow().transaction_check_ms.max(1));
         shard.sleep(period).await;
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return;
         }
         if let Err(e) = pass(&shard).await {
@@ -363,7 +363,7 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
             _ => return Ok(()),
         };
         for entry in &entries {
-            if at >= end || shard.doors.is_closed() || !visit(shard, at, entry, began_ms).await? {
+            if at >= end || shard.stopping.is_closed() || !visit(shard, at, entry, began_ms).await? {
                 return Ok(());
             }
             service.halves.borrow_mut().pass(at);
@@ -378,7 +378,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
     let (halves, policy) = (&shard.get::<HalfMessages>().halves, Policy::of(shard));
     let (mut at, mut settled) = (halves.borrow().next(), 0);
     let first = at;
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let entries = system_queue::step(shard, key, at).await?.into_entries();
         if entries.is_empty() {
             break;

@@ -216,7 +216,7 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
         pop_ms: ack.pop_ms,
         invisible_ms: ack.invisible_ms,
         revive_queue: ack.revive_queue_id,
-        source: Source::of_mark(&ack.retry).unwrap_or(Source::Topic),
+        source: Source::from_retry_flag(&ack.retry).unwrap_or(Source::Topic),
         broker_name,
         queue_id: ack.queue_id,
         queue_offset: ack.start_offset,

@@ -7,7 +7,7 @@ use crate::delivery::delay::{self, Delay};
 use crate::delivery::timer::{self, Timers};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::stats::history::History;
-use crate::handlers::stats::{self, Figures, Totals};
+use crate::handlers::stats::{self, AdminState, Totals};
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
 use crate::shard::mesh::Msg;
@@ -45,12 +45,12 @@ pub async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     if text.trim().is_empty() {
         return Err(BrokerError::Body("no configuration to set".to_owned()));
     }
-    let figures = shard.get::<Figures>();
-    if figures.config_saving.replace(true) {
+    let admin_state = shard.get::<AdminState>();
+    if admin_state.config_saving.replace(true) {
         return Err(BrokerError::Busy("[OVERLOAD]another update of the configuration is being written".into()));
     }
     let outcome = apply_config(shard, text).await;
-    figures.config_saving.set(false);
+    admin_state.config_saving.set(false);
     outcome
 }
 
@@ -63,8 +63,8 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerE
     let new = Arc::new(new);
     publish_config(shard, &new);
     uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
-    let version = shard.get::<Figures>().config_version.get();
-    shard.get::<Figures>().config_version.set(version.next(version.state_version, shard.now_ms()));
+    let version = shard.get::<AdminState>().config_version.get();
+    shard.get::<AdminState>().config_version.set(version.next(version.state_version, shard.now_ms()));
     if new.broker_permission != old.broker_permission {
         registration::permission_changed(shard);
     }
@@ -74,7 +74,7 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerE
     if new.default_topic_queues != old.default_topic_queues || (new.auto_create_topic && !old.auto_create_topic) {
         update_template(shard, &old, &new).await;
     }
-    shard.taken_by_all().await;
+    shard.barrier().await;
     info!(?keys, "configuration updated");
     let response = blocking::in_order(move || changes.save(new.path.as_deref())).await;
     response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
@@ -139,7 +139,7 @@ fn publish_config(shard: &Shard, config: &Arc<BrokerConfig>) {
 
 /// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values.
 pub fn get_config(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let version = fastjson::to_vec(&shard.get::<Figures>().config_version.get());
+    let version = fastjson::to_vec(&shard.get::<AdminState>().config_version.get());
     let version = String::from_utf8(version).expect("JSON is UTF-8");
     let config = shard.config();
     Ok(update::show(&*config, &config.pending, shard.shards as usize).with("version", version).into())
@@ -166,7 +166,7 @@ pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<R
     if !gone.is_empty() {
         info!(topics = ?gone, "removing queues of unknown topics");
         control.publish_topics(shard);
-        making::bury(shard, deleting, &gone, None, |_| None).await?;
+        making::finish_deletion(shard, deleting, &gone, None, |_| None).await?;
     }
     Ok(Response::ok())
 }
@@ -215,7 +215,7 @@ pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     let totals = stats::totals(shard).await;
     let reset = req.cmd.ext.get("resetStages").is_some_and(|value| value == "true");
     for (name, histogram) in stages::gathered(shard, reset).await {
-        put(&mut table, &format!("stageUs.{name}"), stages::told(&histogram));
+        put(&mut table, &format!("stageUs.{name}"), stages::format_percentiles(&histogram));
     }
     add_process(&mut table, shard);
     add_memory(&mut table, shard);
@@ -238,7 +238,7 @@ fn put(table: &mut Table, key: &str, value: impl ToString) {
 
 fn add_process(table: &mut Table, shard: &Shard) {
     let (config, now_ms) = (shard.config(), shard.now_ms());
-    let started_ms = match shard.get::<Figures>().started_ms.get() {
+    let started_ms = match shard.get::<AdminState>().started_ms.get() {
         0 => now_ms,
         ms => ms,
     };

@@ -79,7 +79,7 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
         let is_new = clients.producers(name).is_none();
         let allowed = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
         match allowed.and_then(|()| ranges::check_length("groupName", name)) {
-            Ok(()) => clients.hear_producer(&beat, name, now_ms),
+            Ok(()) => clients.register_producer(&beat, name, now_ms),
             Err(e) => changes.refused = Some(e),
         }
     }
@@ -117,15 +117,15 @@ fn register_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, consumer: &ConsumerData
         Err(e) => changes.refused = Some(e),
     }
     drop(topics);
-    let heard = control.clients.borrow_mut().hear_consumer(beat, consumer, now_ms);
+    let outcome = control.clients.borrow_mut().register_consumer(beat, consumer, now_ms);
     if !beat.without_sub {
         control.filters_heard(consumer, now_ms);
     }
-    changes.send_all |= heard.send_all;
-    if heard.visible {
+    changes.send_all |= outcome.send_all;
+    if outcome.visible {
         changes.groups.push(consumer.group_name.as_str().into());
     }
-    if heard.notify {
+    if outcome.notify {
         changes.notify.push(consumer.group_name.as_str().into());
     }
 }

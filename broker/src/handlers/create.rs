@@ -48,7 +48,7 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
                 if waits_for_deletions(shard, req) {
                     return Ok(Answer::Later);
                 }
-                control::make_lights(shard, std::iter::once(read))?;
+                control::create_light_queues(shard, std::iter::once(read))?;
             }
             group(shard, h.consumer_group).map(|_| Answer::Retry)
         }
@@ -78,7 +78,7 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
             if !lights.is_empty() && waits_for_deletions(shard, req) {
                 return Ok(Answer::Later);
             }
-            let lights = control::make_lights(shard, lights.split(','));
+            let lights = control::create_light_queues(shard, lights.split(','));
             let made = lights.and_then(|()| put::check_congestion(shard, h.properties)).and_then(|()| {
                 match h.topic.strip_prefix(names::RETRY_PREFIX) {
                     Some(rest) => retry_send(shard, req, &h, rest),

@@ -24,7 +24,7 @@ use uringmq_proto::names::{DRAIN_TOPIC, perm};
 /// Handles `DRAIN_BROKER` on shard 0.
 pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DrainBroker::decode(req.cmd)?;
-    if shard.follows() {
+    if shard.is_slave() {
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, "this broker is a slave; drain its master"));
     }
     if let Some(draining) = h.draining {
@@ -56,6 +56,6 @@ async fn set(shard: &Rc<Shard>, draining: bool) -> Result<Response, BrokerError>
     // A draining broker registers its topics without write permission, so register all of them again.
     control.registration.announce_all();
     control.settle(control.topics_changed(shard, &[DRAIN_TOPIC.into()])).await?;
-    shard.taken_by_all().await;
+    shard.barrier().await;
     Ok(Response::ok())
 }

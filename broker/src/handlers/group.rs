@@ -63,7 +63,7 @@ async fn create_all(
         info!(groups = ?changed, by = %req.origin.peer, "groups created or updated");
         let ticket = control.groups_changed(shard, &changed);
         control.groups_saved(ticket).await?;
-        shard.taken_by_all().await;
+        shard.barrier().await;
     }
     Ok(Response::ok())
 }
@@ -102,7 +102,7 @@ pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
         if changed {
             let ticket = control.groups_changed(shard, &[h.group.into()]);
             control.groups_saved(ticket).await?;
-            shard.taken_by_all().await;
+            shard.barrier().await;
         }
     }
     let readable = control.groups.borrow().may_read(h.group, h.topic);

@@ -44,8 +44,8 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
     }
     to_delete.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
     shard.get::<Lite>().registry.borrow_mut().retain(|parent, _| parent != name);
-    let heirs = consumers.iter().map(|group| (to_delete[0].clone(), group.clone())).collect();
-    let removed = remove_topics(shard, &deleting, &to_delete, heirs).await;
+    let former_consumers = consumers.iter().map(|group| (to_delete[0].clone(), group.clone())).collect();
+    let removed = remove_topics(shard, &deleting, &to_delete, former_consumers).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         return removed;
     }
@@ -98,9 +98,9 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
 pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
     resets::record(shard, None, group);
     let group: Arc<str> = group.into();
-    if shard.generations.borrow().has_heirs() {
-        let heir = group.clone();
-        generations::change(shard, move |table| table.remove_heir(&heir)).await;
+    if shard.generations.borrow().has_former_consumers() {
+        let former_consumer = group.clone();
+        generations::change(shard, move |table| table.remove_former_consumer(&former_consumer)).await;
     }
     let remove = move |owner: Rc<Shard>| {
         owner.offsets.remove_group(&group);
@@ -114,7 +114,7 @@ async fn remove_topics(
     shard: &Rc<Shard>,
     deleting: &Deleting,
     names: &[Arc<str>],
-    heirs: making::FormerConsumers,
+    former_consumers: making::FormerConsumers,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
     let deletion = async {
@@ -126,7 +126,7 @@ async fn remove_topics(
         let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_deleted(shard);
         let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
-        making::purge(shard, deleting, &gone, Some(change), |_| None, heirs).await?;
+        making::purge(shard, deleting, &gone, Some(change), |_| None, former_consumers).await?;
         unmapped.map(|()| gone)
     };
     state_log::with_intent(shard, names, deletion).await

@@ -1,8 +1,8 @@
 //! Requests that list a whole table: `GET_ALL_TOPIC_CONFIG`, `GET_ALL_CONSUMER_OFFSET` and
 //! `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`. Large responses are encoded on another thread, one at a time, and in a compact
 //! form if they would not fit in a frame.
-use crate::base::aside::{INLINE_ENTRIES_MAX, aside};
 use crate::base::error::BrokerError;
+use crate::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
 use crate::base::responses;
 use crate::control::listing::{self, Range};
 use crate::control::{Control, persist};
@@ -72,7 +72,7 @@ fn answer(
         let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
             return;
         };
-        let _turn = shard.get::<Control>().listing_turn.take().await;
+        let _turn = shard.get::<Control>().listing_lock.take().await;
         let response = make(&shard, range).await.map_or_else(|e| responses::of_error(&e), marked);
         shard.respond_or_refuse(origin, code, response);
         drop(task);
@@ -100,7 +100,7 @@ pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
                 large::without_defaults(&table, "topicConfigTable", &entries)
             })
         };
-        aside(entries, encode).await
+        run_off_shard(entries, encode).await
     })
 }
 
@@ -117,7 +117,7 @@ pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
                 large::without_defaults(&table, "subscriptionGroupTable", &entries)
             })
         };
-        aside(entries, encode).await
+        run_off_shard(entries, encode).await
     })
 }
 
@@ -126,7 +126,7 @@ pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let may_compress = req.cmd.ext.get(COMPRESSED) == Some("true");
     let _reserved = shard.reserve_response(req.origin, OFFSETS_BYTES).await?;
-    let _turn = shard.get::<Control>().listing_turn.take().await;
+    let _turn = shard.get::<Control>().listing_lock.take().await;
     persist::with_offsets_table(shard, move |mut table| {
         let text = fastjson::to_vec(&table);
         if may_compress && text.len() > OFFSETS_BYTES {

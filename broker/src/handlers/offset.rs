@@ -87,7 +87,7 @@ fn report_inherited_start(shard: &Shard, key: QueueKey, group: &str) -> Option<u
 fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
     match shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0)) {
         // On a slave, the queue may be empty only because replication lags, so 0 may be the wrong start.
-        (_, 0) if shard.follows() => false,
+        (_, 0) if shard.is_slave() => false,
         (_, 0) => shard
             .topics
             .borrow()
@@ -137,7 +137,7 @@ pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
     if !shard.offsets.commit(key, h.consumer_group, h.commit_offset) {
         response.remark = Some("Offset has been previously reset".into());
     }
-    let is_start = is_start && !shard.follows() && !names::is_light_queue(h.topic);
+    let is_start = is_start && !shard.is_slave() && !names::is_light_queue(h.topic);
     if is_start || (!req.origin.oneway && !req.retried && confirm::is_needed(shard)) {
         return Ok(respond_when_safe(shard, req, response, is_start));
     }
@@ -192,7 +192,7 @@ fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>)
         let name = topic.clone();
         let made = shard.run_on(0, move |s| async move {
             s.get::<Control>().deletions.over().await;
-            control::make_lights(&s, std::iter::once(name.as_str()))?;
+            control::create_light_queues(&s, std::iter::once(name.as_str()))?;
             Ok::<_, BrokerError>(queue_key(&s, &name, 0))
         });
         let response = match made.await.unwrap_or_else(|| Err(stopping().into())) {

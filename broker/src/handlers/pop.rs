@@ -180,7 +180,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
     spawn_local(async move {
         let _task = task;
         match job.run(&shard).await {
-            Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
+            Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
                 if !park::enter(&shard, Rc::new(Waiter::Pop(job))) {
                     shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
@@ -271,7 +271,7 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
     let shard = shard.clone();
     spawn_local(async move {
         let response = match park::available(&shard, &job).await {
-            Some(false) if job.until_ms > shard.now_ms() && !shard.doors.is_closed() => {
+            Some(false) if job.until_ms > shard.now_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
                 match park::enter(&shard, Rc::new(Waiter::Notify(job))) {
                     true => return,

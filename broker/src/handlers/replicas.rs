@@ -1,6 +1,6 @@
 //! Requests about the broker's replica group, from controllers, NameServers, slaves and operators.
-use crate::base::aside::aside;
 use crate::base::error::{BrokerError, stopping};
+use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, generations, slave_commits};
 use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
@@ -63,9 +63,9 @@ pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
         return Ok(if control.resets.is_empty() { response } else { response.with(forward::HAS_RESETS, true) });
     }
     let _reserved = shard.reserve_response(req.origin, COMMITS_BYTES).await?;
-    let _turn = control.listing_turn.take().await;
+    let _turn = control.listing_lock.take().await;
     let commits = slave_commits::gather(shard).await;
-    let body = aside(commits.len(), move || large::compress(&slave_commits::encode(&commits))).await;
+    let body = run_off_shard(commits.len(), move || large::compress(&slave_commits::encode(&commits))).await;
     Ok(Response::ok().with(hand_over::FIELD, true).with(COMPRESSED, true).body(body))
 }
 
@@ -73,9 +73,9 @@ async fn all_generations(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     const ENTRY_BYTES: usize = 100;
     let count = shard.generations.borrow().count();
     let _reserved = shard.reserve_response(req.origin, count * ENTRY_BYTES).await?;
-    let _turn = shard.get::<Control>().listing_turn.take().await;
+    let _turn = shard.get::<Control>().listing_lock.take().await;
     let text = generations::encode(shard).await;
-    Ok(Response::ok().with(COMPRESSED, true).body(aside(count, move || large::compress(&text)).await))
+    Ok(Response::ok().with(COMPRESSED, true).body(run_off_shard(count, move || large::compress(&text)).await))
 }
 
 /// Handles `GET_BROKER_EPOCH_CACHE`: lists the commit log range of each master epoch.
@@ -130,7 +130,7 @@ pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer,
 /// master records the addresses in the request, because a restarted Apache master does not register with the
 /// NameServers until its slaves have reconnected.
 pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
-    if shard.follows() {
+    if shard.is_slave() {
         let header = ExchangeHaInfo::decode(req.cmd)?;
         if escape::may_act(shard) {
             shard.get::<Control>().registration.take_master(header.master_ha_address, header.master_address);

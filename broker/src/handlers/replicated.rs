@@ -11,7 +11,7 @@ use uringmq_proto::command::Response;
 /// Refuses a change on a slave in controller mode, where a client with a stale route may mistake the slave for the
 /// master.
 pub(super) fn refuse_on_slave(shard: &Shard) -> Result<(), BrokerError> {
-    if shard.has_state_log.get() && shard.follows() && shard.config.borrow().controller_mode {
+    if shard.has_state_log.get() && shard.is_slave() && shard.config.borrow().controller_mode {
         let remark = "this broker is a slave, and only its master can make this change";
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
     }
@@ -33,8 +33,8 @@ pub(super) async fn settle(shard: &Rc<Shard>, response: Response) -> Result<Resp
     if response.code != code::SUCCESS {
         return Ok(response);
     }
-    if shard.follows() {
-        StateLog::of(shard).note_local_change();
+    if shard.is_slave() {
+        StateLog::of(shard).record_local_change();
         return Ok(response.with("replicated", false));
     }
     shard.get::<Control>().log_queue.wants_record.set(true);

@@ -1,5 +1,5 @@
 //! Applies a change of `readQueueNums` to the groups that consume the topic. Runs on shard 0.
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, groups_of_topic};
@@ -68,7 +68,7 @@ async fn sum_over(
             let mut sum = 0;
             for (row, key) in keys.filter(|key| owner.owner(*key) == owner.id).enumerate() {
                 sum += visit(&owner, key, &group);
-                pace(row, OFFSET_ROWS).await;
+                yield_periodically(row, OFFSET_ROWS).await;
             }
             sum
         }

@@ -23,7 +23,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// A send whose topic, queue and body size have been checked. The body is not empty, so neither is a batch.
 struct AdmittedSend<'a> {
@@ -67,7 +67,7 @@ fn refuse(shard: &Shard, error: &BrokerError) -> Response {
 fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = SendMessage::decode(req.cmd)?;
     let config = shard.config.borrow();
-    let now = shard.turn_ms();
+    let now = shard.cached_now_ms();
     let logical = match static_topic::for_send(shard, req.cmd, h.topic, h.queue_id, now as usize) {
         Ok(logical) => logical,
         // The static topic check precedes all others, so its error response has no region fields.
@@ -150,7 +150,7 @@ fn send_batch(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
     let Err(e) = stored else { return Ok(Answer::Later) };
     match message::property(props.text, prop::UNIQ_KEY) {
         // For a batch stored as one record (an inner batch), error responses carry `batchUniqId` too.
-        Some(key) if send.requested.topic.form() == Form::Batch => {
+        Some(key) if send.requested.topic.form() == QueueType::Batch => {
             Ok(refuse(send.shard, &e).with("batchUniqId", key.to_owned()).into())
         }
         _ => Err(e),

@@ -74,7 +74,7 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     let task = shard.memory.task(0);
     spawn_local(async move {
         let _task = task;
-        shard.await_append_room().await;
+        shard.await_append_memory().await;
         let stored = back.store(&shard).await;
         let response = stored.map_or_else(|e| responses::of_error(&e), |()| Response::ok());
         shard.respond_or_refuse(origin, uringmq_proto::codes::request::CONSUMER_SEND_MSG_BACK, response);

@@ -10,7 +10,7 @@ use crate::control::{Control, confirm};
 use crate::handlers::client::body;
 use crate::handlers::request::{Answer, Handler, Home, Request, Row};
 use crate::handlers::{relay, topic, with_command};
-use crate::metadata::mappings::{Found, MappingError, Part, Place};
+use crate::metadata::mappings::{Found, MappingError, Part, PhysicalQueue};
 use crate::metadata::topics::config_of_header;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -56,7 +56,7 @@ pub async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     control.topics.borrow_mut().step_version(shard.now_ms());
     let change = control.topics_changed(shard, &[h.topic.into()]);
     control.settle(change).await?;
-    shard.taken_by_all().await;
+    shard.barrier().await;
     Ok(made)
 }
 
@@ -83,16 +83,16 @@ pub fn for_send(
     topic: &str,
     queue: i32,
     turn: usize,
-) -> Result<Option<(i32, Place)>, BrokerError> {
+) -> Result<Option<(i32, PhysicalQueue)>, BrokerError> {
     if !is_logical(shard, cmd, topic) {
         return Ok(None);
     }
     let mappings = shard.mappings.borrow();
     let mapping = &mappings[topic];
     let found = match queue {
-        0.. => mapping.leader(queue).map(|place| (queue, place)),
+        0.. => mapping.leader(queue).map(|physical| (queue, physical)),
         _ => {
-            let led: Vec<(i32, Place)> = mapping.led().collect();
+            let led: Vec<(i32, PhysicalQueue)> = mapping.led().collect();
             led.get(turn % led.len().max(1)).copied()
         }
     };
@@ -102,7 +102,7 @@ pub fn for_send(
 /// The location that a pull reads from: this broker or another.
 pub enum PullPlace {
     /// A physical queue on this broker; `None` if the topic is not static.
-    Here(Option<Place>),
+    Here(Option<PhysicalQueue>),
     Elsewhere(Part),
 }
 
@@ -132,19 +132,19 @@ pub fn for_pull(
             refused(format!("{topic}-{queue} has offset {offset} on broker {other}, not on {broker}"))
         }
         Some(Found::Behind(next)) => Err(pull_refusal(code::PULL_OFFSET_MOVED, "OFFSET_MOVED", next)),
-        Some(Found::Here(place)) => Ok(PullPlace::Here(Some(place))),
+        Some(Found::Here(physical)) => Ok(PullPlace::Here(Some(physical))),
     }
 }
 
 /// Forwards a pull to the broker that holds `part` of the logical queue, without long polling or an offset commit.
 pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
-    let place = part.place;
+    let physical = part.place;
     let left = part.end.map_or(i64::from(h.max_msg_nums), |end| end.saturating_sub(h.queue_offset));
-    let mut ext = rewritten_ext(req.cmd, place);
+    let mut ext = rewritten_ext(req.cmd, physical);
     ext.retain(|(name, _)| !matches!(&**name, "queueOffset" | "sysFlag" | "maxMsgNums" | "suspendTimeoutMillis"));
     let flags = h.sys_flag & !(pull_flag::SUSPEND | pull_flag::COMMIT_OFFSET);
     ext.extend([
-        ("queueOffset".to_owned(), h.queue_offset.saturating_sub(place.delta).to_string()),
+        ("queueOffset".to_owned(), h.queue_offset.saturating_sub(physical.delta).to_string()),
         ("sysFlag".to_owned(), flags.to_string()),
         ("maxMsgNums".to_owned(), left.min(i64::from(h.max_msg_nums)).to_string()),
         ("suspendTimeoutMillis".to_owned(), "0".to_owned()),
@@ -152,7 +152,7 @@ pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMe
     let (shard, code, origin) = (shard.clone(), req.cmd.code, req.origin);
     spawn_local(async move {
         let response = match ask_peer(&shard, part.broker.unwrap_or_default(), code, ext).await {
-            Ok(response) => pull_translated(response, place),
+            Ok(response) => pull_translated(response, physical),
             Err(e) => responses::of_error(&e),
         };
         shard.respond(origin, response);
@@ -177,16 +177,16 @@ async fn ask_peer(
 }
 
 /// Converts the physical offsets in a pull response to logical offsets.
-fn pull_translated(mut response: Response, place: Place) -> Response {
+fn pull_translated(mut response: Response, physical: PhysicalQueue) -> Response {
     for (name, value) in &mut response.ext {
         if let ("nextBeginOffset" | "minOffset" | "maxOffset", Value::Str(text)) = (&**name, &*value)
             && let Ok(offset) = text.parse::<i64>()
         {
-            *value = Value::I64(offset.saturating_add(place.delta));
+            *value = Value::I64(offset.saturating_add(physical.delta));
         }
     }
     response.ext.retain(|(name, _)| name != "offsetDelta");
-    response.with("offsetDelta", place.delta)
+    response.with("offsetDelta", physical.delta)
 }
 
 /// Intercepts and serves an offset request that names a logical queue. Returns `None` for any other request.
@@ -219,8 +219,8 @@ fn places_of(shard: &Shard, cmd: &Command<'_>, (topic, queue): (&str, i32)) -> R
     let mappings = shard.mappings.borrow();
     let mapping = &mappings[topic];
     // Only the leader of a logical queue serves its offset requests.
-    let place = mapping.leader(queue).ok_or_else(|| not_here(shard, topic, queue))?;
-    let leader = || vec![Part { broker: None, place, end: None }];
+    let physical = mapping.leader(queue).ok_or_else(|| not_here(shard, topic, queue))?;
+    let leader = || vec![Part { broker: None, place: physical, end: None }];
     Ok(match cmd.code {
         request::GET_MIN_OFFSET | request::GET_EARLIEST_MSG_STORETIME => mapping.parts(queue).take(1).collect(),
         request::QUERY_CONSUMER_OFFSET => mapping.parts(queue).rev().collect(),
@@ -228,7 +228,7 @@ fn places_of(shard: &Shard, cmd: &Command<'_>, (topic, queue): (&str, i32)) -> R
         request::UPDATE_CONSUMER_OFFSET => {
             let offset = cmd.ext.get("commitOffset").and_then(|offset| offset.trim().parse().ok()).unwrap_or(i64::MAX);
             match mapping.at(queue, offset) {
-                Some(Found::Here(place)) => vec![Part { broker: None, place, end: None }],
+                Some(Found::Here(physical)) => vec![Part { broker: None, place: physical, end: None }],
                 _ => leader(),
             }
         }
@@ -237,15 +237,15 @@ fn places_of(shard: &Shard, cmd: &Command<'_>, (topic, queue): (&str, i32)) -> R
 }
 
 /// Returns the request's header fields, rewritten for the physical queue.
-fn rewritten_ext(cmd: &Command<'_>, place: Place) -> Vec<(String, String)> {
+fn rewritten_ext(cmd: &Command<'_>, physical: PhysicalQueue) -> Vec<(String, String)> {
     let mut ext: Vec<(String, String)> = Vec::with_capacity(cmd.ext.0.len() + 2);
     for (name, value) in &cmd.ext.0 {
         let value = match &**name {
             "lo" | SET_ZERO => continue,
-            "queueId" => place.queue.to_string(),
+            "queueId" => physical.queue.to_string(),
             // An offset before the start of this part is clamped to its start.
             "commitOffset" => match value.trim().parse::<i64>() {
-                Ok(offset) => offset.saturating_sub(place.delta).max(0).to_string(),
+                Ok(offset) => offset.saturating_sub(physical.delta).max(0).to_string(),
                 Err(_) => value.to_string(),
             },
             _ => value.to_string(),
@@ -308,14 +308,14 @@ fn offset_of(response: &Response) -> Option<i64> {
 async fn ask(
     shard: &Rc<Shard>,
     asked: &LogicalRequest,
-    place: Place,
+    physical: PhysicalQueue,
     ext: Vec<(String, String)>,
 ) -> Result<Response, BrokerError> {
     let LogicalRequest { row, origin, .. } = *asked;
     let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
     let mut frame = Vec::new();
     write_request(&mut frame, asked.code, 0, false, &ext, b"");
-    let key = crate::shard::queue_info::queue_key(shard, &asked.topic, place.queue as i32);
+    let key = crate::shard::queue_info::queue_key(shard, &asked.topic, physical.queue as i32);
     let owner = key.map_or(shard.id, |key| shard.owner(key));
     let handled = shard.run_on(owner, move |owner| async move {
         owner.caught_up().await;
@@ -339,7 +339,7 @@ async fn ask(
     Ok(response)
 }
 
-fn translated(mut response: Response, place: Place) -> Response {
+fn translated(mut response: Response, physical: PhysicalQueue) -> Response {
     for (name, value) in &mut response.ext {
         let offset = match value {
             Value::I64(offset) => *offset,
@@ -352,7 +352,7 @@ fn translated(mut response: Response, place: Place) -> Response {
             _ => continue,
         };
         if name == "offset" {
-            *value = Value::I64(offset.saturating_add(place.delta));
+            *value = Value::I64(offset.saturating_add(physical.delta));
         }
     }
     response

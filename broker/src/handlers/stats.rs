@@ -1,8 +1,8 @@
 //! Topic and group statistics for operators. Querying an unknown topic or queue never creates it.
+mod admin_state;
 mod backlog;
 mod expired;
 mod expiring;
-mod figures;
 mod forecast;
 pub(crate) mod history;
 mod lite_lags;
@@ -12,14 +12,17 @@ pub(crate) mod report;
 mod samples;
 mod survey;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_handlers_stats::*;
+
 pub use crate::shard::traffic::Totals;
+pub use admin_state::{AdminState, sample};
 pub(crate) use expired::{report_expired, unconsumed_below};
 pub use expiring::unconsumed_expiry;
-pub use figures::{Figures, sample};
 pub use history::totals;
 
 use crate::base::error::{BrokerError, stopping};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
@@ -106,7 +109,7 @@ async fn own_lags(
     owner.caught_up().await;
     let mut rows = Vec::new();
     for (index, key) in backlog::own_queues(&owner, &topic).enumerate() {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let at = backlog::position(&owner, key, &group).await;
         let facts = queue_info::facts(&owner, key, Some(&group), Wanted { before: true, ..Wanted::default() }).await?;
         if i64::from(key.queue) < i64::from(topic.config.read_queue_nums) || at.consumed < facts.max {
@@ -152,7 +155,7 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
     {
         names.extend(online.subscriptions.keys().filter(|name| !backlog::is_lite_parent(&found, name)).cloned());
     }
-    names.extend(shard.generations.borrow().inherited_by(group).cloned());
+    names.extend(shard.generations.borrow().formerly_consumed_by(group).cloned());
     names.iter().filter_map(|name| topics.get(name).cloned()).collect()
 }
 
@@ -187,7 +190,9 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
         let topics = shard.topics.borrow().clone();
         let mut per_topic = Vec::new();
         let mut ids = BTreeSet::from_iter(topics_of_group(shard, name).await);
-        ids.extend(shard.generations.borrow().inherited_by(name).filter_map(|topic| Some(topics.get(topic)?.id)));
+        ids.extend(
+            shard.generations.borrow().formerly_consumed_by(name).filter_map(|topic| Some(topics.get(topic)?.id)),
+        );
         for id in ids {
             let Some(topic) = topics.by_id(id) else { continue };
             if (h.is_order && !topic.config.order) || is_unsubscribed(group, &topic.name) {

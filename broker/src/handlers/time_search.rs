@@ -6,7 +6,7 @@ use crate::shard::queues::Queue;
 use uringmq_proto::headers::HeaderError;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// The `boundaryType` of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub async fn offset_by_time(
     if found == local_min {
         found = tiered_offset(shard, queue, local_min, timestamp_ms, boundary).await?.unwrap_or(found);
     }
-    if queue.cq.form() == Form::Plain || queue.min() == max {
+    if queue.cq.form() == QueueType::Plain || queue.min() == max {
         return Ok(found);
     }
     // In a batch queue, return the first offset of the matching batch, or of the last batch if all are older, as the

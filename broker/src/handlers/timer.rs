@@ -4,7 +4,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_receipt;
 use crate::delivery::append;
-use crate::delivery::timer::put::{self, Fate, Wish};
+use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::timer::{Timers, recalls};
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
@@ -117,7 +117,7 @@ async fn store_deletion(
     ] {
         message::push_property(&mut text, name, value);
     }
-    let Fate::Waits { out_ms } = Wish::of(&text).fate(&config, now_ms)? else {
+    let TimerDecision::Waits { out_ms } = TimerProperties::of(&text).decide(&config, now_ms)? else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
     };
     if put::has_limit(&config) {

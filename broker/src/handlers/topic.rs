@@ -79,7 +79,7 @@ pub(super) async fn create_all(
         if has_new_offsets {
             persist::save_offsets(shard).await?;
         }
-        shard.taken_by_all().await;
+        shard.barrier().await;
     }
     let warning = changed.iter().find_map(|name| retention::warning(shard, &control.topics.borrow().get(name)?.config));
     Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })

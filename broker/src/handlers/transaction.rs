@@ -3,7 +3,7 @@ use crate::access::Sender;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::control::confirm::confirm;
-use crate::delivery::timer::put::{self, Fate, Wish};
+use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::transaction;
 use crate::delivery::transaction::ending::Ending;
 use crate::delivery::transaction::halves::Claim;
@@ -41,7 +41,7 @@ fn failed(remark: impl Into<String>) -> BrokerError {
 /// Handles `END_TRANSACTION`: commits or rolls back a half message.
 pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = EndTransaction::decode(req.cmd)?;
-    if shard.follows() {
+    if shard.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
     }
@@ -65,7 +65,7 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
     let (task, sender) = (shard.memory.task(group.len()), req.sender());
     spawn_local(async move {
         let _task = task;
-        shard.await_append_room().await;
+        shard.await_append_memory().await;
         let confirmed = async {
             let response = end(&shard, &sender, &group, named, commit).await?;
             if origin.oneway { Ok(response) } else { confirm(&shard).await.map(|()| response) }
@@ -180,7 +180,8 @@ fn check(
 /// Stores the committed message. Delayed and light queue messages are stored by shard 0, because only that shard
 /// creates light queues, counts timers, and can order a delayed copy before the deletion of its topic.
 async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Result<(), BrokerError> {
-    let is_delayed = message::property(half.properties, prop::DELAY).is_some() || Wish::of(half.properties).is_timer();
+    let is_delayed =
+        message::property(half.properties, prop::DELAY).is_some() || TimerProperties::of(half.properties).is_timer();
     if !is_delayed && !light_queues::are_named_in(shard, stored) {
         return store_committed(shard, half).await;
     }
@@ -213,7 +214,9 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
             shard.topic(names::SCHEDULE_TOPIC).ok_or_else(|| BrokerError::NoTopic(names::SCHEDULE_TOPIC.to_owned()))?;
         text = message::without(&text, &[prop::TRAN_MSG]);
         (text, place) = delay::divert(&text, level, levels, real_topic, queue);
-    } else if let Fate::Waits { out_ms } = Wish::of(&text).fate_of_admitted(&shard.config(), shard.now_ms())? {
+    } else if let TimerDecision::Waits { out_ms } =
+        TimerProperties::of(&text).decide_without_limits(&shard.config(), shard.now_ms())?
+    {
         put::check_congestion(shard, &text)?;
         let timer_topic = shard.topic(names::WHEEL_TIMER_TOPIC);
         topic = timer_topic.ok_or_else(|| BrokerError::NoTopic(names::WHEEL_TIMER_TOPIC.to_owned()))?;

@@ -14,7 +14,7 @@ use uringmq_security::signature::ACCESS_KEY;
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
 /// updates.
 pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let (cmd, is_slave) = (OwnedCommand::from(req.cmd), shard.follows());
+    let (cmd, is_slave) = (OwnedCommand::from(req.cmd), shard.is_slave());
     let by_super = req.sender().is_super(shard);
     Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, is_slave)).await)
 }

@@ -104,7 +104,7 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
     shard.run_on_all(|each| async move { each.caught_up().await }).await;
     let (mut page, mut scanned, mut read_bytes) = (WaitingPage::default(), 0, 0);
     while let Some(source) = Source::numbered(shard, number) {
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return Err(stopping().into());
         }
         if scanned >= SCANNED_MAX || read_bytes >= READ_BYTES_MAX {

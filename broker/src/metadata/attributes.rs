@@ -5,7 +5,7 @@ pub use crate::compat::errors::in_metadata_attributes::*;
 
 use std::collections::BTreeMap;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig};
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
 pub type Attributes = BTreeMap<String, String>;
@@ -161,10 +161,10 @@ impl LiteRules {
 }
 
 /// Returns the topic's consume queue format, from its `queue.type` attribute.
-pub fn form_of(topic: &TopicConfig) -> Form {
+pub fn form_of(topic: &TopicConfig) -> QueueType {
     match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
-        true => Form::Batch,
-        false => Form::Plain,
+        true => QueueType::Batch,
+        false => QueueType::Plain,
     }
 }
 

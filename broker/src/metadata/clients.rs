@@ -1,6 +1,8 @@
 //! Tracks connected producers and consumers by group and connection, and each consumer group's subscriptions. The
 //! control role owns this state and passes in the current time. This module sends nothing; it reports which groups
 //! changed.
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_metadata_clients::*;
 use crate::metadata::snapshot::{OnlineGroup, Sql, Subscription};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,7 +208,7 @@ pub struct Beat<'a> {
 
 /// The actions required after registering one consumer of a heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct HeartbeatOutcome {
     /// Notify the group's members, because a connection joined or the subscriptions changed.
     pub notify: bool,
     /// Publish the group to the shards, because its snapshot changed.
@@ -289,7 +291,7 @@ impl Clients {
     }
 
     /// Registers or refreshes one consumer of a heartbeat.
-    pub fn hear_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> Heard {
+    pub fn register_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
         let name = self.consumers.get_key_value(data.group_name.as_str()).map(|(name, _)| name.clone());
         let known = name.is_some();
         let name = name.unwrap_or_else(|| data.group_name.as_str().into());
@@ -314,7 +316,7 @@ impl Clients {
             true => (false, false),
             false => group.subscribe(&data.subscription_data_set),
         };
-        let mut heard = Heard {
+        let mut outcome = HeartbeatOutcome {
             notify: joined || changed,
             visible: !known || renewed || before != (group.consume_type, group.model),
             send_all: false,
@@ -323,14 +325,14 @@ impl Clients {
             let stored = std::mem::replace(&mut group.fingerprint, beat.fingerprint);
             // A restarted broker has no subscriptions for the group, so it must request a full heartbeat.
             let knows_nothing = beat.without_sub && group.subscriptions.is_empty();
-            heard.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
+            outcome.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
         }
         self.by_conn.entry(beat.conn).or_default().consumer.insert(name);
-        heard
+        outcome
     }
 
     /// Registers or refreshes one producer of a heartbeat.
-    pub fn hear_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
+    pub fn register_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
         let name = self.producers.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone());
         join(self.producers.entry(name.clone()).or_default(), beat, now_ms);
         self.by_conn.entry(beat.conn).or_default().producer.insert(name);
@@ -467,9 +469,9 @@ mod tests {
     fn members_are_notified_when_one_joins_or_leaves() {
         let mut clients = Clients::default();
         let data = consumer("g", &[sub("t", "*", 1)]);
-        assert!(clients.hear_consumer(&beat("b", 1), &data, 0).notify);
-        assert!(clients.hear_consumer(&beat("a", 2), &data, 0).notify, "a new member");
-        assert_eq!(clients.hear_consumer(&beat("b", 1), &data, 1), Heard::default(), "the same again");
+        assert!(clients.register_consumer(&beat("b", 1), &data, 0).notify);
+        assert!(clients.register_consumer(&beat("a", 2), &data, 0).notify, "a new member");
+        assert_eq!(clients.register_consumer(&beat("b", 1), &data, 1), HeartbeatOutcome::default(), "the same again");
         assert_eq!(clients.group("g").unwrap().client_ids(), ["a", "b"]);
         let left = clients.close(conn(1));
         assert_eq!(left, [Left { group: "g".into(), model: MessageModel::Clustering, gone: false }]);
@@ -482,8 +484,8 @@ mod tests {
     fn a_client_on_two_connections_is_listed_once_and_found_on_the_newer() {
         let mut clients = Clients::default();
         let data = consumer("g", &[]);
-        clients.hear_consumer(&beat("a", 1), &data, 0);
-        clients.hear_consumer(&beat("a", 2), &data, 0);
+        clients.register_consumer(&beat("a", 1), &data, 0);
+        clients.register_consumer(&beat("a", 2), &data, 0);
         let group = clients.group("g").unwrap();
         assert_eq!(group.client_ids(), ["a"]);
         assert_eq!(group.find("a").unwrap().conn, conn(2));
@@ -497,15 +499,16 @@ mod tests {
         let text = |clients: &Clients, topic: &str| {
             clients.group("g").unwrap().subscriptions.get(topic).map(|s| (s.sub_string.clone(), s.sub_version))
         };
-        clients.hear_consumer(&beat("a", 1), &consumer("g", &[sub("t", "A", 5), sub("u", "*", 5)]), 0);
-        let heard = clients.hear_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 4), sub("u", "*", 5)]), 1);
-        assert!(!heard.notify, "older than what is stored");
+        clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "A", 5), sub("u", "*", 5)]), 0);
+        let outcome =
+            clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 4), sub("u", "*", 5)]), 1);
+        assert!(!outcome.notify, "older than what is stored");
         assert_eq!(text(&clients, "t"), Some(("A".into(), 5)));
-        let heard = clients.hear_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 6)]), 2);
-        assert!(heard.notify && heard.visible);
+        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 6)]), 2);
+        assert!(outcome.notify && outcome.visible);
         assert_eq!((text(&clients, "t"), text(&clients, "u")), (Some(("B".into(), 6)), None));
-        let heard = clients.hear_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 7)]), 3);
-        assert!(!heard.notify && heard.visible, "the shards check the version");
+        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 7)]), 3);
+        assert!(!outcome.notify && outcome.visible, "the shards check the version");
     }
 
     #[test]
@@ -514,14 +517,14 @@ mod tests {
         let full = Beat { fingerprint: 77, ..beat("a", 1) };
         let light = Beat { without_sub: true, ..full };
         let data = consumer("g", &[sub("t", "*", 1)]);
-        let heard = clients.hear_consumer(&light, &consumer("g", &[]), 0);
-        assert!(heard.send_all, "the broker was restarted and knows no subscription");
-        assert!(!clients.hear_consumer(&full, &data, 1).send_all);
-        let heard = clients.hear_consumer(&light, &consumer("g", &[]), 2);
-        assert_eq!(heard, Heard::default());
+        let outcome = clients.register_consumer(&light, &consumer("g", &[]), 0);
+        assert!(outcome.send_all, "the broker was restarted and knows no subscription");
+        assert!(!clients.register_consumer(&full, &data, 1).send_all);
+        let outcome = clients.register_consumer(&light, &consumer("g", &[]), 2);
+        assert_eq!(outcome, HeartbeatOutcome::default());
         assert_eq!(clients.group("g").unwrap().subscriptions.len(), 1);
         let other = Beat { fingerprint: 78, ..light };
-        assert!(clients.hear_consumer(&other, &consumer("g", &[]), 3).send_all, "another set than the one stored");
+        assert!(clients.register_consumer(&other, &consumer("g", &[]), 3).send_all, "another set than the one stored");
         assert_eq!(clients.expire(120_000, 120_002).0, []);
         assert_eq!(clients.expire(120_000, 120_004).0.len(), 1, "it counted as a sign of life");
     }
@@ -530,8 +533,8 @@ mod tests {
     #[test]
     fn leaving_twice_is_harmless() {
         let mut clients = Clients::default();
-        clients.hear_consumer(&beat("a", 1), &consumer("g", &[]), 0);
-        clients.hear_producer(&beat("a", 1), "p", 0);
+        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        clients.register_producer(&beat("a", 1), "p", 0);
         assert!(clients.leave_consumer(conn(1), "g").is_some_and(|left| left.gone));
         assert_eq!(clients.leave_consumer(conn(1), "g"), None);
         assert_eq!(clients.leave_consumer(conn(9), "nobody"), None);
@@ -544,9 +547,9 @@ mod tests {
     #[test]
     fn a_client_without_heartbeats_is_removed_from_all_its_groups() {
         let mut clients = Clients::default();
-        clients.hear_consumer(&beat("a", 1), &consumer("g", &[]), 0);
-        clients.hear_producer(&beat("a", 1), "p", 0);
-        clients.hear_consumer(&beat("b", 2), &consumer("g", &[]), 50_000);
+        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        clients.register_producer(&beat("a", 1), "p", 0);
+        clients.register_consumer(&beat("b", 2), &consumer("g", &[]), 50_000);
         assert_eq!(clients.expire(120_000, 120_000), (vec![], vec![]));
         let (left, conns) = clients.expire(120_000, 120_001);
         assert_eq!(left, [Left { group: "g".into(), model: MessageModel::Clustering, gone: false }]);
@@ -580,7 +583,7 @@ mod tests {
         };
         let mut clients = Clients::default();
         let mut compiled = |text: &str, version| {
-            clients.hear_consumer(&beat("a", 1), &consumer("g", &[data(text, version)]), 0);
+            clients.register_consumer(&beat("a", 1), &consumer("g", &[data(text, version)]), 0);
             let filter = clients.group("g").unwrap().online().subscriptions["t"].clone();
             (filter.version, filter.sql.as_ref().map(|sql| sql.version))
         };
@@ -588,17 +591,17 @@ mod tests {
         assert_eq!(compiled("a > 1", 2), (2, Some(2)));
         assert_eq!(compiled("a >", 3), (3, Some(2)));
         assert_eq!(compiled("a > 2", 4), (4, Some(4)));
-        let heard = clients.hear_consumer(&beat("a", 1), &consumer("g", &[sub("t", "*", 5)]), 0);
-        assert!(heard.visible && clients.group("g").unwrap().online().subscriptions["t"].sql.is_none());
-        clients.hear_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "*", 5)]), 0);
+        assert!(outcome.visible && clients.group("g").unwrap().online().subscriptions["t"].sql.is_none());
+        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
         assert!(clients.group("g").unwrap().online().subscriptions.is_empty());
     }
 
     #[test]
     fn producers_are_listed_by_group() {
         let mut clients = Clients::default();
-        clients.hear_producer(&Beat { language: 9, ..beat("a", 1) }, "p", 42);
-        clients.hear_producer(&beat("b", 2), "p", 43);
+        clients.register_producer(&Beat { language: 9, ..beat("a", 1) }, "p", 42);
+        clients.register_producer(&beat("b", 2), "p", 43);
         let infos = clients.producer_infos();
         let mut beats: Vec<i64> = infos["p"].iter().map(|info| info.last_update_timestamp).collect();
         beats.sort_unstable();

@@ -109,7 +109,7 @@ impl Filters {
     }
 
     /// Returns the table to publish and its sequence number for [`Filters::born`]; `None` if the shards are up to date.
-    pub fn to_show(&self) -> Option<(FilterTable, u64)> {
+    pub fn unpublished_table(&self) -> Option<(FilterTable, u64)> {
         (self.changes > self.shown).then(|| (self.table(), self.changes))
     }
 
@@ -126,8 +126,8 @@ impl Filters {
     }
 
     /// Enables bitmap filtering for new filters, for messages stored after `stored_ms` (their `born_time`). Call once
-    /// every shard has the table numbered `shown` by [`Filters::to_show`]. `stored_ms` must be at least the store time
-    /// of every message dispatched before then.
+    /// every shard has the table numbered `shown` by [`Filters::unpublished_table`]. `stored_ms` must be at least the
+    /// store time of every message dispatched before then.
     pub fn born(&mut self, shown: u64, stored_ms: i64) {
         self.shown = self.shown.max(shown);
         for filter in self.all.values_mut().flat_map(BTreeMap::values_mut) {
@@ -142,7 +142,7 @@ impl Filters {
     }
 
     /// Updates a group's filters from a full heartbeat. Returns true if there are changes to publish to the shards.
-    pub fn hear(&mut self, said: &ConsumerData, now_ms: i64) -> bool {
+    pub fn update_from_heartbeat(&mut self, said: &ConsumerData, now_ms: i64) -> bool {
         let before = self.changes;
         for sub in &said.subscription_data_set {
             if sub.expression_type == EXPRESSION_SQL92 && !sub.sub_string.is_empty() {
@@ -267,52 +267,52 @@ mod tests {
     #[test]
     fn a_filter_is_born_when_all_shards_have_it() {
         let mut filters = Filters::load(bloom(), None, 0);
-        assert!(filters.to_show().is_none());
-        assert!(filters.hear(&said("a > 1", 1), 5));
-        let (table, shown) = filters.to_show().unwrap();
+        assert!(filters.unpublished_table().is_none());
+        assert!(filters.update_from_heartbeat(&said("a > 1", 1), 5));
+        let (table, shown) = filters.unpublished_table().unwrap();
         assert_eq!(table.by_topic["TopicTest"]["GroupA"].data.bloom_filter_data.bit_pos, [105, 17, 70]);
         assert_eq!(born_ms(&filters), UNBORN_MS);
         assert!(file(&filters).filter_data_by_topic["TopicTest"].group_filter_data.is_empty());
         filters.born(shown, 77);
         assert_eq!(born_ms(&filters), 77);
-        assert!(filters.to_show().is_none() && filters.take_unsaved() && !filters.take_unsaved());
+        assert!(filters.unpublished_table().is_none() && filters.take_unsaved() && !filters.take_unsaved());
         assert_eq!(file(&filters).filter_data_by_topic["TopicTest"].group_filter_data["GroupA"].born_time, 77);
-        assert!(!filters.hear(&said("a > 1", 2), 5) && born_ms(&filters) == 77, "the same again");
+        assert!(!filters.update_from_heartbeat(&said("a > 1", 2), 5) && born_ms(&filters) == 77, "the same again");
     }
 
     #[test]
     fn a_changed_expression_uses_no_bitmaps_until_it_is_published() {
         let mut filters = Filters::load(bloom(), None, 0);
-        filters.hear(&said("a > 1", 1), 5);
-        let (_, shown) = filters.to_show().unwrap();
-        assert!(filters.hear(&said("a > 2", 2), 6));
+        filters.update_from_heartbeat(&said("a > 1", 1), 5);
+        let (_, shown) = filters.unpublished_table().unwrap();
+        assert!(filters.update_from_heartbeat(&said("a > 2", 2), 6));
         filters.born(shown, 77);
         assert_eq!(born_ms(&filters), UNBORN_MS, "the shards know the one before");
-        let (_, shown) = filters.to_show().unwrap();
+        let (_, shown) = filters.unpublished_table().unwrap();
         filters.born(shown, 80);
         assert_eq!(born_ms(&filters), 80);
-        assert!(!filters.hear(&said("a > 3", 1), 7), "older than what is known");
-        assert!(!filters.hear(&said("a >", 3), 8), "it does not compile");
+        assert!(!filters.update_from_heartbeat(&said("a > 3", 1), 7), "older than what is known");
+        assert!(!filters.update_from_heartbeat(&said("a >", 3), 8), "it does not compile");
         assert_eq!(filters.table().by_topic["TopicTest"]["GroupA"].data.expression, "a > 2");
     }
 
     #[test]
     fn the_filter_of_a_long_absent_group_is_removed() {
         let mut filters = Filters::load(bloom(), None, 0);
-        filters.hear(&said("a > 1", 1), 5);
+        filters.update_from_heartbeat(&said("a > 1", 1), 5);
         filters.left("GroupA", 10);
-        let (_, shown) = filters.to_show().unwrap();
+        let (_, shown) = filters.unpublished_table().unwrap();
         filters.born(shown, 20);
         filters.clean(100, 119);
-        assert!(filters.to_show().is_none());
-        filters.hear(&said("a > 1", 1), 119);
+        assert!(filters.unpublished_table().is_none());
+        filters.update_from_heartbeat(&said("a > 1", 1), 119);
         filters.clean(100, 500);
         assert!(!filters.is_empty(), "it came back");
-        filters.hear(&ConsumerData { subscription_data_set: vec![], ..said("", 0) }, 600);
+        filters.update_from_heartbeat(&ConsumerData { subscription_data_set: vec![], ..said("", 0) }, 600);
         filters.clean(100, 699);
         assert!(!filters.is_empty());
         filters.clean(100, 700);
-        assert!(filters.is_empty() && filters.to_show().is_some());
+        assert!(filters.is_empty() && filters.unpublished_table().is_some());
     }
 
     /// The input uses Apache's `consumerFilter.json` format.
@@ -325,7 +325,7 @@ mod tests {
         let filters = Filters::load(bloom(), stored(), 100_000);
         let data = filters.table().by_topic["T"]["G"].data.clone();
         assert_eq!((data.born_time, data.dead, data.dead_time), (1, true, 70_000));
-        assert!(filters.to_show().is_some());
+        assert!(filters.unpublished_table().is_some());
         assert!(Filters::load(Bloom::new(64, 20).unwrap(), stored(), 100_000).is_empty());
     }
 }

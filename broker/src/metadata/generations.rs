@@ -114,13 +114,13 @@ impl Generations {
         self.void_before_ms(topic, group).max(self.reset(topic, group).moved_before)
     }
 
-    pub fn has_heirs(&self) -> bool {
+    pub fn has_former_consumers(&self) -> bool {
         !self.heirs.is_empty()
     }
 
     /// Whether the group consumed a deleted topic of this name. If so, it consumes the recreated topic from the
     /// beginning.
-    pub fn inherits(&self, topic: &str, group: &str) -> bool {
+    pub fn was_former_consumer(&self, topic: &str, group: &str) -> bool {
         self.heirs.get(topic).is_some_and(|groups| groups.contains(group))
     }
 
@@ -128,7 +128,7 @@ impl Generations {
         self.heirs.get(topic).into_iter().flatten()
     }
 
-    pub fn inherited_by(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub fn formerly_consumed_by(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
         self.heirs.iter().filter(move |(_, groups)| groups.contains(group)).map(|(topic, _)| topic)
     }
 
@@ -137,7 +137,7 @@ impl Generations {
         *known = Generation { phy: known.phy.max(next.phy), ms: known.ms.max(next.ms) };
     }
 
-    pub fn add_heir(&mut self, topic: Arc<str>, group: Arc<str>) {
+    pub fn add_former_consumer(&mut self, topic: Arc<str>, group: Arc<str>) {
         self.heirs.entry(topic).or_default().insert(group);
     }
 
@@ -147,7 +147,7 @@ impl Generations {
 
     /// Removes `group` from the former consumers of deleted topics. A former consumer starts at the first message of a
     /// recreated topic, as if it had an offset there, so this is called when the group's offsets are deleted.
-    pub fn remove_heir(&mut self, group: &str) {
+    pub fn remove_former_consumer(&mut self, group: &str) {
         self.heirs.values_mut().for_each(|groups| _ = groups.remove(group));
     }
 
@@ -211,7 +211,7 @@ mod tests {
         let pairs = [("T", "h"), ("T", "g"), ("U", "h"), ("V", "h")];
         assert_eq!(pairs.map(|(topic, group)| table.void_before_ms(topic, group)), [10, 20, 30, 0]);
         assert_eq!(pairs.map(|(topic, group)| table.moved_before_ms(topic, group)), [10, 20, 40, 0]);
-        assert_eq!(pairs.map(|(topic, group)| table.inherits(topic, group)), [true, false, false, false]);
+        assert_eq!(pairs.map(|(topic, group)| table.was_former_consumer(topic, group)), [true, false, false, false]);
     }
 
     #[test]
@@ -228,6 +228,6 @@ mod tests {
         table.seal(PhyOffset(150), 14, 100);
         assert_eq!((table.group("g"), table.count()), (Generation { phy: 150, ms: 15 }, 3));
         table.seal(PhyOffset(100), 500, 100);
-        assert_eq!((table.group("g").phy, table.count(), table.has_heirs()), (150, 1, false));
+        assert_eq!((table.group("g").phy, table.count(), table.has_former_consumers()), (150, 1, false));
     }
 }

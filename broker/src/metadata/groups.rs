@@ -116,7 +116,7 @@ impl Groups {
     }
 
     /// Enables light queue groups (`enableLmq`), which are created on first use, and are neither saved nor listed.
-    pub fn show_lights(&mut self) {
+    pub fn enable_light_queues(&mut self) {
         self.light = true;
     }
 

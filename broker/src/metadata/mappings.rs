@@ -3,6 +3,8 @@
 //! in `topicQueueMapping.json`. Checked against the Apache broker 5.5.0.
 #[doc(hidden)]
 pub use crate::compat::errors::in_metadata_mappings::*;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_metadata_mappings::*;
 
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
@@ -36,7 +38,7 @@ pub enum MappingError {
 
 /// A physical queue that backs a logical queue, with its offset translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PhysicalQueue {
     pub queue: u32,
     /// The logical offset minus the physical offset.
     pub delta: i64,
@@ -47,7 +49,7 @@ pub struct Place {
 pub struct Part {
     /// The name of the broker that holds this part; `None` for this broker.
     pub broker: Option<String>,
-    pub place: Place,
+    pub place: PhysicalQueue,
     /// The exclusive logical end offset; `None` while the part is still being written.
     pub end: Option<i64>,
 }
@@ -55,7 +57,7 @@ pub struct Part {
 /// The location of a logical offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    Here(Place),
+    Here(PhysicalQueue),
     /// The offset lies in a gap between two parts. The value is the logical offset at which the next part starts.
     Behind(i64),
     /// The offset is in a part on another broker.
@@ -73,23 +75,23 @@ pub struct Mapping {
 pub type MappingTable = HashMap<String, Mapping>;
 
 impl Mapping {
-    fn place(&self, item: &LogicQueueMappingItem) -> Option<Place> {
+    fn place(&self, item: &LogicQueueMappingItem) -> Option<PhysicalQueue> {
         let queue = u32::try_from(item.queue_id).ok().filter(|_| item.bname == self.broker)?;
-        Some(Place { queue, delta: item.delta() })
+        Some(PhysicalQueue { queue, delta: item.delta() })
     }
 
     /// Returns the physical queue that takes a logical queue's writes; `None` if this broker is not its leader.
-    pub fn leader(&self, queue: i32) -> Option<Place> {
+    pub fn leader(&self, queue: i32) -> Option<PhysicalQueue> {
         self.place(self.queues.get(&queue)?.last()?)
     }
 
     /// Returns the logical queues that this broker leads, with their current physical queues.
-    pub fn led(&self) -> impl Iterator<Item = (i32, Place)> {
+    pub fn led(&self) -> impl Iterator<Item = (i32, PhysicalQueue)> {
         self.queues.iter().filter_map(|(queue, items)| Some((*queue, self.place(items.last()?)?)))
     }
 
     fn part(&self, item: &LogicQueueMappingItem) -> Option<Part> {
-        let place = Place { queue: u32::try_from(item.queue_id).ok()?, delta: item.delta() };
+        let place = PhysicalQueue { queue: u32::try_from(item.queue_id).ok()?, delta: item.delta() };
         let broker = (item.bname != self.broker).then(|| item.bname.clone());
         Some(Part { broker, place, end: item.end() })
     }
@@ -303,16 +305,16 @@ mod tests {
         let mappings = mappings(vec![moved, vec![item("b", 0, 0, (0, -1))]]);
         let table = mappings.snapshot("a");
         let mapping = &table["T"];
-        assert_eq!(mapping.leader(0), Some(Place { queue: 2, delta: 1000 }));
+        assert_eq!(mapping.leader(0), Some(PhysicalQueue { queue: 2, delta: 1000 }));
         assert_eq!((mapping.leader(1), mapping.leader(2)), (None, None));
-        let theirs = Part { broker: Some("b".into()), place: Place { queue: 4, delta: 0 }, end: Some(10) };
+        let theirs = Part { broker: Some("b".into()), place: PhysicalQueue { queue: 4, delta: 0 }, end: Some(10) };
         let parts: Vec<Part> = mapping.parts(0).collect();
         assert_eq!(parts[0], theirs);
         let ours: Vec<_> = parts[1..].iter().map(|part| (part.broker.clone(), part.place.queue, part.end)).collect();
         assert_eq!(ours, [(None, 1, Some(120)), (None, 2, None)]);
         assert_eq!(mapping.led().map(|(queue, _)| queue).collect::<Vec<_>>(), [0]);
         let elsewhere = || Some(Found::Elsewhere(theirs.clone()));
-        let second = Some(Found::Here(Place { queue: 1, delta: 93 }));
+        let second = Some(Found::Here(PhysicalQueue { queue: 1, delta: 93 }));
         for (offset, want) in [
             (-1, elsewhere()),
             (9, elsewhere()),
@@ -320,7 +322,7 @@ mod tests {
             (100, second.clone()),
             (119, second),
             (120, Some(Found::Behind(1000))),
-            (5000, Some(Found::Here(Place { queue: 2, delta: 1000 }))),
+            (5000, Some(Found::Here(PhysicalQueue { queue: 2, delta: 1000 }))),
         ] {
             assert_eq!(mapping.at(0, offset), want, "{offset}");
         }

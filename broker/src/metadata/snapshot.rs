@@ -8,7 +8,7 @@ use uringmq_proto::body::filter::ConsumerFilterData;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::TopicId;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// An immutable snapshot of one topic, shared by all shards.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Topic {
 
 impl Topic {
     /// The topic's consume queue format: plain or batch.
-    pub fn form(&self) -> Form {
+    pub fn form(&self) -> QueueType {
         attributes::form_of(&self.config)
     }
 }

@@ -23,7 +23,7 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
 use uringmq_proto::types::TopicId;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::journal::Patch;
 
 /// The `topicSysFlag` bit for a topic whose subscribers use RocketMQ's `unitMode`.
@@ -132,7 +132,7 @@ impl Topics {
     pub fn load(
         boot: &[BootTopic],
         file: Option<TopicConfigSerializeWrapper>,
-        on_disk: impl IntoIterator<Item = (String, u32, Form)>,
+        on_disk: impl IntoIterator<Item = (String, u32, QueueType)>,
         now_ms: i64,
     ) -> (Self, bool) {
         let mut topics = Topics {
@@ -170,7 +170,7 @@ impl Topics {
     }
 
     /// Makes light queues visible to clients (`enableLmq`).
-    pub fn show_lights(&mut self) {
+    pub fn enable_light_queues(&mut self) {
         self.light = true;
     }
 
@@ -540,7 +540,7 @@ impl Topics {
 
     /// Gives each unknown topic an id, so that a slave can build its queues before the master's configuration for it
     /// arrives. Returns whether any topic was added.
-    pub fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, Form)>) -> bool {
+    pub fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, QueueType)>) -> bool {
         let before = self.by_id.len();
         names.into_iter().for_each(|(name, queues, form)| self.insert_unlisted(&name, queues, form));
         self.by_id.len() > before
@@ -548,11 +548,11 @@ impl Topics {
 
     /// Creates a light queue by assigning it an id; it has no stored configuration. Returns false if it exists, the
     /// name is invalid, or there are already `max` light queues.
-    pub fn make_light(&mut self, name: &str, max: usize) -> bool {
+    pub fn create_light_queue(&mut self, name: &str, max: usize) -> bool {
         if self.unlisted.contains_key(name) || !names::is_light_queue(name) || self.lights >= max {
             return false;
         }
-        self.insert_unlisted(name, 1, Form::Plain);
+        self.insert_unlisted(name, 1, QueueType::Plain);
         true
     }
 
@@ -585,7 +585,7 @@ impl Topics {
         queues.map(|queue| queue.name.clone()).collect()
     }
 
-    fn insert_unlisted(&mut self, name: &str, queues: u32, form: Form) {
+    fn insert_unlisted(&mut self, name: &str, queues: u32, form: QueueType) {
         if self.listed.contains_key(name) || self.unlisted.contains_key(name) {
             return;
         }
@@ -597,9 +597,9 @@ impl Topics {
     }
 }
 
-fn unlisted_config(name: &str, queues: u32, form: Form) -> TopicConfig {
+fn unlisted_config(name: &str, queues: u32, form: QueueType) -> TopicConfig {
     let mut config = TopicConfig::new(name, i32::try_from(queues).unwrap_or(i32::MAX));
-    if form == Form::Batch {
+    if form == QueueType::Batch {
         config.attributes.insert(QUEUE_TYPE.to_owned(), QUEUE_TYPE_BATCH.to_owned());
     }
     config

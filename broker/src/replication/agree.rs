@@ -3,6 +3,8 @@
 //! is missing. Before connecting, the slave therefore queries the master's broker port for the extent of its log
 //! (GET_BROKER_RUNTIME_INFO) and for the slave's last record (VIEW_MESSAGE_BY_ID). If the logs disagree,
 //! [`super::truncate`] decides what to do.
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_replication_agree::*;
 use crate::control::registration::Master;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -40,7 +42,7 @@ pub const CURE: &str =
     "stop this slave, move its store away and start it with an empty one, or with a copy of the master's";
 
 /// A connection to the master's broker port, for queries about its commit log.
-pub struct Asked<'a> {
+pub struct MasterLogClient<'a> {
     shard: &'a Rc<Shard>,
     master: &'a Master,
     conns: Rc<Conns>,
@@ -54,11 +56,11 @@ pub struct Bounds {
     pub max: u64,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> MasterLogClient<'a> {
     pub async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
         let conns = Rc::new(Conns::default());
         let conn = RefCell::new(calls::connect(shard, &conns, &master.broker).await?);
-        Ok(Asked { shard, master, conns, conn })
+        Ok(MasterLogClient { shard, master, conns, conn })
     }
 
     pub(super) fn conn(&self) -> Rc<Conn> {
@@ -106,7 +108,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for MasterLogClient<'_> {
     fn drop(&mut self) {
         self.conns.close_all("asked");
     }
@@ -117,15 +119,15 @@ pub async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), D
     if own == 0 {
         return Ok(());
     }
-    let asked = Asked::connect(shard, master).await?;
-    let there = asked.bounds().await?;
+    let client = MasterLogClient::connect(shard, master).await?;
+    let there = client.bounds().await?;
     compare_ends(own, there)?;
     let last = last_record(shard).await?;
     let Some(ours) = shard.stored_record(last, 0).await? else { return Ok(()) }; // no local record to compare
     if last.0 < there.min {
         return Ok(()); // the record has expired on the master
     }
-    if asked.has(last.0, &ours).await? { Ok(()) } else { Err(Disagreement::Diverged(last)) }
+    if client.has(last.0, &ours).await? { Ok(()) } else { Err(Disagreement::Diverged(last)) }
 }
 
 fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {

@@ -1,6 +1,6 @@
 //! Remoting requests between a master and its slaves.
-use crate::base::aside::aside;
 use crate::base::error::BrokerError;
+use crate::base::off_shard::run_off_shard;
 use crate::config::HostPort;
 use crate::control::Control;
 use crate::control::registration::Master;
@@ -144,7 +144,7 @@ pub(super) async fn offsets(conn: &Conn, timeout: Duration) -> Result<(ConsumerO
     let answer = OwnedCommand { body: std::mem::take(&mut header.body), ..header.clone() };
     let entries = if answer.get(COMPRESSED) == Some("true") { usize::MAX } else { answer.body.len() / OFFSET_BYTES };
     let parse = move || fastjson::from_slice(&decompressed_body(code, answer)?).map_err(SyncError::body(code));
-    Ok((aside(entries, parse).await?, header))
+    Ok((run_off_shard(entries, parse).await?, header))
 }
 
 /// The offset in a field of the response to request `code`.

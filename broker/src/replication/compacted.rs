@@ -4,7 +4,7 @@ use crate::Io;
 use crate::base::error::stopping;
 use crate::control::registration::Master;
 use crate::metadata::attributes;
-use crate::replication::agree::Asked;
+use crate::replication::agree::MasterLogClient;
 use crate::replication::calls::{self, CopyError, SyncError};
 use crate::shard::Shard;
 use hashbrown::HashSet;
@@ -65,12 +65,12 @@ async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
 /// offset is already known, even if the log has none of its messages.
 async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) -> Result<(), CopyError> {
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
-    let kept = shard.queues.kept_of(&queue);
+    let kept = shard.queues.compacted_store(&queue);
     if kept.gap_below(queue.cq.min().0).is_none() {
         return Ok(());
     }
-    let asked = Asked::connect(shard, master).await?;
-    let source = Source { conn: asked.conn(), topic, queue: key.queue };
+    let client = MasterLogClient::connect(shard, master).await?;
+    let source = Source { conn: client.conn(), topic, queue: key.queue };
     while let Some(gap) = kept.gap_below(queue.cq.min().0) {
         let mut draft = kept.draft(gap.start).await?;
         let to = source.pull_into(&mut draft, &gap).await?;

@@ -65,7 +65,7 @@ pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
 /// # Errors
 /// Fails if the file cannot be written or synced.
 pub async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreError> {
-    json_table::save_alone(io, &path(root), epochs.to_text().as_bytes()).await
+    json_table::save_without_backup(io, &path(root), epochs.to_text().as_bytes()).await
 }
 
 /// Reconciles the epochs with a log that ends at offset `end`. A master begins its new epoch there; a slave drops the

@@ -5,8 +5,8 @@
 //! clients still use an old topic route after the master has started; the master was only partitioned, or could not
 //! reach this slave; or the master is an Apache broker.
 use super::calls::{self, SyncError};
-use crate::base::aside::aside;
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::slave_commits::{self, Commit};
 use crate::shard::Shard;
 use futures_util::future::join_all;
@@ -38,7 +38,7 @@ pub(super) async fn commit_at_master(
 ) -> Result<Settled, SyncError> {
     let (mut newer, mut older, mut taken) = (Vec::new(), Settled::new(), Settled::new());
     for (index, commit) in slave_commits::gather(shard).await.into_iter().enumerate() {
-        pace(index, OFFSET_ROWS).await;
+        yield_periodically(index, OFFSET_ROWS).await;
         let at_master = offset_in(table, &commit).unwrap_or(-1);
         // Skip static topics: the request would address a logical queue, but these offsets belong to physical queues.
         let may_send = !shard.config.borrow().skip_pre_online && !shard.mappings.borrow().contains_key(&*commit.topic);
@@ -96,12 +96,12 @@ pub(super) async fn settle(shard: &Rc<Shard>, settled: Settled) {
         let settled = shared.clone();
         async move {
             for (index, (commit, at_master)) in settled.iter().enumerate() {
-                pace(index, OFFSET_ROWS).await;
+                yield_periodically(index, OFFSET_ROWS).await;
                 let Some(key) = commit.key_on(&owner) else { continue };
                 owner.offsets.settle_own_commit(key, &commit.group, commit.offset, *at_master);
             }
         }
     };
     shard.run_on_all(on_owner).await;
-    aside(settled.len(), move || drop(settled)).await;
+    run_off_shard(settled.len(), move || drop(settled)).await;
 }

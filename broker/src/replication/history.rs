@@ -1,7 +1,7 @@
 //! Copies data that predates a slave's log from its master: the end offsets of idle queues, and compacted messages.
 //! Runs on shard 0, after the first metadata sync.
 use crate::control::registration::Master;
-use crate::replication::agree::Asked;
+use crate::replication::agree::MasterLogClient;
 use crate::replication::calls::{self, CopyError};
 use crate::replication::{compacted, qualify, queue_ends};
 use crate::shard::Shard;
@@ -23,7 +23,7 @@ struct Copied {
 /// Copies any missing older data once per `PERIOD`, until shutdown begins.
 pub(super) async fn follow(shard: Rc<Shard>) {
     let (mut copied, mut failing) = (Copied::default(), false);
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if let Some(master) = calls::followed_master(&shard) {
             let outcome = copy(&shard, &master, &mut copied).await;
             match &outcome {
@@ -39,8 +39,8 @@ pub(super) async fn follow(shard: Rc<Shard>) {
 
 async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result<(), CopyError> {
     if !copied.queue_ends {
-        let asked = Asked::connect(shard, master).await?;
-        asked.while_followed(queue_ends::copy(shard, &asked)).await?;
+        let client = MasterLogClient::connect(shard, master).await?;
+        client.while_followed(queue_ends::copy(shard, &client)).await?;
         copied.queue_ends = true;
     }
     compacted::copy(shard, master, &mut copied.compacted).await?;
@@ -48,7 +48,8 @@ async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result
         return Ok(());
     }
     let own = shard.marks.min().0;
-    if !shard.config().sync_from_last_file || own <= Asked::connect(shard, master).await?.bounds().await?.min {
+    if !shard.config().sync_from_last_file || own <= MasterLogClient::connect(shard, master).await?.bounds().await?.min
+    {
         qualify::history_copied(shard).await;
     } else if !std::mem::replace(&mut copied.has_warned_of_short_log, true) {
         warn!(

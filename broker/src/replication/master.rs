@@ -10,7 +10,7 @@ pub use crate::replication::connected_slave::{Rate, Slave};
 use crate::replication::backlog::Backlog;
 use crate::replication::link::Link;
 use crate::replication::pace::Pace;
-use crate::replication::sync_set::{self, Switch};
+use crate::replication::sync_set::{self, ControllerModeState};
 use crate::replication::{Replication, healing};
 use crate::shard::Shard;
 use crate::shard::records::Located;
@@ -60,7 +60,7 @@ enum AdmitError {
 
 /// Accepts slaves on the HA port until shutdown begins.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
-    let mut accepting = Accepting::new(bound, shard.doors.clone());
+    let mut accepting = Accepting::new(bound, shard.stopping.clone());
     let (refusals, pending) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
     while let Some(stream) = accepting.accept().await {
         let link = match stream.bind_to_executor().and_then(Link::over) {
@@ -111,7 +111,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
     info!(%peer, "a slave connected");
     replication(&shard).add_slave(&shard, slave.clone());
     let ended = future::or(future::or(read_reports(&shard, &slave), send_log(&shard, &slave)), async {
-        shard.doors.closed().await;
+        shard.stopping.closed().await;
         Ok(())
     });
     let ended = ended.await;
@@ -213,7 +213,12 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect
 
 /// Controller mode: responds to the handshakes at the start of `bytes`, and returns the number of bytes consumed. There
 /// may be several, because a slave repeats its handshake after 5 s.
-async fn shake_hands(shard: &Rc<Shard>, switch: &Switch, slave: &Slave, bytes: &[u8]) -> Result<usize, Disconnect> {
+async fn shake_hands(
+    shard: &Rc<Shard>,
+    switch: &ControllerModeState,
+    slave: &Slave,
+    bytes: &[u8],
+) -> Result<usize, Disconnect> {
     let mut taken = 0;
     // A handshake starts with the integer 1. An offset report starts with 2, and is left for the caller.
     while bytes[taken..].len() >= 4 && (slave.replica.get().is_none() || bytes[taken..].starts_with(&[0, 0, 0, 1])) {

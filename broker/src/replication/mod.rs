@@ -22,8 +22,8 @@ mod polling;
 pub mod pre_online;
 mod qualify;
 mod queue_ends;
+pub(crate) mod replica_state;
 pub mod slave;
-pub(crate) mod standing;
 pub(crate) mod state_log;
 pub mod sync_set;
 pub mod tables;
@@ -40,7 +40,7 @@ use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use sync_set::Switch;
+use sync_set::ControllerModeState;
 use uringmq_proto::body::stats::{HaClientRuntimeInfo, HaConnectionInfo, HaRuntimeInfo};
 
 /// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
@@ -59,7 +59,7 @@ pub struct Replication {
     pub following: Following,
     pub truncation: truncate::Truncation,
     /// The epochs and the SyncStateSet. `None` outside controller mode.
-    pub switch: Option<Switch>,
+    pub switch: Option<ControllerModeState>,
     /// Restarts the broker when a slave's log must be truncated or moved aside.
     pub stop: StopHandle,
 }
@@ -69,12 +69,12 @@ impl Component for Replication {
 }
 
 impl Replication {
-    pub fn new(stop: StopHandle, switch: Option<Switch>) -> Self {
+    pub fn new(stop: StopHandle, switch: Option<ControllerModeState>) -> Self {
         Replication { stop, switch, ..Replication::default() }
     }
 
     /// Wakes each slave's sending task after the log has grown.
-    pub fn ring(&self) {
+    pub fn wake_senders(&self) {
         self.slaves.borrow().iter().for_each(|slave| slave.bell.set());
     }
 
@@ -159,7 +159,7 @@ impl Replication {
     /// Builds the response body for `GET_BROKER_HA_STATUS`.
     pub fn status(&self, shard: &Shard) -> HaRuntimeInfo {
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
-        if shard.follows() {
+        if shard.is_slave() {
             let client = HaClientRuntimeInfo {
                 last_read_timestamp: self.following.last_read_ms.get(),
                 last_write_timestamp: self.following.last_write_ms.get(),

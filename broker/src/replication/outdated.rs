@@ -1,6 +1,6 @@
 //! Empties the queues of a replica that hold only messages of a deleted topic. Runs on shard 0.
 use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -49,7 +49,7 @@ pub(super) async fn save_deletions<'a>(
 async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Result<Vec<Arc<Topic>>, StoreError> {
     let mut topics = Vec::new();
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
-        pace(index, OFFSET_ROWS).await;
+        yield_periodically(index, OFFSET_ROWS).await;
         let (begins, end) = (PhyOffset(begins(&queue.topic.name)), queue.cq.max());
         // Skip the queue unless the topic's last deletion (`begins`) lies within the retained, dispatched log. If the
         // deletion is earlier, expired messages may belong to the recreated topic. If it is later, messages of the
@@ -74,7 +74,7 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
 pub(super) async fn await_dispatch(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let end = shard.marks.readable();
     while shard.run_on_all(move |each| async move { each.dispatch.at() < end }).await.contains(&true) {
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return Err(stopping());
         }
         sleep(POLL).await;

@@ -3,7 +3,7 @@
 //! socket or disk I/O.
 use crate::replication::state_log;
 use crate::shard::committed::Entry;
-use crate::shard::dispatch::{Lives, entry_of, is_former};
+use crate::shard::dispatch::{LiteStartOffsets, entry_of, is_former};
 #[doc(hidden)]
 pub use crate::writer::copy::Piece;
 use std::collections::BTreeMap;
@@ -11,17 +11,17 @@ use std::mem;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_proto::{names, record};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::dispatch::{self, Dispatch};
 
 /// The topic changes that a slave must make before it can build queue entries for received records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Needs {
     /// Topics to register locally, each with its minimum queue count and its consume queue type.
-    pub topics: BTreeMap<String, (u32, Form)>,
+    pub topics: BTreeMap<String, (u32, QueueType)>,
     /// The lite topics among `topics` that the master has recreated, each with the commit log offset of its first
     /// message after the latest recreation.
-    pub lives: Lives,
+    pub lives: LiteStartOffsets,
 }
 
 impl Needs {
@@ -37,7 +37,7 @@ impl Needs {
         *queues = (*queues).max(d.queue.saturating_add(1));
         // Until the master's topic configuration arrives, only an inner batch reveals that the topic uses batch queues.
         if d.count.is_some() {
-            *form = Form::Batch;
+            *form = QueueType::Batch;
         }
     }
 }
@@ -112,7 +112,7 @@ impl Received {
             };
             enter(d, hashes.len() - hash_from);
             if rules.light_queues {
-                dispatch::light_places(&d, |d| enter(d, 0));
+                dispatch::for_each_light_queue(&d, |d| enter(d, 0));
             }
         });
         let whole_to = walked.and_then(|to| {
@@ -217,7 +217,7 @@ mod tests {
     fn records_wait_for_their_topic_and_get_one_entry() {
         let mut received = received(log(&["t", "u"]));
         let needs = received.check(200, &RULES).unwrap();
-        assert_eq!(needs.topics, BTreeMap::from([("u".to_owned(), (1, Form::Plain))]));
+        assert_eq!(needs.topics, BTreeMap::from([("u".to_owned(), (1, QueueType::Plain))]));
         assert!(!received.has_piece());
         assert!(received.check(200, &Rules { met: Some(&needs), ..RULES }).unwrap().topics.is_empty());
         let piece = received.take(200, Vec::new);

@@ -2,11 +2,11 @@
 //! `BrokerPreOnlineService`. It runs on shard 0 before the broker accepts connections, so no client reads an old
 //! offset, and no slave copies one over its own.
 use super::acting::hand_over::FIELD;
-use super::agree::{Asked, Bounds};
+use super::agree::{Bounds, MasterLogClient};
 use super::calls::{self, SyncError};
 use super::polling;
-use crate::base::aside::aside;
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::offsets_file::stored_offsets_version;
 use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
@@ -52,7 +52,7 @@ enum SlaveOffsetsError {
 
 /// A slave's log bounds and committed offsets, with the connections to that slave.
 struct Fetched<'a> {
-    slave: Asked<'a>,
+    slave: MasterLogClient<'a>,
     conn: Rc<Conn>,
     log: Bounds,
     commits: Arc<Vec<Commit>>,
@@ -72,7 +72,7 @@ struct Accepted {
 /// causes redelivery.
 pub async fn take_offsets(shard: &Rc<Shard>) {
     let config = shard.config();
-    if shard.follows() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
+    if shard.is_slave() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
         return;
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
@@ -99,7 +99,7 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
 
 async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, SlaveOffsetsError> {
     let reached = async {
-        let slave = Asked::connect(shard, at).await?;
+        let slave = MasterLogClient::connect(shard, at).await?;
         let log = slave.bounds().await?;
         Ok((log, slave, shard.get::<Control>().peers.connect("slave", &at.broker, REPLY_WAIT).await?))
     };
@@ -112,7 +112,7 @@ async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, 
     let ext = [(FIELD, true.into()), (COMPRESSED, true.into())];
     let answer = calls::call(&conn, code, &ext).await?;
     let stored = stored_offsets_version(shard);
-    let commits = aside(usize::MAX, move || commits_of(answer, stored)).await;
+    let commits = run_off_shard(usize::MAX, move || commits_of(answer, stored)).await;
     Ok(Fetched { slave, conn, log, commits: Arc::new(commits?) })
 }
 
@@ -177,7 +177,7 @@ async fn select(
 ) -> Result<Vec<Accepted>, StoreError> {
     let mut accepted = Vec::new();
     for (index, commit) in commits.iter().enumerate() {
-        pace(index, OFFSET_ROWS).await;
+        yield_periodically(index, OFFSET_ROWS).await;
         let Some(queue) = commit.key_on(&owner).and_then(|key| owner.queues.get(key)) else { continue };
         // Skip the internal groups for transaction checks and POP revival, whose progress the master tracks itself.
         if commit.offset < 0 || [names::TRANS_CONSUMER, REVIVE_GROUP, REVIVE_NEXT_GROUP].contains(&&*commit.group) {

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// On the replication shard: resolves when this slave could replace a master whose log ended at `master_end`.
 pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     let switch = switch(shard);
-    while shard.marks.written.load(Ordering::Acquire) < master_end || switch.standing.get().lacks_history {
+    while shard.marks.written.load(Ordering::Acquire) < master_end || switch.replica_state.get().lacks_history {
         sleep(POLL).await;
     }
     let ticket = switch.copies_wanted.get() + 1;
@@ -26,12 +26,12 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     // Check `lacks_history` again: the metadata sync may have restored a deleted topic, whose data from before this log
     // must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified` is
     // cleared.
-    while switch.standing.get().lacks_history
+    while switch.replica_state.get().lacks_history
         || (shard.marks.durable().0 < master_end && sync_log(shard).await.is_err())
     {
         sleep(POLL).await;
     }
-    switch.standing.change(|standing| standing.unverified = false);
+    switch.replica_state.change(|replica_state| replica_state.unverified = false);
     switch.observe_log(shard);
     switch.replicas.look();
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
@@ -57,20 +57,24 @@ pub(super) async fn copy_saved(shard: &Rc<Shard>, ticket: u64) {
 /// Whether this slave must still copy the data that predates its log (queue end offsets and compacted messages) before
 /// it may join the SyncStateSet. [`history_copied`] ends the wait.
 pub(super) async fn awaits_history(shard: &Rc<Shard>) -> bool {
-    let lacks = |s: Rc<Shard>| async move { switch(&s).standing.get().lacks_history };
+    let lacks = |s: Rc<Shard>| async move { switch(&s).replica_state.get().lacks_history };
     let config = shard.config();
     config.controller_mode && !config.learner && shard.run_on(shard.ha_shard, lacks).await == Some(true)
 }
 
 pub(super) async fn history_copied(shard: &Rc<Shard>) {
-    let clear = |s: Rc<Shard>| async move { switch(&s).standing.change(|standing| standing.lacks_history = false) };
+    let clear = |s: Rc<Shard>| async move {
+        switch(&s).replica_state.change(|replica_state| replica_state.lacks_history = false)
+    };
     shard.run_on(shard.ha_shard, clear).await;
 }
 
 /// Records that this slave has rebuilt queues from its log, so they lack the data that predates the log.
 pub(super) async fn history_lost(shard: &Rc<Shard>) {
-    if shard.config().controller_mode && shard.follows() {
-        let set = |s: Rc<Shard>| async move { switch(&s).standing.change(|standing| standing.lacks_history = true) };
+    if shard.config().controller_mode && shard.is_slave() {
+        let set = |s: Rc<Shard>| async move {
+            switch(&s).replica_state.change(|replica_state| replica_state.lacks_history = true)
+        };
         shard.run_on(shard.ha_shard, set).await;
     }
 }

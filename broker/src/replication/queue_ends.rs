@@ -1,10 +1,10 @@
 //! Gives a slave the end offsets of the queues that have no message in its log. As a master it would otherwise number
 //! their messages from 0 again, below the offsets of their consumers. Runs on shard 0.
 use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, pace};
-use crate::control::make_lights;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
+use crate::control::create_light_queues;
 use crate::metadata::topics::queues_of;
-use crate::replication::agree::Asked;
+use crate::replication::agree::MasterLogClient;
 use crate::replication::calls::{self, CopyError, SyncError};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -28,7 +28,7 @@ const AT_ONCE: usize = 32;
 const POLL: Duration = Duration::from_millis(10);
 
 /// Copies the missing end offsets from the master. They are durable when this returns.
-pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), CopyError> {
+pub(super) async fn copy(shard: &Rc<Shard>, master: &MasterLogClient<'_>) -> Result<(), CopyError> {
     // If this log is empty, wait for data first. Only then is its start offset known, and a log that starts at 0 lacks
     // nothing.
     if shard.marks.written.load(Ordering::Acquire) == 0 {
@@ -55,7 +55,7 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), Co
     // advance until this replica joins the SyncStateSet. As after startup, the slave then serves no reads until its
     // master has confirmed all dispatched records.
     let release = move |s: Rc<Shard>| async move {
-        while s.marks.readable() < log_end && !s.doors.is_closed() {
+        while s.marks.readable() < log_end && !s.stopping.is_closed() {
             s.get::<Writer>().unconfirmed.release(&s, u64::MAX);
             sleep(POLL).await;
         }
@@ -73,7 +73,7 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &Asked<'_>) -> Result<(), Co
 }
 
 /// Waits until this log reaches the present end of the master's, and returns that end.
-async fn await_log(shard: &Shard, master: &Asked<'_>) -> Result<PhyOffset, SyncError> {
+async fn await_log(shard: &Shard, master: &MasterLogClient<'_>) -> Result<PhyOffset, SyncError> {
     let (end, conn) = (master.bounds().await?.max, master.conn());
     while shard.marks.written.load(Ordering::Acquire) < end {
         if !conn.is_open() {
@@ -89,20 +89,22 @@ async fn await_log(shard: &Shard, master: &Asked<'_>) -> Result<PhyOffset, SyncE
 async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     let (offsets, _) = calls::offsets(conn, calls::TIMEOUT).await?;
     for (index, (name, ..)) in offsets.rows().enumerate() {
-        pace(index, AT_ONCE).await;
-        if let Err(error) = make_lights(shard, names::split_topic_group(name).map(|(topic, _)| topic).into_iter()) {
+        yield_periodically(index, AT_ONCE).await;
+        if let Err(error) =
+            create_light_queues(shard, names::split_topic_group(name).map(|(topic, _)| topic).into_iter())
+        {
             warn!(%error, "light queue limit reached; this slave lacks the end offsets of some idle ones");
             break;
         }
     }
-    shard.taken_by_all().await;
+    shard.barrier().await;
     Ok(())
 }
 
 async fn all_queues(shard: &Shard) -> Vec<QueueKey> {
     let (mut keys, ids) = (Vec::new(), shard.topics.borrow().by_id.len());
     for topic in (0..ids as u32).map(TopicId) {
-        pace(topic.0 as usize, OFFSET_ROWS).await;
+        yield_periodically(topic.0 as usize, OFFSET_ROWS).await;
         let queues = shard.topics.borrow().by_id(topic).map_or(0, |topic| queues_of(&topic.config));
         keys.extend((0..queues as u32).map(|queue| QueueKey { topic, queue }));
     }
@@ -125,7 +127,7 @@ async fn missing_end(shard: &Rc<Shard>, conn: &Conn, key: QueueKey) -> Result<Op
 /// queue's owner shard.
 async fn continue_at(owner: Rc<Shard>, key: QueueKey, end: u64, log_end: PhyOffset) -> Result<(), StoreError> {
     while owner.dispatch.at() < log_end {
-        if owner.doors.is_closed() {
+        if owner.stopping.is_closed() {
             return Err(stopping());
         }
         sleep(POLL).await;

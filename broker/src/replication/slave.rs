@@ -16,7 +16,7 @@ use crate::replication::healing::{self, fresh_start};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
-use crate::replication::sync_set::Switch;
+use crate::replication::sync_set::ControllerModeState;
 use crate::replication::{Replication, calls, epoch_file, qualify, truncate, users};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
@@ -95,11 +95,11 @@ enum Ended {
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
     let (mut last_error, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if let Some(master) = master_name(&shard).await {
             let ended = future::or(follow_master(&shard, &master), async {
-                future::or(shard.doors.closed(), another_master(&shard)).await;
-                Err(if shard.doors.is_closed() { Ended::Stopping } else { Ended::AnotherMaster })
+                future::or(shard.stopping.closed(), another_master(&shard)).await;
+                Err(if shard.stopping.is_closed() { Ended::Stopping } else { Ended::AnotherMaster })
             });
             let ended = ended.await.err().map(|e| e.to_string()).unwrap_or_default();
             *following(&shard).master.borrow_mut() = None;
@@ -126,7 +126,7 @@ fn following(shard: &Shard) -> &Following {
     &shard.get::<Replication>().following
 }
 
-fn switch(shard: &Shard) -> Option<&Switch> {
+fn switch(shard: &Shard) -> Option<&ControllerModeState> {
     shard.get::<Replication>().switch.as_ref()
 }
 
@@ -209,7 +209,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
     // Persist that this replica started empty before any data arrives. Otherwise, after a restart, it would not know
     // that it still lacks the data that predates its log.
     if end == 0 {
-        switch.standing.save(shard).await?;
+        switch.replica_state.save(shard).await?;
     }
     let config = shard.config();
     // This slave will reconnect once it has caught up as a learner. When the old connection closes, an Apache master
@@ -246,7 +246,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
     if end == 0 || epochs.entries().is_empty() {
         return Ok(HandshakeOutcome { logs_agree: end == 0, master_end: reply.end });
     }
-    let point = epochs.agree(end, &reply.epochs, reply.end).ok_or(Ended::NoCommonEpoch)?;
+    let point = epochs.common_prefix_end(end, &reply.epochs, reply.end).ok_or(Ended::NoCommonEpoch)?;
     if point < end {
         let why = format!("the master's epochs match this commit log only up to {point}, not {end}");
         let at = truncate::cut_at(shard, end, point, &why).await?;
@@ -257,7 +257,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
 
 async fn start_afresh_if_behind(shard: &Rc<Shard>, own: u64) -> Result<(), Ended> {
     let broker = master_broker(shard).await.ok_or(Ended::Stopping)?;
-    let bounds = async { agree::Asked::connect(shard, &broker).await?.bounds().await };
+    let bounds = async { agree::MasterLogClient::connect(shard, &broker).await?.bounds().await };
     let master = bounds.await.map_err(Disagreement::from)?.min;
     if own < master {
         fresh_start::order(shard, own).await?;

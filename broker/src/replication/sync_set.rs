@@ -10,9 +10,13 @@
 //! only once it has everything that was acknowledged before acknowledgements began to wait for it. The rules are in
 //! [`uringmq_proto::in_sync`].
 use crate::base::poll;
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_replication_sync_set::*;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_replication_sync_set::*;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::{AlterError, Replicas, View};
-use crate::replication::standing::ReplicaStateFile;
+use crate::replication::replica_state::ReplicaStateFile;
 use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use crate::writer::unconfirmed;
@@ -26,7 +30,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
-use uringmq_proto::in_sync::{self, Change, Joining, Stamp};
+use uringmq_proto::in_sync::{self, Change, Joining, SyncStateVersion};
 use uringmq_runtime::{sleep, spawn_local};
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
@@ -43,7 +47,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const CUT_OFF_SECONDS: u32 = 3;
 
 /// A broker's replication state in controller mode.
-pub struct Switch {
+pub struct ControllerModeState {
     pub replicas: Replicas,
     pub epochs: RefCell<Epochs>,
     /// The group's master and SyncStateSet, as last reported by the controller.
@@ -65,7 +69,7 @@ pub struct Switch {
     reported: Event,
     /// Set when a replica disconnects, to shrink the SyncStateSet without waiting for the periodic check.
     pub(super) departed: Event,
-    pub(super) standing: ReplicaStateFile,
+    pub(super) replica_state: ReplicaStateFile,
     /// On a slave: the number of full metadata syncs requested. `copies_saved` tracks the completed ones.
     pub(super) copies_wanted: Cell<u64>,
     pub(super) copies_saved: Progress,
@@ -73,11 +77,11 @@ pub struct Switch {
     has_qualified: Cell<bool>,
 }
 
-impl Switch {
+impl ControllerModeState {
     pub fn new(replicas: Replicas, epochs: Epochs) -> Self {
-        Switch {
+        ControllerModeState {
             view: RefCell::new(replicas.first.clone()),
-            standing: ReplicaStateFile::new(replicas.standing),
+            replica_state: ReplicaStateFile::new(replicas.replica_state),
             copies_wanted: Cell::default(),
             copies_saved: Progress::default(),
             has_qualified: Cell::default(),
@@ -108,14 +112,14 @@ impl Switch {
             true => in_sync::lowest(joining.counted(&view.set, self.replicas.id).into_iter().map(of)),
             false => None,
         };
-        in_sync::next_mark(before, lowest, shown)
+        in_sync::next_confirm_offset(before, lowest, shown)
     }
 
     /// Builds a request to change the current SyncStateSet. It carries the epoch in which this broker became master,
     /// even if a newer epoch is known, so that the controller refuses changes from a replaced master.
     fn change(&self, to: impl FnOnce(&BTreeSet<i64>) -> BTreeSet<i64>) -> Change {
         let view = self.view.borrow();
-        Change { set: to(&view.set), of: Stamp { epoch: self.replicas.first.epoch, ..view.stamp() } }
+        Change { set: to(&view.set), of: SyncStateVersion { epoch: self.replicas.first.epoch, ..view.stamp() } }
     }
 
     /// Makes heartbeats report this log's last epoch.
@@ -128,9 +132,9 @@ impl Switch {
     pub(super) fn observe_log(&self, shard: &Shard) {
         let readable = shard.marks.readable().0;
         if shard.config.borrow().all_in_sync() && readable <= unconfirmed::bound(shard) {
-            self.standing.change(|standing| standing.set_confirmed(&self.epochs.borrow(), readable));
+            self.replica_state.change(|replica_state| replica_state.set_confirmed(&self.epochs.borrow(), readable));
         }
-        self.replicas.told.set_log_of(self.standing.get(), shard.marks.written.load(Ordering::Acquire), readable);
+        self.replicas.told.set_log_of(self.replica_state.get(), shard.marks.written.load(Ordering::Acquire), readable);
     }
 
     pub(super) fn set_qualified(&self, has_qualified: bool) {
@@ -195,13 +199,13 @@ impl Switch {
 
     /// Publishes the number of in-sync replicas: the SyncStateSet without lagging members that cannot be removed.
     fn count_in_sync(&self, shard: &Shard) {
-        let stuck = if shard.follows() || !self.leaving(shard, 0).is_empty() { 0 } else { self.laggards(shard).len() };
+        let stuck = if shard.is_slave() || !self.leaving(shard, 0).is_empty() { 0 } else { self.laggards(shard).len() };
         shard.marks.in_sync.store((self.view.borrow().set.len() - stuck) as u64, Ordering::Relaxed);
     }
 
-    fn apply_view(&self, shard: &Shard, told: View) {
+    fn apply_view(&self, shard: &Shard, received: View) {
         let before = self.view.borrow().master.clone();
-        if !self.view.borrow_mut().renew(told) {
+        if !self.view.borrow_mut().renew(received) {
             return;
         }
         let view = self.view.borrow();
@@ -209,14 +213,14 @@ impl Switch {
         self.replicas.members_max.fetch_max(view.set.len(), Ordering::Relaxed);
         self.publish_in_sync();
         self.count_in_sync(shard);
-        if before != view.master && view.master.is_some() && shard.follows() {
+        if before != view.master && view.master.is_some() && shard.is_slave() {
             self.master_changed.set();
         }
     }
 }
 
 /// Periodically refreshes the heartbeat fields and the master's lease, until the broker stops.
-pub async fn tell(shard: Rc<Shard>) {
+pub async fn refresh_periodically(shard: Rc<Shard>) {
     spawn_local(save_standing(shard.clone())).detach();
     let mut held_lease = true;
     while !shard.gate.is_closed() {
@@ -237,9 +241,9 @@ pub async fn tell(shard: Rc<Shard>) {
 async fn save_standing(shard: Rc<Shard>) {
     let mut failing = false;
     loop {
-        let is_last = shard.doors.is_closed();
+        let is_last = shard.stopping.is_closed();
         switch(&shard).observe_log(&shard);
-        let saved = switch(&shard).standing.save(&shard).await;
+        let saved = switch(&shard).replica_state.save(&shard).await;
         if let (Err(error), false) = (&saved, failing) {
             warn!(%error, "failed to save the replica's state; retrying");
         }
@@ -255,9 +259,9 @@ async fn save_standing(shard: Rc<Shard>) {
 pub async fn watch(shard: Rc<Shard>) {
     replication(&shard).settle(&shard); // lets a master that is the only member acknowledge at once
     let views = switch(&shard).replicas.views.clone();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let view = future::or(async { views.recv_async().await.ok() }, async {
-            shard.doors.closed().await;
+            shard.stopping.closed().await;
             None
         });
         let Some(view) = view.await else { return };
@@ -270,12 +274,12 @@ pub async fn watch(shard: Rc<Shard>) {
 pub async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
     spawn_local(resign_if_cut_off(shard.clone())).detach();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         future::or(shard.sleep(period), switch(&shard).departed.wait()).await;
         poll::until(period, || !switch(&shard).altering.get()).await;
         switch(&shard).count_in_sync(&shard);
         let late = switch(&shard).leaving(&shard, 0);
-        if !late.is_empty() && !shard.doors.is_closed() && !switch(&shard).altering.replace(true) {
+        if !late.is_empty() && !shard.stopping.is_closed() && !switch(&shard).altering.replace(true) {
             leave(&shard, late).await;
             switch(&shard).altering.set(false);
         }
@@ -287,7 +291,7 @@ pub async fn check(shard: Rc<Shard>) {
 /// `allAckInSyncStateSet`, since only then do they have every acknowledged message.
 async fn resign_if_cut_off(shard: Rc<Shard>) {
     let mut seconds = 0;
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let (config, members) = (shard.config(), switch(&shard).view.borrow().set.len() as u32);
         let is_cut_off = config.all_in_sync() && config.too_few(shard.marks.in_sync()) && !config.too_few(members);
         seconds = if is_cut_off { seconds + 1 } else { 0 };
@@ -424,6 +428,6 @@ fn replication(shard: &Shard) -> &Replication {
     shard.get::<Replication>()
 }
 
-pub fn switch(shard: &Shard) -> &Switch {
+pub fn switch(shard: &Shard) -> &ControllerModeState {
     replication(shard).switch.as_ref().expect("in controller mode")
 }

@@ -44,7 +44,7 @@ impl Source {
 pub async fn follow(shard: Rc<Shard>) {
     let (conns, mut source) = (Rc::new(Conns::default()), None::<Source>);
     let (mut failing, mut history) = (false, Some(history::follow(shard.clone())));
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         // Check for a pending request for a full metadata sync before looking up the master. In the other order, a sync
         // from the previous master could complete a request that was made after a failover.
         let ticket = qualify::wanted_copy(&shard).await;

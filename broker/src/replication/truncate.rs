@@ -9,7 +9,7 @@
 use crate::LogReader;
 use crate::control::registration::Master;
 use crate::replication::Replication;
-use crate::replication::agree::{Asked, Bounds, CURE, Disagreement};
+use crate::replication::agree::{Bounds, CURE, Disagreement, MasterLogClient};
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::mem::Discriminant;
@@ -85,7 +85,8 @@ async fn decide(
     limit: u64,
     found: &Disagreement,
 ) -> Result<String, Disagreement> {
-    let Some(divergence) = LocalLog::new(shard, own).compare(&Asked::connect(shard, master).await?).await? else {
+    let Some(divergence) = LocalLog::new(shard, own).compare(&MasterLogClient::connect(shard, master).await?).await?
+    else {
         return Ok(format!("{found}; no record in this log matches the master's; {CURE}"));
     };
     let (at, bytes, records) = (divergence.at, own - divergence.at, divergence.records);
@@ -101,7 +102,7 @@ async fn decide(
     let order = order(shard, own, divergence, found).await?;
     let kept = order.kept.as_deref().unwrap_or("no file");
     warn!(at, bytes, records, kept, why = order.why, "truncating this slave's commit log; restarting the broker");
-    shard.get::<Replication>().stop.request_again();
+    shard.get::<Replication>().stop.request_restart();
     Ok(format!("{found}; restarting to truncate the commit log at {at}"))
 }
 
@@ -124,7 +125,7 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
         return Err(refusal());
     }
     let Some(divergence) = LocalLog::new(shard, own).divergence_at(point).await? else { return Ok(own) };
-    let confirmed = replication.switch.as_ref().map_or(0, |switch| switch.standing.get().confirmed);
+    let confirmed = replication.switch.as_ref().map_or(0, |switch| switch.replica_state.get().confirmed);
     if divergence.first.is_some_and(|first| first < confirmed) && own.saturating_sub(point) > limit {
         replication.truncation.refused.set(Some((own, point, limit)));
         return Err(refusal());
@@ -133,7 +134,7 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
     let kept = order.kept.as_deref().unwrap_or("no file");
     let (at, bytes, records) = (order.at, own - order.at, order.records);
     warn!(at, bytes, records, kept, why, "truncating this slave's commit log; restarting the broker");
-    shard.get::<Replication>().stop.request_again();
+    shard.get::<Replication>().stop.request_restart();
     Ok(at)
 }
 
@@ -189,7 +190,7 @@ impl LocalLog {
     }
 
     /// Finds where this log diverges from the master's. Returns `None` if they share no record.
-    async fn compare(&self, master: &Asked<'_>) -> Result<Option<Divergence>, Disagreement> {
+    async fn compare(&self, master: &MasterLogClient<'_>) -> Result<Option<Divergence>, Disagreement> {
         let there = master.bounds().await?;
         let (low, top) = (self.own.min.max(there.min), self.own.max.min(there.max));
         let starts: Vec<u64> = (low..top).step_by(self.segment_bytes as usize).collect();
@@ -274,7 +275,7 @@ impl LocalLog {
 
     /// Binary-searches the ascending log offsets `records` for the last record that the master also has. Assumes that
     /// no record matches after the first mismatch.
-    async fn last_common(&self, master: &Asked<'_>, records: &[u64]) -> Result<Option<u64>, Disagreement> {
+    async fn last_common(&self, master: &MasterLogClient<'_>, records: &[u64]) -> Result<Option<u64>, Disagreement> {
         let (mut known, mut lacking) = (0, records.len());
         while known < lacking {
             let middle = known + (lacking - known) / 2;
@@ -286,7 +287,7 @@ impl LocalLog {
         Ok(known.checked_sub(1).map(|index| records[index]))
     }
 
-    async fn common(&self, master: &Asked<'_>, at: u64) -> Result<bool, Disagreement> {
+    async fn common(&self, master: &MasterLogClient<'_>, at: u64) -> Result<bool, Disagreement> {
         let mut ours = Vec::new();
         match self.reader.read_record(PhyOffset(at), 0, PhyOffset(self.own.max), &mut ours).await {
             Ok(()) => Ok(master.has(at, &ours).await?),

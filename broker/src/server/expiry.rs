@@ -5,10 +5,10 @@ use crate::control::Control;
 use crate::delivery::carry::{Expiring, Kind, Mode, Tally, wait_until};
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::stats;
-use crate::replication::agree::Asked;
+use crate::replication::agree::MasterLogClient;
 use crate::replication::state_log;
 use crate::shard::Shard;
-use crate::writer::removal::{self, Notice, Vacated};
+use crate::writer::removal::{self, ExpiringSegment, Vacated};
 use crate::writer::sync_log;
 use std::rc::Rc;
 use tracing::{debug, error, info, warn};
@@ -35,7 +35,7 @@ enum DeletionBlocked {
 /// Enables the deletion of commit log segments. Call once all services have started, so that their pending messages can
 /// be preserved.
 pub(super) async fn start(shard: &Rc<Shard>) {
-    removal::allow(shard, |shard, notice| Box::pin(vacate(shard, notice))).await;
+    removal::allow(shard, |shard, expiring| Box::pin(vacate(shard, expiring))).await;
 }
 
 async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
@@ -47,20 +47,20 @@ async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mu
     }
 }
 
-async fn vacate(shard: Rc<Shard>, notice: Notice) -> Vacated {
+async fn vacate(shard: Rc<Shard>, expiring: ExpiringSegment) -> Vacated {
     let mut copied_bytes = 0;
-    let outcome = match shard.follows() || shard.config().broker_id != 0 {
-        true => follow_master(&shard, notice.end).await,
-        false => carry_all(&shard, notice, &mut copied_bytes).await,
+    let outcome = match shard.is_slave() || shard.config().broker_id != 0 {
+        true => follow_master(&shard, expiring.end).await,
+        false => carry_all(&shard, expiring, &mut copied_bytes).await,
     };
     if let Err(why) = outcome {
-        if !notice.may_drop || shard.doors.is_closed() {
+        if !expiring.may_drop || shard.stopping.is_closed() {
             return Vacated { copied_bytes, outcome: Err(why.to_string()) };
         }
-        drop_all(&shard, notice.end, &why.to_string()).await;
+        drop_all(&shard, expiring.end, &why.to_string()).await;
     }
     state_log::save(&shard).await;
-    let unconsumed = stats::unconsumed_below(&shard, notice.end).await;
+    let unconsumed = stats::unconsumed_below(&shard, expiring.end).await;
     let report = move |shard: &Shard| match unconsumed {
         Ok(unconsumed) => stats::report_expired(shard, unconsumed),
         Err(error) => warn!(%error, "failed to count the unconsumed messages of a deleted segment"),
@@ -68,8 +68,12 @@ async fn vacate(shard: Rc<Shard>, notice: Notice) -> Vacated {
     Vacated { copied_bytes, outcome: Ok(Box::new(report)) }
 }
 
-async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) -> Result<(), DeletionBlocked> {
-    let segment = Expiring { end: notice.end, mode: if notice.may_copy { Mode::Copy } else { Mode::Look } };
+async fn carry_all(
+    shard: &Rc<Shard>,
+    expiring: ExpiringSegment,
+    copied_bytes: &mut u64,
+) -> Result<(), DeletionBlocked> {
+    let segment = Expiring { end: expiring.end, mode: if expiring.may_copy { Mode::Copy } else { Mode::Check } };
     for round in 0..ROUNDS {
         let (mut carried, mut outcome) = (0, Ok(()));
         // After a failure, still re-append the other kinds of pending messages, because a full disk may force the
@@ -86,7 +90,7 @@ async fn carry_all(shard: &Rc<Shard>, notice: Notice, copied_bytes: &mut u64) ->
             outcome = outcome.and(match result {
                 Err(error) => Err(DeletionBlocked::Store(error)),
                 Ok(()) if tally.left == 0 => Ok(()),
-                Ok(()) if notice.may_copy => Err(DeletionBlocked::Stuck(kind)),
+                Ok(()) if expiring.may_copy => Err(DeletionBlocked::Stuck(kind)),
                 Ok(()) => Err(DeletionBlocked::TooManyCopies),
             });
         }
@@ -108,7 +112,7 @@ async fn persist(shard: &Rc<Shard>) -> Result<(), StoreError> {
 async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), DeletionBlocked> {
     let mut tally = Tally::default();
     for kind in Kind::ALL {
-        carry_kind(shard, kind, Expiring { end, mode: Mode::Look }, &mut tally).await?;
+        carry_kind(shard, kind, Expiring { end, mode: Mode::Check }, &mut tally).await?;
     }
     if tally.left > 0 && !has_copies_of_master(shard, end).await {
         return Err(DeletionBlocked::ByMaster);
@@ -122,7 +126,7 @@ async fn has_copies_of_master(shard: &Rc<Shard>, end: PhyOffset) -> bool {
     let Some(master) = shard.get::<Control>().registration.master().filter(|_| shard.master_is_there()) else {
         return false;
     };
-    let bounds = async { Asked::connect(shard, &master).await?.bounds().await };
+    let bounds = async { MasterLogClient::connect(shard, &master).await?.bounds().await };
     match bounds.await {
         Ok(log) => log.min >= end.0 && wait_until(shard, || shard.marks.readable().0 >= log.max).await,
         Err(error) => {

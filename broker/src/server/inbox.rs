@@ -44,7 +44,7 @@ pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
 /// Responds to `SYNC_FLUSH` sends that are not durable within `syncFlushTimeout`. This is a separate task, because a
 /// stalled disk also blocks the shard's periodic task.
 pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
-    let overdue = crate::base::quiet::Quiet::default();
+    let overdue = crate::base::quiet::SharedLogLimiter::default();
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
         let config = shard.config();
@@ -65,7 +65,7 @@ pub(super) struct Events;
 impl ShardEvents for Events {
     fn log_grew(&self, shard: &Shard) {
         if let Some(replication) = shard.try_get::<Replication>() {
-            replication.ring();
+            replication.wake_senders();
         }
     }
 
@@ -79,12 +79,12 @@ impl ShardEvents for Events {
     }
 
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
-        park::rung(shard, Some(id));
+        park::wake_wait_lists(shard, Some(id));
         topic.inspect(|topic| park::wake_for_retry_topic(shard, &topic.name));
     }
 
     fn ticked(&self, shard: &Shard) {
-        if let Some(replication) = shard.try_get::<Replication>().filter(|_| !shard.follows()) {
+        if let Some(replication) = shard.try_get::<Replication>().filter(|_| !shard.is_slave()) {
             replication.count_in_sync(shard);
         }
     }

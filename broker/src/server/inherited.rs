@@ -1,7 +1,7 @@
 //! Passes sockets across the `exec` by which the broker restarts itself. The socket list and the pending requests are
 //! written to a memfd. Both sides are the same binary, so the format has no version.
-use crate::replication::controller::Kept;
-use crate::replication::controller::kept::{adopt, keep_across_exec};
+use crate::replication::controller::HeartbeatSockets;
+use crate::replication::controller::heartbeat_sockets::{adopt, keep_across_exec};
 use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::os::fd::{OwnedFd, RawFd};
 use tracing::warn;
 use uringmq_remoting::listener::Bound;
 
-/// The prefix of the memfd's descriptor number, at the end of the environment variable [`Kept::VARIABLE`].
+/// The prefix of the memfd's descriptor number, at the end of the environment variable [`HeartbeatSockets::VARIABLE`].
 const ENTRY: &str = ",sockets=";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl Ports {
     }
 }
 
-/// Keeps the sockets open across `exec`. Returns the text to append to [`Kept::VARIABLE`].
+/// Keeps the sockets open across `exec`. Returns the text to append to [`HeartbeatSockets::VARIABLE`].
 pub(super) fn hand_on(sockets: Vec<Socket>) -> String {
     match write(sockets) {
         Ok(fd) => format!("{ENTRY}{fd}"),
@@ -84,7 +84,7 @@ fn write(sockets: Vec<Socket>) -> io::Result<RawFd> {
 
 /// Takes ownership of the sockets inherited across `exec`. Call it only once.
 pub(super) fn take_over() -> Vec<Socket> {
-    let variable = std::env::var(Kept::VARIABLE).unwrap_or_default();
+    let variable = std::env::var(HeartbeatSockets::VARIABLE).unwrap_or_default();
     let Some(file) = variable.rsplit_once(ENTRY).and_then(|(_, fd)| adopt(fd.parse().ok()?)) else { return Vec::new() };
     read(file.into()).inspect_err(|error| warn!(%error, "failed to take over the connections")).unwrap_or_default()
 }

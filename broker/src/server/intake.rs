@@ -153,7 +153,7 @@ fn reads_unknown_topic(shard: &Shard, row: &Row, cmd: &Command<'_>) -> bool {
 fn route_after_control(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
     let (shard, charge, again) = (shard.clone(), shard.memory.task(req.frame.len()), postponed(row, req, route));
     spawn_local(async move {
-        shard.hear_from(0).await;
+        shard.barrier_with(0).await;
         drop(charge);
         again(&shard);
     })

@@ -1,17 +1,20 @@
 //! Startup, shutdown, message routing between shards, and request intake.
 pub(crate) mod cores;
-mod doors;
+pub mod embedded;
 mod error;
 mod expiry;
 mod forwarding;
-pub mod guest;
 pub(crate) mod inbox;
 mod inherited;
 pub mod intake;
 pub mod requests;
+mod security;
 mod shutdown;
 pub mod start_checks;
 pub mod startup;
 #[doc(hidden)]
 pub mod state;
 mod succession;
+
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_server::*;

@@ -22,13 +22,13 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
     let forwards = shard.config().controller_mode;
     if forwards {
         departure.begin(shard).await;
-    } else if let Some(guest) = &departure.guest {
-        guest.request();
+    } else if let Some(embedded) = &departure.embedded {
+        embedded.request();
     }
     state_log::hand_over(shard).await;
     shard
         .run_on_all(move |s| async move {
-            s.doors.close();
+            s.stopping.close();
             if !forwards {
                 Forwarding::of(&s).ports.close();
             }
@@ -37,7 +37,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
             }
         })
         .await;
-    hand_over::lay_down(shard).await;
+    hand_over::stop_acting(shard).await;
     hand_over::save(shard).await;
     if forwards {
         departure.leave_routes(shard).await;

@@ -4,18 +4,21 @@ mod role;
 mod services;
 mod shard_thread;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_server_startup::*;
+
 use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
 use crate::config::{BrokerConfig, BrokerRole, IoMode};
 use crate::replication;
-use crate::replication::controller::{Kept, Replicas};
+use crate::replication::controller::{HeartbeatSockets, Replicas};
 use crate::server::cores::Cores;
+use crate::server::embedded::{self, EmbeddedService, Host};
 use crate::server::error::RunError;
-use crate::server::guest::{self, Guest, Host};
 use crate::server::inherited::{self, Kind, Ports, RestartSockets, Socket};
 use crate::server::succession::ShutdownContext;
-use crate::server::{doors, start_checks};
+use crate::server::{security, start_checks};
 use crate::shard::Marks;
 use crate::shard::memory::Pools;
 use crate::shard::mesh::Wires;
@@ -34,12 +37,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_proto::epochs::Epochs;
-use uringmq_remoting::listener::{self, Bound, Spread};
-use uringmq_remoting::local::Entrance;
+use uringmq_remoting::listener::{self, Bound, ConnectionBalancer};
+use uringmq_remoting::local::LocalConnector;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::locked_memory::{self, Reserve};
 use uringmq_runtime::{Backend, Executor, Selection};
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 use uringmq_store::io::blocks;
 use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
@@ -50,11 +53,11 @@ const OWN_PORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Starts another server on shard 0, such as the NameServer in standalone mode. The future resolves once it is serving,
 /// and the server stops when the gate closes.
-pub type Beside = Box<dyn FnOnce(Rc<Gate>) -> Pin<Box<dyn Future<Output = Result<(), String>>>> + Send>;
+pub type EmbeddedServer = Box<dyn FnOnce(Rc<Gate>) -> Pin<Box<dyn Future<Output = Result<(), String>>>> + Send>;
 
 pub struct BrokerRun {
     pub config: BrokerConfig,
-    pub beside: Option<Beside>,
+    pub beside: Option<EmbeddedServer>,
     pub stop: StopHandle,
     /// Called with the main listener's address once the broker is ready for clients.
     pub ready: Box<dyn FnOnce(SocketAddr) + Send>,
@@ -64,14 +67,14 @@ pub struct BrokerRun {
 #[derive(Clone)]
 struct ShardContext {
     config: Arc<BrokerConfig>,
-    users: Arc<Keeper>,
+    users: Arc<AclStore>,
     store: StoreConfig,
     opened: Arc<Opened>,
     wires: Wires,
     marks: Arc<Marks>,
     on_disk: Arc<OnDisk>,
-    spread: Spread,
-    fast_spread: Spread,
+    balancer: ConnectionBalancer,
+    fast_spread: ConnectionBalancer,
     store_host: SocketAddr,
     shards: u16,
     writer_shard: ShardId,
@@ -101,13 +104,13 @@ pub fn run(run: BrokerRun) -> Ended {
 }
 
 /// As [`run`], and also starts an in-process service such as the gRPC gateway.
-pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
+pub fn run_with(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
     let stop = run.stop.clone();
     let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
-    match try_run(run, guest, restart_tx) {
-        Ok(kept) if stop.again() => Ended::Again {
-            variable: Kept::VARIABLE,
-            value: kept.hand_on() + &inherited::hand_on(sockets.drain().collect()),
+    match try_run(run, embedded, restart_tx) {
+        Ok(heartbeat_sockets) if stop.should_restart() => Ended::Again {
+            variable: HeartbeatSockets::VARIABLE,
+            value: heartbeat_sockets.hand_on() + &inherited::hand_on(sockets.drain().collect()),
         },
         Ok(_) => Ended::Status(0),
         Err(error) => {
@@ -118,12 +121,16 @@ pub fn run_with(run: BrokerRun, guest: Option<Guest>) -> Ended {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> Result<Kept, RunError> {
+fn try_run(
+    run: BrokerRun,
+    embedded: Option<EmbeddedService>,
+    restart_tx: RestartSockets,
+) -> Result<HeartbeatSockets, RunError> {
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
     let cpus = allowed_cpus(&config);
-    config.restamp();
+    config.rebuild_added_properties();
     // Under a CPU quota, the available parallelism is less than the number of cores.
     let quota = std::thread::available_parallelism().map_or(cpus.len(), usize::from).min(cpus.len());
     let (selection, shards) = select_backend(&config, config.shard_count(quota))?;
@@ -152,7 +159,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
     if let Err(e) = lock.guard_all(log_dirs.all()) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
-    let users = doors::open(&mut config)?;
+    let users = security::open(&mut config)?;
     log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir))?;
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {
         info!(error = %e, "no huge pages for the block cache");
@@ -175,17 +182,17 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
     let (opened, timers) = open_store(&config, &store, cpus[0]).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
     let cores = Cores::place(&config, &cpus, shards);
-    let spare_cpus = guest::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);
+    let spare_cpus = embedded::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);
     let tier_cpus = if cpus.len() > WRITER_SERVES_MAX_SHARDS { &spare_cpus } else { &cpus };
     let tier = tiering::open(&config, (pools.plan.tier, tier_cpus), opened.min.0..opened.end.0, &stop)?;
     if tier.as_ref().is_some_and(|tier| !tier.has_manifest()) {
-        return Ok(Kept::default());
+        return Ok(HeartbeatSockets::default());
     }
     let replicas = match config.controller_mode {
         false => None,
         true => match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop)? {
             Some(taken) => Some(taken),
-            None => return Ok(Kept::default()),
+            None => return Ok(HeartbeatSockets::default()),
         },
     };
     drop(reserve);
@@ -199,7 +206,7 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
     store.topic_forms.clear(); // needed only for recovery
     store.read_cache_bytes = pools.plan.shard_read_cache;
     let (outcome, outcomes) = flume::unbounded();
-    let spread = spread(&config, shards, cores.writer as usize);
+    let balancer = balancer(&config, shards, cores.writer as usize);
     let parts = ShardContext {
         store_host: config.store_host(bound.addr.port()),
         memory_bytes: machine::memory_bytes(),
@@ -234,8 +241,8 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
         wires: Wires::new(shards as u16).within(pools.work.clone()),
         pools,
         tier,
-        spread: spread(),
-        fast_spread: spread(),
+        balancer: balancer(),
+        fast_spread: balancer(),
         shards: shards as u16,
         writer_shard: cores.writer,
         ha_shard: replication::shard_of(shards as u16, cores.writer),
@@ -243,13 +250,13 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
         stop,
         outcome,
     };
-    let guest = guest.map(|guest| {
+    let embedded = embedded.map(|embedded| {
         let host = Host {
             shard_zero: parts.wires.sender(0),
-            leaving: StopHandle::new(),
+            shutdown: StopHandle::new(),
             cut_off: Arc::default(),
             ports,
-            entrance: Entrance::new(parts.spread.clone()),
+            entrance: LocalConnector::new(parts.balancer.clone()),
             address: parts.config.broker_addr(bound.addr.port()),
             config: Arc::new(ArcSwap::new(parts.config.clone())),
             transport: parts.config.transport.clone(),
@@ -257,15 +264,15 @@ fn try_run(run: BrokerRun, guest: Option<Guest>, restart_tx: RestartSockets) -> 
             cpus: spare_cpus,
             pools: [&parts.pools.requests, &parts.pools.responses, &parts.pools.held].map(Arc::clone),
         };
-        (guest, host)
+        (embedded, host)
     });
     let departure = ShutdownContext {
         stop: parts.stop.clone(),
-        guest: guest.as_ref().map(|(_, host)| host.leaving.clone()),
+        embedded: embedded.as_ref().map(|(_, host)| host.shutdown.clone()),
         restart_tx,
     };
     let (mut first, mut ha) =
-        (Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }), ha);
+        (Some(ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started }), ha);
     let mut threads = Vec::with_capacity(shards);
     for id in 0..shards as u16 {
         let parts = parts.clone();
@@ -330,7 +337,7 @@ fn executor(config: &BrokerConfig, name: &str) -> Executor {
 /// because the kernel may still be closing it.
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
-    let was_own = config.store_root.join("abort").exists() || std::env::var_os(Kept::VARIABLE).is_some();
+    let was_own = config.store_root.join("abort").exists() || std::env::var_os(HeartbeatSockets::VARIABLE).is_some();
     let bound =
         ports.listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })
@@ -348,16 +355,16 @@ fn bind_ha(config: &mut BrokerConfig) -> Result<Bound, RunError> {
 
 /// Returns a factory for the policy that assigns connections to shards. With many cores, the writer gets none, because
 /// the log keeps it busy. With few cores, every shard is needed.
-fn spread(config: &BrokerConfig, shards: usize, writer: usize) -> impl Fn() -> Spread + use<> {
+fn balancer(config: &BrokerConfig, shards: usize, writer: usize) -> impl Fn() -> ConnectionBalancer + use<> {
     let serves = match config.writer_connections {
         -1 => shards <= WRITER_SERVES_MAX_SHARDS,
         wanted => wanted == 1,
     };
     move || match placement::dedicated_writer(shards as u16) {
-        Some(_) if serves => Spread::sparing_range(shards, 0..writer),
-        Some(_) => Spread::sparing_range(shards, 0..placement::serving(shards as u16).start.into()),
-        None if serves || shards == 1 => Spread::preferring(shards, writer),
-        None => Spread::sparing(shards, writer),
+        Some(_) if serves => ConnectionBalancer::excluding_range(shards, 0..writer),
+        Some(_) => ConnectionBalancer::excluding_range(shards, 0..placement::serving(shards as u16).start.into()),
+        None if serves || shards == 1 => ConnectionBalancer::preferring(shards, writer),
+        None => ConnectionBalancer::sparing(shards, writer),
     }
 }
 
@@ -375,8 +382,8 @@ struct ShardZeroContext {
     /// The client and NameServer connections inherited across a restart.
     connections: Vec<Socket>,
     departure: ShutdownContext,
-    beside: Option<Beside>,
-    guest: Option<(Guest, Host)>,
+    beside: Option<EmbeddedServer>,
+    embedded: Option<(EmbeddedService, Host)>,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,
     started: Instant,
 }

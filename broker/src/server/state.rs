@@ -9,7 +9,7 @@ use crate::delivery::lite::Lite;
 use crate::delivery::pop::Pop;
 use crate::delivery::timer::Timers;
 use crate::delivery::transaction::HalfMessages;
-use crate::handlers::stats::Figures;
+use crate::handlers::stats::AdminState;
 use crate::replication::Replication;
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
@@ -18,6 +18,8 @@ use crate::server::forwarding::Forwarding;
 use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
 use std::any::{Any, TypeId};
+use std::rc::Rc;
+use uringmq_remoting::stop::Gate;
 
 /// A shard's components. The public fields exist for outside programs written against release 05535dc, where they were
 /// fields of `Shard`. They are deprecated so that code in this crate uses `Shard::get`, which keeps lower layers from
@@ -48,8 +50,11 @@ pub struct ShardState {
     pub replication: Option<Replication>,
     #[deprecated(note = "use `shard.try_get::<Replicas>()`")]
     pub replicas: Option<Replicas>,
-    #[deprecated(note = "use `shard.get::<Figures>()`")]
-    pub figures: Figures,
+    #[deprecated(note = "use `shard.get::<AdminState>()`")]
+    pub figures: AdminState,
+    #[doc(hidden)]
+    #[deprecated(note = "use `Shard::stopping`")]
+    pub doors: Rc<Gate>,
 }
 
 /// The components that only some shards have.
@@ -60,7 +65,7 @@ pub(super) struct Roles {
     pub replicas: Option<Replicas>,
 }
 
-pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding) -> Components {
+pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, stopping: Rc<Gate>) -> Components {
     Components(Box::new(ShardState {
         access,
         delivered: Delivered::default(),
@@ -77,7 +82,8 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding) -
         lite: Lite::default(),
         replication: roles.replication,
         replicas: roles.replicas,
-        figures: Figures::default(),
+        figures: AdminState::default(),
+        doors: stopping,
     }))
 }
 

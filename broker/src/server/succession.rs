@@ -36,7 +36,7 @@ async fn quiesce(shard: &Rc<Shard>) {
     let shard = shard.clone();
     let settled = async move {
         let shard = &shard;
-        shard.taken_by_all().await;
+        shard.barrier().await;
         let appended =
             |s: Rc<Shard>| async move { poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0).await };
         shard.run_on_all(appended).await;
@@ -57,7 +57,7 @@ async fn quiesce(shard: &Rc<Shard>) {
 pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     replicas::check_node(shard, req)?;
     replicas::check_controller_mode(shard)?;
-    if !shard.follows() {
+    if !shard.is_slave() {
         let switch = Forwarding::of(shard).switches.get() + 1;
         quiesce(shard).await;
         spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
@@ -86,7 +86,7 @@ pub(super) fn begin_serving(shard: &Rc<Shard>) {
 pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
     // A broker that restarted as a slave registers only once the new master is serving. If a former master registered
     // as a slave earlier, the topic routes would have no master.
-    let waits = shard.follows() && !former.is_empty() && shard.config().controller_mode;
+    let waits = shard.is_slave() && !former.is_empty() && shard.config().controller_mode;
     shard.get::<Control>().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
     if waits {
         control::start_unregistered(shard)
@@ -109,7 +109,7 @@ pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
 pub(super) struct ShutdownContext {
     pub stop: StopHandle,
     /// Stops the in-process service, such as the gRPC gateway, if there is one.
-    pub guest: Option<StopHandle>,
+    pub embedded: Option<StopHandle>,
     pub restart_tx: RestartSockets,
 }
 
@@ -117,7 +117,7 @@ impl ShutdownContext {
     /// Begins shutdown: a master resigns in favour of an in-sync slave, and client requests are diverted from the
     /// store.
     pub async fn begin(&self, shard: &Rc<Shard>) {
-        if !shard.follows() && !self.stop.again() && shard.marks.in_sync() > 1 && shard.holds_lease() {
+        if !shard.is_slave() && !self.stop.should_restart() && shard.marks.in_sync() > 1 && shard.holds_lease() {
             info!("handing over to another member of the SyncStateSet");
             quiesce(shard).await;
             uringmq_runtime::timeout(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
@@ -128,11 +128,11 @@ impl ShutdownContext {
     /// Stops NameServer registration. A restarting broker keeps its routes. An exiting master unregisters only after
     /// waiting for its successor to serve.
     pub async fn leave_routes(&self, shard: &Rc<Shard>) {
-        if self.stop.again() {
+        if self.stop.should_restart() {
             let sockets = control::stop_registering(shard).into_iter();
             return self.keep(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
         }
-        if !shard.follows() {
+        if !shard.is_slave() {
             parting::await_successor(shard, HOLD_MAX).await;
         }
         control::unregister(shard).await;
@@ -141,11 +141,11 @@ impl ShutdownContext {
     /// Forwards the remaining requests, then closes the connections or keeps them for the restart. Call after the store
     /// is closed.
     pub async fn finish(&self, shard: &Rc<Shard>) {
-        let (restarts, ids) = (self.stop.again(), 0..shard.shards);
+        let (restarts, ids) = (self.stop.should_restart(), 0..shard.shards);
         let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };
         join_all(ids.clone().map(|id| shard.run_on(id, flush))).await;
-        if let Some(guest) = &self.guest {
-            guest.request();
+        if let Some(embedded) = &self.embedded {
+            embedded.request();
             sleep(GUEST_NOTICE).await;
         }
         let finish = move |each: Rc<Shard>| async move { parting::finish(&each, restarts).await };

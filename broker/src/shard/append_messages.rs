@@ -17,7 +17,7 @@ pub struct RecordMeta {
 
 /// Describes the properties that the writer appends to a record, because they contain queue offsets.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Late {
+pub struct WriterProperties {
     /// The bytes reserved in the record for these properties; 0 if there are none.
     pub reserved: u32,
     /// The number of messages in an inner batch; 0 for any other record.
@@ -41,7 +41,7 @@ pub struct Run {
     pub bytes: u32,
     /// The properties with queue offsets that the writer fills in, for an inner batch or light queues. Used only if
     /// `record_count` is 1.
-    pub late: Late,
+    pub late: WriterProperties,
 }
 
 /// All records that one shard sends to the writer in one message.

@@ -1,8 +1,12 @@
 //! Sends records to the writer. The records from one event loop iteration are sent as one group, and acknowledgements
 //! return per batch.
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_shard_appends::*;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-pub use crate::shard::append_messages::{AppendGroup, Appended, Late, Receipt, RecordMeta, Refusal, Run, Stamps};
+pub use crate::shard::append_messages::{
+    AppendGroup, Appended, Receipt, RecordMeta, Refusal, Run, Stamps, WriterProperties,
+};
 use crate::shard::mesh::Msg;
 use crate::shard::stages::Stage;
 use crate::shard::traffic::Count;
@@ -18,7 +22,7 @@ use uringmq_proto::record::{self, EncodeError, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::{Account, Pool};
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::{StoreError, dispatch};
 
 /// The target size of an `AppendGroup`. A group goes to the writer at the end of the event loop iteration, or earlier
@@ -80,7 +84,7 @@ pub struct Appends {
     in_flight_bytes: Cell<usize>,
     pub(crate) memory: Account,
     /// The cached wall-clock time for all sends of this event loop iteration.
-    turn_ms: Cell<Option<i64>>,
+    cached_now_ms: Cell<Option<i64>>,
     spare: RefCell<Vec<Vec<u8>>>,
     delay_levels_ms: Vec<u64>,
     /// The properties that every single send gets: region, trace switch, cluster.
@@ -94,7 +98,7 @@ impl Appends {
             pending: RefCell::default(),
             in_flight_bytes: Cell::new(0),
             memory: Account::default(),
-            turn_ms: Cell::new(None),
+            cached_now_ms: Cell::new(None),
             spare: RefCell::default(),
             delay_levels_ms,
             stamp,
@@ -220,7 +224,7 @@ impl<'s> RunBuilder<'s> {
     pub fn new(shard: &'s Shard, key: QueueKey) -> Self {
         let appends = &shard.appends;
         let group = appends.group.borrow_mut().take().unwrap_or_else(|| appends.new_group(shard.id));
-        let late = Late { first_light: group.lights.len() as u32, ..Late::default() };
+        let late = WriterProperties { first_light: group.lights.len() as u32, ..WriterProperties::default() };
         let start = Run {
             token: 0,
             key,
@@ -288,7 +292,7 @@ impl<'s> RunBuilder<'s> {
         let first_light = group.lights.len() as u32;
         group.lights.extend(lights.iter().map(|key| (*key, QueueOffset(0))));
         let light_count = lights.len() as u16;
-        self.start.late = Late { reserved: reserved as u32, messages, first_light, light_count };
+        self.start.late = WriterProperties { reserved: reserved as u32, messages, first_light, light_count };
         Ok(())
     }
 
@@ -369,15 +373,15 @@ impl<'a> KeyProps<'a> {
 
 impl Shard {
     /// Returns the wall-clock time in ms, read once for all sends from one socket read.
-    pub(crate) fn turn_ms(&self) -> i64 {
-        let now_ms = self.appends.turn_ms.get().unwrap_or_else(|| self.now_ms());
-        self.appends.turn_ms.set(Some(now_ms));
+    pub(crate) fn cached_now_ms(&self) -> i64 {
+        let now_ms = self.appends.cached_now_ms.get().unwrap_or_else(|| self.now_ms());
+        self.appends.cached_now_ms.set(Some(now_ms));
         now_ms
     }
 
     /// Sends the records gathered in this event loop iteration to the writer.
     pub fn push_appends(&self) {
-        self.appends.turn_ms.set(None);
+        self.appends.cached_now_ms.set(None);
         let group = {
             let mut slot = self.appends.group.borrow_mut();
             match &*slot {
@@ -432,7 +436,7 @@ impl Shard {
             properties,
             more_properties: "",
         };
-        let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == Form::Batch);
+        let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == QueueType::Batch);
         let (tx, rx) = flume::bounded(1);
         let mut run = RunBuilder::new(self, key);
         run.record_late(&record, &keys, messages.unwrap_or(0), lights).map_err(|_| StoreError::TooLarge {

@@ -4,6 +4,8 @@
 //! The writer announces each written batch with a hint, which normally carries all the data needed. Any gap between the
 //! cursor and a hint is read from the commit log. A hint without work for the shard is quiet: it does not wake the
 //! shard, and waits until the shard runs for another reason.
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_shard_dispatch::*;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::queues::Queue;
@@ -21,7 +23,7 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::consume_queue::extension::Unit;
-use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, Form};
+use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, QueueType};
 use uringmq_store::dispatch;
 
 /// Bytes read at a time while catching up.
@@ -57,7 +59,7 @@ pub struct Cursor {
 /// queues by topic name, and needs these offsets to skip the records of an expired topic with the same name.
 #[derive(Default)]
 pub struct LiteGenerations {
-    pub lives: RefCell<Lives>,
+    pub lives: RefCell<LiteStartOffsets>,
 }
 
 impl LiteGenerations {
@@ -129,7 +131,7 @@ impl Shard {
     fn report_watched(&self) {
         if self.dispatch.got_entries.replace(false) {
             self.dispatch.batches.increment();
-            self.stirred.set();
+            self.timer_wake.set();
         }
         if self.dispatch.watched_grew.replace(false) {
             self.events.watched_queue_grew(self);
@@ -266,7 +268,7 @@ impl Shard {
         match e.queue_offset.0 {
             // Offsets restarting at 0 are a slave's only sign that the topic was deleted and recreated between two
             // metadata syncs.
-            0 if queue.cq.max().0 > 0 && self.follows() => {
+            0 if queue.cq.max().0 > 0 && self.is_slave() => {
                 info!(
                     topic = %queue.topic.name, queue = e.key.queue, at = %e.phy,
                     "queue offsets restarted at 0 on the master; recreating the queue"
@@ -275,14 +277,14 @@ impl Shard {
                 queue = self.queues.begin_anew(queue);
             }
             // An empty queue starts at this offset, because earlier messages predate this slave's log.
-            1.. if self.follows() => _ = queue.cq.begin_at(e.queue_offset),
+            1.. if self.is_slave() => _ = queue.cq.begin_at(e.queue_offset),
             _ => {}
         }
         queue.known_to.set(PhyOffset(e.phy.0 + 1));
         let entry = QueueEntry::new(e.phy, e.bytes, e.tags_code);
         let entry = match queue.cq.form() {
-            Form::Plain => entry,
-            Form::Batch => QueueEntry { count: e.count, stored_ms: e.store_timestamp_ms, ..entry },
+            QueueType::Plain => entry,
+            QueueType::Batch => QueueEntry { count: e.count, stored_ms: e.store_timestamp_ms, ..entry },
         };
         let appended = match self.unit_of(&queue, e, properties) {
             Some(unit) => queue.cq.append_with(e.queue_offset, entry, unit),
@@ -399,7 +401,7 @@ impl Shard {
                 self.index_one(&e, &hashes);
                 self.dispatch_one(&e, Some(d.properties), &mut woken);
                 if light {
-                    dispatch::light_places(&d, |d| {
+                    dispatch::for_each_light_queue(&d, |d| {
                         let former = is_former(&LiteGenerations::of_this_shard().lives.borrow(), d.topic, d.phy);
                         let Some(topic) = topics.stored(d.topic).filter(|_| !former) else { return };
                         self.dispatch_one(&entry_of(&d, topic.id, 0, 0), Some(d.properties), &mut woken);
@@ -438,10 +440,10 @@ impl Shard {
 }
 
 /// Lite topics that expired on the master, each with the commit log offset at which the recreated topic starts.
-pub type Lives = HashMap<Arc<str>, PhyOffset>;
+pub type LiteStartOffsets = HashMap<Arc<str>, PhyOffset>;
 
 /// Whether the record at log offset `phy` was stored before the lite topic `queue` expired and was recreated.
-pub fn is_former(lives: &Lives, queue: &str, phy: PhyOffset) -> bool {
+pub fn is_former(lives: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
     lives.get(queue).is_some_and(|begins| phy < *begins)
 }
 

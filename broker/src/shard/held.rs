@@ -1,7 +1,7 @@
 //! Long polling: pulls that wait on their queue's owner until a message arrives or their time is over.
 use crate::base::responses;
 use crate::shard::Shard;
-use crate::shard::pulls::{Held, Look, PullAsk, PullStatus};
+use crate::shard::pulls::{Held, PullAsk, PullStatus, ScanResult};
 use crate::shard::queues::Queue;
 use std::rc::Rc;
 use uringmq_proto::codes::response as code;
@@ -23,27 +23,27 @@ impl Held {
 }
 
 impl Shard {
-    pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, look: Look, first: bool) {
-        let nothing = look.status.code(ask.offset) == code::PULL_NOT_FOUND;
+    pub(super) fn hold_or_answer(self: &Rc<Self>, mut ask: PullAsk, scan: ScanResult, first: bool) {
+        let nothing = scan.status.code(ask.offset) == code::PULL_NOT_FOUND;
         // A slave that is connected to its master responds to an empty pull at once, because the client can long-poll
         // the master instead. In controller mode the slave still holds the pull, because the client may believe that
         // this broker is the master.
-        let knows_master = self.follows() && self.master_is_there() && !self.config.borrow().controller_mode;
-        let must_not_hold = self.doors.is_closed() || knows_master;
+        let knows_master = self.is_slave() && self.master_is_there() && !self.config.borrow().controller_mode;
+        let must_not_hold = self.stopping.is_closed() || knows_master;
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !must_not_hold) {
             ask.commit = None;
             let now = self.now_ms();
-            self.offsets.asked(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));
+            self.offsets.record_pull(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));
             let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
             let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
             return self.hold(held);
         }
-        self.answer_pull(&ask, look);
+        self.answer_pull(&ask, scan);
     }
 
     fn hold(self: &Rc<Self>, held: Held) {
         let Some(queue) = self.queues.get_or_make(held.ask.key, &self.topics.borrow()) else {
-            return self.answer_pull(&held.ask, Look::nothing(PullStatus::NoMessageInQueue, 0));
+            return self.answer_pull(&held.ask, ScanResult::nothing(PullStatus::NoMessageInQueue, 0));
         };
         let origin = held.ask.origin;
         if let Err(full) = self.memory.hold(origin.conn, bytes_of(&held.ask)) {
@@ -54,7 +54,7 @@ impl Shard {
             );
         }
         self.queues.check_at(&queue, held.due_ms());
-        self.stirred.set();
+        self.timer_wake.set();
         queue.held.borrow_mut().push(held);
     }
 
@@ -82,15 +82,15 @@ impl Shard {
             return queue.held.borrow_mut().push(held); // the pull has already scanned the new entries
         }
         match self.look_hot(&held.ask, held.looked_to) {
-            Some(look) if look.status.code(held.ask.offset) == code::PULL_NOT_FOUND => {
+            Some(scan) if scan.status.code(held.ask.offset) == code::PULL_NOT_FOUND => {
                 queue.held.borrow_mut().push(held);
             }
             // No new message matches, so the pull stays held. The timer later responds with the advanced offset.
-            Some(look) if look.status == PullStatus::NoMatchedMessage && look.next == queue.cq.max().0 as i64 => {
-                held.looked_to = look.next;
+            Some(scan) if scan.status == PullStatus::NoMatchedMessage && scan.next == queue.cq.max().0 as i64 => {
+                held.looked_to = scan.next;
                 queue.held.borrow_mut().push(held);
             }
-            Some(look) => self.answer_pull(&self.unhold(held), look),
+            Some(scan) => self.answer_pull(&self.unhold(held), scan),
             None => self.look_and_answer(self.unhold(held), false),
         }
     }

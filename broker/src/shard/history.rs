@@ -2,7 +2,7 @@
 //! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual
 //! address, made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the
 //! address when the record is read.
-use crate::Kept;
+use crate::CompactionStore;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
@@ -25,7 +25,7 @@ impl Shard {
     ) -> Result<(), StoreError> {
         let first = out.len();
         let has_addresses = match queue.compacted() {
-            Some(kept) => self.compacted_entries(queue, kept, from, count, out).await.map(|()| true)?,
+            Some(compacted) => self.compacted_entries(queue, compacted, from, count, out).await.map(|()| true)?,
             None => self.logged_or_tiered_entries(queue, from, count, out).await?,
         };
         if has_addresses {
@@ -65,20 +65,20 @@ impl Shard {
     async fn compacted_entries(
         &self,
         queue: &Queue,
-        kept: &Kept,
+        compacted: &CompactionStore,
         from: u64,
         count: usize,
         out: &mut Vec<Entry>,
     ) -> Result<(), StoreError> {
         let first = out.len();
         loop {
-            let end = kept.end();
-            Box::pin(kept.entries(from, count, out)).await?;
+            let end = compacted.end();
+            Box::pin(compacted.entries(from, count, out)).await?;
             if out.len() > first {
                 break;
             }
             let read = queue.cq.read(QueueOffset(from.max(end).max(queue.cq.min().0)), count, out).await;
-            if kept.end() == end {
+            if compacted.end() == end {
                 read?;
                 break;
             }
@@ -110,23 +110,23 @@ impl Shard {
         for (done, (number, offset)) in addresses.iter().copied().map(parts).enumerate() {
             let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };
-            let Some(kept) = queue.compacted() else {
+            let Some(compacted) = queue.compacted() else {
                 Box::pin(self.tiered_record(&queue, offset, addresses.len() - done, &mut records)).await?;
                 continue;
             };
-            if offset >= kept.end() {
+            if offset >= compacted.end() {
                 match self.read_queued(&queue, offset, &mut records).await {
                     Ok(true) => continue,
                     // The record was compacted during the read, and its segment may be gone. Read the compacted file
                     // instead.
-                    _ if offset < kept.end() => {}
+                    _ if offset < compacted.end() => {}
                     other => {
                         other?;
                         continue;
                     }
                 }
             }
-            kept.record(offset, &mut records).await?;
+            compacted.record(offset, &mut records).await?;
         }
         Ok(records)
     }

@@ -144,8 +144,8 @@ impl Shard {
     /// Waits until there is memory for an append, on behalf of `END_TRANSACTION` or a send-back. These small requests
     /// can store a copy of a whole message. They may use 125% of the limit for sends, so they proceed while sends are
     /// refused.
-    pub(crate) async fn await_append_room(&self) {
-        while !self.appends.memory.is_below(5) && !self.doors.is_closed() {
+    pub(crate) async fn await_append_memory(&self) {
+        while !self.appends.memory.is_below(5) && !self.stopping.is_closed() {
             sleep(MEMORY_POLL).await;
         }
     }

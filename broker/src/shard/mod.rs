@@ -61,7 +61,7 @@ use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::io::Io as _;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The commit log's watermarks and status flags, readable on every core. The writer shard updates them unless a field
 /// says otherwise. The watermarks only grow, except that `replicated` falls back from `u64::MAX` when a lone master
@@ -132,7 +132,7 @@ pub struct Shard {
     /// The second shutdown signal, which stops the remaining background tasks.
     pub gate: Rc<Gate>,
     /// The first shutdown signal, which stops the listeners.
-    pub doors: Rc<Gate>,
+    pub stopping: Rc<Gate>,
     pub topics: RefCell<Arc<TopicTable>>,
     /// The queue mappings of static topics.
     pub mappings: RefCell<Arc<MappingTable>>,
@@ -148,7 +148,7 @@ pub struct Shard {
     pub(crate) is_draining: Cell<bool>,
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Wakes the shard's timer from its idle interval, for example after new entries or a held pull.
-    pub(crate) stirred: uringmq_base::wake::Event,
+    pub(crate) timer_wake: uringmq_base::wake::Event,
     pub io: Io,
     pub reader: LogReader,
     pub(crate) prefetch: prefetch::Prefetch,
@@ -171,7 +171,7 @@ pub struct Shard {
     /// The key index, on one shard only, and only with `messageIndexEnable`.
     pub index: Option<Index>,
     /// An async lock, held while the checkpoint is written. Used only on shard 0.
-    pub checkpoint_turn: Turn,
+    pub checkpoint_turn: AsyncLock,
     pub components: components::Components,
     pub events: &'static dyn events::ShardEvents,
 }
@@ -200,12 +200,12 @@ impl Shard {
         self.topics.borrow().get(name).cloned()
     }
     /// Whether this broker is a slave.
-    pub fn follows(&self) -> bool {
+    pub fn is_slave(&self) -> bool {
         self.config.borrow().role == BrokerRole::Slave
     }
     /// Whether this is a master that writes the state log.
     pub(crate) fn logs_state(&self) -> bool {
-        self.has_state_log.get() && !self.follows()
+        self.has_state_log.get() && !self.is_slave()
     }
 
     /// False if this is a master in controller mode whose lease has expired. Another master may have been elected, so
@@ -234,7 +234,7 @@ impl Shard {
         let timer = async {
             Timer::new(time).await;
         };
-        future::or(timer, self.doors.closed()).await;
+        future::or(timer, self.stopping.closed()).await;
     }
 
     /// Runs `job` on shard `to` and returns its result, or `None` during shutdown. It allocates, so use it only on slow
@@ -294,7 +294,7 @@ impl Shard {
 
     /// Waits until every shard has processed the messages that this shard sent earlier; the channels preserve order.
     /// Once this returns, clients see an earlier table change on every shard.
-    pub async fn taken_by_all(self: &Rc<Self>) {
+    pub async fn barrier(self: &Rc<Self>) {
         self.run_on_all(|_| async {}).await;
     }
 

@@ -288,7 +288,7 @@ impl Offsets {
 
     /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the time (ms) and the
     /// connection's serial number.
-    pub(crate) fn asked(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
+    pub(crate) fn record_pull(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
         (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
@@ -296,7 +296,7 @@ impl Offsets {
 
     /// Returns the consumer offset row at `index` for metrics, and the queue offset of the message whose store time is
     /// cached in its `oldest_ms`. Removing rows shifts the indexes of later rows.
-    pub(crate) fn surveyed(&self, index: usize) -> Option<(Offset, u64)> {
+    pub(crate) fn metrics_row(&self, index: usize) -> Option<(Offset, u64)> {
         let tables = self.tables.borrow();
         let ((key, no), row) = tables.progress.get_index(index)?;
         let offset = Offset {
@@ -310,7 +310,7 @@ impl Offsets {
         Some((offset, row.oldest.0))
     }
 
-    pub(crate) fn date(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
+    pub(crate) fn cache_store_time(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
         if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
             row.oldest = (offset, stored_ms);
         }

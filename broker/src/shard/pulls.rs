@@ -1,6 +1,8 @@
 //! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (`held.rs`). The
 //! connection's shard reads the records and sends the response.
 use crate::base::descriptors;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_shard_pulls::*;
 use crate::config::BrokerRole;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
@@ -29,7 +31,7 @@ use uringmq_store::consume_queue::Entry;
 const FILTERED_ENTRIES: usize = 800;
 
 /// The result of one scan of a consume queue.
-pub struct Look {
+pub struct ScanResult {
     pub status: PullStatus,
     pub next: i64,
     /// The reader is so far behind that a slave should serve it.
@@ -39,9 +41,9 @@ pub struct Look {
     pub messages: u64,
 }
 
-impl Look {
+impl ScanResult {
     pub(super) fn nothing(status: PullStatus, next: i64) -> Self {
-        Look { status, next, slow: false, positions: Positions::new(), messages: 0 }
+        ScanResult { status, next, slow: false, positions: Positions::new(), messages: 0 }
     }
 }
 
@@ -78,7 +80,7 @@ impl Shard {
     fn serve_pull(self: &Rc<Self>, ask: PullAsk) {
         if let Some(to) = self.offsets.take_reset(ask.key, &ask.group.name) {
             self.events.reset_taken(self, ask.key, &ask.group.name);
-            let found = Look::nothing(PullStatus::OffsetReset, to);
+            let found = ScanResult::nothing(PullStatus::OffsetReset, to);
             return self.answer_pull(&ask, found);
         }
         self.look_and_answer(ask, true);
@@ -88,11 +90,11 @@ impl Shard {
     /// offset and may be held.
     pub(super) fn look_and_answer(self: &Rc<Self>, mut ask: PullAsk, first: bool) {
         match self.look_hot(&ask, ask.offset) {
-            Some(look) => {
+            Some(scan) => {
                 if first {
                     self.commit_of(&mut ask);
                 }
-                self.hold_or_answer(ask, look, first);
+                self.hold_or_answer(ask, scan, first);
             }
             None => {
                 let (shard, task) = (self.clone(), self.memory.task(0));
@@ -103,7 +105,7 @@ impl Shard {
                         shard.commit_of(&mut ask);
                     }
                     match outcome {
-                        Ok(look) => shard.hold_or_answer(ask, look, first),
+                        Ok(scan) => shard.hold_or_answer(ask, scan, first),
                         Err(e) => {
                             error!(queue = ?ask.key, error = %e, "consume queue unreadable");
                             shard.respond(ask.origin, crate::base::responses::of_error(&e.into()));
@@ -136,8 +138,8 @@ impl Shard {
     /// A slave's bounds may differ from its master's, so without `offsetCheckInSlave` it does not correct an
     /// out-of-range offset. An Apache slave makes such a consumer retry immediately, and indefinitely if the master is
     /// down. UringMQ treats the pull as if it were at the end of the queue, so it can be held.
-    fn outside(&self, offset: i64, min: i64, max: i64) -> Option<Look> {
-        let uncorrected = self.follows() && !self.config.borrow().offset_check_in_slave;
+    fn outside(&self, offset: i64, min: i64, max: i64) -> Option<ScanResult> {
+        let uncorrected = self.is_slave() && !self.config.borrow().offset_check_in_slave;
         let (status, next) = if uncorrected && (offset < min || offset > max) {
             (PullStatus::OffsetFoundNull, offset)
         } else if max == 0 {
@@ -151,7 +153,7 @@ impl Shard {
         } else {
             return None;
         };
-        Some(Look::nothing(status, next))
+        Some(ScanResult::nothing(status, next))
     }
 
     fn wanted(ask: &PullAsk, from: i64, max: i64) -> usize {
@@ -162,19 +164,19 @@ impl Shard {
 
     /// Scans the queue from the requested offset, for a pop. The range of queue offsets is limited, because POP
     /// acknowledgements identify messages by their distance from the start offset.
-    pub async fn look(&self, ask: &PullAsk) -> Result<Look, StoreError> {
+    pub async fn look(&self, ask: &PullAsk) -> Result<ScanResult, StoreError> {
         match self.look_hot(ask, ask.offset) {
-            Some(look) => Ok(look),
+            Some(scan) => Ok(scan),
             None => self.look_cold(ask, FILTERED_ENTRIES as u64).await,
         }
     }
 
     /// Scans the queue in memory from `from`, which is at or after the requested offset. Returns `None` if entries or
     /// records would have to be read from disk.
-    pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<Look> {
+    pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<ScanResult> {
         let (queue, min, max) = self.bounds(ask.key);
-        if let Some(look) = self.outside(ask.offset, min, max) {
-            return Some(look);
+        if let Some(scan) = self.outside(ask.offset, min, max) {
+            return Some(scan);
         }
         let queue = queue.filter(|queue| queue.compacted().is_none() && from as u64 >= queue.cq.min().0)?;
         let mut entries = Vec::new();
@@ -186,43 +188,46 @@ impl Shard {
             true => Some(false),
             false => self.matches_hot(ask, entry),
         };
-        let look = self.choose(ask, from, &entries, matches)?;
-        self.count_excluded(&excluded, &entries, look.next);
-        Some(look)
+        let scan = self.choose(ask, from, &entries, matches)?;
+        self.count_excluded(&excluded, &entries, scan.next);
+        Some(scan)
     }
 
     /// Scans the queue, reading from disk as needed. Covers at most `span` offsets, because the entries of a
     /// compaction topic, or on both sides of a gap in the tier, may be far apart.
-    async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<Look, StoreError> {
+    async fn look_cold(&self, ask: &PullAsk, span: u64) -> Result<ScanResult, StoreError> {
         thread_local!(static LOOKS: Rc<Semaphore> = Rc::new(Semaphore::new(descriptors::COLD_READS_MAX as u64)));
         let looks = LOOKS.with(Rc::clone);
         // A read from the tier opens no file, and must not keep local readers waiting while the bucket is down.
         let is_local = self.queues.get(ask.key).is_none_or(|queue| ask.offset as u64 >= queue.local_min());
         let _permit = if is_local { looks.acquire_permit(1).await.ok() } else { None };
         let (queue, min, max) = self.bounds(ask.key);
-        if let Some(look) = self.outside(ask.offset, min, max) {
-            return Ok(look);
+        if let Some(scan) = self.outside(ask.offset, min, max) {
+            return Ok(scan);
         }
-        let Some(queue) = queue else { return Ok(Look::nothing(PullStatus::NoMessageInQueue, 0)) };
+        let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
         let mut entries = Vec::new();
         self.entries(&queue, ask.offset as u64, Self::wanted(ask, ask.offset, max), &mut entries).await?;
         if queue.compacted().is_some() || (self.tier().is_some() && !entries.is_empty()) {
             let next = entries.first().map_or(max, |first| first.base as i64);
             entries.retain(|entry| entry.base < ask.offset as u64 + span);
             if entries.is_empty() {
-                return Ok(Look::nothing(PullStatus::NoMatchedMessage, next));
+                return Ok(ScanResult::nothing(PullStatus::NoMatchedMessage, next));
             }
         }
         if entries.is_empty() {
-            return Ok(Look::nothing(PullStatus::OffsetFoundNull, queue.cq.min().0.max(ask.offset as u64) as i64));
+            return Ok(ScanResult::nothing(
+                PullStatus::OffsetFoundNull,
+                queue.cq.min().0.max(ask.offset as u64) as i64,
+            ));
         }
         let excluded = self.excluded_cold(ask, &queue, &entries).await?;
         let verdicts = self.matches_cold(ask, &entries, &excluded).await?;
         entries.truncate(verdicts.len());
-        let look = self.choose(ask, ask.offset, &entries, |index, _| Some(verdicts[index]));
-        let look = look.expect("every entry has its verdict");
-        self.count_excluded(&excluded, &entries, look.next);
-        Ok(look)
+        let scan = self.choose(ask, ask.offset, &entries, |index, _| Some(verdicts[index]));
+        let scan = scan.expect("every entry has its verdict");
+        self.count_excluded(&excluded, &entries, scan.next);
+        Ok(scan)
     }
 
     /// Counts the entries before offset `next` that the pull skipped because of their filter bitmaps.
@@ -240,7 +245,7 @@ impl Shard {
         from: i64,
         entries: &[Entry],
         matches: impl Fn(usize, &Entry) -> Option<bool>,
-    ) -> Option<Look> {
+    ) -> Option<ScanResult> {
         let config = self.config.borrow();
         let (log_min, hot_from) = (self.readable_from(), self.hot_from(&config));
         let mut positions = Positions::new();
@@ -275,7 +280,7 @@ impl Shard {
             PullStatus::NoMatchedMessage
         };
         let slow = last.is_some_and(|e| e.phy < hot_from);
-        Some(Look { status, next, slow, positions, messages: messages as u64 })
+        Some(ScanResult { status, next, slow, positions, messages: messages as u64 })
     }
 
     /// Returns the broker id that the client should pull from next. Without `slaveReadEnable` that is always the
@@ -302,38 +307,38 @@ impl Shard {
         PhyOffset(self.marks.readable().0.saturating_sub(self.memory_bytes / 100 * config.hot_percent as u64))
     }
 
-    pub(super) fn answer_pull(self: &Rc<Self>, ask: &PullAsk, look: Look) {
+    pub(super) fn answer_pull(self: &Rc<Self>, ask: &PullAsk, scan: ScanResult) {
         let (_, min, max) = self.bounds(ask.key);
-        let suggested = self.suggested(ask, look.slow);
-        let plain = look.status.code(ask.offset);
+        let suggested = self.suggested(ask, scan.slow);
+        let plain = scan.status.code(ask.offset);
         let corrects = plain == code::PULL_OFFSET_MOVED && self.config.borrow().offset_check_in_slave;
-        let code = match look.status {
+        let code = match scan.status {
             PullStatus::Found => plain,
-            _ if !corrects && self.follows() && suggested != self.config.borrow().broker_id => {
+            _ if !corrects && self.is_slave() && suggested != self.config.borrow().broker_id => {
                 code::PULL_RETRY_IMMEDIATELY
             }
             _ => plain,
         };
-        self.prefetch_after(ask, &look.positions, look.next);
-        let bytes = bytes_of(&look.positions);
+        self.prefetch_after(ask, &scan.positions, scan.next);
+        let bytes = bytes_of(&scan.positions);
         let found = PullFound {
             origin: ask.origin,
-            status: look.status,
+            status: scan.status,
             code,
             suggested,
-            next: look.next,
+            next: scan.next,
             min,
             max,
-            positions: look.positions,
+            positions: scan.positions,
             delta: ask.delta,
             sys_flags: ask.sys_flags,
         };
-        if look.status == PullStatus::Found {
-            self.count_found(ask.key.topic, Some(&ask.group.name), Count::of(look.messages, bytes));
+        if scan.status == PullStatus::Found {
+            self.count_found(ask.key.topic, Some(&ask.group.name), Count::of(scan.messages, bytes));
         } else {
             self.count_empty_pull();
         }
-        self.offsets.asked(ask.key, &ask.group.name, Some(found.next), (self.now_ms(), ask.origin.conn.serial));
+        self.offsets.record_pull(ask.key, &ask.group.name, Some(found.next), (self.now_ms(), ask.origin.conn.serial));
         if ask.origin.conn.shard == self.id {
             self.on_pull_found(found);
         } else {

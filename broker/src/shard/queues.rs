@@ -5,7 +5,7 @@ use crate::metadata::generations::Generations;
 use crate::metadata::snapshot::{Topic, TopicTable};
 use crate::shard::addresses::{Number, Numbers};
 use crate::shard::pull_messages::Held;
-use crate::{ConsumeQueue, Io, Kept};
+use crate::{CompactionStore, ConsumeQueue, Io};
 use futures_lite::future;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
@@ -20,7 +20,7 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::spawn_local;
-use uringmq_store::consume_queue::{Bounds, Entry, Form};
+use uringmq_store::consume_queue::{Bounds, Entry, QueueType};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
 use uringmq_tier::{Cursor, QueueId, Row, Tier};
@@ -46,7 +46,7 @@ pub struct Queue {
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// The compacted messages. Set only for a compaction topic.
-    compacted: OnceCell<Box<Kept>>,
+    compacted: OnceCell<Box<CompactionStore>>,
     pub(super) number: Number,
     tiering: Option<Rc<Tiering>>,
     /// The latest reads from the tier, oldest first.
@@ -58,7 +58,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn compacted(&self) -> Option<&Kept> {
+    pub(crate) fn compacted(&self) -> Option<&CompactionStore> {
         self.compacted.get().map(|compacted| &**compacted)
     }
 
@@ -89,19 +89,19 @@ impl Queue {
     /// minimum.
     pub(crate) fn local_min(&self) -> u64 {
         let min = self.cq.min().0;
-        self.compacted().and_then(Kept::start).map_or(min, |start| start.min(min))
+        self.compacted().and_then(CompactionStore::start).map_or(min, |start| start.min(min))
     }
 
     /// Releases the file descriptors and memory that were not used recently.
-    pub(super) fn rest(&self) {
-        self.cq.rest();
-        self.compacted().inspect(|kept| kept.rest());
+    pub(super) fn release_if_idle(&self) {
+        self.cq.release_if_idle();
+        self.compacted().inspect(|compacted| compacted.release_cache());
         self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 
     async fn destroy_kept(&self) -> Result<(), StoreError> {
         match self.compacted() {
-            Some(kept) => kept.destroy().await,
+            Some(compacted) => compacted.destroy().await,
             None => Ok(()),
         }
     }
@@ -186,7 +186,7 @@ impl Queues {
         }
     }
 
-    fn make(&self, key: QueueKey, topic: Arc<Topic>, form: Form, bounds: Bounds, pending: &[Entry]) -> Queue {
+    fn make(&self, key: QueueKey, topic: Arc<Topic>, form: QueueType, bounds: Bounds, pending: &[Entry]) -> Queue {
         if key.queue >= self.width(key.topic) {
             self.widths.borrow_mut().insert(key.topic, key.queue.saturating_add(1));
         }
@@ -208,7 +208,7 @@ impl Queues {
             due_ms: Cell::new(i64::MAX),
         };
         if attributes::is_compaction(&queue.topic.config) {
-            self.kept_of(&queue);
+            self.compacted_store(&queue);
         }
         queue
     }
@@ -221,9 +221,11 @@ impl Queues {
 
     /// Returns the store of the queue's compacted messages, creating it if needed. The queue counts as compacted from
     /// then on.
-    pub(crate) fn kept_of<'q>(&self, queue: &'q Queue) -> &'q Kept {
-        let kept = || Kept::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
-        queue.compacted.get_or_init(|| Box::new(kept()))
+    pub(crate) fn compacted_store<'q>(&self, queue: &'q Queue) -> &'q CompactionStore {
+        let create = || {
+            CompactionStore::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form())
+        };
+        queue.compacted.get_or_init(|| Box::new(create()))
     }
 
     /// Returns an existing queue. Reads must never create one, or a query could bring a deleted topic back.
@@ -253,7 +255,7 @@ impl Queues {
         }
     }
 
-    fn put_empty(&self, key: QueueKey, form: Form, topic: Arc<Topic>) -> Rc<Queue> {
+    fn put_empty(&self, key: QueueKey, form: QueueType, topic: Arc<Topic>) -> Rc<Queue> {
         let queue = Rc::new(self.make(key, topic, form, Bounds::empty(form, QueueOffset(0)), &[]));
         self.table.borrow_mut().insert(key, queue.clone());
         queue
@@ -268,10 +270,11 @@ impl Queues {
         queue.pollers.swap(&former.pollers);
         self.numbers.forget(&former.number);
         let next = queue.clone();
-        // A spawned task runs at once, up to its first wait. So `succeed` blocks the new queue's flushes before
+        // A spawned task runs at once, up to its first wait. So `replace_former` blocks the new queue's flushes before
         // any can start, until the old files in the same directory are deleted.
         spawn_local(async move {
-            if let (Err(e), _) | (_, Err(e)) = future::zip(next.cq.succeed(&former.cq), former.destroy_kept()).await {
+            let replace = next.cq.replace_former(&former.cq);
+            if let (Err(e), _) | (_, Err(e)) = future::zip(replace, former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
         })

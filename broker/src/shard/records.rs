@@ -231,7 +231,7 @@ impl Shard {
             gathered += count;
         }
         if gathered > 0 {
-            self.reader.note_demand(&extents_of(&positions[..gathered]));
+            self.reader.record_demand(&extents_of(&positions[..gathered]));
         }
         gathered
     }

@@ -39,7 +39,7 @@ impl Shard {
         let is_cold = |(phy, bytes): &&Extent| *phy < cold_end && *bytes as usize <= LARGE_FRAME_BYTES_MAX;
         let cold = &records[..records.iter().take_while(is_cold).count()];
         let Some(&(first, _)) = cold.first() else { return 0 };
-        self.reader.note_demand(cold);
+        self.reader.record_demand(cold);
         if self.reader.is_dense(first) {
             return 0;
         }

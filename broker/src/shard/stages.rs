@@ -1,6 +1,8 @@
 //! Measures the time that messages spend in each stage. Each shard keeps one histogram per stage, and the histograms
 //! are merged on request (`GET_BROKER_RUNTIME_INFO`, `bench --stages`). Samples are recorded per group or batch, never
 //! per message, which is cheap enough to leave always on.
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_shard_stages::*;
 use crate::shard::Shard;
 use hdrhistogram::Histogram;
 use std::cell::RefCell;
@@ -83,7 +85,7 @@ pub async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Hist
 }
 
 /// Formats a histogram's count and percentiles as one line, in microseconds.
-pub fn told(histogram: &Histogram<u32>) -> String {
+pub fn format_percentiles(histogram: &Histogram<u32>) -> String {
     let us = |ns: u64| ns as f64 / 1e3;
     let at = |quantile| us(histogram.value_at_quantile(quantile));
     format!(
@@ -106,7 +108,7 @@ mod tests {
         (1..=1000).for_each(|us| stages.took(Stage::Write, Duration::from_micros(us)));
         stages.took(Stage::Sync, Duration::MAX);
         let read = stages.read(true);
-        let line = told(&read[Stage::Write as usize]);
+        let line = format_percentiles(&read[Stage::Write as usize]);
         assert!(line.starts_with("count=1000 p50=50") && line.contains(" p99=99"), "{line}");
         assert_eq!(read[Stage::Sync as usize].len(), 1);
         assert!(stages.read(false).iter().all(Histogram::is_empty));

@@ -47,7 +47,7 @@ impl Shard {
         if effects.deleted {
             self.offsets.drop_deleted(&topics);
         }
-        if effects.type_changed && self.follows() {
+        if effects.type_changed && self.is_slave() {
             let holding = self.queues.all_holding();
             if self.queues.drop_changed(&topics) {
                 self.dispatch_again();
@@ -69,17 +69,18 @@ impl Shard {
     /// Returns the queue's first offset if its topic was recreated and the group consumed the deleted topic. Runs on
     /// the queue's owner shard.
     pub(crate) fn inherited_start(&self, key: QueueKey, group: &str) -> Option<u64> {
-        let inherits = self.generations.borrow().inherits(&self.topics.borrow().by_id(key.topic)?.name, group);
-        inherits.then(|| self.queues.get(key).map_or(0, |queue| queue.min()))
+        let was_former_consumer =
+            self.generations.borrow().was_former_consumer(&self.topics.borrow().by_id(key.topic)?.name, group);
+        was_former_consumer.then(|| self.queues.get(key).map_or(0, |queue| queue.min()))
     }
 
     /// Resets a group to the start of a recreated topic's queue if the first `offset` that it pulls or commits there is
     /// past the start. A consumer that kept running during the recreation still has the deleted topic's offsets, and
     /// would skip messages. Runs on the queue's owner shard.
     pub(crate) fn reset_if_stale(&self, key: QueueKey, group: &str, offset: i64) {
-        if self.generations.borrow().has_heirs()
+        if self.generations.borrow().has_former_consumers()
             && !self.offsets.knows(key, group)
-            && !self.follows()
+            && !self.is_slave()
             && let Some(start) = self.inherited_start(key, group).filter(|start| offset > *start as i64)
         {
             self.offsets.reset(key, group, start as i64);

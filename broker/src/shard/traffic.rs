@@ -87,7 +87,7 @@ pub(crate) struct Counted {
     /// From the arrival of each send to its response, in microseconds.
     pub send_times: Option<Histogram<u64>>,
     pub longest_read: Duration,
-    pub spreads: Distributions,
+    pub distributions: Distributions,
     /// Accumulates consecutive sends to one topic before they are added to `series`.
     run: Option<(TopicId, Count)>,
 }
@@ -163,7 +163,7 @@ impl Counted {
     }
 }
 
-pub(crate) fn no_times() -> Histogram<u64> {
+pub(crate) fn empty_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_US, 2).expect("the bounds are valid")
 }
 
@@ -180,10 +180,10 @@ impl Shard {
         increase(&self.counters.put_messages, count.messages);
         increase(&self.counters.put_bytes, count.bytes);
         let micros = waited.as_micros() as u64;
-        counted.send_times.get_or_insert_with(no_times).saturating_record(micros);
-        counted.spreads.sends.record(micros, 1);
+        counted.send_times.get_or_insert_with(empty_histogram).saturating_record(micros);
+        counted.distributions.sends.record(micros, 1);
         let each = if count.messages > 1 { count.bytes / count.messages } else { count.bytes };
-        counted.spreads.sizes.record(each, count.messages);
+        counted.distributions.sizes.record(each, count.messages);
     }
 
     pub(crate) fn count_failed_send(&self) {
@@ -223,11 +223,11 @@ impl Shard {
 
     /// Counts a request with an async handler.
     pub(crate) fn count_task(&self, code: i32, took: Duration) {
-        self.traffic.borrow_mut().spreads.task(code).record(took.as_micros() as u64, 1);
+        self.traffic.borrow_mut().distributions.task(code).record(took.as_micros() as u64, 1);
     }
 
     pub(crate) fn count_read(&self, source: Source) {
-        self.traffic.borrow_mut().spreads.reads[source as usize] += 1;
+        self.traffic.borrow_mut().distributions.reads[source as usize] += 1;
     }
 
     pub(crate) fn count_disk_read(&self, took: Duration) {

@@ -56,8 +56,8 @@ pub async fn tick(shard: Rc<Shard>) {
         }
         if now - rested_ms >= IDLE_RELEASE_MS {
             rested_ms = now;
-            shard.queues.all().iter().for_each(|queue| queue.rest());
-            reads = shard.reader.rest(reads);
+            shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
+            reads = shard.reader.release_if_idle(reads);
             shard.events.rested(&shard, now);
         }
     }
@@ -67,8 +67,8 @@ pub async fn tick(shard: Rc<Shard>) {
 async fn await_tick(shard: &Shard) {
     let has_slaves = shard.id == shard.ha_shard && shard.marks.slaves.load(Ordering::Relaxed) > 0;
     if !has_slaves && shard.dispatch.at() >= shard.marks.readable() {
-        let stirred = async {
-            shard.stirred.wait().await;
+        let woken = async {
+            shard.timer_wake.wait().await;
             true
         };
         let due = async {
@@ -77,7 +77,7 @@ async fn await_tick(shard: &Shard) {
             sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
             false
         };
-        if !futures_lite::future::or(stirred, due).await {
+        if !futures_lite::future::or(woken, due).await {
             return;
         }
     }

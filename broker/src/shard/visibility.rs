@@ -29,7 +29,7 @@ impl Shard {
     pub(crate) async fn caught_up(&self) {
         if let Some(offset) = self.awaited_offset() {
             // Wake the shard's timer, which reads the log if the writer's announcement was dropped.
-            self.stirred.set();
+            self.timer_wake.set();
             self.dispatch.visible.reached(offset).await;
         }
     }
@@ -48,7 +48,7 @@ impl Shard {
 
     /// Waits until shard `other` has dispatched every acknowledged message, and this shard has handled all inter-shard
     /// messages that `other` sent up to then.
-    pub(crate) async fn hear_from(self: &Rc<Self>, other: ShardId) {
+    pub(crate) async fn barrier_with(self: &Rc<Self>, other: ShardId) {
         let (me, (done, heard)) = (self.id, flume::bounded(1));
         let reply = move |other: Rc<Shard>| async move {
             other.caught_up().await;
@@ -58,10 +58,10 @@ impl Shard {
         let _ = heard.recv_async().await; // fails only during shutdown
     }
 
-    /// As [`Shard::hear_from`], for every shard.
+    /// As [`Shard::barrier_with`], for every shard.
     pub(crate) async fn hear_from_all(self: &Rc<Self>) {
         for other in 0..self.shards {
-            self.hear_from(other).await;
+            self.barrier_with(other).await;
         }
     }
 }

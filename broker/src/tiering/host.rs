@@ -1,7 +1,7 @@
 //! Implements the [`Host`] trait, through which tiered storage queries the broker. The calls come from the tier's own
 //! threads, and access the broker's state through tasks on shard 0.
 use super::{retention, snapshot};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::replication::Replication;
 use crate::shard::Shard;
@@ -23,7 +23,7 @@ impl ShardZero {
     ) -> Result<T, TierError> {
         let (answer, answered) = flume::bounded(1);
         let task = Msg::task(move |shard| async move {
-            if !shard.doors.is_closed() {
+            if !shard.stopping.is_closed() {
                 let _ = answer.send(job(shard).await); // fails only if the tier has stopped
             }
         });
@@ -55,7 +55,7 @@ async fn progress(shard: Rc<Shard>) -> Progress {
 async fn retentions(shard: Rc<Shard>, topics: Vec<Arc<str>>) -> Vec<Retention> {
     let mut all = Vec::with_capacity(topics.len());
     for (index, topic) in topics.iter().enumerate() {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         all.push(retention::of(&shard, topic));
     }
     all

@@ -1,5 +1,5 @@
 //! Decides whether, and for how long, tiered storage keeps a topic's messages.
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::metadata::attributes;
 use crate::shard::Shard;
 use uringmq_proto::body::topic::TopicConfig;
@@ -43,7 +43,7 @@ pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
 pub(super) async fn first_warning(shard: &Shard) -> Option<String> {
     let ids = if shard.tier().is_some() { 0 } else { shard.topics.borrow().by_id.len() };
     for id in 0..ids {
-        pace(id, STATISTICS_ROWS).await;
+        yield_periodically(id, STATISTICS_ROWS).await;
         let found = shard.topics.borrow().by_id(TopicId(id as u32)).and_then(|topic| warning(shard, &topic.config));
         if found.is_some() {
             return found;

@@ -88,7 +88,7 @@ pub(crate) fn check_master(tier: &Tier, config: &BrokerConfig, log_end: u64) -> 
 /// On a master, makes each queue without local records continue at its end in the tier. Call before the writer gets
 /// the queues' next offsets.
 pub(crate) async fn continue_queues(shard: &Rc<Shard>) {
-    let Some(tier) = shard.tier().filter(|_| !shard.follows()) else { return };
+    let Some(tier) = shard.tier().filter(|_| !shard.is_slave()) else { return };
     let key_of = |topic: &str, queue| Some(QueueKey { topic: shard.topics.borrow().stored(topic)?.id, queue });
     let keys: Arc<[QueueKey]> = tier.rows().iter().filter_map(|(id, _)| key_of(&id.topic, id.queue)).collect();
     let continue_own = move |owner: Rc<Shard>| {
@@ -116,7 +116,7 @@ pub(crate) fn start(shard: &Rc<Shard>, shard_zero: flume::Sender<Msg>) {
     let epoch = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.first.epoch.max(0) as u32);
     let address = shard.config().broker_addr(shard.store_host.port());
     tier.start(
-        if shard.follows() { Role::Slave } else { Role::Master { epoch, address } },
+        if shard.is_slave() { Role::Slave } else { Role::Master { epoch, address } },
         Arc::new(ShardZero(shard_zero)),
     );
 }

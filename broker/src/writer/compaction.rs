@@ -4,14 +4,14 @@ use crate::base::error::stopping;
 use crate::metadata::attributes;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
-use crate::{Io, Kept};
+use crate::{CompactionStore, Io};
 use std::path::Path;
 use std::rc::Rc;
 use tracing::{error, info, warn};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_runtime::{yield_if_needed, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::{Entry, Form};
+use uringmq_store::consume_queue::{Entry, QueueType};
 use uringmq_store::derived::compaction::{self, Draft};
 
 /// The number of entries copied between two yields.
@@ -31,7 +31,7 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
             Some(key) => {
                 shard.run_on(shard.owner(key), move |owner| load_own(owner, key)).await.ok_or_else(stopping)??
             }
-            None => set_aside(&Kept::new(shard.io.clone(), &root, &name, id, Form::Plain)).await?,
+            None => set_aside(&CompactionStore::new(shard.io.clone(), &root, &name, id, QueueType::Plain)).await?,
         }
     }
     for (name, id) in compaction::apache_queues(&shard.io, &root).await? {
@@ -46,19 +46,19 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
-    let kept = shard.queues.kept_of(&queue);
-    kept.load().await?;
+    let compacted = shard.queues.compacted_store(&queue);
+    compacted.load().await?;
     // If the consume queue has no files, its offsets continue after the compacted messages.
-    queue.cq.begin_at(QueueOffset(kept.end()));
-    if kept.end() > queue.cq.max().0 {
-        set_aside(kept).await?;
+    queue.cq.begin_at(QueueOffset(compacted.end()));
+    if compacted.end() > queue.cq.max().0 {
+        set_aside(compacted).await?;
     }
     shard.queues.compaction_due.set();
     Ok(())
 }
 
-async fn set_aside(kept: &Kept) -> Result<(), StoreError> {
-    let path = kept.set_aside().await?;
+async fn set_aside(compacted: &CompactionStore) -> Result<(), StoreError> {
+    let path = compacted.set_aside().await?;
     warn!(path = %path.display(), "compacted messages belong to a deleted topic; their directory was renamed and can be removed");
     Ok(())
 }
@@ -66,7 +66,8 @@ async fn set_aside(kept: &Kept) -> Result<(), StoreError> {
 async fn import(shard: &Shard, key: QueueKey, root: &Path) -> Result<(), StoreError> {
     let Some(queue) = shard.queues.get(key).filter(|queue| compacts(shard, queue)) else { return Ok(()) };
     queue.cq.trim(shard.marks.min()).await?;
-    let records = shard.queues.kept_of(&queue).import(root, &queue.topic.name, key.queue, queue.cq.min().0).await?;
+    let records =
+        shard.queues.compacted_store(&queue).import(root, &queue.topic.name, key.queue, queue.cq.min().0).await?;
     if records > 0 {
         info!(topic = %queue.topic.name, queue = key.queue, records, "took over messages from Apache's compaction log");
         shard.queues.compaction_due.set();
@@ -84,13 +85,13 @@ fn compacts(shard: &Shard, queue: &Queue) -> bool {
 /// Copies the compaction topics' messages before the log offset `below` into their compacted files, and syncs the
 /// copies. All records before `below` must be dispatched.
 pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<(), StoreError> {
-    let kept = shard.run_on_all(move |owner| async move {
+    let compacted = shard.run_on_all(move |owner| async move {
         for queue in owner.queues.all() {
             if compacts(&owner, &queue) {
-                let kept = owner.queues.kept_of(&queue);
-                let copied = copy(&owner, &queue, kept, below).await;
+                let compacted = owner.queues.compacted_store(&queue);
+                let copied = copy(&owner, &queue, compacted, below).await;
                 owner.queues.compaction_due.set(); // even after an error: compaction may free disk space
-                if !kept.is_destroyed() {
+                if !compacted.is_destroyed() {
                     copied?;
                 }
             }
@@ -98,15 +99,20 @@ pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<()
         }
         Ok(())
     });
-    let kept = kept.await;
-    if kept.len() < usize::from(shard.shards) {
+    let compacted = compacted.await;
+    if compacted.len() < usize::from(shard.shards) {
         return Err(stopping());
     }
-    kept.into_iter().collect()
+    compacted.into_iter().collect()
 }
 
-async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -> Result<(), StoreError> {
-    let (mut at, mut draft) = (kept.end().max(queue.cq.min().0), None::<Draft<Io>>);
+async fn copy(
+    shard: &Rc<Shard>,
+    queue: &Queue,
+    compacted: &CompactionStore,
+    below: PhyOffset,
+) -> Result<(), StoreError> {
+    let (mut at, mut draft) = (compacted.end().max(queue.cq.min().0), None::<Draft<Io>>);
     let (mut entries, mut stored) = (Vec::<Entry>::new(), Vec::new());
     loop {
         entries.clear();
@@ -115,7 +121,7 @@ async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -
         for entry in &entries {
             let open = match &mut draft {
                 Some(open) => open,
-                None => draft.insert(kept.draft(at).await?),
+                None => draft.insert(compacted.draft(at).await?),
             };
             stored.clear();
             if shard.read_entry(entry, &mut stored).await? && !open.push(entry.base, &stored).await? {
@@ -124,7 +130,7 @@ async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -
             shard.read_ahead();
             at = entry.end();
             if let Some(full) = draft.take_if(|open| open.is_full()) {
-                kept.add(full, at).await?;
+                compacted.add(full, at).await?;
             }
         }
         if entries.is_empty() {
@@ -133,7 +139,7 @@ async fn copy(shard: &Rc<Shard>, queue: &Queue, kept: &Kept, below: PhyOffset) -
         yield_to_io().await;
     }
     match draft {
-        Some(draft) => kept.add(draft, at).await,
+        Some(draft) => compacted.add(draft, at).await,
         None => Ok(()),
     }
 }
@@ -143,14 +149,14 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
     loop {
         shard.queues.compaction_due.wait().await;
         for queue in shard.queues.all() {
-            while let Some(kept) = queue.compacted().filter(|kept| kept.wants_pass())
-                && !shard.doors.is_closed()
+            while let Some(compacted) = queue.compacted().filter(|compacted| compacted.wants_pass())
+                && !shard.stopping.is_closed()
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);
                 let hours = i64::from(shard.config().file_reserved_hours) + TOMBSTONE_HOURS;
-                match kept.compact(shard.now_ms() - hours * 3_600_000).await {
+                match compacted.compact(shard.now_ms() - hours * 3_600_000).await {
                     Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
-                    Err(_) if kept.is_destroyed() => break,
+                    Err(_) if compacted.is_destroyed() => break,
                     Err(e) => {
                         error!(%topic, queue = id, error = %e, "failed to compact a queue; it keeps its older messages");
                         break;

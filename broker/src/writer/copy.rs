@@ -19,22 +19,22 @@ use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 pub struct Copier {
     /// Holds `None` while a chunk is being written, and after the copier is closed.
     log: SharedLog,
-    turn: Turn,
+    lock: AsyncLock,
 }
 
 impl Copier {
     pub fn new(log: Log) -> Self {
-        Copier { log: Rc::new(RefCell::new(Some(log))), turn: Turn::default() }
+        Copier { log: Rc::new(RefCell::new(Some(log))), lock: AsyncLock::default() }
     }
 
     /// Waits for any append in progress, then returns the log's end offset. Returns `None` if the copier is closed.
     pub async fn end(&self) -> Option<PhyOffset> {
-        let _turn = self.turn.take().await;
+        let _turn = self.lock.take().await;
         self.log.borrow().as_ref().map(|log| log.written() + log.unwritten())
     }
 
@@ -45,7 +45,7 @@ impl Copier {
 
     /// Like `close`, but first writes out and removes the shared-memory ring.
     pub(super) async fn finish(&self, shard: &Rc<Shard>) {
-        let _turn = self.turn.take().await;
+        let _turn = self.lock.take().await;
         if let Some(behind) = shard.get::<Writer>().behind.get() {
             behind.close(shard).await;
         }
@@ -54,7 +54,7 @@ impl Copier {
 
     /// Waits for any append in progress, and makes all later appends fail.
     pub async fn close(&self) {
-        let _turn = self.turn.take().await;
+        let _turn = self.lock.take().await;
         self.log.take();
     }
 
@@ -64,8 +64,8 @@ impl Copier {
     /// Fails with `OutOfRange` if the chunk does not start at the log's end. After a write error, no part of the chunk
     /// counts as appended.
     async fn append(&self, shard: &Rc<Shard>, piece: Piece) -> Result<PhyOffset, StoreError> {
-        assert!(shard.follows(), "only a slave copies another log");
-        let _turn = self.turn.take().await;
+        assert!(shard.is_slave(), "only a slave copies another log");
+        let _turn = self.lock.take().await;
         if self.log.borrow().is_none() {
             return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
         }

@@ -77,7 +77,7 @@ impl WriteBehind {
                 let bytes = self.unwritten();
                 error!(error = %e, bytes, "writes are stopped; acknowledged messages stay in the ring, and the next start writes them");
                 shard.on_disk.failed.store(true, Ordering::Release);
-                shard.on_disk.watch.note_failure();
+                shard.on_disk.watch.record_failure();
             }
             self.writes.increment();
             if written.is_err() {
@@ -109,8 +109,8 @@ impl WriteBehind {
         self.since.set(None);
         self.awaited.set(false);
         let (begun, _pending) = (Instant::now(), shard.on_disk.watch.begin());
-        let landed = self.with_log(|log| log.start(None, false)).run().await;
-        let Written { from, to, .. } = self.with_log(|log| log.land(landed))?;
+        let outcome = self.with_log(|log| log.start(None, false)).run().await;
+        let Written { from, to, .. } = self.with_log(|log| log.complete_write(outcome))?;
         shard.waited_for_disk(Stage::Write, begun);
         shard.on_disk.to.store(to.0, Ordering::Release);
         writer.grown(shard, from, to);

@@ -223,7 +223,7 @@ impl PendingBatch {
     }
 
     fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
-        assert!(!shard.follows(), "only the master adds to a slave's log");
+        assert!(!shard.is_slave(), "only the master adds to a slave's log");
         log.set_store_timestamp_min(shard.now_ms());
         self.placed.reserve(group.runs.len());
         let index = self.groups.len() as u32;
@@ -318,7 +318,7 @@ impl PendingBatch {
     fn fail(&mut self, shard: &Shard, e: &StoreError, which: impl Fn(&Run) -> bool) {
         error!(error = %e, "commit log append failed; failing the unacknowledged messages");
         if matches!(e, StoreError::Poisoned { .. }) {
-            shard.on_disk.watch.note_failure();
+            shard.on_disk.watch.record_failure();
         }
         self.answer(shard, Some(Refusal::of(e)), which);
     }
@@ -493,7 +493,7 @@ async fn sync_written(shard: &Shard) -> Result<PhyOffset, StoreError> {
     let _pending = (keeper.written() > keeper.durable()).then(|| watch.begin());
     let durable = keeper.sync().await.inspect_err(|error| {
         if matches!(error, StoreError::Poisoned { .. }) {
-            watch.note_failure();
+            watch.record_failure();
         }
     })?;
     marks::advance_durable(&shard.marks, durable);
@@ -503,7 +503,7 @@ async fn sync_written(shard: &Shard) -> Result<PhyOffset, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::appends::{Late, RecordMeta, Stamps};
+    use crate::shard::appends::{RecordMeta, Stamps, WriterProperties};
     use uringmq_proto::types::TopicId;
 
     fn key(queue: u32) -> QueueKey {
@@ -531,7 +531,7 @@ mod tests {
             record_count: 2,
             at: 20 * n,
             bytes: 20,
-            late: Late { first_light: n, light_count: 1, ..Late::default() },
+            late: WriterProperties { first_light: n, light_count: 1, ..WriterProperties::default() },
         };
         AppendGroup {
             from: 0,

@@ -22,7 +22,7 @@ use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
-use uringmq_store::commit_log::{Landed, Written};
+use uringmq_store::commit_log::{WriteOutcome, Written};
 use uringmq_store::io::glommio::OpKind;
 
 /// The maximum number of concurrent writes. With two, the disk stays busy while this core handles the completion of the
@@ -46,8 +46,8 @@ struct InFlightWrite {
     begun: Instant,
     /// The write includes a sync, so its data is durable on completion.
     synced: bool,
-    run: Running<Landed>,
-    landed: Option<Landed>,
+    run: Running<WriteOutcome>,
+    outcome: Option<WriteOutcome>,
 }
 
 /// A commit log sync in flight.
@@ -165,12 +165,12 @@ impl Pipeline {
         let waiting = mem::replace(&mut self.filling, rest);
         let begun = self.begin(&waiting);
         let shard = self.shard.clone();
-        let mut run: Running<Landed> = Box::pin(async move {
+        let mut run: Running<WriteOutcome> = Box::pin(async move {
             let _pending = shard.on_disk.watch.begin();
             flight.run().await
         });
-        let landed = future::poll_once(&mut run).await;
-        self.flights.push_back(InFlightWrite { waiting, begun, synced, run, landed });
+        let outcome = future::poll_once(&mut run).await;
+        self.flights.push_back(InFlightWrite { waiting, begun, synced, run, outcome });
         true
     }
 
@@ -211,9 +211,9 @@ impl Pipeline {
             self.synced(done);
             settled = true;
         }
-        while let Some(landed) = self.flights.front_mut().and_then(|flight| flight.landed.take()) {
+        while let Some(outcome) = self.flights.front_mut().and_then(|flight| flight.outcome.take()) {
             let mut flight = self.flights.pop_front().expect("checked above");
-            match self.log.land(landed) {
+            match self.log.complete_write(outcome) {
                 Ok(written) => {
                     let stage = if flight.synced { Stage::Sync } else { Stage::Write };
                     self.written(flight.waiting, written, (flight.begun, stage));
@@ -234,7 +234,7 @@ impl Pipeline {
         let behind = mem::take(&mut self.flights);
         let mut refused = vec![mem::replace(&mut self.filling, PendingBatch::new())];
         for flight in behind {
-            if flight.landed.is_none() {
+            if flight.outcome.is_none() {
                 flight.run.await;
             }
             refused.push(flight.waiting);
@@ -303,12 +303,12 @@ impl Pipeline {
     }
 
     fn poll_running(&mut self, cx: &mut Context<'_>) -> bool {
-        for flight in self.flights.iter_mut().filter(|flight| flight.landed.is_none()) {
-            if let Poll::Ready(landed) = flight.run.as_mut().poll(cx) {
-                flight.landed = Some(landed);
+        for flight in self.flights.iter_mut().filter(|flight| flight.outcome.is_none()) {
+            if let Poll::Ready(outcome) = flight.run.as_mut().poll(cx) {
+                flight.outcome = Some(outcome);
             }
         }
-        let mut ended = self.flights.front().is_some_and(|flight| flight.landed.is_some());
+        let mut ended = self.flights.front().is_some_and(|flight| flight.outcome.is_some());
         if let Some(sync) = self.sync.as_mut().filter(|sync| sync.done.is_none()) {
             if let Poll::Ready(done) = sync.run.as_mut().poll(cx) {
                 sync.done = Some(done);

@@ -19,10 +19,10 @@ use uringmq_store::{StoreError, checkpoint};
 
 /// A callback that asks the delivery services to copy their pending messages out of the oldest segment. Runs on
 /// shard 0.
-pub(crate) type Vacate = fn(Rc<Shard>, Notice) -> LocalBoxFuture<'static, Vacated>;
+pub(crate) type EvacuateSegment = fn(Rc<Shard>, ExpiringSegment) -> LocalBoxFuture<'static, Vacated>;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Notice {
+pub(crate) struct ExpiringSegment {
     /// The commit log offset at which the expiring segment ends.
     pub end: PhyOffset,
     /// Whether pending messages may be copied. False while copies make up so much of the log that copying would free
@@ -45,7 +45,7 @@ pub(crate) struct Vacated {
 #[derive(Default)]
 pub(super) struct Removal {
     /// No segment is removed before this is set.
-    vacate: Cell<Option<Vacate>>,
+    evacuate: Cell<Option<EvacuateSegment>>,
     /// For each time that pending messages were copied out of an expiring segment: the commit log's end offset
     /// afterwards, and the bytes copied. An entry is dropped once those copies are deleted too.
     copies: RefCell<VecDeque<(PhyOffset, u64)>>,
@@ -65,34 +65,35 @@ impl Removal {
 }
 
 /// Enables segment deletion. Call once the delivery services have loaded their pending messages.
-pub(crate) async fn allow(shard: &Rc<Shard>, vacate: Vacate) {
-    let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.vacate.set(Some(vacate)) };
+pub(crate) async fn allow(shard: &Rc<Shard>, evacuate: EvacuateSegment) {
+    let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.evacuate.set(Some(evacuate)) };
     shard.run_on(shard.writer_shard, set).await;
 }
 
 /// Saves what is still needed from the segment that ends at `end`. Returns `None` if the segment must stay.
 async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool) -> Option<Report> {
     let removal = &shard.get::<Writer>().removal;
-    let vacate = removal.vacate.get()?;
+    let evacuate = removal.evacuate.get()?;
     if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
         debug!(%end, "the oldest segment is kept until the tier has it");
         return None;
     }
     if let Err(e) = compaction::keep_below(shard, end).await {
-        if !shard.doors.is_closed() {
+        if !shard.stopping.is_closed() {
             error!(error = %e, "failed to keep the messages of compaction topics; the oldest segment is not deleted");
         }
         return None;
     }
     let written = || PhyOffset(shard.marks.written.load(Ordering::Relaxed));
-    let notice = Notice { end, may_copy: removal.copying_pays(shard.marks.min(), written()) || manual, may_drop };
-    let vacated = shard.run_on(0, move |zero| vacate(zero, notice)).await?;
+    let expiring =
+        ExpiringSegment { end, may_copy: removal.copying_pays(shard.marks.min(), written()) || manual, may_drop };
+    let vacated = shard.run_on(0, move |zero| evacuate(zero, expiring)).await?;
     if vacated.copied_bytes > 0 {
         removal.copies.borrow_mut().push_back((written(), vacated.copied_bytes));
     }
     if let Err(why) = &vacated.outcome
         && removal.logged.replace(end.0) != end.0
-        && !shard.doors.is_closed()
+        && !shard.stopping.is_closed()
     {
         warn!(%end, %why, "the oldest segment is kept, because messages wait in it");
     }

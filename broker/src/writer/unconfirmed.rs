@@ -40,7 +40,7 @@ pub fn bound(shard: &Shard) -> u64 {
     if !config.confirms() {
         return u64::MAX;
     }
-    match shard.follows() {
+    match shard.is_slave() {
         true => shard.marks.confirmed.load(Ordering::Acquire),
         false => shard.marks.replicated.load(Ordering::Acquire),
     }
@@ -50,7 +50,7 @@ pub fn bound(shard: &Shard) -> u64 {
 /// whole log, whose tail may still be truncated.
 pub fn awaits_confirmation(shard: &Shard) -> bool {
     // Read `readable` first: it advances after the bound does, so the opposite order could give a false positive.
-    shard.follows() && shard.marks.readable().0 > bound(shard)
+    shard.is_slave() && shard.marks.readable().0 > bound(shard)
 }
 
 impl Unconfirmed {

@@ -60,7 +60,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 /// Prepares the next commit log segment, and warms (zeroes) the space ahead of the tail, until shutdown.
 pub async fn keep_segments(shard: Rc<Shard>) {
     let mut failing = false;
-    writer(&shard).keeper.set_room(shard.config().retention_policy().room());
+    writer(&shard).keeper.set_space_limits(shard.config().retention_policy().space_limits());
     while !shard.gate.is_closed() {
         let begun = Instant::now();
         match writer(&shard).keeper.step().await {
@@ -80,11 +80,11 @@ pub async fn keep_segments(shard: Rc<Shard>) {
             }
         }
         let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
-        let pause = if failing || keeper.in_lull() { Duration::from_millis(RETRY_MS) } else { IDLE_AFTER };
+        let pause = if failing || keeper.is_idle() { Duration::from_millis(RETRY_MS) } else { IDLE_AFTER };
         future::or(writer(&shard).tail_moved.wait(), async {
             sleep(pause).await;
             if keeper.written() == before {
-                keeper.note_lull();
+                keeper.mark_idle();
             }
         })
         .await;
@@ -145,7 +145,7 @@ pub async fn retain(shard: Rc<Shard>) {
 async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Result<bool, StoreError> {
     let config = shard.config();
     let (keeper, policy) = (&writer(shard).keeper, config.retention_policy());
-    keeper.set_room(policy.room());
+    keeper.set_space_limits(policy.space_limits());
     let space = disks.measure(shard, &config.log_dirs(), &policy).await?;
     let closed = keeper.closed_segments().await?;
     let now_ms = shard.now_ms();

@@ -15,7 +15,7 @@ use uringmq_broker::pop::log::Key;
 use uringmq_broker::pop::park::Waiter;
 use uringmq_broker::pop::take::Mode;
 use uringmq_broker::requests::{Origin, Request};
-use uringmq_broker::server::guest::Guest;
+use uringmq_broker::server::embedded::EmbeddedService;
 use uringmq_broker::shard::Shard;
 use uringmq_broker::shard::appends::NewMessage;
 use uringmq_broker::shard::property_filter::PropertyFilter;
@@ -47,7 +47,7 @@ fn released_members_act_on_a_running_shard() {
     config.namesrv_addr.0.clear();
     let (stop, (passed, outcome)) = (StopHandle::new(), flume::bounded(1));
     let run = BrokerRun { config, beside: None, stop: stop.clone(), ready: Box::new(drop) };
-    let guest: Guest = Box::new(|host| {
+    let embedded: EmbeddedService = Box::new(|host| {
         let client = TcpStream::connect(&host.address).expect("the broker listens");
         assert!(host.with_shard(|shard| {
             spawn_local(async move {
@@ -61,7 +61,7 @@ fn released_members_act_on_a_running_shard() {
         }));
         Ok(())
     });
-    assert_eq!(run_with(run, Some(guest)), Ended::Status(0));
+    assert_eq!(run_with(run, Some(embedded)), Ended::Status(0));
     assert_eq!(outcome.try_recv(), Ok(true));
 }
 

@@ -1,6 +1,6 @@
 //! Adapters for openraft: the entry type, the durable log, the state machine with its snapshots, and the transport to
 //! peers. openraft implements consensus itself.
-use crate::state::{Ask, Outcome};
+use crate::state::{ChangeRequest, Outcome};
 use openraft::BasicNode;
 use std::io::Cursor;
 
@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
     /// The openraft type configuration. Log entries are requests, and applying one yields its outcome. The node id of
     /// `n2` is 2.
     pub Types:
-        D = Ask,
+        D = ChangeRequest,
         R = Outcome,
         NodeId = u64,
         Node = BasicNode,

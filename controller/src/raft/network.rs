@@ -4,6 +4,8 @@
 use super::pool::Pool;
 use super::{Raft, Types};
 use crate::ControllerError;
+#[doc(hidden)]
+pub use crate::compat::in_raft_network::*;
 use crate::peers::Peers;
 use openraft::BasicNode;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
@@ -85,12 +87,12 @@ pub struct Network {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = PeerClient;
 
     /// A configured address overrides the one in the log.
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
         let address = self.peers.address(target).unwrap_or(&node.addr).to_owned();
-        Way::new(target, address, self.group.clone(), Arc::default())
+        PeerClient::new(target, address, self.group.clone(), Arc::default())
     }
 }
 
@@ -98,16 +100,16 @@ impl RaftNetworkFactory<Types> for Network {
 pub(crate) struct Secured(pub Network, pub Arc<Transport>, pub Arc<Pool>);
 
 impl RaftNetworkFactory<Types> for Secured {
-    type Network = Way;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
-        Way { transport: self.1.clone(), pool: self.2.clone(), ..self.0.new_client(target, node).await }
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
+        PeerClient { transport: self.1.clone(), pool: self.2.clone(), ..self.0.new_client(target, node).await }
     }
 }
 
 /// A client for one other controller.
 #[derive(Clone, Debug)]
-pub struct Way {
+pub struct PeerClient {
     target: u64,
     address: String,
     group: String,
@@ -117,9 +119,9 @@ pub struct Way {
 
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
-impl Way {
+impl PeerClient {
     pub(crate) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
-        Way { target, address, group, pool: Arc::default(), transport }
+        PeerClient { target, address, group, pool: Arc::default(), transport }
     }
 
     /// Sends one request on a new connection, and decodes the JSON response.
@@ -181,7 +183,7 @@ impl Way {
     }
 }
 
-impl RaftNetwork<Types> for Way {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,

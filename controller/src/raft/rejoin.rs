@@ -10,7 +10,7 @@
 //!   files, and takes no part until the leader adds it.
 use super::journal::{self, DiskError, Record, io_error};
 use super::log_store::{self, blocking};
-use super::network::{HISTORY, Way};
+use super::network::{HISTORY, PeerClient};
 use super::{LogId, Membership, Vote, machine};
 use crate::config::ControllerConfig;
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,7 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
         known.truncate(1);
         let (mut heard, mut missing) = (BTreeSet::from([number]), BTreeMap::new());
         for (&peer, address) in addresses.iter().filter(|(peer, _)| **peer != number) {
-            let mut client = Way::new(peer, address.clone(), config.group.clone(), config.transport.clone());
+            let mut client = PeerClient::new(peer, address.clone(), config.group.clone(), config.transport.clone());
             let answer = tokio::time::timeout(QUERY_TIMEOUT, client.call::<_, History>(HISTORY, &())).await;
             match answer.unwrap_or_else(|_| Err(std::io::Error::other("no response"))) {
                 Ok(history) => {

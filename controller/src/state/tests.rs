@@ -4,24 +4,24 @@ use uringmq_proto::codes::response::*;
 
 const GROUP: &str = "g";
 
-fn id(id: i64, check_code: &str) -> Ask {
-    Ask::ApplyBrokerId { cluster: "c".into(), group: GROUP.into(), id, check_code: check_code.into() }
+fn id(id: i64, check_code: &str) -> ChangeRequest {
+    ChangeRequest::ApplyBrokerId { cluster: "c".into(), group: GROUP.into(), id, check_code: check_code.into() }
 }
 
-fn register(id: i64, address: &str) -> Ask {
-    Ask::Register { group: GROUP.into(), id, address: address.into() }
+fn register(id: i64, address: &str) -> ChangeRequest {
+    ChangeRequest::Register { group: GROUP.into(), id, address: address.into() }
 }
 
 fn living(ids: &[i64]) -> Vec<Alive> {
     ids.iter().map(|id| Alive { id: *id, epoch: 0, max_offset: 10, priority: 0 }).collect()
 }
 
-fn elect(by: Option<i64>, designate: bool, ids: &[i64]) -> Ask {
-    Ask::Elect { group: GROUP.into(), by, designate, unclean: false, alive: living(ids) }
+fn elect(by: Option<i64>, designate: bool, ids: &[i64]) -> ChangeRequest {
+    ChangeRequest::Elect { group: GROUP.into(), by, designate, unclean: false, alive: living(ids) }
 }
 
-fn alter(master: i64, epoch: i32, set: &[i64], set_epoch: i32, alive: &[i64]) -> Ask {
-    Ask::AlterSyncStateSet {
+fn alter(master: i64, epoch: i32, set: &[i64], set_epoch: i32, alive: &[i64]) -> ChangeRequest {
+    ChangeRequest::AlterSyncStateSet {
         group: GROUP.into(),
         master,
         master_epoch: epoch,
@@ -31,8 +31,8 @@ fn alter(master: i64, epoch: i32, set: &[i64], set_epoch: i32, alive: &[i64]) ->
     }
 }
 
-fn clean(ids: &[i64], living: bool, alive: &[i64]) -> Ask {
-    Ask::Clean {
+fn clean(ids: &[i64], living: bool, alive: &[i64]) -> ChangeRequest {
+    ChangeRequest::Clean {
         group: GROUP.into(),
         ids: ids.iter().copied().collect(),
         living,
@@ -42,15 +42,15 @@ fn clean(ids: &[i64], living: bool, alive: &[i64]) -> Ask {
 
 /// Applies a request and returns its response code. Asserts that a refusal changes nothing, except that a failed
 /// election may remove the master.
-fn code(state: &mut State, ask: Ask) -> i32 {
+fn code(state: &mut State, req: ChangeRequest) -> i32 {
     let before = state.clone();
-    let judged = state.judge(&ask);
-    let outcome = state.apply(&ask);
+    let judged = state.judge(&req);
+    let outcome = state.apply(&req);
     assert_eq!(judged.refusal, outcome.refusal);
-    assert_eq!(judged.changes(), before != *state, "{ask:?}");
+    assert_eq!(judged.changes(), before != *state, "{req:?}");
     let code = outcome.refusal.as_ref().map_or(SUCCESS, Refusal::code);
     if code != SUCCESS && code != CONTROLLER_MASTER_NOT_AVAILABLE {
-        assert_eq!(before, *state, "{ask:?}");
+        assert_eq!(before, *state, "{req:?}");
     }
     code
 }
@@ -131,7 +131,8 @@ fn elections_that_change_the_master() {
     assert_eq!(code(&mut state, elect(Some(2), true, &[1, 2])), SUCCESS, "designated over a live master");
     assert_eq!(view(&state), (Some(2), 2, vec![2], 3));
     let mut state = led();
-    let unclean = Ask::Elect { group: GROUP.into(), by: None, designate: false, unclean: true, alive: living(&[3]) };
+    let unclean =
+        ChangeRequest::Elect { group: GROUP.into(), by: None, designate: false, unclean: true, alive: living(&[3]) };
     assert_eq!(code(&mut state, unclean), SUCCESS);
     assert_eq!(view(&state), (Some(3), 2, vec![3], 3));
 }
@@ -140,13 +141,19 @@ fn elections_that_change_the_master() {
 fn a_groups_first_epoch_exceeds_those_in_its_brokers_logs() {
     let elect = |epochs: &[(i64, i32)]| {
         let alive = epochs.iter().map(|(id, epoch)| Alive { id: *id, epoch: *epoch, max_offset: 10, priority: 0 });
-        Ask::Elect { group: GROUP.into(), by: Some(1), designate: false, unclean: false, alive: alive.collect() }
+        ChangeRequest::Elect {
+            group: GROUP.into(),
+            by: Some(1),
+            designate: false,
+            unclean: false,
+            alive: alive.collect(),
+        }
     };
     let mut state = three();
     assert_eq!(code(&mut state, elect(&[(1, 7), (2, 9), (8, 50), (3, i32::MAX)])), SUCCESS);
     assert_eq!(view(&state), (Some(1), 10, vec![1], 1), "8 is unknown, and 3's epoch would overflow");
     let mut state = led();
-    let later = Ask::Elect {
+    let later = ChangeRequest::Elect {
         group: GROUP.into(),
         by: None,
         designate: false,
@@ -180,7 +187,7 @@ fn alterations_are_refused_by_the_first_fault_in_order() {
         CONTROLLER_ALTER_SYNC_STATE_SET_FAILED,
         "no such group"
     );
-    for (ask, want) in [
+    for (req, want) in [
         (alter(9, 9, &[1, 2], 9, &[]), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // the set is unchanged
         (alter(2, 9, &[9], 9, &[]), CONTROLLER_INVALID_MASTER),
         (alter(1, 9, &[9], 9, &[]), CONTROLLER_FENCED_MASTER_EPOCH),
@@ -192,8 +199,8 @@ fn alterations_are_refused_by_the_first_fault_in_order() {
         (alter(1, 1, &[2, 3], 2, &all), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED), // the set lacks the master
         (alter(1, 1, &[], 2, &all), CONTROLLER_ALTER_SYNC_STATE_SET_FAILED),
     ] {
-        let shown = format!("{ask:?}");
-        assert_eq!(code(&mut state, ask), want, "{shown}");
+        let shown = format!("{req:?}");
+        assert_eq!(code(&mut state, req), want, "{shown}");
     }
     assert_eq!(view(&state), (Some(1), 1, vec![1, 2], 2));
     assert_eq!(code(&mut state, alter(1, 1, &all, 2, &all)), SUCCESS);
@@ -244,7 +251,8 @@ fn forced_cleaning_removes_the_named_live_brokers() {
 fn groups_do_not_touch_each_other() {
     let mut state = led();
     let before = state.group(GROUP).cloned();
-    let other = Ask::ApplyBrokerId { cluster: "d".into(), group: "h".into(), id: 1, check_code: "x:1;1".into() };
+    let other =
+        ChangeRequest::ApplyBrokerId { cluster: "d".into(), group: "h".into(), id: 1, check_code: "x:1;1".into() };
     assert_eq!(code(&mut state, other), SUCCESS);
     assert_eq!(state.group(GROUP).cloned(), before);
     assert_eq!(state.group("h").map(|group| group.cluster.as_str()), Some("d"));
@@ -255,14 +263,14 @@ fn groups_do_not_touch_each_other() {
 #[test]
 fn invariants_hold_in_every_state_that_two_brokers_can_reach() {
     let subsets: [&[i64]; 4] = [&[], &[1], &[2], &[1, 2]];
-    let asks = |group: &Group| {
+    let requests = |group: &Group| {
         let mut all = vec![id(1, "a:1;1"), id(2, "b:1;1"), register(1, "a:2")];
         for alive in subsets {
             for by in [None, Some(1), Some(2)] {
                 for designate in [false, true] {
                     for unclean in [false, true] {
                         let alive = living(alive);
-                        all.push(Ask::Elect { group: GROUP.into(), by, designate, unclean, alive });
+                        all.push(ChangeRequest::Elect { group: GROUP.into(), by, designate, unclean, alive });
                     }
                 }
             }
@@ -283,17 +291,17 @@ fn invariants_hold_in_every_state_that_two_brokers_can_reach() {
         if before.master_epoch > 3 || before.sync_state_set_epoch > 4 {
             continue;
         }
-        for ask in asks(before) {
+        for req in requests(before) {
             let mut next = state.clone();
-            next.apply(&ask);
+            next.apply(&req);
             let Some(after) = next.group(GROUP) else { continue };
-            assert!(after.master_epoch >= before.master_epoch, "{ask:?}");
-            assert!(after.sync_state_set_epoch >= before.sync_state_set_epoch, "{ask:?}");
+            assert!(after.master_epoch >= before.master_epoch, "{req:?}");
+            assert!(after.sync_state_set_epoch >= before.sync_state_set_epoch, "{req:?}");
             if after.master_epoch == before.master_epoch {
-                assert_eq!(after.master, before.master, "two masters of one epoch by {ask:?}");
+                assert_eq!(after.master, before.master, "two masters of one epoch by {req:?}");
             }
             if after.sync_state_set_epoch == before.sync_state_set_epoch {
-                assert_eq!(after.sync_state_set, before.sync_state_set, "two sets of one epoch by {ask:?}");
+                assert_eq!(after.sync_state_set, before.sync_state_set, "two sets of one epoch by {req:?}");
             }
             if seen.insert(next.clone()) {
                 queue.push(next);

@@ -294,7 +294,7 @@ fn three_brokers_in_sync_lose_nothing() {
 
 /// Each rule is necessary: without it, the search finds a trace that loses an acknowledged record.
 #[test]
-fn without_any_one_rule_something_acknowledged_is_lost() {
+fn without_any_one_rule_an_acknowledged_message_is_lost() {
     let two = Search { crashes: 1, epochs: 3, ..TWO };
     let three = Search { epochs: 2, ..THREE[0] };
     let rows = [

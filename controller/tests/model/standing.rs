@@ -1,5 +1,5 @@
 //! Models election eligibility: what a replica knows about its own log, and what the controller concludes from
-//! heartbeats. The broker's side follows `standing.rs` and `qualify.rs` in `broker/src/replication`.
+//! heartbeats. The broker's side follows `replica_state.rs` and `qualify.rs` in `broker/src/replication`.
 use crate::elect;
 use crate::rules::{Rule, Rules};
 use uringmq_controller::elect::Alive;

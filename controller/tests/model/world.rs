@@ -7,9 +7,9 @@ use crate::standing::{self, Standing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uringmq_controller::elect::Alive;
-use uringmq_controller::state::{Ask, Group, State};
+use uringmq_controller::state::{ChangeRequest, Group, State};
 use uringmq_proto::epochs::Epochs;
-use uringmq_proto::in_sync::{self, ALONE, Change, Joining, Stamp};
+use uringmq_proto::in_sync::{self, ALONE, Change, Joining, SyncStateVersion};
 
 pub const NAME: &str = "g";
 
@@ -45,14 +45,14 @@ pub enum Role {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Master {
     pub epoch: i32,
-    pub stamp: Stamp,
+    pub stamp: SyncStateVersion,
     pub set: BTreeSet<i64>,
     pub joining: Joining,
-    pub unanswered: Option<Stamp>,
+    pub unanswered: Option<SyncStateVersion>,
     /// The SyncStateSet change whose response the master awaits.
     pub pending: Option<Change>,
     /// Controller state that the agent thread has received, but the master has not applied yet.
-    pub polled: Option<(Stamp, BTreeSet<i64>)>,
+    pub polled: Option<(SyncStateVersion, BTreeSet<i64>)>,
     /// The confirmed log offset of each connected replica.
     pub confirmed: BTreeMap<i64, u64>,
     /// The log offset up to which the other replicas that count have confirmed the log, or `ALONE` if there are none.
@@ -127,17 +127,29 @@ impl World {
         let mut state = State::default();
         for id in 1..=count as i64 {
             let (cluster, check_code) = (String::new(), String::new());
-            state.apply(&Ask::ApplyBrokerId { cluster, group: NAME.into(), id, check_code });
+            state.apply(&ChangeRequest::ApplyBrokerId { cluster, group: NAME.into(), id, check_code });
         }
-        let elect = Ask::Elect { group: NAME.into(), by: Some(1), designate: false, unclean: false, alive: Vec::new() };
+        let elect = ChangeRequest::Elect {
+            group: NAME.into(),
+            by: Some(1),
+            designate: false,
+            unclean: false,
+            alive: Vec::new(),
+        };
         state.apply(&elect);
         let set: BTreeSet<i64> = members.iter().copied().collect();
         if set.len() > 1 {
             let (master, master_epoch, set_epoch) = (1, 1, 1);
             let alive = set.clone();
-            let ask =
-                Ask::AlterSyncStateSet { group: NAME.into(), master, master_epoch, set: set.clone(), set_epoch, alive };
-            assert_eq!(state.apply(&ask).refusal, None);
+            let req = ChangeRequest::AlterSyncStateSet {
+                group: NAME.into(),
+                master,
+                master_epoch,
+                set: set.clone(),
+                set_epoch,
+                alive,
+            };
+            assert_eq!(state.apply(&req).refusal, None);
         }
         let mut epochs = Epochs::default();
         epochs.lead(1, 0);
@@ -202,13 +214,13 @@ impl World {
     }
 
     /// Returns the controller's current epochs and SyncStateSet.
-    fn view(&self) -> (Stamp, BTreeSet<i64>) {
+    fn view(&self) -> (SyncStateVersion, BTreeSet<i64>) {
         (self.stamp(), self.group().sync_state_set.clone())
     }
 
-    fn stamp(&self) -> Stamp {
+    fn stamp(&self) -> SyncStateVersion {
         let group = self.group();
-        Stamp { epoch: group.master_epoch, set_epoch: group.sync_state_set_epoch }
+        SyncStateVersion { epoch: group.master_epoch, set_epoch: group.sync_state_set_epoch }
     }
 
     /// Whether the controller lists broker `id` as master.
@@ -370,7 +382,7 @@ impl World {
         broker.role = Role::Slave { seen: epoch };
         if rules.has(Rule::Truncation) {
             let own = broker.log.len() as u64;
-            let point = if own == 0 { Some(0) } else { broker.epochs.agree(own, &epochs, end) };
+            let point = if own == 0 { Some(0) } else { broker.epochs.common_prefix_end(own, &epochs, end) };
             let Some(point) = point else { return };
             broker.log.truncate(point as usize);
             broker.epochs.cut(point);
@@ -419,13 +431,13 @@ impl World {
         let is_substitute =
             rules.scope == Scope::Standing && standing::keep_candidates(self.group(), &mut alive, is_unverified, rules);
         let unclean = is_substitute || !rules.has(Rule::CleanElection);
-        self.apply(&Ask::Elect { group: NAME.into(), by, designate: false, unclean, alive });
+        self.apply(&ChangeRequest::Elect { group: NAME.into(), by, designate: false, unclean, alive });
     }
 
     /// Applies a request to the controller. Clones the shared state only if the request changes it.
-    fn apply(&mut self, ask: &Ask) {
-        if self.controller.judge(ask).changes() {
-            Arc::make_mut(&mut self.controller).apply(ask);
+    fn apply(&mut self, req: &ChangeRequest) {
+        if self.controller.judge(req).changes() {
+            Arc::make_mut(&mut self.controller).apply(req);
         }
     }
 
@@ -480,7 +492,7 @@ impl World {
         set.retain(|one| Some(*one) != leaves);
         let of = match (rules.has(Rule::EpochsOfTheSet), &master.polled) {
             (false, Some((newest, _))) => *newest,
-            _ => Stamp { epoch: master.epoch, ..master.stamp },
+            _ => SyncStateVersion { epoch: master.epoch, ..master.stamp },
         };
         if let Some(joins) = joins {
             master.joining.propose(joins, of);
@@ -492,7 +504,7 @@ impl World {
 
     fn handle(&mut self, sender: i64, change: &Change, answered: bool, rules: &Rules) {
         self.requests.remove(&(sender, change.clone()));
-        let ask = Ask::AlterSyncStateSet {
+        let req = ChangeRequest::AlterSyncStateSet {
             group: NAME.into(),
             master: sender,
             master_epoch: change.of.epoch,
@@ -500,7 +512,7 @@ impl World {
             set_epoch: change.of.set_epoch,
             alive: self.ids().collect(), // the controller may still consider every broker alive
         };
-        self.apply(&ask);
+        self.apply(&req);
         let (stamp, set) = self.view();
         let Some(master) = self.master_mut(sender).filter(|master| answered && master.pending.as_ref() == Some(change))
         else {
@@ -536,7 +548,7 @@ impl World {
             true => in_sync::lowest(confirmed.filter(Option::is_some)),
             false => None,
         };
-        master.watermark = in_sync::next_mark(master.watermark, lowest, master.visible);
+        master.watermark = in_sync::next_confirm_offset(master.watermark, lowest, master.visible);
         let end = master.watermark.min(synced);
         master.visible = master.visible.max(end);
         // Once the watermark passes the offset where this master began, all members have the earlier records, so those
@@ -553,7 +565,7 @@ impl World {
 }
 
 impl Master {
-    fn renew(&mut self, stamp: Stamp, set: BTreeSet<i64>, rules: &Rules) {
+    fn renew(&mut self, stamp: SyncStateVersion, set: BTreeSet<i64>, rules: &Rules) {
         if stamp < self.stamp && rules.has(Rule::NewestView) {
             return;
         }

@@ -1,9 +1,9 @@
 //! The settings and broker resources that the gateway is started with.
 use std::sync::Arc;
-use uringmq_remoting::local::Entrance;
+use uringmq_remoting::local::LocalConnector;
 use uringmq_remoting::memory::Pool;
 use uringmq_security::Transport;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 
 /// The broker's settings that can change at run time.
 pub trait Broker: Send + Sync {
@@ -23,9 +23,9 @@ pub struct Settings {
     pub broker_name: String,
     /// The local broker's address as it appears in routes. Requests to it use the in-process `entrance` instead of TCP.
     pub address: String,
-    pub entrance: Entrance,
+    pub entrance: LocalConnector,
     pub transport: Arc<Transport>,
-    pub users: Arc<Keeper>,
+    pub users: Arc<AclStore>,
     /// The broker's memory pools for requests, responses and waiting consumers. The gateway uses at most half of each.
     pub pools: [Arc<Pool>; 3],
     pub threads: usize,

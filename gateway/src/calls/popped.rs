@@ -32,7 +32,7 @@ impl Popped {
 /// `RETRY_FLAG QUEUE VALUE`.
 fn info<T: std::str::FromStr>(frame: &Frame, field: &str, source: Source, queue: &str) -> Option<T> {
     let of_queue = |entry: &str| {
-        entry.strip_prefix(source.mark())?.strip_prefix(' ')?.strip_prefix(queue)?.strip_prefix(' ')?.parse().ok()
+        entry.strip_prefix(source.retry_flag())?.strip_prefix(' ')?.strip_prefix(queue)?.strip_prefix(' ')?.parse().ok()
     };
     frame.head.get(field)?.split(';').find_map(of_queue)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::language_code;
 use uringmq_proto::names;
-use uringmq_security::acl::{self, Actions, Entry, Keeper, Kind, User};
+use uringmq_security::acl::{self, AclStore, Actions, Entry, Kind, User};
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
@@ -24,7 +24,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &Keeper) -> Outcome<Self> {
+    pub fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &AclStore) -> Outcome<Self> {
         let text = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
         let user = match users.authenticates() {
             true => authenticate(users, &peer, text(header::AUTHORIZATION), text(header::DATE_TIME))
@@ -53,7 +53,7 @@ impl Caller {
 
     /// Fails if the user has changed since the call began. A stream may outlive its user's password or permissions;
     /// after this error the client opens a new stream.
-    pub fn check_unchanged(&self, users: &Keeper) -> Outcome<()> {
+    pub fn check_unchanged(&self, users: &AclStore) -> Outcome<()> {
         match &self.user {
             Some(user) if users.table().user(user.name()) != Some(user) => {
                 refuse(Code::Unauthorized, format!("User:{} has changed since this stream began.", user.name()))
@@ -97,7 +97,7 @@ impl Caller {
 ///
 /// `authorization` has the form `MQv2-HMAC-SHA1 Credential=NAME, SignedHeaders=x-mq-date-time, Signature=HEX`.
 fn authenticate(
-    users: &Keeper,
+    users: &AclStore,
     peer: &Peer,
     authorization: Option<&str>,
     date: Option<&str>,

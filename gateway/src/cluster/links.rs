@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use uringmq_net::tokio::Stream;
-use uringmq_remoting::listener::Seat;
+use uringmq_remoting::listener::ConnectionPermit;
 use uringmq_remoting::local::Party;
 use uringmq_security::tls::Purpose;
 
@@ -61,7 +61,7 @@ impl Drop for Links {
 async fn run(link: Arc<Link>, settings: Arc<Settings>, party: Party, listener: Option<Listener>) {
     let connected = Box::pin(timeout(CONNECT_MAX, connect(&link.address, &settings, party))).await;
     match connected.unwrap_or_else(|late| Err(late.into())) {
-        Ok((socket, _seat)) => link.run(socket, listener, *link.address != settings.address).await,
+        Ok((socket, _permit)) => link.run(socket, listener, *link.address != settings.address).await,
         Err(error) => {
             let why = Fault::internal(format!("cannot connect to {}: {error}", link.address));
             link.close(Fault { is_unsent: true, ..why });
@@ -69,14 +69,14 @@ async fn run(link: Arc<Link>, settings: Arc<Settings>, party: Party, listener: O
     }
 }
 
-async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result<(Stream, Seat)> {
-    let seat = Seat::take().map_err(io::Error::other)?;
+async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result<(Stream, ConnectionPermit)> {
+    let permit = ConnectionPermit::take().map_err(io::Error::other)?;
     if address == settings.address {
-        return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), seat));
+        return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), permit));
     }
     // IPv6 addresses in routes may or may not have brackets.
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port): (&str, u16) = parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))?;
     let tls = settings.transport.client_tls(Purpose::Remoting);
-    Ok((uringmq_net::tokio::connect((host.trim_matches(['[', ']']), port), tls).await?, seat))
+    Ok((uringmq_net::tokio::connect((host.trim_matches(['[', ']']), port), tls).await?, permit))
 }

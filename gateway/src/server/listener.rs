@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use tokio_rustls::rustls;
 use tracing::{debug, warn};
 use uringmq_net::tokio::{Acceptor, Incoming, Stream};
-use uringmq_remoting::listener::Seat;
+use uringmq_remoting::listener::ConnectionPermit;
 use uringmq_security::Transport;
 use uringmq_security::transport::HANDSHAKE_MAX;
 
@@ -46,8 +46,8 @@ pub(super) async fn accept(
             accepted = acceptor.next() => accepted,
             () = &mut stop => return,
         };
-        match (socket.into_std(), Seat::take()) {
-            (Ok(socket), Ok(seat)) => {
+        match (socket.into_std(), ConnectionPermit::take()) {
+            (Ok(socket), Ok(permit)) => {
                 let (gateway, stopped) = (gateway.clone(), stopped.clone());
                 thread.spawn(async move {
                     gateway.metrics.connections.fetch_add(1, Relaxed);
@@ -55,7 +55,7 @@ pub(super) async fn accept(
                         debug!(%from, %error, "gRPC connection failed");
                     }
                     gateway.metrics.connections.fetch_sub(1, Relaxed);
-                    drop(seat);
+                    drop(permit);
                 });
             }
             (Ok(_), Err(why)) => warn!(%from, why, "closed a gRPC connection"),

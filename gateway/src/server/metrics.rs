@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use uringmq_monitor::Watch;
 use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
-use uringmq_monitor::watch::Seen;
+use uringmq_monitor::watch::ServerStatus;
 
 #[derive(Default)]
 pub struct GatewayMetrics {
@@ -55,7 +55,7 @@ pub(super) async fn answer(gateway: Arc<Gateway>, watch: Watch, is_up: bool) {
             metrics.set(m::PROXY_UP, is_up.into());
             add_metrics(&gateway, &mut metrics);
         }
-        question.answer(Seen { metrics, transport: settings.transport.clone(), ..Seen::default() });
+        question.answer(ServerStatus { metrics, transport: settings.transport.clone(), ..ServerStatus::default() });
     }
 }
 

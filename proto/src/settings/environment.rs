@@ -1,7 +1,7 @@
 //! Configuration keys in environment variables. `URINGMQ_BROKER_IP1` sets `brokerIP1`: after the prefix, only letters
 //! and digits count, in either case.
 use super::key::{most_similar, simplified};
-use super::{ConfigError, ConfigValue, Place, Settings};
+use super::{ConfigError, ConfigValue, Settings, ValueSource};
 use std::sync::LazyLock;
 
 const PREFIX: &str = "URINGMQ_";
@@ -75,7 +75,7 @@ pub(super) fn find(key: &str) -> Option<&'static Variable> {
 /// Reads one key from the environment, for a tool that has no configuration.
 pub fn value<T: ConfigValue>(key: &str) -> Result<Option<T>, ConfigError> {
     let read = |Variable { name, value }: &'static Variable| {
-        let (place, shown) = (Place::Environment(name), value.escape_debug().to_string());
+        let (place, shown) = (ValueSource::Environment(name), value.escape_debug().to_string());
         T::read(value.trim()).map_err(|why| ConfigError::Value { place, key: key.to_owned(), value: shown, why })
     };
     find(key).map(read).transpose()

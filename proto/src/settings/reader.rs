@@ -2,7 +2,7 @@
 use super::key::{Effect, most_similar};
 use super::listed::{Fault, Settings};
 use super::unmet::{self, UnrecognizedSecuritySetting};
-use super::{ConfigError, Place, doubt, environment, ignored, readable, security};
+use super::{ConfigError, ValueSource, doubt, environment, ignored, readable, security};
 use crate::properties;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -24,7 +24,7 @@ pub struct Loaded<C> {
     pub config: C,
     /// Warnings that the caller should log once each.
     pub warnings: Vec<String>,
-    places: HashMap<String, Place>,
+    places: HashMap<String, ValueSource>,
     cpus: usize,
 }
 
@@ -54,10 +54,10 @@ impl<C: Settings> Reader<C> {
     pub fn file(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {
         let pairs = properties::parse(text).map_err(|source| ConfigError::Syntax { path: path.to_owned(), source })?;
         for pair in pairs {
-            self.set(&pair.key, &pair.value, Place::File { path: path.to_owned(), line: pair.line })?;
+            self.set(&pair.key, &pair.value, ValueSource::File { path: path.to_owned(), line: pair.line })?;
         }
         let has_secret = self.given.iter().any(|(key, value)| security::is_secret(key) && !value.is_empty());
-        self.loaded.warnings.extend(security::exposure(path).filter(|_| has_secret && self.is_server));
+        self.loaded.warnings.extend(security::world_readable_warning(path).filter(|_| has_secret && self.is_server));
         self.loaded.config.read_from(path, |key| self.given.contains_key(key));
         Ok(())
     }
@@ -67,7 +67,7 @@ impl<C: Settings> Reader<C> {
     pub fn environment(&mut self) -> Result<(), ConfigError> {
         for variable in environment::variables() {
             match variable.key::<C>() {
-                Some(key) => self.set(key, &variable.value, Place::Environment(&variable.name))?,
+                Some(key) => self.set(key, &variable.value, ValueSource::Environment(&variable.name))?,
                 None if !self.is_server || variable.has_other_purpose() => {}
                 None => {
                     let warning = unknown(&variable.name, variable.similar::<C>().as_deref());
@@ -79,7 +79,7 @@ impl<C: Settings> Reader<C> {
     }
 
     /// Sets one key, overriding earlier sources.
-    pub fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), ConfigError> {
+    pub fn set(&mut self, key: &str, value: &str, place: ValueSource) -> Result<(), ConfigError> {
         if !self.is_server && C::key(key).is_some_and(|row| row.is_guarded) {
             return Ok(());
         }
@@ -91,7 +91,10 @@ impl<C: Settings> Reader<C> {
         let bad = |why| value_error(place.clone(), key, value.trim(), why);
         let text = readable(value).map_err(bad)?;
         if let Some(before) = places.insert(key.to_owned(), place.clone())
-            && matches!((&before, &place), (_, Place::File { .. }) | (Place::Environment(_), Place::Environment(_)))
+            && matches!(
+                (&before, &place),
+                (_, ValueSource::File { .. }) | (ValueSource::Environment(_), ValueSource::Environment(_))
+            )
         {
             warnings.push(format!("{place}: {key} was already given at {before}; the later value counts"));
         }
@@ -109,7 +112,7 @@ impl<C: Settings> Reader<C> {
         complete: impl FnOnce(&mut C, &mut Vec<String>) -> Result<(), Fault>,
     ) -> Result<Loaded<C>, ConfigError> {
         let loaded = &mut self.loaded;
-        loaded.config.note_given(|key| self.given.contains_key(key));
+        loaded.config.record_given_keys(|key| self.given.contains_key(key));
         if let Some((key, value, why)) = loaded.config.refusal().filter(|_| self.is_server) {
             return Err(value_error(loaded.place(key), key, value, why));
         }
@@ -172,14 +175,14 @@ pub(super) fn with_cause(value: &str, why: String) -> String {
     }
 }
 
-fn value_error(place: Place, key: &str, value: &str, why: String) -> ConfigError {
+fn value_error(place: ValueSource, key: &str, value: &str, why: String) -> ConfigError {
     let value = security::shown(key, value);
     ConfigError::Value { place, key: key.to_owned(), value: value.replace('\r', "\\r"), why: with_cause(value, why) }
 }
 
 impl<C: Settings> Loaded<C> {
-    fn place(&self, key: &str) -> Place {
-        self.places.get(key).cloned().unwrap_or(Place::Default)
+    fn place(&self, key: &str) -> ValueSource {
+        self.places.get(key).cloned().unwrap_or(ValueSource::Default)
     }
 
     /// What `-p` prints: sorted `key=value` lines, each below a comment with the key's state and the value's source. It

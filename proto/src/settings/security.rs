@@ -1,6 +1,8 @@
 //! Safeguards for security settings: secrets are never shown, and a misspelt or misplaced key that enables protection
 //! prevents startup. Ignoring such a key would start an unprotected server that its operator believes to be protected.
 use super::refused::Refused;
+#[doc(hidden)]
+pub use crate::compat::in_settings_security::*;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -17,7 +19,7 @@ macro_rules! misspelt {
 }
 
 /// Security settings that prevent startup if the server does not recognize the key exactly as it is written.
-pub const PROMISES: &[Refused] = &[
+pub const REFUSED_SECURITY_SETTINGS: &[Refused] = &[
     Refused::when("aclEnable", "true", BROKER_ONLY),
     misspelt!(when "authenticationEnabled" "true"),
     misspelt!(when "authorizationEnabled" "true"),
@@ -63,7 +65,7 @@ pub(super) fn hide(key: &str, value: &mut String) {
 
 /// A warning if every user of the machine can read this file, which holds a secret.
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
-pub fn exposure(path: &Path) -> Option<String> {
+pub fn world_readable_warning(path: &Path) -> Option<String> {
     let is_readable = std::fs::metadata(path).ok()?.permissions().mode() & 0o004 != 0;
     is_readable.then(|| format!("{} holds a secret, and every user can read it; run chmod o-r on it", path.display()))
 }

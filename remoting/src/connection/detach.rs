@@ -9,7 +9,7 @@ impl Conn {
     }
 
     /// Whether no frame is partly read or written, and exactly `unanswered` requests still await a response.
-    pub fn is_at_rest(&self, unanswered: usize) -> bool {
+    pub fn is_quiescent(&self, unanswered: usize) -> bool {
         self.input.bytes() == 0 && self.unsent_bytes() == 0 && self.unanswered.get() == unanswered
     }
 

@@ -1,7 +1,7 @@
 //! Loads, updates and persists a broker's user table. A change is saved to disk before it is published, and all shards
 //! see it at the same moment.
 //!
-//! [`Keeper::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
+//! [`AclStore::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
 use super::admin::{self, RequestContext};
 use super::echo;
@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::fastjson;
-use uringmq_proto::settings::security::exposure;
+use uringmq_proto::settings::security::world_readable_warning;
 
 /// The header field that carries the user table's version. An `AUTH_LIST_USER` request with the current version gets a
 /// response without a body.
@@ -46,7 +46,7 @@ struct Stored {
     acls: Vec<AclInfo>,
 }
 
-pub struct Keeper {
+pub struct AclStore {
     table: ArcSwap<Table>,
     state: Mutex<State>,
     path: PathBuf,
@@ -75,7 +75,7 @@ enum LastRead {
     },
 }
 
-impl Keeper {
+impl AclStore {
     /// Loads the users and policies. `dir` is the store's `config` directory, and `home` is the RocketMQ installation
     /// directory, if known.
     pub fn load(
@@ -91,7 +91,7 @@ impl Keeper {
         };
         let version = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let authenticates = security.authentication || config.plain;
-        let keeper = Keeper {
+        let acl_store = AclStore {
             table: ArcSwap::default(),
             state: Mutex::new(State { version, seen: LastRead::Texts(Texts::new()) }),
             path: dir.join(FILE_NAME),
@@ -101,23 +101,23 @@ impl Keeper {
             authorizes: security.authorization || config.plain,
             white_lists: config.white_lists().ok().filter(|_| security.authentication).unwrap_or_default(),
         };
-        if let Some(paths) = &keeper.plain {
+        if let Some(paths) = &acl_store.plain {
             let texts = paths.read()?;
-            texts.iter().filter_map(|(path, _)| exposure(path)).for_each(|warning| warn!("{warning}"));
+            texts.iter().filter_map(|(path, _)| world_readable_warning(path)).for_each(|warning| warn!("{warning}"));
             let table = Files::parse(&texts)?.table()?;
             if table == Table::default() {
                 warn!("{} has no account, so all clients are refused", paths.main.display());
             }
-            keeper.publish_plain(table);
-            keeper.state().seen = LastRead::Texts(texts);
-            return Ok(keeper);
+            acl_store.publish_plain(table);
+            acl_store.state().seen = LastRead::Texts(texts);
+            return Ok(acl_store);
         }
-        let mut table = keeper.read_stored()?;
-        keeper.table.store(Arc::new(table.clone()));
+        let mut table = acl_store.read_stored()?;
+        acl_store.table.store(Arc::new(table.clone()));
         if !security.authentication {
-            return Ok(keeper);
+            return Ok(acl_store);
         }
-        if !keeper.path.exists() && dir.join("users").is_dir() {
+        if !acl_store.path.exists() && dir.join("users").is_dir() {
             warn!(
                 "the users that Apache's broker keeps in RocksDB are not read; docs/security.md tells how to copy them"
             );
@@ -131,13 +131,13 @@ impl Keeper {
         if let Some(first) = security.administrator().unwrap_or_default() {
             table.users.entry(first.name().to_owned()).or_insert_with(|| Arc::new(User::new(first, true)));
         }
-        keeper.add_inner(&mut table);
+        acl_store.add_inner(&mut table);
         if table.users.is_empty() {
             return Err(AclError::NoFirstUser);
         }
-        keeper.commit(&mut keeper.state(), table)?;
-        keeper.reserve_space();
-        Ok(keeper)
+        acl_store.commit(&mut acl_store.state(), table)?;
+        acl_store.reserve_space();
+        Ok(acl_store)
     }
 
     pub fn table(&self) -> Guard<Arc<Table>> {
@@ -257,7 +257,7 @@ impl Keeper {
 }
 
 /// The methods for ACL 1.0.
-impl Keeper {
+impl AclStore {
     fn publish_plain(&self, mut table: Table) {
         self.add_inner(&mut table);
         self.table.store(Arc::new(table));

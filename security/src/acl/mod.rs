@@ -8,8 +8,11 @@ mod table;
 mod white;
 pub mod wire;
 
+#[doc(hidden)]
+pub use crate::compat::in_acl::*;
+
 pub use error::{AclError, AuthError, RuleError, YamlError};
-pub use keeper::{Keeper, VERSION_FIELD};
+pub use keeper::{AclStore, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};
 pub use table::{Caller, Table, User};
 

@@ -17,7 +17,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
-use uringmq_proto::settings::security::exposure;
+use uringmq_proto::settings::security::world_readable_warning;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
@@ -48,7 +48,8 @@ pub(crate) fn watched(config: &SecurityConfig, is_required: bool) -> Result<Arc<
         warn!("{why}; TLS is off until that is corrected");
         Ok(Contexts::default())
     })?;
-    for warning in [&config.server_key, &config.client_key].into_iter().filter_map(|path| exposure(path)) {
+    for warning in [&config.server_key, &config.client_key].into_iter().filter_map(|path| world_readable_warning(path))
+    {
         warn!("{warning}");
     }
     let mut warned = first.warn_of_expiry(&[]);

@@ -24,9 +24,9 @@ pub struct Flight<I: Io> {
     synced: bool,
 }
 
-/// The result of a pipelined write, to be passed to [`Appender::land`].
+/// The result of a pipelined write, to be passed to [`Appender::complete_write`].
 #[derive(Debug)]
-pub struct Landed {
+pub struct WriteOutcome {
     to: u64,
     synced: bool,
     wrote: Result<(), StoreError>,
@@ -49,9 +49,9 @@ impl WritesInFlight {
 
 impl<I: Io> Flight<I> {
     /// Performs the write. The future must be polled to completion, because dropping it does not stop the I/O.
-    pub async fn run(mut self) -> Landed {
+    pub async fn run(mut self) -> WriteOutcome {
         let wrote = self.shared.write_part(&self.segment, &mut self.part, self.synced).await;
-        Landed { to: self.to, synced: self.synced, wrote }
+        WriteOutcome { to: self.to, synced: self.synced, wrote }
     }
 }
 
@@ -105,24 +105,24 @@ impl<I: Io> Appender<I> {
 
     /// Applies the result of a pipelined write to the watermarks. Results must be passed in submission order. An error
     /// voids this write and all later ones: wait for those to finish, then call [`Appender::give_up`].
-    pub fn land(&mut self, landed: Landed) -> Result<Written, StoreError> {
+    pub fn complete_write(&mut self, outcome: WriteOutcome) -> Result<Written, StoreError> {
         self.pipeline.flights -= 1;
-        self.finish_ring_write(landed.to, landed.wrote.is_err() || self.shared.poisoned.get().is_some());
-        landed.wrote?;
+        self.finish_ring_write(outcome.to, outcome.wrote.is_err() || self.shared.poisoned.get().is_some());
+        outcome.wrote?;
         self.shared.check_poison()?;
-        let from = self.shared.written.replace(landed.to);
+        let from = self.shared.written.replace(outcome.to);
         // A synchronous write guarantees durability only for its own bytes, not for earlier writes.
-        if landed.synced && (self.shared.durable.get() >= from || bug(Bug::SyncedWriteVouchesForAll)) {
-            self.shared.durable.set(self.shared.durable.get().max(landed.to));
+        if outcome.synced && (self.shared.durable.get() >= from || bug(Bug::SyncedWriteVouchesForAll)) {
+            self.shared.durable.set(self.shared.durable.get().max(outcome.to));
         }
         if self.pipeline.is_empty() {
             self.pipeline.holds_tail = false;
         }
-        let still = self.undo.partition_point(|undo| undo.at < landed.to);
+        let still = self.undo.partition_point(|undo| undo.at < outcome.to);
         self.undo.drain(..still);
         self.shared.close_synced();
-        let durable = self.shared.durable.get() >= landed.to;
-        Ok(Written { from: PhyOffset(from), to: PhyOffset(landed.to), durable })
+        let durable = self.shared.durable.get() >= outcome.to;
+        Ok(Written { from: PhyOffset(from), to: PhyOffset(outcome.to), durable })
     }
 
     /// Discards all records since the last successful write and rolls back their queue offsets. Call it once a

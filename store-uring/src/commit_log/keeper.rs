@@ -2,7 +2,7 @@
 //! removing segments. Used by the writer core's background tasks.
 use super::Shared;
 use crate::commit_log::batch::{align_down, align_up};
-use crate::commit_log::retention::Room;
+use crate::commit_log::retention::SpaceLimits;
 use crate::commit_log::segment::{self, Segment, store_error};
 use crate::io::seeded::{Bug, bug};
 use crate::io::{File, Io};
@@ -52,18 +52,18 @@ impl<I: Io> Keeper<I> {
 
     /// Sets the free space threshold for log directories. A directory below it gets a new segment only if no other
     /// directory has enough space.
-    pub fn set_room(&self, room: Room) {
-        self.shared.room.set(room);
+    pub fn set_space_limits(&self, space_limits: SpaceLimits) {
+        self.shared.space_limits.set(space_limits);
     }
 
     /// Marks the log as idle. Until the next append, `step` finishes zeroing ahead of the tail, because doing so delays
     /// no appends.
-    pub fn note_lull(&self) {
+    pub fn mark_idle(&self) {
         self.shared.idle.set(true);
     }
 
     /// Whether the log has been marked idle since the last append.
-    pub fn in_lull(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.shared.idle.get()
     }
 

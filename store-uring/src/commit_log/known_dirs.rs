@@ -226,7 +226,8 @@ async fn replace<I: Io>(io: &I, root: &Path, dirs: &LogDirs, known: &[Known]) ->
     if next.is_empty() {
         remove(io, root, RECORD).await?;
     } else if next != known {
-        json_table::save_alone(io, &root.join(RECORD), &serde_json::to_vec_pretty(&next).expect("strings")).await?;
+        json_table::save_without_backup(io, &root.join(RECORD), &serde_json::to_vec_pretty(&next).expect("strings"))
+            .await?;
     }
     // A killed process may have renamed `commitLogDirs.json` into place without syncing the directory.
     let config = root.join("config");

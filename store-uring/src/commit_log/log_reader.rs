@@ -210,7 +210,7 @@ impl<I: Io> LogReader<I> {
     /// Empties the cache if nothing was read since the previous call. Returns the access counter, to be passed as
     /// `uses` next time. Idle blocks are freed because they may occupy memory registered with io_uring, which log
     /// writes need more.
-    pub fn rest(&self, uses: u64) -> u64 {
+    pub fn release_if_idle(&self, uses: u64) -> u64 {
         if self.uses.get() == uses {
             self.clear();
         }
@@ -396,7 +396,7 @@ impl<I: Io> LogReader<I> {
 
     /// Queues the blocks after `key` for read-ahead if access looks sequential.
     fn queue_read_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
-        if !self.follows(slots, key) {
+        if !self.is_slave(slots, key) {
             return;
         }
         let blocks = (self.cache_bytes_max / BLOCK_BYTES as usize / 4).clamp(1, AHEAD_BLOCKS);
@@ -418,7 +418,7 @@ impl<I: Io> LogReader<I> {
     }
 
     /// Whether the block before the one at offset `key` is cached up to its end, which suggests a sequential reader.
-    fn follows(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
+    fn is_slave(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
         key > 0 && slots.get(&self.key(key - 1)).and_then(Slot::to) == Some(key)
     }
 
@@ -473,7 +473,7 @@ impl<I: Io> LogReader<I> {
     /// is already loading.
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
-        let follows = self.follows(&slots, key);
+        let follows = self.is_slave(&slots, key);
         let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, pieces: Vec::new(), loading: None });
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());

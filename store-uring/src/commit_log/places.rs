@@ -1,7 +1,7 @@
 //! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither
 //! needs any I/O.
 use crate::commit_log::dirs::{LogDirs, scratch_dirs};
-use crate::commit_log::retention::Room;
+use crate::commit_log::retention::SpaceLimits;
 use crate::io::{Io, Metadata, Open, Space};
 use crate::{StoreConfig, StoreError, file_failed};
 use std::io::{self, ErrorKind};
@@ -174,7 +174,7 @@ impl SegmentDirs {
         io: &I,
         start: u64,
         bytes: u64,
-        room: Room,
+        limits: SpaceLimits,
     ) -> io::Result<Vec<&SegmentDir>> {
         if let Some(place) = self.only() {
             return Ok(vec![place]);
@@ -187,7 +187,7 @@ impl SegmentDirs {
         let (mut preferred, mut short, mut failed) = (Vec::new(), Vec::new(), None);
         for place in &self.all[..self.writable] {
             match space_of(io, &place.log).await {
-                Ok(space) if room.is_in(space) && space.free_bytes >= bytes => preferred.push(place),
+                Ok(space) if limits.is_in(space) && space.free_bytes >= bytes => preferred.push(place),
                 Ok(space) => short.push((space.used_percent(), place)),
                 Err(e) => failed = Some(unavailable(&place.log, &e)),
             }

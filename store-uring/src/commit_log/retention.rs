@@ -1,6 +1,8 @@
 //! Retention policy. Decides which closed segments may be deleted (by age at the configured hours, by log size, by disk
 //! usage or by force) and when writes must be rejected, and estimates when the disk will be full. The limits given in
 //! bytes are UringMQ additions.
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_commit_log_retention::*;
 use crate::io::Space;
 use std::collections::VecDeque;
 use uringmq_proto::types::PhyOffset;
@@ -60,13 +62,13 @@ pub struct Decision {
 
 /// The thresholds that a disk must meet to count as having enough free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct SpaceLimits {
     pub used_percent_max: u8,
     pub free_bytes_min: u64,
 }
 
-impl Room {
-    pub const ANY: Room = Room { used_percent_max: 100, free_bytes_min: 0 };
+impl SpaceLimits {
+    pub const ANY: SpaceLimits = SpaceLimits { used_percent_max: 100, free_bytes_min: 0 };
 
     pub fn is_in(&self, space: Space) -> bool {
         space.used_percent() <= self.used_percent_max && space.free_bytes >= self.free_bytes_min
@@ -75,8 +77,8 @@ impl Room {
 
 impl Policy {
     /// Returns the thresholds within which a disk triggers neither forced deletion nor rejection of writes.
-    pub fn room(&self) -> Room {
-        Room {
+    pub fn space_limits(&self) -> SpaceLimits {
+        SpaceLimits {
             used_percent_max: self.force_percent.min(self.full_percent),
             free_bytes_min: self.force_free_bytes.max(self.full_free_bytes),
         }
@@ -89,7 +91,9 @@ impl Policy {
     /// Returns the least full of the log's writable disks. Retention uses it, so a limit applies only once all disks
     /// have reached it.
     pub fn roomiest(&self, disks: impl IntoIterator<Item = Space>) -> Option<Space> {
-        disks.into_iter().min_by_key(|space| (self.is_full(*space), !self.room().is_in(*space), space.used_percent()))
+        disks
+            .into_iter()
+            .min_by_key(|space| (self.is_full(*space), !self.space_limits().is_in(*space), space.used_percent()))
     }
 
     /// Returns the disk usage, in bytes, above which writes are rejected.

@@ -72,7 +72,7 @@ impl Ring {
             region.publish(at, value);
         }
         let marker = serde_json::to_vec(&Marker { path: path.clone() }).expect("the directory is given as text");
-        if let Err(e) = json_table::save_alone(io, &marker_path(&config.root), &marker).await {
+        if let Err(e) = json_table::save_without_backup(io, &marker_path(&config.root), &marker).await {
             let _ = io.remove_region(&path); // Best-effort cleanup; report the original error.
             return Err(e);
         }

@@ -5,7 +5,7 @@
 //! out before it is truncated.
 pub(crate) use crate::commit_log::places::name;
 use crate::commit_log::places::{SegmentDir, SegmentDirs};
-use crate::commit_log::retention::Room;
+use crate::commit_log::retention::SpaceLimits;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, Access, File, Io, Open, write_all};
 use crate::{StoreError, file_failed};
@@ -68,10 +68,10 @@ pub(crate) async fn make<I: Io>(
     io: &I,
     places: &SegmentDirs,
     (start, bytes): (u64, u64),
-    room: Room,
+    limits: SpaceLimits,
 ) -> Result<Segment<I::File>, StoreError> {
     let mut failures = Vec::new();
-    for place in places.choose(io, start, bytes, room).await.map_err(|e| store_error("open", start, e))? {
+    for place in places.choose(io, start, bytes, limits).await.map_err(|e| store_error("open", start, e))? {
         let scratch = place.scratch.join(name(start));
         let file = match allocate(io, &scratch, bytes).await {
             Ok(file) => file,

@@ -8,12 +8,15 @@
 mod apache;
 mod pass;
 mod run;
+
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_derived_compaction::*;
 #[cfg(test)]
 mod tests;
 
-use crate::derived::consume_queue::{Entry, Form};
+use crate::derived::consume_queue::{Entry, QueueType};
 use crate::io::Io;
-use crate::io::turn::Turn;
+use crate::io::turn::AsyncLock;
 use crate::{StoreError, file_failed};
 use run::{Block, Run};
 pub use run::{Draft, is_run, records_of};
@@ -30,15 +33,15 @@ pub const DIR: &str = "compacted";
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 
 /// The compaction store of one queue: the messages of a compaction topic that outlive the commit log's retention.
-pub struct Kept<I: Io> {
+pub struct CompactionStore<I: Io> {
     io: I,
     dir: PathBuf,
-    form: Form,
+    form: QueueType,
     /// The queue's runs (immutable files that each hold a range of its messages), sorted by queue offset.
     runs: RefCell<Vec<Rc<Run>>>,
     /// Async lock held while reading a message file or changing `runs`, because compaction may replace a file under the
     /// same name.
-    lock: Turn,
+    lock: AsyncLock,
     cached: RefCell<Option<Cached>>,
     destroyed: Cell<bool>,
 }
@@ -74,15 +77,15 @@ async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> 
     }
 }
 
-impl<I: Io> Kept<I> {
-    /// Creates an empty compaction store for one queue. Call [`Kept::load`] to pick up its existing files.
-    pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: Form) -> Self {
-        Kept {
+impl<I: Io> CompactionStore<I> {
+    /// Creates an empty compaction store for one queue. Call [`CompactionStore::load`] to pick up its existing files.
+    pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: QueueType) -> Self {
+        CompactionStore {
             io,
             dir: root.join(DIR).join(topic).join(queue.to_string()),
             form,
             runs: RefCell::default(),
-            lock: Turn::default(),
+            lock: AsyncLock::default(),
             cached: RefCell::default(),
             destroyed: Cell::new(false),
         }
@@ -181,7 +184,7 @@ impl<I: Io> Kept<I> {
     }
 
     /// Frees the cached block.
-    pub fn rest(&self) {
+    pub fn release_cache(&self) {
         self.cached.take();
     }
 

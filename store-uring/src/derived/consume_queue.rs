@@ -5,17 +5,17 @@
 //! created sparse at full length. In the first file, the slots before the first entry are holes. See [`entry`] for the
 //! byte layout.
 //!
-//! In a batch queue ([`Form::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count entries,
-//! while offsets count messages. In other queues, slot and offset are equal.
+//! In a batch queue ([`QueueType::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count
+//! entries, while offsets count messages. In other queues, slot and offset are equal.
 mod entry;
 pub mod extension;
 mod units;
 
-pub use entry::{BATCH_COUNT_MAX, BATCH_ENTRY_BYTES, Bounds, ENTRY_BYTES, Entry, Form};
+pub use entry::{BATCH_COUNT_MAX, BATCH_ENTRY_BYTES, Bounds, ENTRY_BYTES, Entry, QueueType};
 
 use crate::StoreError;
 use crate::io::seeded::{Bug, bug};
-use crate::io::turn::Turn;
+use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, write_all};
 use extension::{Extension, Unit};
 use std::cell::RefCell;
@@ -54,18 +54,18 @@ pub enum Appended {
 /// tasks can share it through an `Rc`.
 pub struct ConsumeQueue<I: Io> {
     io: I,
-    form: Form,
+    form: QueueType,
     dir: PathBuf,
     file_bytes: u64,
     /// The queue's `consumequeue_ext` files, or `None` if the queue neither reads nor writes them.
     extension: Option<Extension<I>>,
     /// Async lock held while modifying the queue's files.
-    lock: Turn,
+    lock: AsyncLock,
     state: RefCell<State<I::File>>,
 }
 
 struct State<F: File> {
-    form: Form,
+    form: QueueType,
     /// `min..max` are the slots (entry numbers) in use, and `min_offset..max_offset` are their queue offsets. The two
     /// differ only in a batch queue, where one entry covers several messages.
     min: u64,
@@ -85,7 +85,7 @@ struct State<F: File> {
     /// Whether a sync has failed. The files' contents are then unknown, so no later sync may report success.
     failed: bool,
     destroyed: bool,
-    /// Whether the queue was appended to or read since the last idle check ([`ConsumeQueue::rest`]).
+    /// Whether the queue was appended to or read since the last idle check ([`ConsumeQueue::release_if_idle`]).
     used: bool,
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
@@ -136,7 +136,7 @@ impl<F: File> State<F> {
     }
     /// Returns the slot of the entry containing the message at `offset`, or `None` if finding it requires a file read.
     fn slot_in_memory(&self, offset: u64) -> Option<u64> {
-        if self.form == Form::Plain {
+        if self.form == QueueType::Plain {
             return Some(offset);
         }
         if self.recent.front().is_some_and(|first| first.base <= offset) {
@@ -191,10 +191,10 @@ impl<I: Io> ConsumeQueue<I> {
     /// Creates a plain queue with the offsets `min..max` found by recovery. `dir` is `consumequeue/<topic>/<queue>`,
     /// which the first flush creates if needed.
     pub fn new(io: I, dir: PathBuf, file_bytes: u64, min: QueueOffset, max: QueueOffset) -> Self {
-        ConsumeQueue::of_form(Form::Plain, io, dir, file_bytes, Bounds::plain(min, max))
+        ConsumeQueue::of_form(QueueType::Plain, io, dir, file_bytes, Bounds::plain(min, max))
     }
     /// Like `new`, for either queue type. For a batch queue, `dir` is `batchconsumequeue/<topic>/<queue>`.
-    pub fn of_form(form: Form, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds) -> Self {
+    pub fn of_form(form: QueueType, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds) -> Self {
         assert!(file_bytes > 0 && file_bytes.is_multiple_of(form.entry_bytes() as u64), "a file holds whole entries");
         assert!(bounds.min <= bounds.max && bounds.first <= bounds.end, "queue {bounds:?}");
         let state = State {
@@ -216,11 +216,26 @@ impl<I: Io> ConsumeQueue<I> {
             reader: None,
             chunks: VecDeque::new(),
         };
-        ConsumeQueue { io, form, dir, file_bytes, extension: None, lock: Turn::default(), state: RefCell::new(state) }
+        ConsumeQueue {
+            io,
+            form,
+            dir,
+            file_bytes,
+            extension: None,
+            lock: AsyncLock::default(),
+            state: RefCell::new(state),
+        }
     }
     /// Creates a queue like `of_form`, with `pending` as its last entries. Recovery could not write these on a full
     /// disk, so the next flush writes them.
-    pub fn with_pending(form: Form, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds, pending: &[Entry]) -> Self {
+    pub fn with_pending(
+        form: QueueType,
+        io: I,
+        dir: PathBuf,
+        file_bytes: u64,
+        bounds: Bounds,
+        pending: &[Entry],
+    ) -> Self {
         let queue = ConsumeQueue::of_form(form, io, dir, file_bytes, bounds);
         {
             let mut s = queue.state.borrow_mut();
@@ -229,7 +244,7 @@ impl<I: Io> ConsumeQueue<I> {
         }
         queue
     }
-    pub fn form(&self) -> Form {
+    pub fn form(&self) -> QueueType {
         self.form
     }
     pub fn bounds(&self) -> Bounds {
@@ -268,7 +283,7 @@ impl<I: Io> ConsumeQueue<I> {
     }
     /// Appends the entry of the record whose first message has the offset `at`.
     pub fn append(&self, at: QueueOffset, entry: Entry) -> Appended {
-        assert!(entry.count == 1 || self.form == Form::Batch && entry.count > 0, "{} messages", entry.count);
+        assert!(entry.count == 1 || self.form == QueueType::Batch && entry.count > 0, "{} messages", entry.count);
         let mut s = self.state.borrow_mut();
         s.used = true;
         match at.0.cmp(&s.max_offset) {
@@ -377,7 +392,7 @@ impl<I: Io> ConsumeQueue<I> {
     pub(crate) async fn place_of(&self, offset: QueueOffset) -> Result<(QueueOffset, u64), StoreError> {
         let slot = self.slot_of(offset.0).await?;
         let bounds = self.bounds();
-        if self.form == Form::Plain || slot >= bounds.end {
+        if self.form == QueueType::Plain || slot >= bounds.end {
             return Ok((offset.min(bounds.max), slot));
         }
         let base = self.entry(slot).await?.map_or(bounds.max, |e| QueueOffset(e.base));
@@ -389,7 +404,7 @@ impl<I: Io> ConsumeQueue<I> {
             let s = self.state.borrow();
             (s.min, s.max)
         };
-        if self.form == Form::Plain {
+        if self.form == QueueType::Plain {
             return Ok(offset.clamp(low, high));
         }
         while low < high {
@@ -573,8 +588,8 @@ impl<I: Io> ConsumeQueue<I> {
             let mut s = self.state.borrow_mut();
             s.min = s.min.max(low).min(s.max);
             let min_offset = match self.form {
-                Form::Plain => s.min,
-                Form::Batch => first.map_or(s.max_offset, |e| e.base),
+                QueueType::Plain => s.min,
+                QueueType::Batch => first.map_or(s.max_offset, |e| e.base),
             };
             s.min_offset = s.min_offset.max(min_offset);
         }
@@ -593,7 +608,7 @@ impl<I: Io> ConsumeQueue<I> {
         let _guard = self.lock.take().await;
         let end = match self.state.borrow().bounds() {
             bounds if bounds.max == max => Some(bounds.end),
-            _ if self.form == Form::Plain => Some(max.0),
+            _ if self.form == QueueType::Plain => Some(max.0),
             _ if max.0 == 0 => Some(0),
             _ => None,
         };
@@ -640,7 +655,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// Destroys `former`, the queue that previously used this directory. Once the future is first polled, this queue's
     /// flushes wait for it. If it fails, later syncs return `Poisoned`, because the files may still hold entries of
     /// `former`.
-    pub async fn succeed(&self, former: &Self) -> Result<(), StoreError> {
+    pub async fn replace_former(&self, former: &Self) -> Result<(), StoreError> {
         let _guard = self.lock.take().await;
         former.destroy().await.inspect_err(|_| self.state.borrow_mut().failed = true)
     }
@@ -689,7 +704,7 @@ impl<I: Io> ConsumeQueue<I> {
         s.recent.capacity() * size_of::<Entry>() + chunks + size_of::<Self>()
     }
     /// Closes files and frees caches if the queue was neither appended to nor read since the last call.
-    pub fn rest(&self) {
+    pub fn release_if_idle(&self) {
         if !std::mem::replace(&mut self.state.borrow_mut().used, false) {
             self.shrink();
             self.close_idle();
@@ -788,7 +803,7 @@ impl<I: Io> ConsumeQueue<I> {
             file.set_len(self.file_bytes).await.map_err(|e| self.failed("extend", start, e))?;
         }
         let before = (from * self.form.entry_bytes() as u64 - start) as usize;
-        if before > 0 && self.form == Form::Plain {
+        if before > 0 && self.form == QueueType::Plain {
             let last = file.read_at((before - ENTRY_BYTES) as u64, ENTRY_BYTES).await;
             let last = last.map_err(|e| self.failed("read", start, e))?;
             if Entry::decode(last.as_ref()).is_none() {
@@ -836,3 +851,6 @@ impl<I: Io> ConsumeQueue<I> {
 mod extension_tests;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
+
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_derived_consume_queue::*;

@@ -1,7 +1,9 @@
 //! Converts a range of records into [`Dispatch`] entries. Used by recovery and catch-up; the live write path must
 //! produce the same entries.
 use crate::StoreError;
-use crate::derived::consume_queue::{BATCH_COUNT_MAX, Entry, Form};
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_derived_dispatch::*;
+use crate::derived::consume_queue::{BATCH_COUNT_MAX, Entry, QueueType};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names::{self, SCHEDULE_TOPIC};
 use uringmq_proto::record::{self, Found, Record, RecordError};
@@ -36,18 +38,18 @@ impl Dispatch<'_> {
         self.count.unwrap_or(1)
     }
     /// Returns the record's entry for a consume queue of type `form`.
-    pub fn entry(&self, form: Form) -> Entry {
+    pub fn entry(&self, form: QueueType) -> Entry {
         let plain = Entry::new(self.phy, self.bytes, self.tags_code);
         match form {
-            Form::Plain => plain,
-            Form::Batch => Entry { count: self.messages(), stored_ms: self.store_timestamp_ms, ..plain },
+            QueueType::Plain => plain,
+            QueueType::Batch => Entry { count: self.messages(), stored_ms: self.store_timestamp_ms, ..plain },
         }
     }
 }
 
 /// Calls `each` for every light queue (LMQ) that a record belongs to in addition to its own queue. The name and offset
 /// come from the record's properties; the queue id is always 0.
-pub fn light_places<'a>(d: &Dispatch<'a>, mut each: impl FnMut(Dispatch<'a>)) {
+pub fn for_each_light_queue<'a>(d: &Dispatch<'a>, mut each: impl FnMut(Dispatch<'a>)) {
     if !d.queued || !names::may_dispatch(d.topic) || !d.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET) {
         return;
     }
@@ -208,7 +210,7 @@ mod tests {
             let Ok(Found::Record(r)) = record::parse(&bytes, true) else { panic!("just encoded") };
             let d = of_record(&r, PhyOffset(100), &LEVELS);
             let mut found = Vec::new();
-            light_places(&d, |l| {
+            for_each_light_queue(&d, |l| {
                 assert_eq!((l.phy, l.bytes, l.tags_code), (d.phy, d.bytes, d.tags_code));
                 found.push((l.topic.to_owned(), l.queue, l.queue_offset));
             });

@@ -7,7 +7,7 @@ use crate::derived::index_file::{
     HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, PAGE_BYTES, PAGE_SLOTS, SLOT_BYTES, Table,
 };
 use crate::io::seeded::{Bug, bug};
-use crate::io::turn::Turn;
+use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX};
 use chrono::{Datelike, Local, TimeZone, Timelike};
@@ -31,7 +31,7 @@ pub struct Index<I: Io> {
     dir: PathBuf,
     layout: Layout,
     enabled: bool,
-    lock: Turn,
+    lock: AsyncLock,
     state: RefCell<State>,
     /// The name and open handle of the index file most recently loaded or written.
     file: RefCell<Option<(u64, Rc<I::File>)>>,
@@ -89,7 +89,7 @@ impl<I: Io> Index<I> {
             dir: config.root.join("index"),
             layout: Layout { slots: config.index_slots.max(1), items: config.index_items.max(2) },
             enabled: config.index_enabled,
-            lock: Turn::default(),
+            lock: AsyncLock::default(),
             state: RefCell::default(),
             file: RefCell::default(),
             // The previous process may have been killed before it synced the directory.

@@ -1,18 +1,20 @@
 //! A single-core async lock. Used where an operation on a file spans several awaits.
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_io_turn::*;
 use std::cell::Cell;
 use uringmq_base::wake::Progress;
 
 /// An async lock for the tasks of one thread.
 #[derive(Default, Debug)]
-pub struct Turn {
+pub struct AsyncLock {
     taken: Cell<bool>,
     freed: Progress,
 }
 
-/// The guard of a [`Turn`] lock. Dropping it releases the lock.
-pub struct Taken<'a>(&'a Turn);
+/// The guard of an [`AsyncLock`]. Dropping it releases the lock.
+pub struct Taken<'a>(&'a AsyncLock);
 
-impl Turn {
+impl AsyncLock {
     pub async fn take(&self) -> Taken<'_> {
         while self.taken.replace(true) {
             self.freed.changed().await;

@@ -46,7 +46,8 @@ fn path(root: &Path) -> PathBuf {
 
 /// Durably saves a truncation request, which the next startup carries out.
 pub async fn order<I: Io>(io: &I, root: &Path, order: &CutOrder) -> Result<(), StoreError> {
-    json_table::save_alone(io, &path(root), &serde_json::to_vec_pretty(order).expect("numbers and strings")).await
+    json_table::save_without_backup(io, &path(root), &serde_json::to_vec_pretty(order).expect("numbers and strings"))
+        .await
 }
 
 /// Returns the CRC-32 of a whole encoded record, as stored in `CutOrder::first_crc`.

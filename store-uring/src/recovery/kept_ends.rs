@@ -47,7 +47,7 @@ impl<I: Io> Recovery<'_, I> {
             return Ok(());
         }
         let text = serde_json::to_vec(&ends).expect("strings and numbers");
-        match json_table::save_alone(&self.io, &self.kept_ends_path(), &text).await {
+        match json_table::save_without_backup(&self.io, &self.kept_ends_path(), &text).await {
             Err(e) if e.is_no_space() => Ok(()),
             saved => saved.map(|()| self.has_kept_ends = true),
         }

@@ -2,7 +2,7 @@
 //! of the log. Determines where the log scan must begin in order to rebuild them.
 use super::{Queue, Recovery};
 use crate::StoreError;
-use crate::derived::consume_queue::{Bounds, Form};
+use crate::derived::consume_queue::{Bounds, QueueType};
 use crate::derived::dispatch::{self, Dispatch};
 use crate::io::Io;
 use crate::recovery::log_scan::{At, Cursor};
@@ -74,8 +74,8 @@ impl<I: Io> Recovery<'_, I> {
         if self.clean || known == 0 || known < self.segments.min() || known >= self.segments.limit() {
             return Ok(true);
         }
-        for form in Form::ALL {
-            let expected = form == Form::Plain || self.config.topic_forms.values().any(|of| *of == form);
+        for form in QueueType::ALL {
+            let expected = form == QueueType::Plain || self.config.topic_forms.values().any(|of| *of == form);
             if expected && self.queues.iter().all(|q| q.found.form != form) {
                 self.report.note(format!("{}: no queue is left; rebuilding all queues", form.dir()));
                 return Ok(false);
@@ -125,7 +125,7 @@ impl<I: Io> Recovery<'_, I> {
             };
             look(d);
             if self.config.light_queues {
-                dispatch::light_places(&d, look);
+                dispatch::for_each_light_queue(&d, look);
             }
             cursor.pass(bytes);
         }

@@ -3,7 +3,7 @@
 //! work.
 use crate::commit_log::known_dirs;
 use crate::commit_log::replay::Replay;
-use crate::derived::consume_queue::{Bounds, Entry, Form};
+use crate::derived::consume_queue::{Bounds, Entry, QueueType};
 use crate::derived::dispatch;
 use crate::derived::index::Index;
 use crate::io::Io;
@@ -20,7 +20,7 @@ use uringmq_proto::types::PhyOffset;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueState {
-    pub form: Form,
+    pub form: QueueType,
     pub topic: String,
     pub queue: u32,
     pub bounds: Bounds,
@@ -67,7 +67,7 @@ const NOTES_MAX: usize = 200;
 
 impl RepairReport {
     /// Whether anything was lost, truncated or rebuilt.
-    pub fn tells(&self) -> bool {
+    pub fn has_findings(&self) -> bool {
         self.cut_at.is_some()
             || !self.damaged.is_empty()
             || !self.notes.is_empty()
@@ -167,7 +167,7 @@ pub async fn open_after<I: Io>(
         rebuilt = opened.report.queue_entries_rebuilt,
         "store opened"
     );
-    if opened.report.tells() {
+    if opened.report.has_findings() {
         keep_report(&io, config, &opened).await;
     }
     Ok(opened)
@@ -225,7 +225,7 @@ async fn keep_report<I: Io>(io: &I, config: &StoreConfig, opened: &Opened) {
     };
     let text = serde_json::to_vec_pretty(&kept).expect("numbers and strings");
     let path = config.root.join("config").join("repairReport.json");
-    if let Err(e) = json_table::save_unmarked(io, &path, &text).await {
+    if let Err(e) = json_table::save_without_checksum(io, &path, &text).await {
         tracing::warn!(error = %e, "failed to save the repair report");
     }
 }

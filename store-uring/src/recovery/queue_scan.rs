@@ -1,6 +1,6 @@
 //! Finds where each consume queue begins and ends by reading only a few of its pages. The end of the newest file is
 //! found by galloping search, not by scanning. Read-only; used by recovery only.
-use crate::derived::consume_queue::{Bounds, Entry, Form, file_start};
+use crate::derived::consume_queue::{Bounds, Entry, QueueType, file_start};
 use crate::io::{Access, File, Io, Open, is_unreadable};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
@@ -13,7 +13,7 @@ const PAGE_ENTRIES: u64 = 204;
 /// The state of a consume queue as found in its files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueFound {
-    pub form: Form,
+    pub form: QueueType,
     pub topic: String,
     pub queue: u32,
     pub bounds: Bounds,
@@ -71,7 +71,7 @@ async fn names<I: Io>(io: &I, dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
 pub(crate) async fn scan<I: Io>(
     io: &I,
     root: &Path,
-    (form, file_bytes): (Form, u64),
+    (form, file_bytes): (QueueType, u64),
     trust: Trust,
     notes: &mut Vec<String>,
 ) -> Result<Vec<QueueFound>, StoreError> {
@@ -101,7 +101,7 @@ pub(crate) async fn scan<I: Io>(
 /// The usable files of one queue: contiguous, of the configured length.
 pub(crate) struct QueueFiles<'a, I: Io> {
     io: &'a I,
-    form: Form,
+    form: QueueType,
     dir: PathBuf,
     file_bytes: u64,
     starts: Vec<u64>,
@@ -116,7 +116,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     pub async fn list(
         io: &'a I,
         dir: PathBuf,
-        (form, file_bytes): (Form, u64),
+        (form, file_bytes): (QueueType, u64),
         notes: &mut Vec<String>,
     ) -> Result<Self, StoreError> {
         let mut files = QueueFiles {
@@ -278,7 +278,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             // names count entries, not messages.
             let bad = self.bad_files.iter().filter_map(|path| file_start(Path::new(path.file_name()?)));
             let front = bad.map(|start| start / self.entry_bytes()).min().map_or(first, |bad| bad.min(first));
-            let front = if self.form == Form::Plain { front } else { 0 };
+            let front = if self.form == QueueType::Plain { front } else { 0 };
             found.bounds = Bounds::plain(QueueOffset(front), QueueOffset(front));
             // Files without entries indicate damage only after a clean shutdown. Otherwise the queue may have been
             // created just before the crash.
@@ -302,7 +302,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     /// Converts the slot range `first..end` to queue bounds. For a batch queue, this reads the offsets from the
     /// entries.
     pub async fn bounds(&mut self, first: u64, end: u64) -> Result<Bounds, StoreError> {
-        if self.form == Form::Plain {
+        if self.form == QueueType::Plain {
             return Ok(Bounds::plain(QueueOffset(first), QueueOffset(end)));
         }
         let max = match end > self.first() {

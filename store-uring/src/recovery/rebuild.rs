@@ -2,7 +2,7 @@
 use super::{QUEUES_PER_FLUSH, Queue, Recovery};
 use crate::StoreError;
 use crate::derived;
-use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, Form};
+use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, QueueType};
 use crate::derived::dispatch::Dispatch;
 use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;
@@ -121,7 +121,7 @@ impl<I: Io> Recovery<'_, I> {
             return Ok(());
         }
         self.report.note(format!("{name}: no record in the log for offsets {max}..{at}"));
-        let most = if self.queues[i].found.form == Form::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
+        let most = if self.queues[i].found.form == QueueType::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
         let mut hole = max;
         while hole < at {
             let count = most.min(at - hole);

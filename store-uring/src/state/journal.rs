@@ -7,6 +7,8 @@
 //! line with a wrong CRC is skipped.
 //!
 //! A patch holds the complete new value of its entries, so replaying it is idempotent.
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_state_journal::*;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::state::{beside, json_table};
 use crate::{StoreError, file_failed as failed};
@@ -163,7 +165,7 @@ pub async fn fold<I: Io, T: Journaled>(io: &I, root: &Path) -> Result<Replayed, 
 
 /// A byte position in a journal, just after the patch with data version `version`.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct JournalPosition {
     at: usize,
     pub version: DataVersion,
 }
@@ -187,8 +189,8 @@ impl<I: Io, T: Journaled> Journal<I, T> {
     }
 
     /// Returns the position after the last patch, or `None` if the journal is empty.
-    pub fn end(&self) -> Option<Place> {
-        (!self.text.is_empty()).then_some(Place { at: self.text.len(), version: self.version })
+    pub fn end(&self) -> Option<JournalPosition> {
+        (!self.text.is_empty()).then_some(JournalPosition { at: self.text.len(), version: self.version })
     }
 
     /// Appends `patch` and syncs it. `saved` is the data version of the table file, which a new journal records as its
@@ -213,18 +215,18 @@ impl<I: Io, T: Journaled> Journal<I, T> {
         Ok(())
     }
 
-    /// Discards the patches before `place`. The table file must already contain them, with the data version
-    /// `place.version`.
-    pub async fn drop_before(&mut self, place: Place) -> Result<(), StoreError> {
-        match &self.text[place.at..] {
+    /// Discards the patches before `position`. The table file must already contain them, with the data version
+    /// `position.version`.
+    pub async fn drop_before(&mut self, position: JournalPosition) -> Result<(), StoreError> {
+        match &self.text[position.at..] {
             [] => self.remove().await,
-            rest => self.rewrite([&start_of::<T>(place.version), rest].concat()).await,
+            rest => self.rewrite([&start_of::<T>(position.version), rest].concat()).await,
         }
     }
 
     async fn rewrite(&mut self, text: Vec<u8>) -> Result<(), StoreError> {
         self.file = None;
-        json_table::save_alone(&self.io, &self.path, &text).await?;
+        json_table::save_without_backup(&self.io, &self.path, &text).await?;
         self.text = text;
         Ok(())
     }
@@ -284,12 +286,12 @@ mod tests {
             *acknowledged = step;
             if step % 6 == 3 {
                 folding = journal.end();
-            } else if let Some(place) = folding.take_if(|_| step % 6 == 5) {
+            } else if let Some(position) = folding.take_if(|_| step % 6 == 5) {
                 // The broker serializes the table while it changes, so the saved table can include a later step too.
-                let table = Topics { data_version: place.version, ..after(step - 1) };
+                let table = Topics { data_version: position.version, ..after(step - 1) };
                 json_table::save(io, &file, &fastjson::to_vec(&table)).await?;
-                journal.drop_before(place).await?;
-                saved = place.version;
+                journal.drop_before(position).await?;
+                saved = position.version;
             }
         }
         fold::<_, Topics>(io, ROOT.as_ref()).await.map(drop)

@@ -13,6 +13,8 @@
 //! (which logs a warning). Otherwise the load uses `.bak` and renames `<name>` to `<name>.broken`, so that the next
 //! save does not copy it over the good backup. If both files are bad, the load fails, unless the operator chose to
 //! start without the table ([`Broken`]).
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_state_json_table::*;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::beside;
@@ -56,7 +58,7 @@ pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreEr
 }
 
 /// Like `save`, but writes no checksum file. Suits files that people may edit.
-pub async fn save_unmarked<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
+pub async fn save_without_checksum<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let tmp = beside(path, ".tmp");
     write_synced(io, &tmp, text, true).await?;
     keep_previous(io, path).await?;
@@ -64,7 +66,7 @@ pub async fn save_unmarked<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<()
 }
 
 /// Like `save`, but without a checksum file or backup. For files whose contents must not reappear after deletion.
-pub async fn save_alone<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
+pub async fn save_without_backup<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let tmp = beside(path, ".tmp");
     write_synced(io, &tmp, text, true).await?;
     put(io, &tmp, path).await

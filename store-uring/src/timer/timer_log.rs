@@ -16,7 +16,7 @@
 //! two files: when there is no space for both a unit and a blank, the file ends with a blank (i32 bytes left, i64 0,
 //! i32 0xCBD43194). Zeros follow the last unit.
 use crate::StoreError;
-use crate::io::turn::Turn;
+use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, write_all};
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
@@ -128,7 +128,7 @@ pub struct TimerLog<I: Io> {
     /// Start positions of the files written since their last sync.
     unsynced: RefCell<Vec<u64>>,
     has_sync_failed: Cell<bool>,
-    lock: Turn,
+    lock: AsyncLock,
 }
 
 fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
@@ -164,7 +164,7 @@ impl<I: Io> TimerLog<I> {
             unwritten: RefCell::default(),
             unsynced: RefCell::default(),
             has_sync_failed: Cell::new(false),
-            lock: Turn::default(),
+            lock: AsyncLock::default(),
         })
     }
 

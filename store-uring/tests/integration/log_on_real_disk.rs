@@ -145,8 +145,8 @@ fn a_synced_pipelined_write_uses_an_o_dsync_descriptor() {
         for seed in 1..4 {
             placed.push(place(&mut log, seed, 3_000));
             let before = ops.ops().len();
-            let landed = log.start(None, true).run().await;
-            assert!(log.land(landed).unwrap().durable);
+            let outcome = log.start(None, true).run().await;
+            assert!(log.complete_write(outcome).unwrap().durable);
             let kinds: Vec<OpKind> = ops.ops().split_off(before).iter().map(|op| op.kind).collect();
             assert_eq!(kinds, [OpKind::WriteStart, OpKind::WriteEnd, OpKind::SyncStart, OpKind::SyncEnd]);
         }

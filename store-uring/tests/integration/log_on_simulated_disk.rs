@@ -122,7 +122,7 @@ async fn write_pipelined<I: Io>(log: &mut Appender<I>, model: &mut Model, random
             place_bytes(log, model, 1, bytes, &[len]);
         }
     }
-    let mut landed = match log.may_start() && log.in_flight() == 1 {
+    let mut outcome = match log.may_start() && log.in_flight() == 1 {
         true => {
             assert!(first_to.is_some(), "the unfinished block is in one write at a time");
             let second = log.start(None, random.below(2) == 0);
@@ -136,9 +136,9 @@ async fn write_pipelined<I: Io>(log: &mut Appender<I>, model: &mut Model, random
         }
         false => vec![first.run().await],
     };
-    for landed in landed.drain(..) {
+    for outcome in outcome.drain(..) {
         let from = log.written();
-        let written = log.land(landed).unwrap();
+        let written = log.complete_write(outcome).unwrap();
         assert!(written.from == from && written.to == log.written() && written.to > from);
         let whole = model.pending.iter().take_while(|(at, bytes)| at + bytes.len() as u64 <= written.to.0).count();
         model.written.extend(model.pending.drain(..whole));
@@ -486,7 +486,7 @@ fn a_failed_pipelined_write_stops_writes_and_rolls_back_those_in_flight() {
             let (one, two) = join(one.run(), two.run()).await;
             // The first write fails even if only the second hit the error, because completions from a failing disk
             // cannot be trusted.
-            let failed = log.land(one).unwrap_err();
+            let failed = log.complete_write(one).unwrap_err();
             drop(two);
             log.give_up(&failed).await;
             let (first_failed, poisoned) = (
@@ -524,10 +524,10 @@ fn a_failure_among_sixteen_pipelined_writes_keeps_earlier_ones_and_leaves_no_gap
             }
             let doomed = flights.pop().unwrap();
             for earlier in flights {
-                log.land(earlier.run().await).unwrap();
+                log.complete_write(earlier.run().await).unwrap();
             }
             disk.set_faults(Faults { write_error_at: Some(disk.counts().writes), ..Faults::none() });
-            let failed = log.land(doomed.run().await).unwrap_err();
+            let failed = log.complete_write(doomed.run().await).unwrap_err();
             log.give_up(&failed).await;
             assert_eq!((log.written().0, log.next(key(0)).0), (placed[failing + 1].0, failing as u64 + 1));
             let found = reopen(&disk.after_kill(), &config).await.1;
@@ -546,8 +546,8 @@ fn a_synced_pipelined_write_is_durable_only_if_all_earlier_writes_are() {
         log.write(true).await.unwrap(); // The first write to a segment cannot be pipelined.
         let mut write_pipelined = async |seed, synced| {
             let record = place_one(&mut log, 0, seed, 3_000).unwrap();
-            let landed = log.start(None, synced).run().await;
-            (record, log.land(landed).unwrap(), log.keeper())
+            let outcome = log.start(None, synced).run().await;
+            (record, log.complete_write(outcome).unwrap(), log.keeper())
         };
         let syncs = disk.counts().syncs;
         let (first, written, keeper) = write_pipelined(0, true).await;
@@ -579,8 +579,8 @@ fn a_pipelined_write_whose_sync_fails_stops_writes() {
         place_one(&mut log, 0, 0, 300).unwrap();
         let flight = log.start(None, true);
         disk.set_faults(Faults { sync_error_at: Some(disk.counts().syncs), ..Faults::none() });
-        let landed = flight.run().await;
-        let failed = log.land(landed).unwrap_err();
+        let outcome = flight.run().await;
+        let failed = log.complete_write(outcome).unwrap_err();
         log.give_up(&failed).await;
         assert_eq!((log.written().0, log.durable().0), (300, 300));
         assert!(matches!(place_one(&mut log, 0, 1, 300), Err(StoreError::Poisoned { .. })));
@@ -733,7 +733,7 @@ fn warming_syncs_its_zeros_and_pauses_during_large_writes() {
                 log.write(false).await.unwrap();
             }
             assert_eq!(warmed().await.0, 0, "more than half of the zeroed range is left");
-            keeper.note_lull();
+            keeper.mark_idle();
             assert_eq!(warmed().await.0, 2, "an idle log is zeroed ahead again");
         }
     });

@@ -168,9 +168,9 @@ fn only_intact_cached_records_are_lent() {
         assert_eq!(lent(1, log.written()), Some(placed[1].1.clone()));
         assert_eq!((lent(2, log.written()), lent(1, placed[1].0)), (None, None), "damaged; beyond the limit");
         assert_eq!(run(0, 4, log.written()), Some(([&placed[0].1[..], &placed[1].1].concat(), 2)), "up to the damage");
-        let uses = reader.rest(0);
+        let uses = reader.release_if_idle(0);
         assert!(lent(3, log.written()).is_some(), "it was in use");
-        reader.rest(reader.rest(uses));
+        reader.release_if_idle(reader.release_if_idle(uses));
         assert_eq!(lent(3, log.written()), None);
     });
 }

@@ -106,7 +106,7 @@ async fn check(io: &SimIo, kept: &Model, what: &str) {
     let mut found = again.read_all().await;
     found.retain(|_, bodies| !bodies.is_empty());
     assert!(found == more, "{what}, again");
-    assert!(again.opened.clean && !again.opened.report.tells(), "{what}: {:?}", again.opened.report);
+    assert!(again.opened.clean && !again.opened.report.has_findings(), "{what}: {:?}", again.opened.report);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use uringmq_store::commit_log::known_dirs::{ACCEPT_LOSS, RECORD};
 use uringmq_store::cut::{self, CutOrder};
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 use uringmq_store::io::{ALIGN, Io};
-use uringmq_store::retention::Room;
+use uringmq_store::retention::SpaceLimits;
 
 const SEGMENT: u64 = 8192;
 
@@ -91,7 +91,7 @@ fn equally_full_directories_take_turns_when_all_are_short_of_space() {
     block_on(async {
         let io = SimIo::new(1, Faults::none());
         let mut store = Store::open(io.clone(), in_dirs("/a,/b", "")).await.unwrap();
-        store.log.keeper().set_room(Room { free_bytes_min: u64::MAX, ..Room::ANY });
+        store.log.keeper().set_space_limits(SpaceLimits { free_bytes_min: u64::MAX, ..SpaceLimits::ANY });
         fill(&mut store, &mut Model::new(), 3).await;
         assert_eq!(["/a", "/b"].map(|dir| segments(&io, dir)), [[0, 2], [1, 3]]);
     });

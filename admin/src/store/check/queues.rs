@@ -9,7 +9,7 @@ use uringmq_proto::names::SCHEDULE_TOPIC;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::EXTENSION_DIR;
 use uringmq_store::consume_queue::extension::place_of;
-use uringmq_store::consume_queue::{Entry, Form};
+use uringmq_store::consume_queue::{Entry, QueueType};
 use uringmq_store::dispatch::{self, Dispatch};
 
 /// The number of entries per read while comparing a queue with the log.
@@ -33,7 +33,7 @@ pub(super) struct Queues {
 }
 
 struct Queue {
-    form: Form,
+    form: QueueType,
     /// The queue's directory, relative to the store root.
     dir: String,
     files: SegmentFiles,
@@ -57,7 +57,7 @@ struct Queue {
 }
 
 impl Queue {
-    fn open(root: &Path, form: Form, topic: &str, queue: u32) -> Result<Queue, ToolError> {
+    fn open(root: &Path, form: QueueType, topic: &str, queue: u32) -> Result<Queue, ToolError> {
         let dir = format!("{}/{topic}/{queue}", form.dir());
         let files = SegmentFiles::list(&root.join(&dir))?;
         let slot = files.first().div_ceil(form.entry_bytes() as u64);
@@ -67,7 +67,7 @@ impl Queue {
             next_slot: slot,
             dir,
             files,
-            units: (form == Form::Plain).then(|| Units::open(root, topic, queue)).transpose()?,
+            units: (form == QueueType::Plain).then(|| Units::open(root, topic, queue)).transpose()?,
             window_from: 0,
             window: Vec::new(),
             first: None,
@@ -102,7 +102,7 @@ impl Queue {
 
     /// Returns the slot that holds, or would hold, the entry for a queue offset.
     fn slot_of(&mut self, offset: u64) -> Result<u64, ToolError> {
-        if self.form == Form::Plain {
+        if self.form == QueueType::Plain {
             return Ok(offset);
         }
         let mut slot = self.next_slot;
@@ -117,7 +117,7 @@ impl Queue {
 
     /// Returns how many queue offsets a record occupies in this queue.
     fn messages(&self, d: &Dispatch<'_>) -> u64 {
-        if self.form == Form::Batch { d.messages() as u64 } else { 1 }
+        if self.form == QueueType::Batch { d.messages() as u64 } else { 1 }
     }
 
     /// Creates a fault located at the file and byte of slot `at`.
@@ -175,7 +175,7 @@ impl Queue {
         self.next_slot = slot + 1;
         let expected = d.entry(self.form);
         let numbers = |e: &Entry| (e.count, e.stored_ms);
-        if self.form == Form::Batch && (entry.base != at || numbers(&entry) != numbers(&expected)) {
+        if self.form == QueueType::Batch && (entry.base != at || numbers(&entry) != numbers(&expected)) {
             let shown = |e: &Entry, base| format!("{} messages from {base} on, stored at {} ms", e.count, e.stored_ms);
             let what = format!(
                 "entry of queue offset {at} says {}; its record says {}",
@@ -190,7 +190,8 @@ impl Queue {
             match units.unit(entry.unit)? {
                 Some((tags_code, stored_ms)) if stored_ms == d.store_timestamp_ms => entry.tags_code = tags_code,
                 found => {
-                    let (dir, place) = (self.dir.replacen(Form::Plain.dir(), EXTENSION_DIR, 1), place_of(entry.unit));
+                    let (dir, place) =
+                        (self.dir.replacen(QueueType::Plain.dir(), EXTENSION_DIR, 1), place_of(entry.unit));
                     let what = match found {
                         Some((_, ms)) => {
                             format!("points to a unit of {dir} at {place} with a different store time, {ms} ms")
@@ -224,12 +225,12 @@ impl Queues {
         if topics.is_none() {
             report.remark("config/topics.json: missing or not readable".to_owned());
         }
-        let mut batch: HashSet<String> = names(&root.join(Form::Batch.dir()))?.into_iter().collect();
-        batch.extend(forms.into_iter().flatten().filter(|(_, form)| *form == Form::Batch).map(|(name, _)| name));
+        let mut batch: HashSet<String> = names(&root.join(QueueType::Batch.dir()))?.into_iter().collect();
+        batch.extend(forms.into_iter().flatten().filter(|(_, form)| *form == QueueType::Batch).map(|(name, _)| name));
         let lights = has_light_queues(root)?;
         let by_topic = BTreeMap::new();
         let mut queues = Queues { root: root.to_owned(), log_min, settled_below, topics, batch, lights, by_topic };
-        for kind in Form::ALL.map(Form::dir) {
+        for kind in QueueType::ALL.map(QueueType::dir) {
             for topic in names(&root.join(kind))? {
                 for name in names(&root.join(kind).join(&topic))? {
                     match name.parse::<u32>().ok().filter(|n| n.to_string() == name) {
@@ -246,16 +247,16 @@ impl Queues {
         Ok(queues)
     }
 
-    fn form(&self, topic: &str) -> Form {
-        if self.batch.contains(topic) { Form::Batch } else { Form::Plain }
+    fn form(&self, topic: &str) -> QueueType {
+        if self.batch.contains(topic) { QueueType::Batch } else { QueueType::Plain }
     }
 
     /// Checks that all consume queue files of the same kind (plain or batch) have the same size.
     fn compare_lengths(&mut self, report: &mut Report) {
-        Form::ALL.into_iter().for_each(|form| self.compare_lengths_of(form, report));
+        QueueType::ALL.into_iter().for_each(|form| self.compare_lengths_of(form, report));
     }
 
-    fn compare_lengths_of(&mut self, form: Form, report: &mut Report) {
+    fn compare_lengths_of(&mut self, form: QueueType, report: &mut Report) {
         let mut lengths: BTreeMap<u64, usize> = BTreeMap::new();
         let queues = || self.by_topic.values().flat_map(HashMap::values).filter(|q| q.form == form);
         queues().filter(|q| q.files.file_bytes > 0).for_each(|q| *lengths.entry(q.files.file_bytes).or_default() += 1);
@@ -287,7 +288,7 @@ impl Queues {
     pub(super) fn take(&mut self, d: &Dispatch<'_>, report: &mut Report) -> Result<(), ToolError> {
         let mut lights = Vec::new();
         if self.lights {
-            dispatch::light_places(d, |light| lights.push(light));
+            dispatch::for_each_light_queue(d, |light| lights.push(light));
         }
         self.take_one(d, report)?;
         lights.iter().try_for_each(|light| self.take_one(light, report))
@@ -367,8 +368,8 @@ impl Queue {
     /// `log_min`.
     fn rest(&mut self, log_min: u64, end: u64, settled_below: u64, report: &mut Report) -> Result<(), ToolError> {
         let has = self.first.map(|first| match self.form {
-            Form::Plain => first..self.next,
-            Form::Batch => self.first_slot..self.next_slot,
+            QueueType::Plain => first..self.next,
+            QueueType::Batch => self.first_slot..self.next_slot,
         });
         let size = self.entry_bytes();
         for part in self.files.parts.clone() {

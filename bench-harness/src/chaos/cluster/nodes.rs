@@ -245,7 +245,7 @@ impl Nodes {
             return Ok(());
         }
         let log = self.setting.dir.join(format!("{}-{}.log", id.role.word(), id.index));
-        let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.through());
+        let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.command_prefix());
         let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
         let old_bin = self.setting.old_bins.get(id.index).filter(|_| id.role == Role::Broker).and_then(Option::as_ref);
         let command = format!(

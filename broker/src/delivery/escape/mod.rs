@@ -6,9 +6,12 @@
 //! a task's progress advances only past messages that another master has acknowledged.
 pub(crate) mod done;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_delivery_escape::*;
+
 pub use done::Item;
 
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -25,7 +28,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The timeout for sending one message to another broker. The Apache broker uses the same value.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -100,14 +103,14 @@ pub enum EscapeError {
 pub struct Escape {
     pub(crate) acting: Cell<bool>,
     /// Serializes connection attempts, so that concurrent sends share one connection.
-    connecting: Turn,
+    connecting: AsyncLock,
     /// The number of failed sends. It shifts the choice of target queue, so that a retry goes elsewhere.
     failures: Cell<usize>,
     /// The number of sends that are awaiting a response.
     pub(crate) under_way: Cell<usize>,
     pub(crate) done: RefCell<done::Done>,
     pub(crate) file: crate::control::table_file::TableFile,
-    pub(crate) save_failures: Quiet,
+    pub(crate) save_failures: SharedLogLimiter,
     /// Set when the broker group's membership may have changed, to trigger an immediate NameServer query.
     pub news: Event,
 }
@@ -122,7 +125,7 @@ pub fn was_done(shard: &Shard, item: &Item) -> bool {
 }
 
 /// Whether this broker runs a master's background tasks, as a master or as an acting slave. Call on shard 0.
-pub fn on_duty(shard: &Shard) -> bool {
+pub fn is_master_or_acting(shard: &Shard) -> bool {
     shard.config.borrow().broker_id == 0 || acting(shard)
 }
 
@@ -135,7 +138,7 @@ pub fn acting(shard: &Shard) -> bool {
 /// Whether this broker is a slave that is configured to act as master when its master dies.
 pub fn may_act(shard: &Shard) -> bool {
     let config = shard.config.borrow();
-    config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.follows()
+    config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.is_slave()
 }
 
 /// Lists the route's writable queues on masters in `cluster` with a broker name other than `own`, as sorted

@@ -11,7 +11,7 @@ use crate::delivery::lite::Lite;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::dispatch::{LiteGenerations, Lives};
+use crate::shard::dispatch::{LiteGenerations, LiteStartOffsets};
 use crate::shard::queue_info::{Wanted, facts_of};
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use uringmq_runtime::spawn_local;
 
 /// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
 /// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
-pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
+pub async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
     let next_starts = lives.clone();
     let record = move |s: Rc<Shard>| {
         let mut lives = LiteGenerations::of_this_shard().lives.borrow_mut();
@@ -38,13 +38,13 @@ pub async fn follow(shard: &Rc<Shard>, lives: Lives) {
 }
 
 /// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset from which
-/// messages belong to a recreated topic of the same name; see [`making::bury`]. Call on shard 0 of a slave.
+/// messages belong to a recreated topic of the same name; see [`making::finish_deletion`]. Call on shard 0 of a slave.
 pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
     control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
     control.publish_topics(shard);
-    if let Err(e) = making::bury(shard, deleting, gone, None, next_life).await {
+    if let Err(e) = making::finish_deletion(shard, deleting, gone, None, next_life).await {
         warn!(error = %e, "failed to delete a lite topic that the master has deleted");
     }
 }
@@ -59,7 +59,7 @@ pub fn start(shard: &Rc<Shard>) {
 }
 
 async fn drop_inactive_clients(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let config = shard.config();
         shard
             .get::<Lite>()
@@ -74,7 +74,7 @@ async fn expire_periodically(shard: Rc<Shard>) {
     // Expire nothing for `minLiteTTl` after startup, because clients could not send or read while the broker was down.
     // The setting may change during this wait.
     let started = std::time::Instant::now();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let config = shard.config();
         let Some(left) = Duration::from_millis(config.lite_life_ms_min.max(0) as u64).checked_sub(started.elapsed())
         else {
@@ -82,7 +82,7 @@ async fn expire_periodically(shard: Rc<Shard>) {
         };
         shard.sleep(left.min(Duration::from_millis(config.lite_expiry_check_ms))).await;
     }
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if let Err(e) = expire(&shard).await {
             warn!(error = %e, "failed to expire lite topics; retrying");
         }
@@ -93,9 +93,9 @@ async fn expire_periodically(shard: Rc<Shard>) {
 async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     shard.take_quiet_hints();
-    let (begun_ms, next_lives) = (shard.now_ms(), shard.follows().then(|| shard.dispatch.at()));
+    let (begun_ms, next_lives) = (shard.now_ms(), shard.is_slave().then(|| shard.dispatch.at()));
     // A slave measures idle time only up to its last replicated record, because the master may have newer messages.
-    let known_ms = if shard.follows() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };
+    let known_ms = if shard.is_slave() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };
     let mut idle = find_idle(shard, known_ms).await?;
     let deleting = (!idle.is_empty()).then(|| control.deletions.begin());
     let used = close_all(shard, idle.iter().map(|queue| queue.id).collect(), begun_ms).await?;
@@ -106,7 +106,7 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     control.publish_topics(shard);
     close_all(shard, HashSet::new(), begun_ms).await?;
     if !gone.is_empty() {
-        making::bury(shard, deleting, &gone, None, |_| next_lives).await?;
+        making::finish_deletion(shard, deleting, &gone, None, |_| next_lives).await?;
         info!(count = gone.len(), "lite topics expired");
     }
     Ok(())

@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The lite topic state of one shard.
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub struct Lite {
     /// Long-polling lite pop requests. Used on shard 0 only.
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.
-    pub(crate) subscribing: Turn,
+    pub(crate) subscribing: AsyncLock,
     /// Keeps a lite topic from expiring while this shard sends to it.
     pub sends: Sends,
 }

@@ -3,7 +3,7 @@
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement::ShardId;
 use crate::delivery::pop::rests::RemainingKey;
-use crate::delivery::pop::take::{self, Ask, Mode, Part, Taken, Target};
+use crate::delivery::pop::take::{self, Mode, Part, PopAttempt, Taken, Target};
 use crate::delivery::pop::{Pop, handover};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
@@ -73,13 +73,13 @@ impl Job {
 
     /// Builds an empty response without reading any queue.
     pub fn nothing(&self, shard: &Shard) -> Response {
-        let (ask, taken) = (self.ask(shard, shard.get::<Pop>().next_turn()), Taken::default());
-        self.response(&ask, Infos::default(), &taken, false)
+        let (attempt, taken) = (self.ask(shard, shard.get::<Pop>().next_turn()), Taken::default());
+        self.response(&attempt, Infos::default(), &taken, false)
     }
 
-    fn ask(&self, shard: &Shard, turn: u32) -> Ask {
+    fn ask(&self, shard: &Shard, turn: u32) -> PopAttempt {
         let revive_queues = shard.config.borrow().revive_queues.max(1);
-        Ask {
+        PopAttempt {
             origin: self.origin,
             mode: self.mode,
             attempt: self.attempt.clone(),
@@ -96,7 +96,7 @@ impl Job {
         }
     }
 
-    fn response(&self, ask: &Ask, infos: Infos, taken: &Taken, found: bool) -> Response {
+    fn response(&self, attempt: &PopAttempt, infos: Infos, taken: &Taken, found: bool) -> Response {
         let response = match (found, self.mode) {
             (true, _) => Response { remark: Some(FOUND.into()), ..Response::ok() },
             (false, Mode::Peek) => Response::err(code::PULL_NOT_FOUND, NOTHING),
@@ -106,9 +106,9 @@ impl Job {
             return no_pop(response, taken.rest);
         }
         let response = response
-            .with("popTime", ask.pop_ms)
-            .with("invisibleTime", ask.invisible_ms)
-            .with("reviveQid", ask.revive_queue)
+            .with("popTime", attempt.pop_ms)
+            .with("invisibleTime", attempt.invisible_ms)
+            .with("reviveQid", attempt.revive_queue)
             .with("restNum", taken.rest)
             .with("startOffsetInfo", infos.starts)
             .with("msgOffsetInfo", infos.offsets);
@@ -180,8 +180,8 @@ impl Job {
     /// # Errors
     /// Fails if an error prevented taking any message, or if the response cannot be built.
     pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
-        let (ask, taken) = self.take(shard).await?;
-        self.answer(shard, &ask, taken).await
+        let (attempt, taken) = self.take(shard).await?;
+        self.answer(shard, &attempt, taken).await
     }
 
     /// The estimated memory use of this request while it is long polling.
@@ -191,7 +191,7 @@ impl Job {
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
     /// a slow client.
-    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<(Arc<Ask>, Taken), BrokerError> {
+    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<(Arc<PopAttempt>, Taken), BrokerError> {
         let turn = shard.get::<Pop>().next_turn();
         let ranked = self.by_priority(turn);
         let retry_first = {
@@ -199,37 +199,42 @@ impl Job {
             percent(turn) < if ranked { config.pop_retry_percent_for_priority } else { config.pop_retry_percent }
         };
         let targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
-        let mut ask = self.ask(shard, turn);
+        let mut attempt = self.ask(shard, turn);
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
         // time so that this cannot happen to a new pop, even if the clock was set back.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
             let moved_ms = shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
-            ask.pop_ms = ask.pop_ms.max(moved_ms);
+            attempt.pop_ms = attempt.pop_ms.max(moved_ms);
         }
-        let ask = Arc::new(ask);
+        let attempt = Arc::new(attempt);
         if self.mode != Mode::Peek {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
         let groups = if ranked { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let taken = take_all(shard, &ask, groups, self.max).await;
+        let taken = take_all(shard, &attempt, groups, self.max).await;
         match taken.failed {
             Some(e) if taken.parts.is_empty() => Err(e),
-            _ => Ok((ask, taken)),
+            _ => Ok((attempt, taken)),
         }
     }
 
-    pub(super) async fn answer(&self, shard: &Rc<Shard>, ask: &Ask, taken: Taken) -> Result<Outcome, BrokerError> {
+    pub(super) async fn answer(
+        &self,
+        shard: &Rc<Shard>,
+        attempt: &PopAttempt,
+        taken: Taken,
+    ) -> Result<Outcome, BrokerError> {
         let _reserved = match taken.bytes() {
             0 => None,
             bytes => Some(shard.reserve_response(self.origin, bytes).await?),
         };
         let (mut infos, mut body) = (Infos::default(), Vec::with_capacity(taken.bytes()));
         for part in &taken.parts {
-            self.write_part(shard, ask, part, &mut infos, &mut body).await?;
+            self.write_part(shard, attempt, part, &mut infos, &mut body).await?;
         }
         shard.count_response_bytes(body.len());
         let found = !body.is_empty();
-        Ok(Outcome { response: self.response(ask, infos, &taken, found).body(body), found })
+        Ok(Outcome { response: self.response(attempt, infos, &taken, found).body(body), found })
     }
 
     /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out. They
@@ -237,7 +242,7 @@ impl Job {
     async fn write_part(
         &self,
         shard: &Rc<Shard>,
-        ask: &Ask,
+        attempt: &PopAttempt,
         part: &Part,
         infos: &mut Infos,
         body: &mut Vec<u8>,
@@ -252,7 +257,8 @@ impl Job {
         if !as_stored {
             let mut rest = stored.as_slice();
             appended.retain(|&(offset, bytes)| {
-                rest.split_off(..bytes).is_some_and(|record| self.write_retried(shard, ask, part, offset, record, body))
+                rest.split_off(..bytes)
+                    .is_some_and(|record| self.write_retried(shard, attempt, part, offset, record, body))
             });
         }
         if !appended.is_empty() {
@@ -269,7 +275,7 @@ impl Job {
     fn write_retried(
         &self,
         shard: &Shard,
-        ask: &Ask,
+        attempt: &PopAttempt,
         part: &Part,
         offset: i64,
         stored: &[u8],
@@ -282,9 +288,9 @@ impl Job {
         record.reconsume_times = record.reconsume_times.saturating_add(repeats.unwrap_or(0));
         let receipt = Receipt {
             start_offset: part.start,
-            pop_ms: ask.pop_ms,
-            invisible_ms: ask.invisible_ms,
-            revive_queue: ask.revive_queue,
+            pop_ms: attempt.pop_ms,
+            invisible_ms: attempt.invisible_ms,
+            revive_queue: attempt.revive_queue,
             source: part.source,
             broker_name: &shard.config.borrow().broker_name,
             queue_id: part.queue as i32,
@@ -363,19 +369,24 @@ fn percent(turn: u32) -> u32 {
 }
 
 /// Takes up to `want` messages from the target queues, visiting their owning shards one after another.
-async fn take_all(shard: &Rc<Shard>, ask: &Arc<Ask>, groups: Vec<(ShardId, Vec<Target>)>, want: usize) -> Taken {
+async fn take_all(
+    shard: &Rc<Shard>,
+    attempt: &Arc<PopAttempt>,
+    groups: Vec<(ShardId, Vec<Target>)>,
+    want: usize,
+) -> Taken {
     let (mut all, rests) = (Taken::default(), &shard.get::<Pop>().rests);
     rests.expire(shard.now_ms());
     for (owner, targets) in groups {
-        let visit = RemainingKey::of(shard, ask, &targets);
+        let visit = RemainingKey::of(shard, attempt, &targets);
         if all.count() >= want
             && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
         {
             all.rest += rest;
             continue;
         }
-        let (ask, left, bytes) = (ask.clone(), want - all.count().min(want), all.bytes());
-        let taken = shard.run_on(owner, move |owner| take::take_more(owner, ask, targets, left, bytes)).await;
+        let (attempt, left, bytes) = (attempt.clone(), want - all.count().min(want), all.bytes());
+        let taken = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, left, bytes)).await;
         let Some(taken) = taken else {
             all.failed = Some(stopping().into());
             break;

@@ -3,7 +3,7 @@
 //! moves to the end of its retry topic. Checkpoints are copied by the timer service, or by the reader of their revive
 //! queue.
 use crate::base::error::{BrokerError, stopping};
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::delivery::carry::{Expiring, Mode, Tally, wait_until};
 use crate::delivery::pop::lease::{Carried, Lease};
 use crate::delivery::pop::relocate::{self, Move};
@@ -39,20 +39,20 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     }
     match segment.mode {
         Mode::Copy => lease_file::save(shard).await,
-        Mode::Look | Mode::Drop => Ok(()),
+        Mode::Check | Mode::Drop => Ok(()),
     }
 }
 
 async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     for (row, queue) in owner.queues.all().into_iter().enumerate() {
-        pace(row, OFFSET_ROWS).await;
+        yield_periodically(row, OFFSET_ROWS).await;
         if queue.topic.name.starts_with(names::REVIVE_LOG_PREFIX) && timer::is_in_use(owner) {
             tally.left += carry_check_points(owner, queue.key, segment).await?;
         }
         for group in retry::popping_groups(owner, &queue.topic.name) {
             while segment.mode == Mode::Copy && unread(owner, queue.key, group, segment).await? > 0 {
                 match relocate::step(owner, (queue.key, &group.into()), Move::Forward(segment.end), tally).await {
-                    Ok(true) if !owner.doors.is_closed() => continue,
+                    Ok(true) if !owner.stopping.is_closed() => continue,
                     Ok(_) => {}
                     Err(BrokerError::Store(e)) => return Err(e),
                     Err(e) => warn!(error = %e, group, "failed to copy retries; keeping their expiring segment"),

@@ -3,7 +3,7 @@
 //! Retries therefore survive a change of consumption mode or client, and a dead letter that is resent to `%RETRY%group`
 //! reaches a POP group.
 use crate::base::error::BrokerError;
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::Pop;
@@ -59,7 +59,7 @@ impl Default for Readers {
 /// Reports a pop of any topic, or a pull of a retry topic, to shard 0. May be called on any shard.
 pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
     let retries_of = topic.strip_prefix(names::RETRY_PREFIX);
-    if shard.follows() || retries_of.is_some_and(|owner| owner != &**group) {
+    if shard.is_slave() || retries_of.is_some_and(|owner| owner != &**group) {
         return;
     }
     let (readers, now, is_pull) = (&shard.get::<Pop>().readers, Instant::now(), retries_of.is_some());
@@ -85,7 +85,7 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
 pub(crate) async fn run(shard: Rc<Shard>) {
     let groups = &shard.get::<Pop>().readers.groups;
     shard.sleep(INACTIVE_AFTER).await; // give consumers time to reconnect after startup
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let count = groups.borrow().len();
         for index in (0..count).rev() {
             let (group, reads) = {
@@ -102,7 +102,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
             {
                 warn!(error = %e, %group, times, "failed to move retries to the retry topic in use; retrying");
             }
-            pace(index, STATISTICS_ROWS).await;
+            yield_periodically(index, STATISTICS_ROWS).await;
         }
         shard.sleep(ROUND).await;
     }
@@ -167,7 +167,7 @@ async fn drain(shard: &Rc<Shard>, retries: &Topic, group: &Name, how: Move) -> R
         let moved = shard.run_on(shard.owner(key), move |owner| async move {
             for _ in 0..STEPS_MAX {
                 let is_locked = owner.get::<Pop>().orders.blocked_to_ms(key, &group, None, owner.now_ms()).is_some();
-                let is_read = is_locked || has_held_pull(&owner, key, &group) || owner.doors.is_closed();
+                let is_read = is_locked || has_held_pull(&owner, key, &group) || owner.stopping.is_closed();
                 if is_read || !relocate::step(&owner, (key, &group), how, &mut Tally::default()).await? {
                     break;
                 }

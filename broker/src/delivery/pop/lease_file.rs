@@ -53,7 +53,7 @@ enum Change {
 pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    if shard.follows() {
+    if shard.is_slave() {
         // A slave discards the snapshot, because the master may replace the part of the log that it describes.
         shard.get::<Pop>().leases.dirty.set(stored.log_offset > 0);
         return Ok(());
@@ -172,7 +172,7 @@ pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Encodes a [`Stored`] snapshot incrementally. Changes made meanwhile lie after the snapshot's log offset, so startup
 /// replays them.
 async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
-    let log_offset = if shard.follows() { 0 } else { shard.marks.readable().0 };
+    let log_offset = if shard.is_slave() { 0 } else { shard.marks.readable().0 };
     shard.get::<Pop>().lease_file.log_offset.set(log_offset);
     let (mut text, mut complete_after_ms) = (format!(r#"{{"logOffset":{log_offset},"leases":["#).into_bytes(), 0);
     for owner in 0..shard.shards {
@@ -197,7 +197,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 
 /// Saves the leases periodically until shutdown begins.
 pub(crate) async fn save_periodically(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if let Err(e) = save(&shard).await {
             warn!(error = %e, "failed to save the table of popped messages; retrying");
         }

@@ -1,7 +1,7 @@
 //! The records of the revive topic: checkpoints, and acknowledgements of the messages they list. The format is
 //! Apache's, checked against 5.5.0. See [`Route`] for how they get there.
 use crate::base::error::{BrokerError, stopping};
-use crate::delivery::timer::put::{self, Fate, Wish};
+use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::{append, system_queue};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -267,10 +267,10 @@ fn gather_revive(
     {
         message::push_property(&mut text, name, value);
     }
-    let fate = if tag == CHECK_POINT_TAG { Wish::fate } else { Wish::fate_of_admitted };
-    let place = match fate(&Wish::of(&text), &config, now_ms)? {
-        Fate::Now => (revive, queue),
-        Fate::Waits { out_ms } => {
+    let decide = if tag == CHECK_POINT_TAG { TimerProperties::decide } else { TimerProperties::decide_without_limits };
+    let place = match decide(&TimerProperties::of(&text), &config, now_ms)? {
+        TimerDecision::Now => (revive, queue),
+        TimerDecision::Waits { out_ms } => {
             put::push_times(&mut text, out_ms, &revive, queue);
             (names::WHEEL_TIMER_TOPIC.to_owned(), 0)
         }

@@ -46,7 +46,7 @@ pub(crate) mod settle;
 pub(crate) mod source;
 pub mod take;
 
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::control::table_file::TableFile;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -91,7 +91,7 @@ pub struct Pop {
     saved_topics: RefCell<HashSet<TopicId>>,
     /// A round-robin counter that spreads checkpoints over the revive queues, and pops over a topic's queues.
     turn: Cell<u32>,
-    failures: Quiet,
+    failures: SharedLogLimiter,
     popped: Cell<u64>,
     acked: Cell<u64>,
     revived: Cell<u64>,
@@ -197,7 +197,7 @@ impl Drop for Busy {
     fn drop(&mut self) {
         let awaited = self.shard.get::<Pop>().busy.borrow_mut().remove(&self.held);
         if awaited == Some(true) {
-            park::ring_pollers(&self.shard, self.held.0);
+            park::notify_queue_changed(&self.shard, self.held.0);
         }
     }
 }

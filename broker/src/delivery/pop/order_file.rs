@@ -68,7 +68,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 
 /// Saves the ordered pop state periodically until shutdown begins.
 pub async fn save_periodically(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         shard.sleep(PERIOD).await;
         if let Err(e) = save(&shard).await {
             warn!(error = %e, "failed to save ordered pop state; retrying");

@@ -5,9 +5,11 @@
 use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
 use crate::base::responses;
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_delivery_pop_park::*;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::ask::{Job, by_owner};
-use crate::delivery::pop::take::{self, Ask, Mode, Taken, Target};
+use crate::delivery::pop::take::{self, Mode, PopAttempt, Taken, Target};
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
@@ -51,7 +53,7 @@ impl Waiter {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
             Waiter::Pop(job) => match job.take(shard).await {
-                Ok((ask, taken)) => Reply::Taken(ask, taken),
+                Ok((attempt, taken)) => Reply::Taken(attempt, taken),
                 Err(e) => Reply::Ready(refused(&e)),
             },
             Waiter::Notify(_) => Reply::Ready(notified(false, false)),
@@ -62,7 +64,7 @@ impl Waiter {
 enum Reply {
     Ready(Response),
     /// Messages were taken from the queues, but their records have not been read yet.
-    Taken(Arc<Ask>, Taken),
+    Taken(Arc<PopAttempt>, Taken),
 }
 
 pub fn notified(has_message: bool, full: bool) -> Response {
@@ -133,7 +135,7 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
         let timer = async {
             Timer::new(Duration::from_millis(wait_ms as u64)).await;
         };
-        future::or(future::or(list.woken.wait(), timer), shard.doors.closed()).await;
+        future::or(future::or(list.woken.wait(), timer), shard.stopping.closed()).await;
         (try_first, empty_attempts) = (true, 0);
     }
     shard.get::<Pop>().parked.lists.borrow_mut().remove(&list.key);
@@ -142,7 +144,7 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
 
 /// Responds to the waiters whose deadline has passed, or to all at shutdown. Drops waiters whose connection has closed.
 async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
-    let (now_ms, stops) = (shard.now_ms(), shard.doors.is_closed());
+    let (now_ms, stops) = (shard.now_ms(), shard.stopping.is_closed());
     let mut overdue = Vec::new();
     {
         let mut waiting = list.waiting.borrow_mut();
@@ -169,7 +171,7 @@ async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
         Waiter::Pop(job) => match job.refresh(shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
             Ok(()) => match job.take(shard).await {
-                Ok((ask, taken)) => (!taken.parts.is_empty()).then_some(Reply::Taken(ask, taken)),
+                Ok((attempt, taken)) => (!taken.parts.is_empty()).then_some(Reply::Taken(attempt, taken)),
                 Err(e) => Some(Reply::Ready(refused(&e))),
             },
         },
@@ -321,7 +323,7 @@ pub fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> us
 }
 
 /// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
-pub fn ring_pollers(shard: &Shard, key: QueueKey) {
+pub fn notify_queue_changed(shard: &Shard, key: QueueKey) {
     if let Some(queue) = shard.queues.get(key) {
         shard.events.queue_changed(shard, &queue);
     }
@@ -332,15 +334,15 @@ pub fn wake_pollers(shard: &Shard, queue: &Queue) {
     for to in queue.pollers.take() {
         let topic = queue.key.topic;
         if to == shard.id {
-            rung(shard, Some(topic));
+            wake_wait_lists(shard, Some(topic));
         } else {
-            shard.mesh.push(to, Msg::Run(Box::new(move |shard: Rc<Shard>| rung(&shard, Some(topic)))));
+            shard.mesh.push(to, Msg::Run(Box::new(move |shard: Rc<Shard>| wake_wait_lists(&shard, Some(topic)))));
         }
     }
 }
 
 /// Wakes this shard's wait lists for `topic`, or all of them if it is `None`.
-pub fn rung(shard: &Shard, topic: Option<TopicId>) {
+pub fn wake_wait_lists(shard: &Shard, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
             if let Some(lists) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {
@@ -356,7 +358,7 @@ pub fn rung(shard: &Shard, topic: Option<TopicId>) {
 pub(crate) fn wake_for_retry_topic(shard: &Shard, name: &str) {
     let Some(rest) = name.strip_prefix(names::RETRY_PREFIX) else { return };
     for (at, _) in rest.match_indices(['_', '+']) {
-        shard.topic(&rest[at + 1..]).inspect(|retried| rung(shard, Some(retried.id)));
+        shard.topic(&rest[at + 1..]).inspect(|retried| wake_wait_lists(shard, Some(retried.id)));
     }
 }
 
@@ -369,13 +371,13 @@ fn unpark(shard: &Shard, job: &Job) {
 /// Responds to a waiter. Its messages are read in a separate task, so that a slow client does not block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
-    let (ask, taken) = match reply {
+    let (attempt, taken) = match reply {
         Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
-        Reply::Taken(ask, taken) => (ask, taken),
+        Reply::Taken(attempt, taken) => (attempt, taken),
     };
     let shard = shard.clone();
     spawn_local(async move {
-        let outcome = waiter.job().answer(&shard, &ask, taken).await;
+        let outcome = waiter.job().answer(&shard, &attempt, taken).await;
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })
     .detach();

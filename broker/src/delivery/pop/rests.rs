@@ -1,7 +1,7 @@
 //! Caches the number of messages remaining in other shards' queues, so that a pop that already has enough messages can
 //! report `restNum` without querying those shards. Skipping the query is safe, because the pop that filled the cache
 //! entry has already set the group's initial offsets in those queues.
-use crate::delivery::pop::take::{Ask, Mode, Target};
+use crate::delivery::pop::take::{Mode, PopAttempt, Target};
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -24,14 +24,14 @@ pub(super) struct RemainingKey {
 
 impl RemainingKey {
     /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
-    pub fn of(shard: &Shard, ask: &Ask, targets: &[Target]) -> Option<Self> {
+    pub fn of(shard: &Shard, attempt: &PopAttempt, targets: &[Target]) -> Option<Self> {
         let lowest = targets
             .iter()
             .map(Target::key)
             .min()
-            .filter(|key| ask.mode != Mode::Peek && shard.owner(*key) != shard.id)?;
-        let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &ask.group.name);
-        Some(RemainingKey { lowest, count: targets.len(), group: ask.group.name.clone(), moved_ms })
+            .filter(|key| attempt.mode != Mode::Peek && shard.owner(*key) != shard.id)?;
+        let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &attempt.group.name);
+        Some(RemainingKey { lowest, count: targets.len(), group: attempt.group.name.clone(), moved_ms })
     }
 }
 

@@ -99,7 +99,7 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
 async fn run(shard: Rc<Shard>) {
     let mut readers: Vec<ReviveReader> = Vec::new();
     let mut unstarted = Vec::from_iter(queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         for key in std::mem::take(&mut unstarted) {
             match ReviveReader::start(&shard, key).await {
                 Ok(reader) => readers.push(reader),
@@ -294,7 +294,7 @@ impl ReviveReader {
     async fn revive(&mut self, now_ms: i64) -> Result<(), BrokerError> {
         loop {
             let due = self.table.due(now_ms);
-            if due.is_empty() || self.shard.doors.is_closed() {
+            if due.is_empty() || self.shard.stopping.is_closed() {
                 return Ok(());
             }
             let (shard, mut revivals, mut outcome) = (&self.shard, Vec::new(), Ok(()));

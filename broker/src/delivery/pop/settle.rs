@@ -82,7 +82,7 @@ pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) 
         let was_full = take::pop_full_to_ms(owner, key, &grant.group).is_some();
         pop.in_flight.settle(key, &grant.group, &offsets);
         if was_full && take::pop_full_to_ms(owner, key, &grant.group).is_none() {
-            park::ring_pollers(owner, key);
+            park::notify_queue_changed(owner, key);
         }
     }
     if acks.iter().any(|(handle, _)| handle.is_ordered()) {
@@ -146,7 +146,7 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
                 owner.offsets.commit(key, group, next);
             }
             // The queue may be unblocked now, or sooner than its waiting pops expect.
-            park::ring_pollers(owner, key);
+            park::notify_queue_changed(owner, key);
             pop.note_acked(1);
             Ok(())
         }
@@ -250,6 +250,6 @@ fn change_ordered(owner: &Shard, handle: &Handle, change: Change) -> Result<Chan
     } else if orders.change(key, group, offset, *pop_ms, visible_ms) && (change.renews_ms.is_none() || change.suspend) {
         orders.end_renewals(key, group, offset, change.suspend);
     }
-    park::ring_pollers(owner, key);
+    park::notify_queue_changed(owner, key);
     Ok(Changed { pop_ms: *pop_ms, invisible_ms: visible_ms.saturating_sub(*pop_ms), revive_queue: ORDER_REVIVE_QUEUE })
 }

@@ -1,6 +1,8 @@
 //! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The
 //! pop reads from the group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
 use crate::base::error::BrokerError;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_delivery_pop_take::*;
 use crate::control::{confirm, persist};
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Busy, Pop, count, log, retry};
@@ -9,7 +11,7 @@ use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::bytes_of;
-use crate::shard::pulls::{Look, Positions, PullAsk, PullStatus, SysFlags};
+use crate::shard::pulls::{Positions, PullAsk, PullStatus, ScanResult, SysFlags};
 use crate::shard::queue_info::entry_from;
 use crate::shard::sparse_reads::extents_of;
 use crate::shard::traffic::Count;
@@ -22,7 +24,7 @@ use uringmq_proto::receipt::Source;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
 /// it found only messages that the group must not receive.
@@ -38,7 +40,7 @@ pub enum Mode {
 }
 
 /// The parameters of one pop attempt, shared by all the queues that it reads.
-pub struct Ask {
+pub struct PopAttempt {
     pub origin: Origin,
     pub mode: Mode,
     /// The attempt id of an ordered pop.
@@ -107,15 +109,15 @@ impl Taken {
 }
 
 /// Takes up to `want` messages from the target queues, in the given order. Call on their owner.
-pub async fn take(shard: Rc<Shard>, ask: Arc<Ask>, targets: Vec<Target>, want: usize) -> Taken {
-    take_more(shard, ask, targets, want, 0).await
+pub async fn take(shard: Rc<Shard>, attempt: Arc<PopAttempt>, targets: Vec<Target>, want: usize) -> Taken {
+    take_more(shard, attempt, targets, want, 0).await
 }
 
 /// Like [`take`], for a response that already holds `bytes` bytes. Skips a queue whose messages would exceed the frame
 /// size.
 pub(crate) async fn take_more(
     shard: Rc<Shard>,
-    ask: Arc<Ask>,
+    attempt: Arc<PopAttempt>,
     targets: Vec<Target>,
     want: usize,
     bytes: usize,
@@ -123,18 +125,18 @@ pub(crate) async fn take_more(
     shard.caught_up().await;
     let is_new = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
-        is_plain && shard.offsets.get(target.key(), &ask.group.name).is_none()
+        is_plain && shard.offsets.get(target.key(), &attempt.group.name).is_none()
     };
-    let sets_start = ask.mode != Mode::Peek && targets.iter().any(is_new);
+    let sets_start = attempt.mode != Mode::Peek && targets.iter().any(is_new);
     let (mut taken, mut locked) = (Taken::default(), Vec::new());
     for target in targets {
         shard.assert_owns(target.key());
         let (left, parts) = (want - taken.count().min(want), taken.parts.len());
         let outcome = match left {
-            0 => pop_rest(&shard, &ask, &target).await,
-            left => take_one(&shard, &ask, &target, (left, bytes + taken.bytes()), &mut taken.parts).await,
+            0 => pop_rest(&shard, &attempt, &target).await,
+            left => take_one(&shard, &attempt, &target, (left, bytes + taken.bytes()), &mut taken.parts).await,
         };
-        locked.extend((ask.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
+        locked.extend((attempt.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
         match outcome {
             Ok(rest) => taken.rest += rest,
             Err(e) => {
@@ -148,7 +150,7 @@ pub(crate) async fn take_more(
         && let Err(error) = confirm::confirm(&shard).await
     {
         for key in locked {
-            shard.get::<Pop>().orders.suspend(key, &ask.group.name, ask.pop_ms, ask.pop_ms);
+            shard.get::<Pop>().orders.suspend(key, &attempt.group.name, attempt.pop_ms, attempt.pop_ms);
         }
         (taken.parts, taken.failed) = (Vec::new(), Some(error));
     }
@@ -158,15 +160,15 @@ pub(crate) async fn take_more(
     taken
 }
 
-fn pull_of(ask: &Ask, key: QueueKey, offset: i64, want: usize) -> PullAsk {
+fn pull_of(attempt: &PopAttempt, key: QueueKey, offset: i64, want: usize) -> PullAsk {
     PullAsk {
-        origin: ask.origin,
+        origin: attempt.origin,
         key,
-        group: ask.group.clone(),
+        group: attempt.group.clone(),
         offset,
         max_count: want as u32,
-        filter: ask.filter.clone(),
-        by_properties: ask.by_properties.clone(),
+        filter: attempt.filter.clone(),
+        by_properties: attempt.by_properties.clone(),
         suspend_ms: None,
         commit: None,
         delta: None,
@@ -175,14 +177,14 @@ fn pull_of(ask: &Ask, key: QueueKey, offset: i64, want: usize) -> PullAsk {
 }
 
 /// The number of messages from the group's offset to the end of the queue.
-async fn pop_rest(shard: &Rc<Shard>, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
-    let offset = pop_offset(shard, ask, target).await?;
+async fn pop_rest(shard: &Rc<Shard>, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
+    let offset = pop_offset(shard, attempt, target).await?;
     Ok(remaining(shard, target.key(), offset))
 }
 
 /// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
-fn blocked(shard: &Shard, ask: &Ask, key: QueueKey) -> Option<i64> {
-    shard.get::<Pop>().orders.blocked_to_ms(key, &ask.group.name, ask.attempt.as_deref(), ask.pop_ms)
+fn blocked(shard: &Shard, attempt: &PopAttempt, key: QueueKey) -> Option<i64> {
+    shard.get::<Pop>().orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.pop_ms)
 }
 
 /// If the group exceeds `popInflightMessageThreshold` on this queue, returns when its first in-flight message becomes
@@ -214,59 +216,60 @@ fn remaining(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
 /// messages remaining in the queue, or 0 if an order lock blocks it.
 async fn take_one(
     shard: &Rc<Shard>,
-    ask: &Ask,
+    attempt: &PopAttempt,
     target: &Target,
     (want, bytes): (usize, usize),
     parts: &mut Vec<Part>,
 ) -> Result<i64, BrokerError> {
-    let (key, group) = (target.key(), &ask.group.name);
-    let _busy = match ask.mode {
+    let (key, group) = (target.key(), &attempt.group.name);
+    let _busy = match attempt.mode {
         Mode::Peek => None,
         Mode::Pop | Mode::Ordered => match Busy::take(shard, key, group) {
             Some(busy) => Some(busy),
-            None => return pop_rest(shard, ask, target).await,
+            None => return pop_rest(shard, attempt, target).await,
         },
     };
-    let mut offset = pop_offset(shard, ask, target).await?;
-    if ask.mode != Mode::Peek {
+    let mut offset = pop_offset(shard, attempt, target).await?;
+    if attempt.mode != Mode::Peek {
         if let Some(to) = shard.offsets.take_reset(key, group) {
             shard.get::<Pop>().orders.forget(key, group);
             offset = to;
         }
-        shard.offsets.asked(key, group, None, (ask.pop_ms, ask.origin.conn.serial));
+        shard.offsets.record_pull(key, group, None, (attempt.pop_ms, attempt.origin.conn.serial));
     }
-    match ask.mode {
-        Mode::Ordered if blocked(shard, ask, key).is_some() => return Ok(0),
+    match attempt.mode {
+        Mode::Ordered if blocked(shard, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(remaining(shard, key, offset)),
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
     let first = offset;
     for _ in 0..READS_MAX {
         offset = align_to_record(shard, key, offset).await?;
-        let pull = pull_of(ask, key, offset, want);
-        let mut look = shard.look(&pull).await?;
-        shard.prefetch_after(&pull, &look.positions, look.next);
-        drop_foreign_retries(shard, ask, target, &mut look).await?;
-        let only_skipped = look.status == PullStatus::NoMatchedMessage && ask.filter.all && ask.by_properties.is_none();
-        if is_outdated(shard, ask, target) {
+        let pull = pull_of(attempt, key, offset, want);
+        let mut scan = shard.look(&pull).await?;
+        shard.prefetch_after(&pull, &scan.positions, scan.next);
+        drop_foreign_retries(shard, attempt, target, &mut scan).await?;
+        let only_skipped =
+            scan.status == PullStatus::NoMatchedMessage && attempt.filter.all && attempt.by_properties.is_none();
+        if is_outdated(shard, attempt, target) {
             break;
         }
         let outside = only_skipped
             || matches!(
-                look.status,
+                scan.status,
                 PullStatus::OffsetTooSmall | PullStatus::OffsetOverflowBadly | PullStatus::OffsetFoundNull
             );
-        let (start, next, status) = (offset, look.next, look.status);
+        let (start, next, status) = (offset, scan.next, scan.status);
         if status == PullStatus::Found {
-            if bytes > 0 && bytes + bytes_of(&look.positions) > RECORDS_BYTES_MAX {
+            if bytes > 0 && bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            record_taken(shard, ask, target, start, look, parts).await?;
+            record_taken(shard, attempt, target, start, scan, parts).await?;
         }
         let moves = outside || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
         if moves || status == PullStatus::Found {
             offset = next;
-            match ask.mode {
+            match attempt.mode {
                 Mode::Peek => {}
                 // An ordered pop advances the offset only on acknowledgement.
                 Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, start)),
@@ -278,35 +281,41 @@ async fn take_one(
         }
     }
     // Peeked messages still count as remaining.
-    Ok(remaining(shard, key, if ask.mode == Mode::Peek { first } else { offset }))
+    Ok(remaining(shard, key, if attempt.mode == Mode::Peek { first } else { offset }))
 }
 
 /// Whether this pop is outdated, because the group's offset was reset, or the topic or group was deleted, since it
 /// began.
-fn is_outdated(shard: &Shard, ask: &Ask, target: &Target) -> bool {
-    let group = &ask.group.name;
-    let is_void = || ask.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
-    (ask.mode != Mode::Peek && shard.offsets.reset_waits(target.key(), group)) || (ask.mode == Mode::Pop && is_void())
+fn is_outdated(shard: &Shard, attempt: &PopAttempt, target: &Target) -> bool {
+    let group = &attempt.group.name;
+    let is_void = || attempt.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
+    (attempt.mode != Mode::Peek && shard.offsets.reset_waits(target.key(), group))
+        || (attempt.mode == Mode::Pop && is_void())
 }
 
-/// Removes other groups' messages from `look`. Several groups may share a retry topic, because V1 names are ambiguous.
-async fn drop_foreign_retries(shard: &Shard, ask: &Ask, target: &Target, look: &mut Look) -> Result<(), StoreError> {
-    if target.source != Source::RetryV1 || look.status != PullStatus::Found {
+/// Removes other groups' messages from `scan`. Several groups may share a retry topic, because V1 names are ambiguous.
+async fn drop_foreign_retries(
+    shard: &Shard,
+    attempt: &PopAttempt,
+    target: &Target,
+    scan: &mut ScanResult,
+) -> Result<(), StoreError> {
+    if target.source != Source::RetryV1 || scan.status != PullStatus::Found {
         return Ok(());
     }
-    let records = shard.stored_records(extents_of(&look.positions).into_iter()).await;
-    for (position, stored) in std::mem::take(&mut look.positions).into_iter().zip(records) {
+    let records = shard.stored_records(extents_of(&scan.positions).into_iter()).await;
+    for (position, stored) in std::mem::take(&mut scan.positions).into_iter().zip(records) {
         if let Some(bytes) = stored?
             && let Ok(Found::Record(record)) = record::parse(&bytes, false)
-            && !retry::is_for(shard, &record, &ask.group.name)
+            && !retry::is_for(shard, &record, &attempt.group.name)
         {
-            look.messages -= 1;
+            scan.messages -= 1;
         } else {
-            look.positions.push(position);
+            scan.positions.push(position);
         }
     }
-    if look.positions.is_empty() {
-        look.status = PullStatus::NoMatchedMessage;
+    if scan.positions.is_empty() {
+        scan.status = PullStatus::NoMatchedMessage;
     }
     Ok(())
 }
@@ -314,44 +323,48 @@ async fn drop_foreign_retries(shard: &Shard, ask: &Ask, target: &Target, look: &
 /// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and adds them to `parts`.
 async fn record_taken(
     shard: &Shard,
-    ask: &Ask,
+    attempt: &PopAttempt,
     target: &Target,
     start: i64,
-    look: Look,
+    scan: ScanResult,
     parts: &mut Vec<Part>,
 ) -> Result<(), BrokerError> {
     let (source, queue) = (target.source, target.queue);
-    let (positions, messages) = (look.positions, look.messages);
+    let (positions, messages) = (scan.positions, scan.messages);
     let mut part = Part { source, queue, start, positions, messages, counts: None };
-    if ask.mode == Mode::Ordered {
-        let (of, offsets) = ((target.key(), &ask.group.name), part.offsets().collect());
-        let counts =
-            shard.get::<Pop>().orders.give(of, ask.attempt.as_deref(), (ask.pop_ms, ask.invisible_ms), offsets);
+    if attempt.mode == Mode::Ordered {
+        let (of, offsets) = ((target.key(), &attempt.group.name), part.offsets().collect());
+        let counts = shard.get::<Pop>().orders.give(
+            of,
+            attempt.attempt.as_deref(),
+            (attempt.pop_ms, attempt.invisible_ms),
+            offsets,
+        );
         part.counts = Some(counts);
         count(&shard.get::<Pop>().popped, part.positions.len());
     }
-    if ask.mode == Mode::Pop {
+    if attempt.mode == Mode::Pop {
         let grant = Arc::new(Grant {
             topic: target.topic.name.clone(),
             queue,
-            group: ask.group.name.clone(),
+            group: attempt.group.name.clone(),
             broker: shard.config.borrow().broker_name.as_str().into(),
             start_offset: start,
-            pop_ms: ask.pop_ms,
-            invisible_ms: ask.invisible_ms,
-            revive_queue: ask.revive_queue,
-            is_direct: shard.get::<Pop>().leases.allows_direct(ask.invisible_ms),
+            pop_ms: attempt.pop_ms,
+            invisible_ms: attempt.invisible_ms,
+            revive_queue: attempt.revive_queue,
+            is_direct: shard.get::<Pop>().leases.allows_direct(attempt.invisible_ms),
         });
         let check_point = grant.check_point(part.offsets());
         let gathered =
-            log::gather_check_point_with(shard, (ask.revive_queue, grant.route()), &check_point, String::new())?;
+            log::gather_check_point_with(shard, (attempt.revive_queue, grant.route()), &check_point, String::new())?;
         shard.push_appends();
         let leases = &shard.get::<Pop>().leases;
         part.offsets().for_each(|offset| leases.put(target.key(), Lease::new(&grant, offset)));
         let receipt = gathered.stored().await.inspect_err(|_| {
             part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
         })?;
-        if !receipt.replicated && (!shard.holds_lease() || shard.doors.is_closed()) {
+        if !receipt.replicated && (!shard.holds_lease() || shard.stopping.is_closed()) {
             // The checkpoint is not replicated, and this broker may be about to lose the master role, so do not return
             // the messages. A new master without the checkpoint would deliver them again immediately. They are not lost
             // if it does have the checkpoint, because it then revives them.
@@ -359,11 +372,11 @@ async fn record_taken(
         }
         count(&shard.get::<Pop>().popped, part.positions.len());
         if shard.config.borrow().pop_limits_in_flight {
-            let of = (target.key(), &ask.group.name);
+            let of = (target.key(), &attempt.group.name);
             shard.get::<Pop>().in_flight.note(of.0, of.1, grant.visible_ms(), part.offsets());
         }
     }
-    let consumer = (ask.mode != Mode::Peek).then_some(&ask.group.name);
+    let consumer = (attempt.mode != Mode::Peek).then_some(&attempt.group.name);
     shard.count_found(target.topic.id, consumer, Count::of(messages, bytes_of(&part.positions)));
     parts.push(part);
     Ok(())
@@ -372,7 +385,7 @@ async fn record_taken(
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
 /// record.
 async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
-    match shard.queues.get(key).filter(|queue| queue.cq.form() == Form::Batch || queue.compacted().is_some()) {
+    match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.compacted().is_some()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),
     }
@@ -381,27 +394,27 @@ async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i6
 /// Returns the group's offset. The group's first pop stores an initial offset for every queue that it covers, even if
 /// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
 /// meanwhile.
-async fn pop_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
-    let (key, group) = (target.key(), &ask.group.name);
+async fn pop_offset(shard: &Shard, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
+    let (key, group) = (target.key(), &attempt.group.name);
     if let Some(offset) = shard.offsets.get(key, group) {
         return Ok(offset);
     }
-    let start = start_offset(shard, ask, target).await?;
+    let start = start_offset(shard, attempt, target).await?;
     // Another pop or a reset may have stored an offset during the read.
     let stored = shard.offsets.get(key, group);
-    if stored.is_none() && ask.mode != Mode::Peek {
+    if stored.is_none() && attempt.mode != Mode::Peek {
         shard.offsets.set(key, group, start);
     }
     Ok(stored.unwrap_or(start))
 }
 
 /// The queue offset at which a group that has no consumer offset would start now.
-async fn start_offset(shard: &Shard, ask: &Ask, target: &Target) -> Result<i64, BrokerError> {
+async fn start_offset(shard: &Shard, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
     let key = target.key();
     let Some(queue) = shard.queues.get(key) else { return Ok(0) };
     let (min, max) = (queue.cq.min().0, queue.cq.max().0);
-    let inherits = shard.generations.borrow().inherits(&target.topic.name, &ask.group.name);
-    if ask.from_min || inherits || target.source != Source::Topic {
+    let was_former_consumer = shard.generations.borrow().was_former_consumer(&target.topic.name, &attempt.group.name);
+    if attempt.from_min || was_former_consumer || target.source != Source::Topic {
         return Ok(queue.min() as i64);
     }
     // Start at the last message, unless the message at offset 0 still counts as in memory by the Apache broker's rule.

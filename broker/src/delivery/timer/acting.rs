@@ -73,7 +73,7 @@ impl Recalls {
     }
 
     /// Whether a registered recall cancels this message.
-    pub fn take_back(&self, record: &Record<'_>) -> bool {
+    pub fn is_recalled(&self, record: &Record<'_>) -> bool {
         let property = |name| message::property(record.properties, name).unwrap_or_default();
         times_of(record, self.precision_ms)
             .is_ok_and(|times| self.near.is_deleted(times.out_ms, property(prop::REAL_TOPIC), property(prop::UNIQ_KEY)))

@@ -42,7 +42,7 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         let mut rest = units.as_slice();
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(batch_len(rest.iter().map(|(_, unit)| unit.bytes)));
-            if segment.mode == Mode::Look || !copy(shard, batch, tally).await? {
+            if segment.mode == Mode::Check || !copy(shard, batch, tally).await? {
                 tally.left += rest.len() as u64;
                 return Ok(());
             }

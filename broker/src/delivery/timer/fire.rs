@@ -26,7 +26,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const CLOCK_CHECK_MS: i64 = 100;
 
 pub async fn run(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         if shard.config.borrow().timer_stop_dequeue {
             sleep(&shard, CLOCK_CHECK_MS).await;
             continue;
@@ -62,7 +62,7 @@ async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> boo
     while !batch.is_empty() {
         let failed = try_deliver(shard, &mut batch).await;
         let Some(e) = failed else { break };
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return false;
         }
         log_failure(shard, &e, "failed to store due timer messages");
@@ -262,7 +262,7 @@ pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
 mod tests {
     use super::*;
     use crate::base::testing;
-    use crate::delivery::timer::put::Wish;
+    use crate::delivery::timer::put::TimerProperties;
 
     #[test]
     fn a_delivered_message_keeps_its_properties_and_gains_timestamps() {
@@ -285,6 +285,6 @@ mod tests {
         assert_eq!(once, format!("{before}TIMER_ROLL_TIMES\u{1}1\u{2}TIMER_DELIVER_MS\u{1}9250\u{2}"));
         let twice = rolled(&once);
         assert!(twice.contains("TIMER_ROLL_TIMES\u{1}2\u{2}TIMER_DELIVER_MS\u{1}9250\u{2}"), "{twice}");
-        assert_eq!(Wish::of(&twice).due_ms(9000, 8000, true, 1000), 9250);
+        assert_eq!(TimerProperties::of(&twice).due_ms(9000, 8000, true, 1000), 9250);
     }
 }

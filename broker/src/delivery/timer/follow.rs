@@ -1,7 +1,7 @@
 //! Enqueues timer messages: consumes the timer topic's queue and adds each message to the slot for its delivery time,
 //! in the timer log and on the wheel.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
-use super::put::Wish;
+use super::put::TimerProperties;
 use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or};
 use crate::base::error::stopping;
 use crate::config::BrokerConfig;
@@ -26,7 +26,7 @@ pub(super) const LATE_MS: i64 = 10_000;
 const IDLE_MS: i64 = 500;
 
 pub async fn run(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let (timers, stopped) = (shard.get::<Timers>(), shard.config.borrow().timer_stop_enqueue);
         if timers.replay_to.get().is_some_and(|end| stopped || timers.queue_offset.get() >= end) {
             timers.replay_to.set(None);
@@ -40,7 +40,7 @@ pub async fn run(shard: Rc<Shard>) {
         match step(&shard).await {
             Ok(true) => {}
             Ok(false) => sleep_or(&shard, IDLE_MS, &shard.get::<Timers>().arrived).await,
-            Err(_) if shard.doors.is_closed() => return,
+            Err(_) if shard.stopping.is_closed() => return,
             Err(e) => {
                 log_failure(&shard, &e, "failed to enqueue timer messages");
                 sleep(&shard, super::RETRY_MS).await;
@@ -85,7 +85,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
             timers.due.set();
         }
         timers.queue_offset.set(timers.queue_offset.get() + entries.len() as u64);
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return Err(stopping());
         }
     }
@@ -111,7 +111,7 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
     if record.topic != names::WHEEL_TIMER_TOPIC {
         return Err("record belongs to a different topic");
     }
-    let (mut requested, mut out_ms, mut rolled) = (Wish::default(), None, false);
+    let (mut requested, mut out_ms, mut rolled) = (TimerProperties::default(), None, false);
     for (name, value) in message::properties(record.properties) {
         requested.take(name, value);
         match name {
@@ -266,7 +266,7 @@ impl<'s> Batch<'s> {
         while let Err(e) = self.shard.get::<Timers>().store().log.write().await {
             log_failure(self.shard, &e, "failed to write the timer log");
             sleep(self.shard, super::RETRY_MS).await;
-            if self.shard.doors.is_closed() {
+            if self.shard.stopping.is_closed() {
                 return Err(e);
             }
         }

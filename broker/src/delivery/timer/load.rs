@@ -19,7 +19,7 @@ const READS: usize = 64;
 const IDLE_MS: i64 = 500;
 
 pub async fn run(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         match next(&shard).filter(|_| shard.get::<Timers>().replay_to.get().is_none()) {
             Some((slot_ms, slot)) => load(&shard, slot_ms, slot).await,
             None => sleep_or(&shard, IDLE_MS, &shard.get::<Timers>().slot).await,
@@ -58,7 +58,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
         }
         // Shutdown interrupts failing reads, so their results may be incomplete. The slot stays marked as loading, and
         // is not saved as finished.
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return;
         }
         if units.is_empty() {
@@ -73,7 +73,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
         }
         timers.due.set();
         let passed = slot_ms + timers.store().wheel.precision_ms() <= shard.now_ms();
-        while passed && timers.near.borrow().count() > NEAR_MAX && !shard.doors.is_closed() {
+        while passed && timers.near.borrow().count() > NEAR_MAX && !shard.stopping.is_closed() {
             sleep(shard, 10).await;
         }
     }
@@ -114,7 +114,7 @@ async fn read_all(shard: &Shard, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
 /// Reads a unit's commit log record, and retries I/O errors until shutdown begins. Returns `None` then, or if the record
 /// is missing or corrupt.
 async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         match shard.stored_record(unit.phy, unit.bytes).await {
             Ok(bytes) => return bytes,
             Err(e) => log_failure(shard, &e, "failed to read a timer message"),
@@ -170,7 +170,7 @@ where
         // Stop at a deleted timer log file: the commit log records of its units are deleted too.
         while let Some(at) = self.next.filter(|at| *at >= log.first())
             && units.len() < READS
-            && !shard.doors.is_closed()
+            && !shard.stopping.is_closed()
         {
             match log.unit(at, &mut self.window).await {
                 // Retention has copied or deleted this timer. It works in log order, so the older units can be ignored

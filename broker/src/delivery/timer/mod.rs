@@ -35,7 +35,7 @@ mod stops;
 use crate::Io;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::config::BrokerConfig;
 use crate::control::persist;
 use crate::control::table_file::TableFile;
@@ -109,7 +109,7 @@ pub struct Timers {
     saved_work: Cell<u64>,
     metrics_at_ms: Cell<i64>,
     metrics_file: TableFile,
-    saving: uringmq_store::turn::Turn,
+    saving: uringmq_store::turn::AsyncLock,
     /// The number of timer log units read during startup, before the broker was ready.
     pub walked: Cell<u64>,
     /// The commit log offsets of timers that the previous run enqueued beyond its saved progress. They must not be
@@ -134,8 +134,8 @@ pub struct Timers {
     pub rolled: Cell<u64>,
     /// The number of undeliverable records that were skipped.
     pub skipped: Cell<u64>,
-    failures: Quiet,
-    skips: Quiet,
+    failures: SharedLogLimiter,
+    skips: SharedLogLimiter,
     /// On a slave, whether `saved` holds progress received from the master.
     copied: Cell<bool>,
     /// Whether the progress received from the master has yet to be written to `timercheck`.
@@ -498,7 +498,7 @@ fn sweep(shard: &Shard, more: bool) {
 }
 
 async fn save_periodically(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let period_ms = shard.config.borrow().timer_flush_ms.max(1) as i64;
         sleep(&shard, period_ms).await;
         sweep(&shard, true);

@@ -2,6 +2,8 @@
 //! on any shard, by transaction commits and by recalls. A delay that overflows or exceeds `timerMaxDelaySec` is
 //! rejected. Checked against Apache's broker 5.5.0.
 use crate::base::error::BrokerError;
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_delivery_timer_put::*;
 use crate::config::BrokerConfig;
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
@@ -10,7 +12,7 @@ use uringmq_proto::message::{self, prop};
 
 /// The timer properties of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wish<'a> {
+pub struct TimerProperties<'a> {
     delay_sec: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_ms: Option<&'a str>,
@@ -21,16 +23,16 @@ pub struct Wish<'a> {
 
 /// Whether a message is delivered immediately or waits as a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TimerDecision {
     /// Store the message directly in its real topic.
     Now,
     /// Store the message in the timer topic, with the slot time `out_ms` as its `TIMER_OUT_MS`.
     Waits { out_ms: i64 },
 }
 
-impl<'a> Wish<'a> {
+impl<'a> TimerProperties<'a> {
     pub fn of(properties: &'a str) -> Self {
-        let mut requested = Wish::default();
+        let mut requested = TimerProperties::default();
         message::properties(properties).for_each(|(name, value)| requested.take(name, value));
         requested
     }
@@ -93,9 +95,9 @@ impl<'a> Wish<'a> {
     ///
     /// # Errors
     /// Fails if timers are disabled, the time is invalid or too far ahead, or a recall's time has passed.
-    pub fn fate(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
+    pub fn decide(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
         if !self.is_timer() {
-            return Ok(Fate::Now);
+            return Ok(TimerDecision::Now);
         }
         if !config.timer_wheel {
             let remark = "accurate timer message is not enabled, timerWheelEnable is false";
@@ -104,13 +106,18 @@ impl<'a> Wish<'a> {
         self.decide_within(config.timer_max_delay_sec, config, now_ms)
     }
 
-    /// Like [`Wish::fate`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for transaction commits and POP
-    /// acknowledgements, which must not fail because these settings changed after the send or pop was accepted.
-    pub(crate) fn fate_of_admitted(&self, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
-        if self.is_timer() { self.decide_within(i32::MAX.into(), config, now_ms) } else { Ok(Fate::Now) }
+    /// Like [`TimerProperties::decide`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for transaction
+    /// commits and POP acknowledgements, which must not fail because these settings changed after the send or pop was
+    /// accepted.
+    pub(crate) fn decide_without_limits(
+        &self,
+        config: &BrokerConfig,
+        now_ms: i64,
+    ) -> Result<TimerDecision, BrokerError> {
+        if self.is_timer() { self.decide_within(i32::MAX.into(), config, now_ms) } else { Ok(TimerDecision::Now) }
     }
 
-    fn decide_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<Fate, BrokerError> {
+    fn decide_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
         let max_ms = max_sec.saturating_mul(1000);
         let illegal = || {
             let remark = format!(
@@ -121,12 +128,12 @@ impl<'a> Wish<'a> {
         };
         let deliver_ms = self.time(now_ms).ok_or_else(illegal)?;
         if deliver_ms <= now_ms {
-            return if self.deletes { Err(illegal()) } else { Ok(Fate::Now) };
+            return if self.deletes { Err(illegal()) } else { Ok(TimerDecision::Now) };
         }
         if deliver_ms - now_ms > max_ms {
             return Err(illegal());
         }
-        Ok(Fate::Waits { out_ms: slot_of(deliver_ms, config.timer_precision_ms) })
+        Ok(TimerDecision::Waits { out_ms: slot_of(deliver_ms, config.timer_precision_ms) })
     }
 }
 
@@ -158,7 +165,9 @@ pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerErr
         return Ok(());
     }
     // Other errors are reported later, when the message is stored.
-    let Ok(Fate::Waits { out_ms }) = Wish::of(properties).fate(&config, now_ms) else { return Ok(()) };
+    let Ok(TimerDecision::Waits { out_ms }) = TimerProperties::of(properties).decide(&config, now_ms) else {
+        return Ok(());
+    };
     match is_congested(shard.get::<Timers>().waiting_at(out_ms), config.timer_congest_each_slot, fastrand::i64(0..1000))
     {
         true => Err(congested()),
@@ -184,17 +193,19 @@ mod tests {
 
     const NOW: i64 = 1_800_000_000_250;
 
-    fn fate(pairs: &[(&str, &str)]) -> Result<Fate, i32> {
+    fn decide(pairs: &[(&str, &str)]) -> Result<TimerDecision, i32> {
         let mut text = String::new();
         pairs.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
-        Wish::of(&text).fate(&BrokerConfig::default(), NOW).map_err(|e| crate::base::responses::code_of(&e))
+        TimerProperties::of(&text)
+            .decide(&BrokerConfig::default(), NOW)
+            .map_err(|e| crate::base::responses::code_of(&e))
     }
 
     /// An overflowing or excessive delay must fail with `MESSAGE_ILLEGAL` (13), and not wrap into the past. All other
     /// results match the Apache broker 5.5.0.
     #[test]
     fn odd_times_are_refused_or_past() {
-        let waits = |out_ms| Ok(Fate::Waits { out_ms });
+        let waits = |out_ms| Ok(TimerDecision::Waits { out_ms });
         let second = NOW - 250;
         for (name, value, want) in [
             ("TIMER_DELAY_SEC", "2", waits(second + 2000)),
@@ -204,12 +215,12 @@ mod tests {
             ("TIMER_DELAY_SEC", "9007199254740992", Err(13)),
             ("TIMER_DELAY_SEC", "9223372036854775807", Err(13)),
             ("TIMER_DELAY_SEC", "9223372036854775808", Err(13)),
-            ("TIMER_DELAY_SEC", "-1", Ok(Fate::Now)),
-            ("TIMER_DELAY_SEC", "0", Ok(Fate::Now)),
-            ("TIMER_DELAY_SEC", "-9223372036854775808", Ok(Fate::Now)),
+            ("TIMER_DELAY_SEC", "-1", Ok(TimerDecision::Now)),
+            ("TIMER_DELAY_SEC", "0", Ok(TimerDecision::Now)),
+            ("TIMER_DELAY_SEC", "-9223372036854775808", Ok(TimerDecision::Now)),
             ("TIMER_DELAY_SEC", "1e3", Err(13)),
             ("TIMER_DELAY_SEC", " 5", Err(13)),
-            ("TIMER_DELAY_SEC", "", Ok(Fate::Now)),
+            ("TIMER_DELAY_SEC", "", Ok(TimerDecision::Now)),
             ("TIMER_DELAY_MS", "2500", waits(second + 2000)),
             ("TIMER_DELAY_MS", "750", waits(second)),
             ("TIMER_DELAY_MS", "751", waits(second + 1000)),
@@ -218,42 +229,47 @@ mod tests {
             ("TIMER_DELAY_MS", "9223372036854775807", Err(13)),
             ("TIMER_DELIVER_MS", "1800000004000", waits(second + 3000)),
             ("TIMER_DELIVER_MS", "1800000004001", waits(second + 4000)),
-            ("TIMER_DELIVER_MS", "1800000000250", Ok(Fate::Now)),
+            ("TIMER_DELIVER_MS", "1800000000250", Ok(TimerDecision::Now)),
             ("TIMER_DELIVER_MS", "1800000000251", waits(second)),
-            ("TIMER_DELIVER_MS", "0", Ok(Fate::Now)),
-            ("TIMER_DELIVER_MS", "-9223372036854775808", Ok(Fate::Now)),
+            ("TIMER_DELIVER_MS", "0", Ok(TimerDecision::Now)),
+            ("TIMER_DELIVER_MS", "-9223372036854775808", Ok(TimerDecision::Now)),
             ("TIMER_DELIVER_MS", "9223372036854775807", Err(13)),
         ] {
-            assert_eq!(fate(&[(name, value)]), want, "{name} = '{value}'");
+            assert_eq!(decide(&[(name, value)]), want, "{name} = '{value}'");
         }
     }
 
     #[test]
     fn delay_sec_overrides_delay_ms_which_overrides_deliver_ms() {
         let three = [("TIMER_DELIVER_MS", "5"), ("TIMER_DELAY_MS", "100000"), ("TIMER_DELAY_SEC", "3")];
-        let at = |out_ms| Ok(Fate::Waits { out_ms });
-        assert_eq!(fate(&three), at(NOW - 250 + 3000));
-        assert_eq!(fate(&three[..2]), at(NOW - 250 + 100_000));
-        assert_eq!(fate(&three[..1]), Ok(Fate::Now));
-        assert_eq!(fate(&[("TIMER_DELAY_SEC", "x"), ("TIMER_DELAY_MS", "5")]), Err(13));
-        assert_eq!(fate(&[("TIMER_DELAY_SEC", "5"), ("TIMER_OUT_MS", "7")]), Ok(Fate::Now), "it has its time already");
-        assert_eq!(fate(&[]), Ok(Fate::Now));
-        assert_eq!(fate(&[("TIMER_DEL_UNIQKEY", "k")]), Ok(Fate::Now));
-        assert_eq!(fate(&[("TIMER_DEL_UNIQKEY", "k"), ("TIMER_DELIVER_MS", "5")]), Err(13));
+        let at = |out_ms| Ok(TimerDecision::Waits { out_ms });
+        assert_eq!(decide(&three), at(NOW - 250 + 3000));
+        assert_eq!(decide(&three[..2]), at(NOW - 250 + 100_000));
+        assert_eq!(decide(&three[..1]), Ok(TimerDecision::Now));
+        assert_eq!(decide(&[("TIMER_DELAY_SEC", "x"), ("TIMER_DELAY_MS", "5")]), Err(13));
+        assert_eq!(
+            decide(&[("TIMER_DELAY_SEC", "5"), ("TIMER_OUT_MS", "7")]),
+            Ok(TimerDecision::Now),
+            "it has its time already"
+        );
+        assert_eq!(decide(&[]), Ok(TimerDecision::Now));
+        assert_eq!(decide(&[("TIMER_DEL_UNIQKEY", "k")]), Ok(TimerDecision::Now));
+        assert_eq!(decide(&[("TIMER_DEL_UNIQKEY", "k"), ("TIMER_DELIVER_MS", "5")]), Err(13));
     }
 
     #[test]
     fn timers_are_refused_if_the_wheel_is_disabled() {
         let mut config = BrokerConfig::default();
         config.timer_wheel = false;
-        let refused = Wish::of("TIMER_DELAY_SEC\u{1}5\u{2}").fate(&config, NOW).unwrap_err();
+        let refused = TimerProperties::of("TIMER_DELAY_SEC\u{1}5\u{2}").decide(&config, NOW).unwrap_err();
         assert!(refused.to_string().starts_with("accurate timer message is not enabled"), "{refused}");
-        assert_eq!(Wish::of("").fate(&config, NOW).unwrap(), Fate::Now);
+        assert_eq!(TimerProperties::of("").decide(&config, NOW).unwrap(), TimerDecision::Now);
     }
 
     #[test]
     fn the_due_time_is_exact_to_the_ms_and_never_early() {
-        let due = |text: &str, out_ms, stored_ms, rolled| Wish::of(text).due_ms(out_ms, stored_ms, rolled, 1000);
+        let due =
+            |text: &str, out_ms, stored_ms, rolled| TimerProperties::of(text).due_ms(out_ms, stored_ms, rolled, 1000);
         let (sec, at) = ("TIMER_DELAY_SEC\u{1}5\u{2}", "TIMER_DELIVER_MS\u{1}9300\u{2}");
         assert_eq!(due(at, 9000, 77, false), 9300);
         assert_eq!(due(sec, 9000, 4250, false), 9250);

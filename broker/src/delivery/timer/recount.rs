@@ -1,6 +1,6 @@
 //! Recounts the pending timers per topic and per slot after startup, while the broker serves requests.
 use super::{Timers, carried};
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
         && let Some(unit) = store.log.unit(before, &mut window).await?
         && !carried::is_replaced(shard, unit.phy)
     {
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return Ok(()); // keep the saved counts, plus the changes since startup
         }
         if unit.slot_ms() >= store.read_ms {
@@ -50,7 +50,7 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
     // Correct the slots' counts. After a crash or a failover, a timer that was copied out of an expiring segment may be
     // counted twice, as the original and as the copy.
     for (row, (slot_ms, num)) in by_slot.into_iter().enumerate() {
-        pace(row, OFFSET_ROWS).await;
+        yield_periodically(row, OFFSET_ROWS).await;
         if let Some(slot) = store.wheel.get(slot_ms).filter(|slot| slot.last < end && slot.num != num) {
             store.wheel.put(slot_ms, Slot { num, ..slot });
         }

@@ -5,7 +5,7 @@ use crate::base::responses;
 use crate::delivery::lite::registry::Members;
 use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid};
 use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
-use crate::delivery::pop::take::{self, Ask, Mode, Target};
+use crate::delivery::pop::take::{self, Mode, PopAttempt, Target};
 use crate::handlers::pop::{MESSAGES_MAX, readable, until_ms};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::Subscription;
@@ -64,27 +64,29 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         shard.hear_from_all().await;
     }
     loop {
-        let ask = Arc::new(check(shard, origin, h)?);
+        let attempt = Arc::new(check(shard, origin, h)?);
         let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let (reserved, popped) = match next.is_some_and(|at| at <= Instant::now()) {
-            true => (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &ask).await?),
+            true => {
+                (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &attempt).await?)
+            }
             false => (None, PoppedMessages::default()),
         };
         let left_ms = until_ms.saturating_sub(shard.now_ms());
         if !popped.body.is_empty() {
-            return Ok(answer(code::SUCCESS, &ask, popped));
+            return Ok(answer(code::SUCCESS, &attempt, popped));
         }
-        if h.poll_ms <= 0 || left_ms <= 0 || shard.doors.is_closed() {
-            return Ok(answer(code::POLLING_TIMEOUT, &ask, popped));
+        if h.poll_ms <= 0 || left_ms <= 0 || shard.stopping.is_closed() {
+            return Ok(answer(code::POLLING_TIMEOUT, &attempt, popped));
         }
         if shard.get::<Lite>().waiters.are_too_many(shard, h) {
-            return Ok(answer(code::POLLING_FULL, &ask, popped));
+            return Ok(answer(code::POLLING_FULL, &attempt, popped));
         }
         drop(reserved);
         if !shard.memory.work.is_below(2) {
             // Refuse to long-poll when the memory budget for in-progress requests runs low, because a waiting lite pop
             // counts against it.
-            return Ok(answer(code::POLLING_FULL, &ask, popped));
+            return Ok(answer(code::POLLING_FULL, &attempt, popped));
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
@@ -93,8 +95,8 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         // Stop if the client has disconnected. Messages popped for it would never be acknowledged, and would block
         // their ordered queue for the invisible time.
         let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
-        if open.await != Some(true) || shard.doors.is_closed() {
-            return Ok(answer(code::POLLING_TIMEOUT, &ask, popped));
+        if open.await != Some(true) || shard.stopping.is_closed() {
+            return Ok(answer(code::POLLING_TIMEOUT, &attempt, popped));
         }
     }
 }
@@ -103,11 +105,11 @@ fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Me
     shard.get::<Lite>().registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
 }
 
-fn answer(code: i32, ask: &Ask, popped: PoppedMessages) -> Response {
+fn answer(code: i32, attempt: &PopAttempt, popped: PoppedMessages) -> Response {
     let remark = if code == code::SUCCESS { FOUND } else { NOTHING };
     Response { code, remark: Some(remark.into()), ..Response::ok() }
-        .with("popTime", ask.pop_ms)
-        .with("invisibleTime", ask.invisible_ms)
+        .with("popTime", attempt.pop_ms)
+        .with("invisibleTime", attempt.invisible_ms)
         .with("reviveQid", ORDER_REVIVE_QUEUE)
         .with("orderCountInfo", popped.counts.join(";"))
         .body(popped.body)
@@ -115,7 +117,7 @@ fn answer(code: i32, ask: &Ask, popped: PoppedMessages) -> Response {
 
 /// Validates the request against the current topic and group, and returns the pop parameters for the queues' owner
 /// shards.
-fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, BrokerError> {
+fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<PopAttempt, BrokerError> {
     readable(shard, WHAT)?;
     if !(1..=MESSAGES_MAX).contains(&h.max_msg_num) {
         return Err(invalid(format!("maxMsgNum is {}, not 1 to {MESSAGES_MAX}", h.max_msg_num)));
@@ -132,7 +134,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, B
         return forbidden(format!("group[{}] has consumeEnable=false", group.name));
     }
     check_bound(shard, h.consumer_group, h.topic)?;
-    Ok(Ask {
+    Ok(PopAttempt {
         origin,
         mode: Mode::Ordered,
         attempt: h.attempt_id.map(Arc::from),
@@ -149,16 +151,20 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Ask, B
 
 /// Pops the client's ready queues until the count or size limit is reached. Only queues that were ready at the start
 /// are used, so none is popped twice.
-async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> Result<PoppedMessages, BrokerError> {
+async fn take_due(
+    shard: &Rc<Shard>,
+    h: &PopLiteMessage<'_>,
+    attempt: &Arc<PopAttempt>,
+) -> Result<PoppedMessages, BrokerError> {
     let (mut all, begun, want) = (PoppedMessages::default(), Instant::now(), h.max_msg_num as usize);
     while all.counts.len() < want && all.body.len() < BODY_BYTES_ENOUGH {
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
         let Some(topic) = shard.topic(&queue) else { continue };
         let target = Target { source: Source::Topic, topic, queue: 0 };
-        let (ask, key, left) = (ask.clone(), target.key(), (want - all.counts.len(), all.body.len()));
+        let (attempt, key, left) = (attempt.clone(), target.key(), (want - all.counts.len(), all.body.len()));
         let taken = shard.run_on(shard.owner(key), move |owner| async move {
-            (take_one(&owner, &ask, target, left).await, take::pop_again_in_ms(&owner, key, &ask.group.name))
+            (take_one(&owner, &attempt, target, left).await, take::pop_again_in_ms(&owner, key, &attempt.group.name))
         });
         let (popped, again_in_ms) = taken.await.ok_or_else(stopping)?;
         if let Some(in_ms) = again_in_ms {
@@ -182,11 +188,11 @@ async fn take_due(shard: &Rc<Shard>, h: &PopLiteMessage<'_>, ask: &Arc<Ask>) -> 
 /// Pops up to `want` messages from one queue and reads their records. Runs on the queue's owner shard.
 async fn take_one(
     owner: &Rc<Shard>,
-    ask: &Arc<Ask>,
+    attempt: &Arc<PopAttempt>,
     target: Target,
     (want, bytes): (usize, usize),
 ) -> Result<PoppedMessages, BrokerError> {
-    let taken = take::take_more(owner.clone(), ask.clone(), vec![target], want, bytes).await;
+    let taken = take::take_more(owner.clone(), attempt.clone(), vec![target], want, bytes).await;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {
         for (offset, _) in read_part(owner, part, &mut popped.body).await? {

@@ -115,7 +115,7 @@ async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Re
     let sets_offset = change.offset_option.is_some_and(|option| target(option, None, 0).is_some());
     if sets_offset && shard.config().light_queues() && shard.topic(&change.topic).is_some() {
         shard.get::<Control>().deletions.over().await;
-        control::make_lights(shard, queues.iter().map(|queue| &**queue))?;
+        control::create_light_queues(shard, queues.iter().map(|queue| &**queue))?;
     }
     for queue in &queues {
         if rules.exclusive && evict(shard, change, queue) && rules.reset_on_eviction {
@@ -208,7 +208,7 @@ async fn seek(shard: &Rc<Shard>, group: &str, queue: &str, option: OffsetOption)
         owner.caught_up().await;
         if let Some(to) = target(option, owner.offsets.get(key, &group), bounds(&owner, key).1 as i64) {
             owner.offsets.reset(key, &group, to);
-            park::ring_pollers(&owner, key);
+            park::notify_queue_changed(&owner, key);
         }
     });
     Ok(done.await.ok_or_else(stopping)?)

@@ -3,14 +3,14 @@ use super::properties::SendProps;
 use super::{AdmittedSend, TargetQueue, illegal};
 use crate::base::error::BrokerError;
 use crate::delivery::light_queues::{self, LightKeys};
-use crate::delivery::timer::put::{self, Fate};
+use crate::delivery::timer::put::{self, TimerDecision};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
-use uringmq_store::consume_queue::{BATCH_COUNT_MAX, Form};
+use uringmq_store::consume_queue::{BATCH_COUNT_MAX, QueueType};
 
 pub(super) enum Decision<'a> {
     Store(Destination<'a>),
@@ -98,7 +98,7 @@ pub(super) fn of_batch(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result
     {
         return Err(illegal(send.config.message_bytes_max));
     }
-    if topic.form() != Form::Batch || props.keys.uniq_key.is_none() {
+    if topic.form() != QueueType::Batch || props.keys.uniq_key.is_none() {
         inner_messages(flags, None, topic, true)?;
         return Ok(BatchForm::Records);
     }
@@ -118,11 +118,11 @@ fn deferral(
     is_half: bool,
 ) -> Result<Option<Deferral>, BrokerError> {
     // Validate the timer properties of a half message too, because they are not validated at commit.
-    let timer = if level == 0 { props.timer.fate(send.config, send.now_ms)? } else { Fate::Now };
+    let timer = if level == 0 { props.timer.decide(send.config, send.now_ms)? } else { TimerDecision::Now };
     Ok(match timer {
         _ if is_half => Some(Deferral::Commit),
-        Fate::Waits { out_ms } => Some(Deferral::Timer { out_ms }),
-        Fate::Now => (level > 0).then_some(Deferral::DelayLevel(level)),
+        TimerDecision::Waits { out_ms } => Some(Deferral::Timer { out_ms }),
+        TimerDecision::Now => (level > 0).then_some(Deferral::DelayLevel(level)),
     })
 }
 
@@ -182,7 +182,7 @@ fn inner_messages(flags: i32, inner_num: Option<&str>, topic: &Topic, elsewhere:
             Some(_) => refused("property INNER_NUM is only valid on an inner batch (sysFlag 0x80)".to_owned()),
         };
     }
-    if topic.form() != Form::Batch {
+    if topic.form() != QueueType::Batch {
         return refused(format!("an inner batch (sysFlag 0x80) requires queue.type=BatchCQ on topic {}", topic.name));
     }
     if elsewhere {

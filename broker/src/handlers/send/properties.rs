@@ -1,6 +1,6 @@
 //! Reads the properties of a sent message, and removes those that only the broker may set.
 use crate::base::error::BrokerError;
-use crate::delivery::timer::put::Wish;
+use crate::delivery::timer::put::TimerProperties;
 use crate::shard::appends::KeyProps;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
@@ -16,7 +16,7 @@ pub(super) struct SendProps<'a> {
     pub wait: bool,
     /// Whether TRAN_MSG is true.
     pub half: bool,
-    pub timer: Wish<'a>,
+    pub timer: TimerProperties<'a>,
     /// Whether the properties must be [`rewritten`], because they name a lite topic or include one that only the broker
     /// may set.
     pub to_rewrite: bool,

@@ -1,8 +1,8 @@
 //! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
 //! a slave's offsets lag and each replica would count the same loss.
-use super::Figures;
+use super::AdminState;
 use super::backlog::{first_from, topic_at_risk};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::shard::Shard;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Unconsumed {
 /// Counts the unconsumed messages that groups would lose if the commit log were deleted up to `end`.
 pub(crate) async fn unconsumed_below(shard: &Rc<Shard>, end: PhyOffset) -> Result<Unconsumed, StoreError> {
     let (mut all, start) = (Unconsumed::default(), shard.marks.min());
-    if !shard.follows() {
+    if !shard.is_slave() {
         for part in shard.run_on_all(move |owner| unconsumed_on(owner, start.0..end.0)).await {
             all.absorb(part?);
         }
@@ -54,8 +54,8 @@ pub(crate) async fn unconsumed_below(shard: &Rc<Shard>, end: PhyOffset) -> Resul
 async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, StoreError> {
     let mut found = Unconsumed::default();
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
-        let Some((row, _)) = owner.offsets.surveyed(index) else { break };
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let Some(topic) = topic_at_risk(&owner, row.key, &row.group) else { continue };
         // Skip queue entries that point into segments deleted earlier, so that their loss is not counted twice.
@@ -91,5 +91,5 @@ pub(crate) fn report_expired(shard: &Shard, lost: Unconsumed) {
     for ((topic, group), &messages) in losses {
         warn!(%group, %topic, messages, "retention removed unconsumed messages");
     }
-    shard.get::<Figures>().expired.borrow_mut().absorb(lost);
+    shard.get::<AdminState>().expired.borrow_mut().absorb(lost);
 }

@@ -1,9 +1,9 @@
 //! Finds the messages that retention will remove within `unconsumedExpiryWarningHours` and that a group has not
 //! consumed. Runs on shard 0 of a master, whether or not metrics are exported.
-use super::Figures;
+use super::AdminState;
 use super::backlog::{first_from, topic_at_risk};
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
 use crate::writer::Writer;
@@ -74,7 +74,7 @@ impl Risks {
 
 /// Describes the earliest expected loss of unconsumed messages, for the runtime info. Must run on shard 0.
 pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
-    let all = shard.get::<Figures>().expiring.borrow().first();
+    let all = shard.get::<AdminState>().expiring.borrow().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
     let (minutes, cause, others) = (removal.in_ms / 60_000, removal.cause.name(), all.len() - 1);
     let more = if others > 0 { format!("; other groups or topics affected: {others}") } else { String::new() };
@@ -86,13 +86,13 @@ pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
 /// Periodically checks for unconsumed messages that are about to expire, until shutdown.
 pub(super) async fn watch(shard: Rc<Shard>) {
     let (mut growth, mut warned) = (Growth::default(), HashMap::new());
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         match check(&shard, &mut growth).await {
             Ok(risks) => {
                 warn_of(&risks, &mut warned);
-                shard.get::<Figures>().expiring.replace(risks);
+                shard.get::<AdminState>().expiring.replace(risks);
             }
-            Err(error) if shard.doors.is_closed() => debug!(%error, "expiry check abandoned: shutting down"),
+            Err(error) if shard.stopping.is_closed() => debug!(%error, "expiry check abandoned: shutting down"),
             Err(error) => warn!(%error, "failed to check for unconsumed messages that are about to expire"),
         }
         shard.sleep(Duration::from_millis(shard.config().clean_interval_ms.max(100).saturating_mul(INTERVALS))).await;
@@ -160,7 +160,7 @@ async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Exp
     };
     let (limit_ms, mut earliest_ms) = (i64::from(config.expiry_warning_hours) * HOUR_MS, 0);
     for (index, (start, modified_ms)) in closed.into_iter().enumerate() {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;
         let Some(removal) = prediction.removal((start, modified_ms)).filter(is_near) else { break };
         // Segments are deleted in order, so none is removed before an older segment.
@@ -181,8 +181,8 @@ async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<R
     let (mut risks, mut first_safe) = (Risks::default(), HashMap::<QueueKey, u64>::new());
     let horizon = segments.last_key_value().map_or(0, |(end, _)| *end);
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
-        let Some((row, _)) = owner.offsets.surveyed(index) else { break };
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let first = committed.max(queue.cq.min().0);
         let is_safe = first >= first_safe.get(&row.key).copied().unwrap_or(queue.cq.max().0);

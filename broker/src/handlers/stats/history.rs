@@ -1,10 +1,10 @@
 //! Collects the traffic of all shards on shard 0: the totals, the counts of the last minute, hour and day by topic and
 //! group, and the recent send latencies.
 use super::samples::{Sample, Samples};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
-use crate::shard::traffic::{Count, Counted, Counters, Distributions, SERIES_MAX, Series, Totals, no_times};
+use crate::shard::traffic::{Count, Counted, Counters, Distributions, SERIES_MAX, Series, Totals, empty_histogram};
 use hashbrown::DefaultHashBuilder;
 use hdrhistogram::Histogram;
 use indexmap::IndexMap;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_monitor::report::Traffic;
 use uringmq_proto::names;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The duration of the shortest bucket. Time is measured in ticks since startup.
 const TICK: Duration = Duration::from_secs(10);
@@ -97,16 +97,16 @@ pub(crate) struct History {
     pub samples: RefCell<Samples>,
     series: RefCell<IndexMap<Series, SeriesHistory, DefaultHashBuilder>>,
     /// The distributions of message sizes, latencies and read sources since startup.
-    pub spreads: RefCell<Distributions>,
+    pub distributions: RefCell<Distributions>,
     /// A send latency histogram for each tick of the last minute.
     send_times: RefCell<VecDeque<(u32, Histogram<u64>)>>,
     /// The highest send latency since startup.
     pub longest_send: Cell<Duration>,
     pub longest_read: Cell<Duration>,
     has_warned: Cell<bool>,
-    turn: Turn,
+    lock: AsyncLock,
     /// An async lock, held while a report is built, so that only one copy of the tables is in memory.
-    pub surveying: Turn,
+    pub surveying: AsyncLock,
 }
 
 impl Component for History {
@@ -121,13 +121,13 @@ impl Default for History {
             latest: Cell::default(),
             samples: RefCell::default(),
             series: RefCell::default(),
-            spreads: RefCell::default(),
+            distributions: RefCell::default(),
             send_times: RefCell::default(),
             longest_send: Cell::default(),
             longest_read: Cell::default(),
             has_warned: Cell::default(),
-            turn: Turn::default(),
-            surveying: Turn::default(),
+            lock: AsyncLock::default(),
+            surveying: AsyncLock::default(),
         }
     }
 }
@@ -161,7 +161,7 @@ impl History {
 
     /// The last minute's send latencies, in microseconds.
     pub fn send_times(&self) -> Histogram<u64> {
-        let mut sum = no_times();
+        let mut sum = empty_histogram();
         self.send_times.borrow().iter().for_each(|(_, times)| sum += times);
         sum
     }
@@ -179,7 +179,7 @@ impl History {
 
     /// Merges the traffic that all shards have counted since the last call.
     pub async fn collect(&self, shard: &Rc<Shard>) {
-        let _turn = self.turn.take().await;
+        let _turn = self.lock.take().await;
         let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
         let taken = shard.run_on_all(|each| async move { each.take_traffic() }).await;
         self.add_totals(tick, shard.now_ms(), &taken);
@@ -189,7 +189,7 @@ impl History {
                 if is_kept(shard, &series) {
                     self.add(tick, series, count);
                 }
-                pace(nth, STATISTICS_ROWS).await;
+                yield_periodically(nth, STATISTICS_ROWS).await;
             }
         }
         self.as_of.set(uptime);
@@ -205,7 +205,7 @@ impl History {
             |past: &SeriesHistory| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
         let count = self.series.borrow().len();
         for index in (0..count).rev() {
-            pace(index, STATISTICS_ROWS).await;
+            yield_periodically(index, STATISTICS_ROWS).await;
             let mut all = self.series.borrow_mut();
             let stays =
                 |(series, past): (&Series, _)| series.topic().is_none() || (is_recent(past) && is_kept(shard, series));
@@ -231,7 +231,7 @@ impl History {
     }
 
     fn add_times(&self, tick: u32, counted: &Counted) {
-        self.spreads.borrow_mut().add(&counted.spreads);
+        self.distributions.borrow_mut().add(&counted.distributions);
         self.longest_read.set(self.longest_read.get().max(counted.longest_read));
         let Some(times) = &counted.send_times else { return };
         self.longest_send.set(self.longest_send.get().max(Duration::from_micros(times.max())));

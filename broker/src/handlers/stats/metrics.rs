@@ -1,9 +1,9 @@
 //! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread combines the shards' data and
 //! encodes it.
 use super::history::History;
-use super::{Figures, broker_addr, report};
+use super::{AdminState, broker_addr, report};
 use crate::access::Access;
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::control::registration::discovery;
 use crate::delivery::timer::{self, Timers};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::report::Scope;
-use uringmq_monitor::watch::{Broker, Question, Seen};
+use uringmq_monitor::watch::{Broker, Question, ServerStatus};
 use uringmq_proto::body::route::BrokerData;
 use uringmq_proto::codes::request_name;
 use uringmq_proto::command::language_name;
@@ -34,7 +34,7 @@ pub(crate) async fn answer(shard: Rc<Shard>) {
 }
 
 async fn answer_one(shard: Rc<Shard>, question: Question) {
-    shard.taken_by_all().await;
+    shard.barrier().await;
     let config = shard.config();
     let own = BrokerData {
         broker_addrs: [(config.broker_id, broker_addr(&shard))].into_iter().collect(),
@@ -43,7 +43,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         ..BrokerData::default()
     };
     let namesrv = discovery::name_servers(&shard).show();
-    let mut seen = Seen {
+    let mut server_status = ServerStatus {
         unready: report::unready(&shard),
         transport: config.transport.clone(),
         broker: Some(Broker { own, namesrv, users: shard.get::<Access>().keeper.clone() }),
@@ -52,17 +52,17 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
     };
     if question.wants_metrics {
         let _turn = shard.get::<History>().surveying.take().await;
-        seen.survey = Some(report::gather(&shard, &Scope::All).await);
-        add_broker_metrics(&shard, &mut seen.metrics).await;
-        shard.get::<Figures>().expiring.borrow().add_metrics(&mut seen.metrics);
-        shard.get::<Figures>().expired.borrow().add_metrics(&mut seen.metrics);
-        Healing::of(&shard).add_metrics(&mut seen.metrics);
-        carry::add_metrics(&shard, &mut seen.metrics);
-        crate::tiering::status::add_metrics(&shard, &mut seen.metrics);
-        add_histograms(&shard, &mut seen.metrics).await;
-        add_producers(&shard, &mut seen.metrics).await;
+        server_status.survey = Some(report::gather(&shard, &Scope::All).await);
+        add_broker_metrics(&shard, &mut server_status.metrics).await;
+        shard.get::<AdminState>().expiring.borrow().add_metrics(&mut server_status.metrics);
+        shard.get::<AdminState>().expired.borrow().add_metrics(&mut server_status.metrics);
+        Healing::of(&shard).add_metrics(&mut server_status.metrics);
+        carry::add_metrics(&shard, &mut server_status.metrics);
+        crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
+        add_histograms(&shard, &mut server_status.metrics).await;
+        add_producers(&shard, &mut server_status.metrics).await;
     }
-    question.answer(seen);
+    question.answer(server_status);
 }
 
 async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
@@ -97,7 +97,7 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
     }
     out.add(m::IO_BACKEND, &[uringmq_runtime::Backend::current().name()], 1.0);
     shard.memory_used().into_iter().for_each(|(pool, bytes)| out.add(m::MEMORY, &[pool], bytes as f64));
-    if shard.follows() {
+    if shard.is_slave() {
         out.set(m::FOLLOWING, shard.master_is_there().into());
     } else {
         out.set(m::WANTED_REPLICAS, shard.config().wanted_replicas() as f64);
@@ -105,13 +105,13 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
 }
 
 async fn add_histograms(shard: &Rc<Shard>, out: &mut Metrics) {
-    let spreads = shard.get::<History>().spreads.borrow().clone();
-    out.add_histogram(m::MESSAGE_SIZE, &[], &spreads.sizes, 1.0);
-    out.add_histogram(m::RPC_LATENCY, &["send_message", "remoting"], &spreads.sends, 1e3);
-    for (code, times) in &spreads.tasks {
+    let distributions = shard.get::<History>().distributions.borrow().clone();
+    out.add_histogram(m::MESSAGE_SIZE, &[], &distributions.sizes, 1.0);
+    out.add_histogram(m::RPC_LATENCY, &["send_message", "remoting"], &distributions.sends, 1e3);
+    for (code, times) in &distributions.tasks {
         out.add_histogram(m::RPC_LATENCY, &[&request_name(*code).to_lowercase(), "remoting"], times, 1e3);
     }
-    for (source, count) in ["tail_cache", "block_cache", "page_cache", "disk"].into_iter().zip(spreads.reads) {
+    for (source, count) in ["tail_cache", "block_cache", "page_cache", "disk"].into_iter().zip(distributions.reads) {
         out.add(m::READS, &[source], count as f64);
     }
     for (name, times) in stages::gathered(shard, false).await {
@@ -128,7 +128,7 @@ async fn add_producers(shard: &Shard, out: &mut Metrics) {
     let clients = &shard.get::<Control>().clients;
     let (mut counted, mut kinds, mut name) = (HashSet::new(), HashMap::<_, u64>::new(), Arc::<str>::default());
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let Some(next) = clients.borrow().producer_group_after(&name) else { break };
         name = next;
         for client in

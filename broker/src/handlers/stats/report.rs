@@ -1,10 +1,10 @@
 //! `GET_BROKER_REPORT` (UringMQ only): returns in one response the data that the console and `uringmq admin` show about
 //! this broker.
 use super::history::History;
-use super::{Figures, broker_addr, survey};
-use crate::base::aside::aside_at;
+use super::{AdminState, broker_addr, survey};
 use crate::base::error::BrokerError;
 use crate::base::machine;
+use crate::base::off_shard::run_off_shard_with;
 use crate::control::Control;
 use crate::handlers::request::Request;
 use crate::replication::Replication;
@@ -47,7 +47,10 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
         add_details(shard, &mut survey.report.node).await;
     }
     let rows = survey.rows();
-    Ok(Response::ok().body(aside_at(priority::give_way, rows, move || survey.into_report(&scope).encode(&scope)).await))
+    Ok(Response::ok().body(
+        run_off_shard_with(priority::lower_thread_priority, rows, move || survey.into_report(&scope).encode(&scope))
+            .await,
+    ))
 }
 
 /// Collects the data for a report from all shards. Must run on shard 0.
@@ -63,7 +66,7 @@ pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope) -> Survey {
         address: broker_addr(shard),
         role: config.role.show(),
         version: concat!("UringMQ ", env!("CARGO_PKG_VERSION")).to_owned(),
-        start_time: shard.get::<Figures>().started_ms.get(),
+        start_time: shard.get::<AdminState>().started_ms.get(),
         sent: history.traffic(&Series::Sent),
         delivered: history.traffic(&Series::Delivered),
         cores: shard.run_on_all(|each| async move { core(&each) }).await,
@@ -111,9 +114,9 @@ async fn add_details(shard: &Rc<Shard>, node: &mut Node) {
 /// Returns the reason why the broker is not ready for clients, or `None` if it is ready. Must run on shard 0.
 pub(crate) fn unready(shard: &Shard) -> Option<String> {
     let why = match shard.get::<Control>().registration.up() {
-        _ if shard.doors.is_closed() => "the broker is stopping",
+        _ if shard.stopping.is_closed() => "the broker is stopping",
         (0, 1..) => "no NameServer has taken the broker's registration",
-        _ if shard.follows() && !shard.master_is_there() => "the slave is not connected to its master",
+        _ if shard.is_slave() && !shard.master_is_there() => "the slave is not connected to its master",
         _ if is_catching_up(shard) => "the slave is not in the SyncStateSet, or is still catching up",
         _ if !shard.holds_lease() => "the master's lease has ended",
         _ if shard.on_disk.watch.is_stalled(shard.config().disk_stall_timeout_ms) => {
@@ -127,7 +130,7 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
 /// Whether this slave is not yet in sync, in controller mode. An `asyncLearner` is exempt, because it never joins the
 /// SyncStateSet.
 fn is_catching_up(shard: &Shard) -> bool {
-    let candidate = shard.try_get::<Replicas>().filter(|_| shard.follows() && !shard.config().learner);
+    let candidate = shard.try_get::<Replicas>().filter(|_| shard.is_slave() && !shard.config().learner);
     candidate.is_some_and(|replicas| !replicas.is_in_sync.load(Ordering::Relaxed))
 }
 

@@ -3,7 +3,7 @@
 use super::backlog;
 use super::history::History;
 use super::lite_lags::{self, LiteLags};
-use crate::base::pace::{STATISTICS_ROWS, pace};
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_monitor::report::{self, Lock, Member, Scope};
-use uringmq_monitor::survey::{Offset, Share, Survey};
+use uringmq_monitor::survey::{Offset, ShardRows, Survey};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::{ConsumeType, MessageModel};
 use uringmq_proto::command::language_name;
@@ -33,7 +33,7 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     }
     let (config, normal) = (shard.config(), Arc::<str>::from("normal"));
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(shard, index, scope) else { break };
         let Some(topic) = topic else { continue };
         let mut row = report::Topic {
@@ -54,31 +54,31 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
         survey.topics.push((topic.id, row));
     }
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let Some(counted) = history.traffic_at(index) else { break };
         survey.counts.push(counted);
     }
     let groups = shard.groups.borrow().clone();
     for (index, group) in groups.by_name.values().enumerate() {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         if scope.has_group(&group.name) {
             add_group(shard, group, &mut survey);
         }
     }
     let asked = scope.clone();
     let mut lites = LiteLags::default();
-    for (share, of_shard) in shard.run_on_all(move |owner| share(owner, asked.clone())).await {
-        survey.shards.push(share);
+    for (shard_rows, of_shard) in shard.run_on_all(move |owner| shard_rows(owner, asked.clone())).await {
+        survey.shards.push(shard_rows);
         for (index, row) in of_shard.into_rows().enumerate() {
-            pace(index, STATISTICS_ROWS).await;
+            yield_periodically(index, STATISTICS_ROWS).await;
             lites.add(row);
         }
     }
     survey.report.subscriptions.extend(lites.into_rows());
     if let Scope::Group(group) = scope {
-        let rows = survey.shards.iter().flat_map(|share| &share.bounds);
+        let rows = survey.shards.iter().flat_map(|shard_rows| &shard_rows.bounds);
         for (index, (key, ..)) in rows.enumerate() {
-            pace(index, STATISTICS_ROWS).await;
+            yield_periodically(index, STATISTICS_ROWS).await;
             survey.locks.extend(lock_on(shard, group, *key));
         }
     }
@@ -140,34 +140,34 @@ fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)
     locks.holder(group, &queue, now_ms).map(|(holder, expires_in_ms)| (key, Lock { holder, expires_in_ms }))
 }
 
-async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
+async fn shard_rows(owner: Rc<Shard>, scope: Scope) -> (ShardRows, LiteLags) {
     owner.caught_up().await;
-    let (mut share, mut steps) = (Share::default(), 0..);
+    let (mut shard_rows, mut steps) = (ShardRows::default(), 0..);
     let (generations, mut lites) = (owner.generations.borrow().clone(), LiteLags::default());
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
+        yield_periodically(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(&owner, index, &scope) else { break };
         let Some(topic) = topic else { continue };
         for (key, step) in backlog::own_queues(&owner, &topic).zip(&mut steps) {
-            pace(step, STATISTICS_ROWS).await;
-            share.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
+            yield_periodically(step, STATISTICS_ROWS).await;
+            shard_rows.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
         // A group that consumed a deleted topic starts the recreated topic from the beginning. So report all its
         // messages as lag, even before the group has an offset there.
         let former = generations.former_consumers_of(&topic.name).filter(|group| scope.has_group(group));
         let unread = former.flat_map(|group| backlog::own_queues(&owner, &topic).map(move |key| (key, group.clone())));
         for ((key, group), step) in unread.zip(&mut steps) {
-            pace(step, STATISTICS_ROWS).await;
+            yield_periodically(step, STATISTICS_ROWS).await;
             if let Some(queue) = owner.queues.get(key).filter(|_| !owner.offsets.knows(key, &group)) {
                 let committed = Some(queue.min());
-                share.offsets.push(Offset { key, group, committed, pulled: 0, last_pull: None, oldest_ms: None });
+                shard_rows.offsets.push(Offset { key, group, committed, pulled: 0, last_pull: None, oldest_ms: None });
             }
         }
     }
     let mut read_time = Duration::ZERO;
     for index in 0.. {
-        pace(index, STATISTICS_ROWS).await;
-        let Some((mut row, cached)) = owner.offsets.surveyed(index) else { break };
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let Some((mut row, cached)) = owner.offsets.metrics_row(index) else { break };
         let has_topic = |topic: &Arc<Topic>| is_surveyed(&scope, &topic.name);
         let lite_parent = lite_lags::parent_of(&owner, &row, &scope);
         let is_wanted = lite_parent.is_some() || owner.topics.borrow().by_id(row.key.topic).is_some_and(has_topic);
@@ -177,11 +177,11 @@ async fn share(owner: Rc<Shard>, scope: Scope) -> (Share, LiteLags) {
             row.oldest_ms = oldest_ms(&owner, &row, at.oldest, cached, &mut read_time).await;
             match lite_parent {
                 Some(parent) => lites.add_queue(&owner, parent, row, &at),
-                None => share.offsets.push(row),
+                None => shard_rows.offsets.push(row),
             }
         }
     }
-    (share, lites)
+    (shard_rows, lites)
 }
 
 /// Returns the store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
@@ -197,5 +197,5 @@ async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, cached: u64, spent:
     let since = (*spent < LAG_AGE_BUDGET).then(Instant::now)?;
     let stored_ms = store_time_at(owner, &queue, first).await.ok().flatten();
     *spent += since.elapsed();
-    stored_ms.inspect(|stored_ms| owner.offsets.date(row.key, &row.group, first, *stored_ms))
+    stored_ms.inspect(|stored_ms| owner.offsets.cache_store_time(row.key, &row.group, first, *stored_ms))
 }

@@ -52,11 +52,11 @@ mod tests {
     fn a_patch_has_only_the_changes_and_reproduces_the_table() {
         let mut before = Generations::default();
         before.end_topic("Old".into(), Generation { phy: 5, ms: 50 });
-        before.add_heir("Old".into(), "g".into());
+        before.add_former_consumer("Old".into(), "g".into());
         before.record_move("T".into(), "g".into(), 60);
         let mut now = before.clone();
         now.end_topic("New".into(), Generation { phy: 9, ms: 101 });
-        now.remove_heir("g");
+        now.remove_former_consumer("g");
         now.record_skip("T".into(), "h".into(), 90);
         now.seal(PhyOffset(0), 100, 1000);
         assert_eq!(now.deleted_beyond(&before, PhyOffset(0)), ["New".into()]);

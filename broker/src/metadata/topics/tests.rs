@@ -23,7 +23,10 @@ fn names(topics: &Topics) -> Vec<String> {
 fn a_slaves_table_becomes_its_masters_and_a_topic_met_before_keeps_its_id() {
     let (mut topics, _) = Topics::load(&boot(), None, [], 7);
     topics.put(TopicConfig::new("old", 4), POLICY, 8).unwrap();
-    assert!(topics.adopt([("new".to_owned(), 2, Form::Plain)]) && !topics.adopt([("new".to_owned(), 3, Form::Plain)]));
+    assert!(
+        topics.adopt([("new".to_owned(), 2, QueueType::Plain)])
+            && !topics.adopt([("new".to_owned(), 3, QueueType::Plain)])
+    );
     let (met, old) = (topics.snapshot().stored("new").unwrap().id, topics.get("old").unwrap().id);
     let (mut master, _) = Topics::load(&boot(), None, [], 9);
     master.put(TopicConfig::new("new", 8), POLICY, 10).unwrap();
@@ -172,7 +175,7 @@ fn a_deleted_topic_comes_back_under_another_id() {
 
 #[test]
 fn a_recreated_topic_gets_the_id_of_its_leftover_queue_files() {
-    let on_disk = [("lost".to_owned(), 3, Form::Plain), ("TBW102".to_owned(), 1, Form::Plain)];
+    let on_disk = [("lost".to_owned(), 3, QueueType::Plain), ("TBW102".to_owned(), 1, QueueType::Plain)];
     let (mut topics, _) = Topics::load(&boot(), None, on_disk, 7);
     let table = topics.snapshot();
     let lost = table.stored("lost").unwrap().clone();
@@ -183,7 +186,7 @@ fn a_recreated_topic_gets_the_id_of_its_leftover_queue_files() {
     assert_eq!(made.id, lost.id);
     assert!(topics.delete_unlisted().is_empty());
 
-    let (mut topics, _) = Topics::load(&boot(), None, [("lost".to_owned(), 3, Form::Plain)], 7);
+    let (mut topics, _) = Topics::load(&boot(), None, [("lost".to_owned(), 3, QueueType::Plain)], 7);
     assert_eq!(topics.delete_unlisted(), ["lost".into()]);
     let table = topics.snapshot();
     assert!(table.stored("lost").is_none() && table.by_id(lost.id).is_none());
@@ -223,16 +226,16 @@ fn system_names_are_the_boot_topics_and_the_well_known_ones() {
 #[test]
 fn changes_bring_a_shards_table_to_the_same_state_as_a_snapshot() {
     let mut random = fastrand::Rng::with_seed(22);
-    let mut topics = Topics::load(&[], None, [("T1".to_owned(), 2, Form::Plain)], 7).0;
-    topics.show_lights();
+    let mut topics = Topics::load(&[], None, [("T1".to_owned(), 2, QueueType::Plain)], 7).0;
+    topics.enable_light_queues();
     let mut table = TopicTable::default();
     for step in 0..2000 {
         let (name, light) = (format!("T{}", random.u8(..4)), format!("%LMQ%{}", random.u8(..3)));
         match random.u8(..7) {
             0 | 1 => drop(topics.put(TopicConfig::new(&name, random.i32(0..9)), POLICY, step)),
             2 => drop(topics.delete([name.as_str(), light.as_str()], step)),
-            3 => drop(topics.make_light(&light, 2)),
-            4 => drop(topics.adopt([(name, 3, Form::Plain)])),
+            3 => drop(topics.create_light_queue(&light, 2)),
+            4 => drop(topics.adopt([(name, 3, QueueType::Plain)])),
             5 => drop(topics.delete_unlisted()),
             _ => {
                 topics.take_changes().iter().for_each(|change| drop(table.change(change)));

@@ -2,7 +2,7 @@
 //! master, so all pending work is known at the start. Each of the three services lists its open items by its own rules,
 //! and this module sends each item when it is due. Runs on shard 0.
 use super::hand_over;
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::delivery::append::real_topic;
 use crate::delivery::escape::done::{self, Done, Item};
 use crate::delivery::escape::{AT_ONCE, Escape, EscapeError, Form, acting, parsed, read, send};
@@ -77,13 +77,16 @@ impl Agenda {
 
 /// Processes the master's pending work whenever this slave acts as master, until shutdown begins.
 pub(super) async fn run(shard: Rc<Shard>) {
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         shard.sleep(POLL_INTERVAL).await;
         let end = shard.marks.readable();
         // The list of pending jobs is valid only while the log is unchanged: new records from a master may end a
         // transaction or acknowledge a message.
         let is_valid = || {
-            acting(&shard) && shard.config().remote_escape && shard.marks.readable() == end && !shard.doors.is_closed()
+            acting(&shard)
+                && shard.config().remote_escape
+                && shard.marks.readable() == end
+                && !shard.stopping.is_closed()
         };
         if !is_valid() || shard.run_on_all(move |s| async move { s.dispatch.at() < end }).await.contains(&true) {
             continue;
@@ -134,13 +137,13 @@ async fn plan(shard: &Rc<Shard>) -> Result<Agenda, StoreError> {
 struct ActingPeriod<'s> {
     shard: &'s Rc<Shard>,
     recalls: RefCell<Recalls>,
-    failures: Quiet,
+    failures: SharedLogLimiter,
 }
 
 impl<'s> ActingPeriod<'s> {
     fn new(shard: &'s Rc<Shard>) -> Self {
         let recalls = RefCell::new(Recalls::new(shard.config().timer_precision_ms));
-        ActingPeriod { shard, recalls, failures: Quiet::default() }
+        ActingPeriod { shard, recalls, failures: SharedLogLimiter::default() }
     }
 
     async fn work(&self, mut agenda: Agenda, is_valid: impl Fn() -> bool) {
@@ -219,7 +222,7 @@ impl<'s> ActingPeriod<'s> {
         let record = parsed(&bytes)?;
         match job {
             Job::Recall(_) => self.recalls.borrow_mut().note(&record),
-            Job::Timer(..) if self.recalls.borrow().take_back(&record) => {}
+            Job::Timer(..) if self.recalls.borrow().is_recalled(&record) => {}
             _ => send(self.shard, &record, real_topic(&record, waits_in).map_err(EscapeError::Odd)?, form).await?,
         }
         Ok(())

@@ -2,6 +2,8 @@
 //! starts (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one
 //! log, so each report names the last record of its log and is accepted only by a broker that has that exact record.
 //! Runs on shard 0.
+#[doc(hidden)]
+pub use crate::compat::renamed_functions::in_replication_acting_hand_over::*;
 use crate::control::peers::PeerError;
 use crate::control::{Control, table_file};
 use crate::delivery::delay::{self, Delay};
@@ -130,14 +132,14 @@ pub async fn save(shard: &Rc<Shard>) {
 }
 
 /// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
-pub async fn lay_down(shard: &Shard) {
+pub async fn stop_acting(shard: &Shard) {
     crate::replication::acting::set_acting(shard, false);
     wait_while(SETTLE_MAX, || shard.get::<Escape>().under_way.get() > 0).await;
 }
 
 /// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
 pub async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
-    lay_down(shard).await;
+    stop_acting(shard).await;
     Report::text(shard).await
 }
 
@@ -154,7 +156,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
     {
         done.merge(own.done);
     }
-    let slaves = if shard.follows() { BTreeSet::new() } else { slaves(shard).await };
+    let slaves = if shard.is_slave() { BTreeSet::new() } else { slaves(shard).await };
     let reports = join_all(slaves.iter().map(|addr| fetch_report(shard, addr))).await;
     for (addr, report) in slaves.iter().zip(reports) {
         match report {

@@ -19,7 +19,7 @@ use uringmq_runtime::spawn_local;
 /// begins, on shard 0 of a slave that may act as master.
 pub async fn follow(shard: Rc<Shard>) {
     spawn_local(duties::run(shard.clone())).detach();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let (cluster, name, id) = {
             let config = shard.config.borrow();
             (config.cluster_name.clone(), config.broker_name.clone(), config.broker_id)

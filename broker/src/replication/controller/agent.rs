@@ -7,7 +7,7 @@ use super::beats::Heartbeats;
 use super::call::ControllerConnection;
 use super::identity::{self, Files, Identity, IdentityError};
 use super::roster::Roster;
-use super::{AlterError, Master, ORDERS_MAX, Order, Replicas, Role, Told, View, Who};
+use super::{AlterError, BrokerEndpoint, HeartbeatOffsets, Master, ORDERS_MAX, Order, Replicas, Role, View};
 use crate::base::lease::MasterLease;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
@@ -26,7 +26,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
-use uringmq_proto::in_sync::{self, Change, Stamp};
+use uringmq_proto::in_sync::{self, Change, SyncStateVersion};
 
 /// How often to poll the controller while this broker has no role or its group has no master.
 const FAST_POLL: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ struct Intervals {
 }
 
 pub struct Agent {
-    who: Who,
+    endpoint: BrokerEndpoint,
     controllers: Roster,
     transport: Arc<uringmq_security::Transport>,
     files: Files,
@@ -99,7 +99,7 @@ pub struct Agent {
     own: Option<i32>,
     /// Set when a SyncStateSet change got no conclusive response: the master epoch and set epoch that the request
     /// carried. The controller may still apply the change until it has newer epochs.
-    unanswered: Option<Stamp>,
+    unanswered: Option<SyncStateVersion>,
     last_error: String,
     orders: flume::Receiver<Order>,
     to_shards: flume::Sender<View>,
@@ -109,22 +109,22 @@ impl Agent {
     /// Registers this broker, waits until the controller assigns it a role, and then starts the agent thread. Returns
     /// `Ok(None)` if shutdown is requested first.
     ///
-    /// `told` holds the log state that heartbeats report. `own` is the log's last epoch, in which this broker must not
-    /// be master again.
+    /// `offsets` holds the log state that heartbeats report. `own` is the log's last epoch, in which this broker must
+    /// not be master again.
     ///
     /// # Errors
     /// Fails if the identity file is unusable or belongs to another broker, or if a thread cannot be started.
     pub fn launch(
         config: &BrokerConfig,
-        who: Who,
-        told: Arc<Told>,
+        endpoint: BrokerEndpoint,
+        offsets: Arc<HeartbeatOffsets>,
         own: Option<i32>,
         stop: &StopHandle,
     ) -> Result<Option<(Role, Replicas)>, AgentError> {
         let (orders, to_agent) = flume::bounded(ORDERS_MAX);
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
         let mut agent =
-            Agent::new(config, who, told.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
+            Agent::new(config, endpoint, offsets.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
         agent.own = own;
         let role = loop {
             if stop.requested() {
@@ -146,11 +146,11 @@ impl Agent {
         info!(id, ?role, view = ?agent.view, "controller assigned a role");
         let replicas = Replicas {
             id,
-            told,
+            told: offsets,
             orders,
             views,
             first: agent.view.clone(),
-            standing: Default::default(),
+            replica_state: Default::default(),
             lease: agent.lease.clone(),
             is_in_sync: Arc::default(),
             forwarded: Arc::default(),
@@ -168,16 +168,16 @@ impl Agent {
 
     fn new(
         config: &BrokerConfig,
-        who: Who,
-        told: Arc<Told>,
+        endpoint: BrokerEndpoint,
+        offsets: Arc<HeartbeatOffsets>,
         orders: flume::Receiver<Order>,
         to_shards: flume::Sender<View>,
     ) -> io::Result<Self> {
         let ms = |ms: u64| Duration::from_millis(ms);
         let controllers = Roster::open(config)?;
-        let beats = Heartbeats::start(config, who.clone(), told, &controllers.all())?;
+        let beats = Heartbeats::start(config, endpoint.clone(), offsets, &controllers.all())?;
         Ok(Agent {
-            who,
+            endpoint,
             controllers,
             transport: config.transport.clone(),
             files: Files::of(&config.store_root),
@@ -290,7 +290,7 @@ impl Agent {
                     info!(?running, ?role, "controller assigned a new role; restarting the broker");
                 }
                 self.lease.revoke();
-                stop.request_again();
+                stop.request_restart();
             }
             _ => {}
         }
@@ -362,12 +362,12 @@ impl Agent {
     }
 
     fn obtain_id(&mut self) -> Result<i64, AskError> {
-        let who = self.who.clone();
-        if let Some(known) = identity::read(&self.files.kept, &who.cluster, &who.broker)? {
+        let endpoint = self.endpoint.clone();
+        if let Some(known) = identity::read(&self.files.kept, &endpoint.cluster, &endpoint.broker)? {
             return Ok(known.id);
         }
         for _ in 0..ID_TRIES {
-            let asking = match identity::read(&self.files.asking, &who.cluster, &who.broker)? {
+            let asking = match identity::read(&self.files.asking, &endpoint.cluster, &endpoint.broker)? {
                 Some(asking) if asking.check_code.is_some() => asking,
                 _ => {
                     let asking = self.propose()?;
@@ -376,8 +376,8 @@ impl Agent {
                 }
             };
             let header = ApplyBrokerId {
-                cluster_name: &who.cluster,
-                broker_name: &who.broker,
+                cluster_name: &endpoint.cluster,
+                broker_name: &endpoint.broker,
                 applied_broker_id: asking.id,
                 register_check_code: asking.check_code.as_deref().expect("checked or set above"),
             };
@@ -400,21 +400,21 @@ impl Agent {
     }
 
     fn propose(&mut self) -> Result<Identity, AskError> {
-        let (cluster, broker) = (self.who.cluster.clone(), self.who.broker.clone());
+        let (cluster, broker) = (self.endpoint.cluster.clone(), self.endpoint.broker.clone());
         let header = GetNextBrokerId { cluster_name: &cluster, broker_name: &broker };
         let code = request::CONTROLLER_GET_NEXT_BROKER_ID;
         let answer = expect_ok(code, self.ask(code, &header.ext(), &[])?)?;
         let id = answer.get("nextBrokerId").and_then(|id| id.parse().ok());
         let id = id.ok_or_else(|| AskError::Answer { code, why: "no nextBrokerId".into() })?;
-        let check_code = Some(format!("{};{}", self.who.address, now_ms()));
+        let check_code = Some(format!("{};{}", self.endpoint.address, now_ms()));
         Ok(Identity { cluster, broker, id, check_code })
     }
 
     fn register(&mut self, id: i64) -> Result<(), AskError> {
-        let (who, address) = (self.who.clone(), self.who.address.to_string());
+        let (endpoint, address) = (self.endpoint.clone(), self.endpoint.address.to_string());
         let header = RegisterToController {
-            cluster_name: &who.cluster,
-            broker_name: &who.broker,
+            cluster_name: &endpoint.cluster,
+            broker_name: &endpoint.broker,
             broker_id: id,
             broker_address: &address,
             invoke_ms: Some(now_ms()),
@@ -430,7 +430,7 @@ impl Agent {
     }
 
     fn fetch_view(&mut self) -> Result<(), AskError> {
-        let broker = self.who.broker.clone();
+        let broker = self.endpoint.broker.clone();
         let code = request::CONTROLLER_GET_REPLICA_INFO;
         let answer = self.ask(code, &GetReplicaInfo { broker_name: &broker }.ext(), &[])?;
         if answer.code == response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED
@@ -445,10 +445,10 @@ impl Agent {
 
     /// Asks the controller to elect this broker. If another master is alive, adopts the state in the response instead.
     fn elect(&mut self, id: i64) -> Result<(), AskError> {
-        let who = self.who.clone();
+        let endpoint = self.endpoint.clone();
         let header = ElectMaster {
-            cluster_name: &who.cluster,
-            broker_name: &who.broker,
+            cluster_name: &endpoint.cluster,
+            broker_name: &endpoint.broker,
             broker_id: id,
             designate_elect: false,
             invoke_ms: Some(now_ms()),
@@ -490,7 +490,7 @@ impl Agent {
     /// carries the epochs that the change was based on, even if newer ones are known, so that the controller refuses a
     /// stale change.
     fn alter(&mut self, change: Change) -> Result<(), AskError> {
-        let broker = self.who.broker.clone();
+        let broker = self.endpoint.broker.clone();
         let id = self.id.expect("a running agent has an id");
         let header = AlterSyncStateSet {
             broker_name: &broker,
@@ -619,12 +619,12 @@ impl Agent {
     #[deprecated(note = "use Agent::launch")]
     pub fn start(
         config: &BrokerConfig,
-        who: Who,
-        told: Arc<Told>,
+        endpoint: BrokerEndpoint,
+        offsets: Arc<HeartbeatOffsets>,
         own: Option<i32>,
         stop: &StopHandle,
     ) -> Result<Option<(Role, Replicas)>, String> {
-        Self::launch(config, who, told, own, stop).map_err(|error| error.to_string())
+        Self::launch(config, endpoint, offsets, own, stop).map_err(|error| error.to_string())
     }
 }
 

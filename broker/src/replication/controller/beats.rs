@@ -1,7 +1,7 @@
 //! Sends heartbeats, with one thread per controller. A controller that stops reading, a slow name lookup or an agent
 //! request awaiting its response therefore cannot delay heartbeats to the other controllers.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
-use super::{Kept, Told, Who, call};
+use super::{BrokerEndpoint, HeartbeatOffsets, HeartbeatSockets, call};
 use crate::config::{BrokerConfig, HostPort};
 use flume::RecvTimeoutError;
 use std::io;
@@ -30,8 +30,8 @@ const UNLISTED_MAX: usize = 32;
 
 /// The heartbeat fields and settings that all heartbeat threads share.
 struct Content {
-    who: Who,
-    told: Arc<Told>,
+    endpoint: BrokerEndpoint,
+    offsets: Arc<HeartbeatOffsets>,
     transport: Arc<Transport>,
     alive_ms: i64,
     priority: i32,
@@ -65,10 +65,15 @@ pub struct Heartbeats {
 impl Heartbeats {
     /// Starts the heartbeat threads, reusing any sockets inherited across a restart. They send nothing until `once` or
     /// `start_periodic` is called.
-    pub fn start(config: &BrokerConfig, who: Who, told: Arc<Told>, controllers: &[HostPort]) -> io::Result<Self> {
+    pub fn start(
+        config: &BrokerConfig,
+        endpoint: BrokerEndpoint,
+        offsets: Arc<HeartbeatOffsets>,
+        controllers: &[HostPort],
+    ) -> io::Result<Self> {
         let content = Arc::new(Content {
-            who,
-            told,
+            endpoint,
+            offsets,
             transport: config.transport.clone(),
             alive_ms: config.controller_heartbeat_timeout_ms as i64,
             priority: config.election_priority,
@@ -77,12 +82,12 @@ impl Heartbeats {
         });
         let (socket_sender, sockets) = flume::unbounded(); // holds at most one socket per thread
         let mut beats = Heartbeats { content, threads: Vec::new(), socket_sender, sockets };
-        let mut kept = Kept::take_over().0;
+        let mut inherited = HeartbeatSockets::take_over().0;
         for at in controllers {
-            let stream = kept.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);
+            let stream = inherited.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);
             beats.spawn(at.clone(), stream, true)?;
         }
-        for (at, stream) in kept {
+        for (at, stream) in inherited {
             beats.spawn(at, Some(stream), false)?;
         }
         Ok(beats)
@@ -131,7 +136,7 @@ impl Heartbeats {
     }
 
     pub(super) fn reports_unverified(&self) -> bool {
-        self.content.told.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG
+        self.content.offsets.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG
     }
 
     /// Starts sending a heartbeat every `brokerHeartbeatInterval`.
@@ -140,10 +145,10 @@ impl Heartbeats {
     }
 
     /// Stops the threads, and returns the open sockets of those that exit in time.
-    pub fn end(self) -> Kept {
+    pub fn end(self) -> HeartbeatSockets {
         drop((self.threads, self.socket_sender));
         let until = Instant::now() + THREAD_WAIT;
-        Kept(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())
+        HeartbeatSockets(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())
     }
 }
 
@@ -152,15 +157,15 @@ impl Content {
     fn run(
         &self,
         at: &HostPort,
-        kept: Option<TcpStream>,
+        inherited: Option<TcpStream>,
         asks: &flume::Receiver<BeatRequest>,
         is_listed: &AtomicBool,
     ) -> Option<TcpStream> {
         // A TLS session does not survive a restart. Its socket stays open beside the new one, so that the controller
         // does not consider this broker dead.
         let (mut stream, mut former) = match self.transport.client_tls(Purpose::Remoting) {
-            None => (kept.map(Stream::plain), None),
-            Some(_) => (None, kept),
+            None => (inherited.map(Stream::plain), None),
+            Some(_) => (None, inherited),
         };
         let (mut retry_at, mut first_sent, mut is_first) = (Instant::now(), None, former.is_some());
         loop {
@@ -193,15 +198,15 @@ impl Content {
     }
 
     fn send(&self, id: i64, mut stream: Stream) -> io::Result<Stream> {
-        let address = self.who.address.to_string();
+        let address = self.endpoint.address.to_string();
         let header = BrokerHeartbeat {
-            cluster_name: &self.who.cluster,
+            cluster_name: &self.endpoint.cluster,
             broker_addr: &address,
-            broker_name: &self.who.broker,
+            broker_name: &self.endpoint.broker,
             broker_id: Some(id),
-            epoch: Some(self.told.epoch.load(Ordering::Relaxed) as i32),
-            max_offset: Some(self.told.max_offset.load(Ordering::Relaxed)),
-            confirm_offset: Some(self.told.confirm_offset.load(Ordering::Relaxed)),
+            epoch: Some(self.offsets.epoch.load(Ordering::Relaxed) as i32),
+            max_offset: Some(self.offsets.max_offset.load(Ordering::Relaxed)),
+            confirm_offset: Some(self.offsets.confirm_offset.load(Ordering::Relaxed)),
             heartbeat_timeout_ms: Some(self.alive_ms),
             election_priority: Some(self.priority),
         };

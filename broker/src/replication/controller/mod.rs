@@ -3,20 +3,24 @@
 //! The agent is an ordinary thread with blocking sockets. It starts before the shards and outlives them, because a role
 //! change is a graceful shutdown and restart of the whole program (as is a log truncation), and the controller must
 //! keep receiving heartbeats throughout. For the same reason, the heartbeat sockets are passed on to the restarted
-//! program ([`Kept`]). Shards communicate with the agent over two channels: they send it commands and receive views.
+//! program ([`HeartbeatSockets`]). Shards communicate with the agent over two channels: they send it commands and
+//! receive views.
 mod agent;
 mod beats;
 mod call;
+pub(crate) mod heartbeat_sockets;
 pub mod identity;
-pub(crate) mod kept;
 mod roster;
 
+#[doc(hidden)]
+pub use crate::compat::renamed_types::in_replication_controller::*;
+
 pub use agent::{Agent, AgentError};
-pub use kept::Kept;
+pub use heartbeat_sockets::HeartbeatSockets;
 
 use crate::base::disk_watch::DiskWatch;
 use crate::base::lease::MasterLease;
-use crate::replication::standing::ReplicaState;
+use crate::replication::replica_state::ReplicaState;
 use crate::shard::components::{Component, Slot};
 use arc_swap::ArcSwapOption;
 use std::collections::BTreeSet;
@@ -25,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use thiserror::Error;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
-use uringmq_proto::in_sync::{Change, Stamp};
+use uringmq_proto::in_sync::{Change, SyncStateVersion};
 
 /// The capacity of the agent's command, view and resignation channels.
 const ORDERS_MAX: usize = 64;
@@ -65,16 +69,16 @@ impl View {
     }
 
     /// Returns the master epoch and the SyncStateSet epoch, which order views by age.
-    pub fn stamp(&self) -> Stamp {
-        Stamp { epoch: self.epoch, set_epoch: self.set_epoch }
+    pub fn stamp(&self) -> SyncStateVersion {
+        SyncStateVersion { epoch: self.epoch, set_epoch: self.set_epoch }
     }
 
-    /// Replaces this view with `told` unless that is older, and returns whether it did. A view can come from a poll or
-    /// from the response to a change, so views can arrive out of order.
-    pub fn renew(&mut self, told: View) -> bool {
-        let is_current = told.stamp() >= self.stamp();
+    /// Replaces this view with `received` unless that is older, and returns whether it did. A view can come from a poll
+    /// or from the response to a change, so views can arrive out of order.
+    pub fn renew(&mut self, received: View) -> bool {
+        let is_current = received.stamp() >= self.stamp();
         if is_current {
-            *self = told;
+            *self = received;
         }
         is_current
     }
@@ -99,18 +103,18 @@ pub enum Order {
     /// Sends `CONTROLLER_ALTER_SYNC_STATE_SET` for a master. `done` receives the resulting view.
     Alter { change: Change, done: flume::Sender<Result<View, AlterError>> },
     /// Stops the agent, which returns its heartbeat sockets.
-    End(flume::Sender<Kept>),
+    End(flume::Sender<HeartbeatSockets>),
 }
 
 /// The commit log state that heartbeats report. The shards keep it up to date.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct HeartbeatOffsets {
     pub epoch: AtomicI64,
     pub max_offset: AtomicI64,
     pub confirm_offset: AtomicI64,
 }
 
-impl Told {
+impl HeartbeatOffsets {
     pub fn set_log(&self, end: u64, confirm: u64) {
         self.max_offset.store(end as i64, Ordering::Relaxed);
         self.confirm_offset.store(confirm as i64, Ordering::Relaxed);
@@ -119,9 +123,9 @@ impl Told {
     /// Sets the log offsets that heartbeats report, adjusted for elections. A replica that has not caught up since an
     /// empty or unclean start reports `UNVERIFIED_LOG` as its confirm offset. A replica that lacks the data from before
     /// its log reports an end offset of 0, so that elections rank it last in its epoch.
-    pub(crate) fn set_log_of(&self, standing: ReplicaState, end: u64, confirm: u64) {
-        let end = if standing.lacks_history { 0 } else { end };
-        self.set_log(end, if standing.unverified { UNVERIFIED_LOG as u64 } else { confirm });
+    pub(crate) fn set_log_of(&self, replica_state: ReplicaState, end: u64, confirm: u64) {
+        let end = if replica_state.lacks_history { 0 } else { end };
+        self.set_log(end, if replica_state.unverified { UNVERIFIED_LOG as u64 } else { confirm });
     }
 }
 
@@ -130,14 +134,14 @@ impl Told {
 pub struct Replicas {
     /// The broker id that the controller assigned to this broker.
     pub id: i64,
-    pub told: Arc<Told>,
+    pub told: Arc<HeartbeatOffsets>,
     orders: flume::Sender<Order>,
     /// Updates of the group's state from the agent. One task on the replication shard reads them.
     pub views: flume::Receiver<View>,
     /// The view from which this broker's role was decided at startup.
     pub first: View,
     /// The state of this replica's log at startup.
-    pub(crate) standing: ReplicaState,
+    pub(crate) replica_state: ReplicaState,
     pub(crate) lease: Arc<MasterLease>,
     /// This slave is in the SyncStateSet, and has caught up since it last connected.
     pub(crate) is_in_sync: Arc<AtomicBool>,
@@ -191,18 +195,18 @@ impl Replicas {
 
     /// Stops the agent thread, and returns its heartbeat sockets, which stay open.
     #[expect(clippy::disallowed_methods, reason = "runs after the shards stop")]
-    pub fn end(&self) -> Kept {
-        let (sender, kept) = flume::bounded(1);
+    pub fn end(&self) -> HeartbeatSockets {
+        let (sender, sockets) = flume::bounded(1);
         match self.orders.send(Order::End(sender)) {
-            Ok(()) => kept.recv().unwrap_or_default(),
-            Err(_) => Kept::default(),
+            Ok(()) => sockets.recv().unwrap_or_default(),
+            Err(_) => HeartbeatSockets::default(),
         }
     }
 }
 
 /// How this broker is known to the controller.
 #[derive(Clone, Debug)]
-pub struct Who {
+pub struct BrokerEndpoint {
     pub cluster: String,
     pub broker: String,
     pub address: SocketAddr,

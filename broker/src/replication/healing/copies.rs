@@ -31,7 +31,7 @@ pub(super) fn segment_end(shard: &Shard, at: u64) -> u64 {
 /// Returns `address/epoch` of the master whose log this log is known to match. Replicas exchange bytes only if their
 /// values are equal.
 async fn lineage(shard: &Rc<Shard>) -> Option<String> {
-    let master = if shard.follows() { calls::followed_master(shard)?.broker } else { shard.store_host.to_string() };
+    let master = if shard.is_slave() { calls::followed_master(shard)?.broker } else { shard.store_host.to_string() };
     let epoch =
         |s: Rc<Shard>| async move { s.get::<Replication>().switch.as_ref().map_or(0, |it| it.view.borrow().epoch) };
     Some(format!("{master}/{}", shard.run_on(shard.ha_shard, epoch).await?))

@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tracing::warn;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::Io as _;
 use uringmq_store::{EXTENSION_DIR, StoreError, derived, json_table};
 
@@ -21,15 +21,15 @@ const MARKER: &str = "freshStart.json";
 /// every segment, as Apache's broker requires.
 const PREFIX: &str = "0-set-aside-";
 /// Directories under the store root whose contents were built from the old log.
-const DERIVED_DIRS: [&str; 5] = [Form::Plain.dir(), Form::Batch.dir(), EXTENSION_DIR, "index", "timerlog"];
+const DERIVED_DIRS: [&str; 5] = [QueueType::Plain.dir(), QueueType::Batch.dir(), EXTENSION_DIR, "index", "timerlog"];
 const DERIVED_FILES: [&str; 5] =
     ["checkpoint", "timerwheel", "config/queueEnds.json", "config/keptQueueEnds.json", "config/ring.json"];
 
 /// Writes the marker file for a log that ends at `end`, and requests a restart. Runs on the replication shard.
 pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
     let path = table_file::path(&shard.config().store_root, MARKER);
-    json_table::save_alone(&shard.io, &path, end.to_string().as_bytes()).await?;
-    shard.get::<Replication>().stop.request_again();
+    json_table::save_without_backup(&shard.io, &path, end.to_string().as_bytes()).await?;
+    shard.get::<Replication>().stop.request_restart();
     Ok(())
 }
 

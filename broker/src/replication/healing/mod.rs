@@ -13,13 +13,13 @@ pub(crate) use scrub::run;
 use crate::shard::Shard;
 use std::cell::Cell;
 use uringmq_monitor::metrics::{Metrics, names};
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 #[derive(Default)]
 pub(crate) struct Healing {
     /// An async lock that allows one repair at a time, because repairs rewrite whole disk blocks and neighbouring
     /// records share a block.
-    turn: Turn,
+    turn: AsyncLock,
     is_running: Cell<bool>,
     peer_wait: peer_wait::PeerWait,
     repaired: Cell<u64>,

@@ -1,7 +1,7 @@
 //! Compares a window of the log with the peers' copies, and writes the corrections.
 use super::mend::{RepairResult, Window};
 use super::{Healing, copies};
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::control::Control;
 use crate::replication::calls;
 use crate::replication::controller::Replicas;
@@ -57,7 +57,7 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
         let replaced = Vec::from_iter(unreadable.into_iter().filter(|block| replace_block(&mut window, *block)));
         let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));
         let (mut findings, window) =
-            aside(if is_quick { 0 } else { usize::MAX }, move || (window.repair(at), window)).await;
+            run_off_shard(if is_quick { 0 } else { usize::MAX }, move || (window.repair(at), window)).await;
         if findings.next == at {
             bytes = findings.wants;
             continue;

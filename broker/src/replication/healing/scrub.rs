@@ -16,7 +16,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     Healing::of(&shard).is_running.set(true);
     Healing::of(&shard).logs_set_aside.set(fresh_start::count(&shard).await);
     let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
         shard.sleep(pause.min(SLEEP_MAX)).await;
         let is_replicated =
@@ -43,7 +43,7 @@ async fn pass(shard: &Rc<Shard>) -> Option<()> {
 async fn scrub(shard: &Rc<Shard>, range: Range<u64>) -> Option<()> {
     let mut next = range.start;
     while let Some(at) = Some(next.max(shard.marks.min().0)).filter(|at| *at < range.end) {
-        let rate = Some(shard.config().scrub_bytes_per_s).filter(|rate| *rate > 0 && !shard.doors.is_closed())?;
+        let rate = Some(shard.config().scrub_bytes_per_s).filter(|rate| *rate > 0 && !shard.stopping.is_closed())?;
         match repair::window(shard, at, WINDOW_BYTES).await {
             Ok(outcome) if outcome.has_copy() => next = outcome.next,
             Ok(_) => return None,

@@ -3,8 +3,8 @@
 //! A master may lack a topic or group because it has lost its tables, or never copied them. So a name is deleted only
 //! if it leaves the master's table during a connection, or if it appears in the master's record of deletions (the
 //! generations table).
-use crate::base::aside::aside;
-use crate::base::pace::{OFFSET_ROWS, pace};
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::{Control, generations};
 use crate::metadata::generations::Generation;
 use crate::replication::calls::{CopyError, SyncError, call_within, decompressed_body};
@@ -89,7 +89,7 @@ impl Deletions {
             let code = request::GET_ALL_CONSUMER_OFFSET;
             let answer = call_within(conn, code, &[(generations::FIELD, true.into())], timeout).await?;
             let parse = move || generations::parse(&decompressed_body(code, answer)?).map_err(SyncError::body(code));
-            generations::copy(shard, aside(usize::MAX, parse).await?).await;
+            generations::copy(shard, run_off_shard(usize::MAX, parse).await?).await;
             (self.has_generations, self.are_queues_current) = (true, false);
         }
         let table = shard.generations.borrow().clone();
@@ -110,7 +110,7 @@ impl Deletions {
 async fn has_passed_deletions(shard: &Rc<Shard>) -> bool {
     let (mut last, ids) = (0, shard.topics.borrow().by_id.len());
     for id in 0..ids {
-        pace(id, OFFSET_ROWS).await;
+        yield_periodically(id, OFFSET_ROWS).await;
         if let Some(topic) = shard.topics.borrow().by_id(TopicId(id as u32)) {
             last = shard.generations.borrow().topic(&topic.name).phy.max(last);
         }

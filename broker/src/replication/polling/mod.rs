@@ -7,7 +7,7 @@
 mod deletions;
 mod users;
 
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, generations, making, persist};
 use crate::delivery::delay::{self, Delay};
 use crate::delivery::lite::expiry;
@@ -329,7 +329,7 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
         // mapping version does not change, so the copy below would not remove its mapping.
         control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_deleted(shard);
-        if let Err(e) = making::bury(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
+        if let Err(e) = making::finish_deletion(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
             warn!(error = %e, "failed to save topics synced from master");
         }
     } else if !changed.is_empty() {
@@ -371,7 +371,7 @@ async fn copy_offsets(shard: &Rc<Shard>, table: ConsumerOffsetTable) {
             }
         })
         .await;
-    aside(table.offset_table.len(), move || drop(table)).await;
+    run_off_shard(table.offset_table.len(), move || drop(table)).await;
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. Queue files are removed
 /// before the deletion reaches the state log, so a broker that crashes in between needs the names to finish or undo the
@@ -100,12 +100,12 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Ok(());
     }
     warn!(?topics, "the deletion of these topics was not replicated; rebuilding their queues");
-    let mut restored: BTreeMap<_, _> = topics.iter().map(|name| (name.to_string(), (1, Form::Plain))).collect();
+    let mut restored: BTreeMap<_, _> = topics.iter().map(|name| (name.to_string(), (1, QueueType::Plain))).collect();
     if topics.iter().filter_map(|name| shard.topic(name)).any(|topic| attributes::is_lite(&topic.config)) {
         let find_lites = shard.scan_log(PhyOffset(0), |record| {
             let queue = message::property(record.properties, prop::INNER_MULTI_DISPATCH);
             let lite = queue.filter(|queue| topics.contains(record.topic) && names::lite_parts(queue).is_some());
-            restored.extend(lite.map(|lite| (lite.to_owned(), (1, Form::Plain))));
+            restored.extend(lite.map(|lite| (lite.to_owned(), (1, QueueType::Plain))));
         });
         find_lites.await?;
     }

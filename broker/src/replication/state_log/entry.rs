@@ -1,5 +1,5 @@
 //! The format of the state log. The bodies of its records form a stream of lines, each an [`Entry`] in JSON.
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::delivery::delivered::Finished;
 use crate::delivery::timer::progress::TimerProgress;
 use crate::metadata::generations::Generations;
@@ -187,7 +187,7 @@ impl Decoder {
             return Vec::new();
         }
         let text = self.whole_lines(record.flag == CONTINUES, record.body);
-        aside(text.len() / ROW_BYTES, move || parse(&text)).await
+        run_off_shard(text.len() / ROW_BYTES, move || parse(&text)).await
     }
 
     /// Returns the lines that `body` completes. A line whose start or end is missing is dropped: its master stopped

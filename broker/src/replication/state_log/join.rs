@@ -36,10 +36,10 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     if !shard.config().replicate_state {
         return Err(BrokerError::refused(code::REQUEST_CODE_NOT_SUPPORTED, "replicateState is off on this broker"));
     }
-    if shard.follows() {
+    if shard.is_slave() {
         return Err(BrokerError::Busy("[REJECTREQUEST]this broker is not the master".into()));
     }
-    while !state.has_services.get() && !shard.doors.is_closed() {
+    while !state.has_services.get() && !shard.stopping.is_closed() {
         shard.sleep(POLL).await;
     }
     // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
@@ -125,7 +125,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     // Start from the master's latest snapshot if this slave has no state log offset yet, or is ahead of the master. It
     // can be ahead if the master lost the state log's queue files and restarted the queue offsets.
     if own.is_none_or(|own| own > next) {
-        let _turn = state.reader.turn.take().await;
+        let _turn = state.reader.lock.take().await;
         state.reader.seek(Some(snapshot));
         position::set_in_use(shard, true).await;
         let mut position = state.position.borrow_mut();
@@ -137,7 +137,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         if state.reader.next.get() >= Some(next) {
             return Ok(true);
         }
-        if !conn.is_open() || shard.doors.is_closed() {
+        if !conn.is_open() || shard.stopping.is_closed() {
             return Err(SyncError::Call(CallError::Closed(conn.peer())).into());
         }
         // After `CONFIRM_WAIT`, make the received records readable beyond the master's confirm offset. Waiting longer
@@ -156,7 +156,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
 /// not accept.
 async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
     if slave_commits::are_recorded(shard) && !slave_commits::gather(shard).await.is_empty() {
-        StateLog::of(shard).note_local_change();
+        StateLog::of(shard).record_local_change();
         let (offsets, header) = calls::offsets(conn, calls::TIMEOUT).await?;
         let taken = forward::commit_at_master(shard, conn, &offsets, header.get(forward::HAS_RESETS).is_some()).await?;
         forward::settle(shard, taken).await;
@@ -169,7 +169,7 @@ async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError
 async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let reader = &StateLog::of(shard).reader;
     reader::catch_up(shard).await?;
-    let _turn = reader.turn.take().await;
+    let _turn = reader.lock.take().await;
     reader.seek(None);
     position::set_in_use(shard, false).await;
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());

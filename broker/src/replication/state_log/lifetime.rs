@@ -36,7 +36,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     Delivered::of(shard).next_list.set(end);
     // Skip the replay if the state log was not in use, or if this is a slave with no state log records. Such a slave
     // requests a snapshot later, instead of replaying the master's whole history over its newer tables.
-    let Some(next) = stored.next.filter(|_| end > 0 || !shard.follows()) else {
+    let Some(next) = stored.next.filter(|_| end > 0 || !shard.is_slave()) else {
         let unused =
             Position { has_own_changes: stored.has_own_changes || stored.next.is_some(), ..Position::default() };
         return amend_unless_full(shard, |position| position.clone_from(&unused)).await.map(|()| None);
@@ -45,7 +45,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     let has_own_changes = stored.has_own_changes || was_master || is_ahead || opened.report.ordered_cut.is_some();
     let resumed = Position {
         next: Some(next.min(end)),
-        is_master: was_master && !shard.follows(),
+        is_master: was_master && !shard.is_slave(),
         needs_snapshot: stored.needs_snapshot || has_own_changes,
         has_own_changes,
         progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
@@ -56,7 +56,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     control_rows::apply_locks(shard, locks);
     state.reader.seek(resumed.next);
     let replayed = reader::catch_up(shard).await;
-    if shard.follows() {
+    if shard.is_slave() {
         return Ok(None); // on a slave, the reader task retries a failed replay
     }
     replayed?;
@@ -117,7 +117,7 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
 pub(crate) fn start(shard: &Rc<Shard>) {
     StateLog::of(shard).has_services.set(true);
     shard.get::<Control>().log_queue.wake();
-    if shard.follows() {
+    if shard.is_slave() {
         spawn_local(reader::follow(shard.clone())).detach();
     }
     spawn_local(save_periodically(shard.clone())).detach();
@@ -126,7 +126,7 @@ pub(crate) fn start(shard: &Rc<Shard>) {
 async fn save_periodically(shard: Rc<Shard>) {
     loop {
         shard.sleep(Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1))).await;
-        if shard.doors.is_closed() {
+        if shard.stopping.is_closed() {
             return;
         }
         save(&shard).await;

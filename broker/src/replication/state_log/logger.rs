@@ -1,9 +1,9 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
 use super::entry::{Entry, Lines, Progress};
 use super::{StateLog, control_rows, position, progress, queue_rows};
-use crate::base::aside::aside;
 use crate::base::error::stopping;
-use crate::base::quiet::Quiet;
+use crate::base::off_shard::run_off_shard;
+use crate::base::quiet::SharedLogLimiter;
 use crate::control::confirm::StateEvent;
 use crate::control::{self, Control};
 use crate::delivery::append;
@@ -18,7 +18,7 @@ use tracing::error;
 use uringmq_proto::names;
 use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 /// How long offset commits are coalesced when no response waits for their replication.
 const COALESCE: Duration = Duration::from_millis(80);
@@ -29,8 +29,8 @@ const TICK: Duration = Duration::from_millis(250);
 pub(super) async fn write_snapshot(shard: &Rc<Shard>) {
     let queue = &shard.get::<Control>().log_queue;
     let turn = StateLog::of(shard).enabling.take().await;
-    if !queue.is_running.get() && !shard.doors.is_closed() {
-        control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, Form::Plain))].into()).await;
+    if !queue.is_running.get() && !shard.stopping.is_closed() {
+        control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into()).await;
         queue.is_running.set(true);
         position::set_in_use(shard, true).await;
         shard.run_on_all(|owner| async move { drop(spawn_local(watch_offsets(owner)).detach()) }).await;
@@ -43,7 +43,7 @@ pub(super) async fn write_snapshot(shard: &Rc<Shard>) {
 }
 
 async fn watch_offsets(owner: Rc<Shard>) {
-    while !owner.doors.is_closed() {
+    while !owner.stopping.is_closed() {
         owner.offsets.changed.wait().await;
         sleep(COALESCE).await;
         owner.run_on(0, |first| async move { first.get::<Control>().log_queue.wake() }).await;
@@ -60,7 +60,7 @@ struct Round {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let (queue, failures) = (&shard.get::<Control>().log_queue, Quiet::default());
+    let (queue, failures) = (&shard.get::<Control>().log_queue, SharedLogLimiter::default());
     let (mut round, mut last_progress) = (Round::default(), None);
     queue.wants_snapshot.set(true);
     while queue.is_running.get() {
@@ -79,7 +79,7 @@ async fn run(shard: Rc<Shard>) {
         }
         queue.is_failing.set(written.is_err());
         queue.served.raise(ticket);
-        future::or(queue.bell.wait(), sleep(TICK)).await;
+        future::or(queue.wakeup.wait(), sleep(TICK)).await;
     }
 }
 
@@ -99,7 +99,7 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<
         }
     }
     if is_snapshot {
-        let encode = aside(generations.count(), move || {
+        let encode = run_off_shard(generations.count(), move || {
             lines.push(&Entry::SnapshotBegins(Generations::clone(&generations)));
             lines
         });

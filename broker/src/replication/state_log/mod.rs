@@ -33,7 +33,7 @@ pub(crate) use lifetime::{begin, close, hand_over, recover, save, start};
 
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 #[derive(Default)]
 pub(crate) struct StateLog {
@@ -47,7 +47,7 @@ pub(crate) struct StateLog {
     /// The queue offset of this master's newest snapshot.
     last_snapshot: Cell<u64>,
     /// An async lock, held while a master turns the state log on.
-    enabling: Turn,
+    enabling: AsyncLock,
     /// Set when a client request changes this slave's metadata. The slave then requests a snapshot to restore the
     /// master's values.
     has_local_change: Cell<bool>,
@@ -61,7 +61,7 @@ impl StateLog {
 
     /// Records that a request changed this slave's metadata. The master's values replace the change within
     /// `slaveTablesPeriodMs`.
-    pub fn note_local_change(&self) {
+    pub fn record_local_change(&self) {
         self.has_local_change.set(true);
     }
 }

@@ -2,8 +2,8 @@
 //! file, such as queue locks.
 use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
-use crate::base::aside::aside;
-use crate::base::pace::pace;
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::yield_periodically;
 use crate::control::table_file::{self, TableFile};
 use crate::control::{Control, persist};
 use crate::delivery::{delay, pop, timer};
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_store::StoreError;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 const FILE: &str = "stateLog.json";
 
@@ -50,7 +50,7 @@ struct Stored {
 pub(super) struct PositionFile {
     table: TableFile,
     saved: RefCell<Stored>,
-    saving: Turn,
+    saving: AsyncLock,
 }
 
 /// Loads the saved position and queue locks. Ignores the file if Apache's broker or an earlier release has since
@@ -80,7 +80,7 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     timer::save_copied(shard).await?;
     let (keys, mut locks) = (control.locks.borrow().keys(), Vec::new());
     for (index, key) in keys.into_iter().enumerate() {
-        pace(index, PAGE_ROWS).await;
+        yield_periodically(index, PAGE_ROWS).await;
         locks.push((key.clone(), control.locks.borrow().logged(&key)));
     }
     Ok(write(shard, Stored { position, locks: Arc::new(locks) }).await?)
@@ -100,7 +100,7 @@ pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result
 
 async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
     let (file, copy) = (&StateLog::of(shard).file, stored.clone());
-    let text = aside(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
+    let text = run_off_shard(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
     file.table.mark_changed();
     file.table.save(shard, FILE, text).await?;
     file.saved.replace(stored);

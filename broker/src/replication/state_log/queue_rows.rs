@@ -1,6 +1,6 @@
 //! Logs and applies the state that the queues' owners keep: consumer offsets and ordered pops.
 use super::entry::{Entry, Lines, PAGE_ROWS, QueueRow};
-use crate::base::pace::pace;
+use crate::base::pace::yield_periodically;
 use crate::control;
 use crate::delivery::pop::Pop;
 use crate::shard::Shard;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 
 pub(super) async fn track_all(shard: &Rc<Shard>) {
     let track = |owner: Rc<Shard>| async move {
@@ -47,7 +47,7 @@ pub(super) async fn apply<V: Send + 'static>(
     // table, and can have consumer offsets before its first message arrives.
     let unknown =
         rows.iter().filter(|(topic, .., value)| value.is_some() && shard.topics.borrow().stored(topic).is_none());
-    let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, Form::Plain))).collect();
+    let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, QueueType::Plain))).collect();
     if !unknown.is_empty() {
         control::adopt_topics(shard, unknown).await;
     }
@@ -69,7 +69,7 @@ pub(super) async fn apply<V: Send + 'static>(
 /// consumer offset only if `is_gone(topic, group)` is true.
 pub(super) async fn remove_unlogged(owner: &Shard, is_gone: impl Fn(&str, &str) -> bool) {
     for (index, (key, group)) in owner.offsets.finish_tracking().enumerate() {
-        pace(index, PAGE_ROWS).await;
+        yield_periodically(index, PAGE_ROWS).await;
         if owner.topics.borrow().by_id(key.topic).is_some_and(|topic| is_gone(&topic.name, &group)) {
             owner.offsets.apply(key, &group, None);
         }

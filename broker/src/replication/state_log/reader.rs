@@ -1,7 +1,7 @@
 //! Applies the state log to the tables: continuously on a slave, and at the start on a master.
 use super::entry::{self, Decoder, Entry, Progress};
 use super::{StateLog, control_rows, deletion, queue_rows, snapshot};
-use crate::base::quiet::Quiet;
+use crate::base::quiet::SharedLogLimiter;
 use crate::control::generations;
 use crate::delivery::delay::Delay;
 use crate::delivery::pop::Pop;
@@ -15,7 +15,7 @@ use tracing::{error, warn};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 
 /// The pause between two reads of the state log. It delays the metadata that a slave serves, but loses nothing in a
 /// failover, because a promoted slave first applies the remaining records.
@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Reader {
-    pub turn: Turn,
+    pub lock: AsyncLock,
     /// The next state log queue offset to read. The restart position, `Position::next`, stays behind it while a
     /// snapshot or a multi-record entry is only partly read.
     pub next: Cell<Option<u64>>,
@@ -43,10 +43,10 @@ impl Reader {
 
 /// Applies new state log records on a slave until shutdown begins.
 pub(super) async fn follow(shard: Rc<Shard>) {
-    let failures = Quiet::default();
-    while !shard.doors.is_closed() {
+    let failures = SharedLogLimiter::default();
+    while !shard.stopping.is_closed() {
         if let Err(error) = catch_up(&shard).await {
-            if failures.note(shard.now_ms()).is_some() && !shard.doors.is_closed() {
+            if failures.note(shard.now_ms()).is_some() && !shard.stopping.is_closed() {
                 error!(%error, "failed to apply the state log; retrying");
             }
             shard.sleep(RETRY).await;
@@ -61,7 +61,7 @@ pub(super) async fn follow(shard: Rc<Shard>) {
 /// Applies the records that are readable now.
 pub(super) async fn catch_up(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let state = StateLog::of(shard);
-    let _turn = state.reader.turn.take().await;
+    let _turn = state.reader.lock.take().await;
     read(shard, state).await.inspect_err(|_| state.reader.seek(state.position.borrow().next))
 }
 
@@ -133,7 +133,7 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
                 .await;
         }
         Entry::Progress(progress) => {
-            if shard.follows() {
+            if shard.is_slave() {
                 copy_progress(shard, &progress).await?;
             }
             state.position.borrow_mut().progress = Some(progress);

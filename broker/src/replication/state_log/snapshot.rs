@@ -4,7 +4,7 @@
 //! generations table records the deletion of its topic or group. It is also removed if this broker may have created it
 //! without logging it, but no messages are deleted for that reason.
 use super::{StateLog, control_rows, deletion, position, queue_rows};
-use crate::base::aside::aside;
+use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, generations};
 use crate::metadata::generations::{Generation, Generations};
 use crate::replication::outdated;
@@ -17,8 +17,8 @@ use uringmq_store::StoreError;
 
 pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), StoreError> {
     let (own, log_min) = (shard.generations.borrow().clone(), shard.marks.min());
-    let (undone, table) = aside(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
-    if shard.follows() && StateLog::of(shard).position.borrow().has_own_changes {
+    let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
+    if shard.is_slave() && StateLog::of(shard).position.borrow().has_own_changes {
         position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
     }
     generations::copy(shard, table).await;

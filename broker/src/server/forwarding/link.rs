@@ -20,7 +20,7 @@ use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::Seat;
+use uringmq_remoting::listener::ConnectionPermit;
 use uringmq_runtime::spawn_local;
 
 /// How long to wait for outstanding responses before closing a forwarding connection to the master.
@@ -105,18 +105,18 @@ async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
 pub(super) struct Link {
     conn: MasterConnection,
     exchange: Rc<Exchange>,
-    _seat: Seat,
+    _permit: ConnectionPermit,
 }
 
 impl Link {
     pub async fn open(shard: &Shard, conns: &Rc<Conns>, master: &str, client: &Rc<Client>) -> Result<Self, SyncError> {
-        let _seat = Seat::take().map_err(SyncError::Address)?;
+        let _permit = ConnectionPermit::take().map_err(SyncError::Address)?;
         let exchange =
             Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
         let conn = connect_for(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
         conn.0.write(|out| client.write_registration(out));
         client.link.replace(Some(conn.0.clone()));
-        Ok(Link { conn, exchange, _seat })
+        Ok(Link { conn, exchange, _permit })
     }
 
     pub fn is_usable(&self) -> bool {

@@ -149,7 +149,7 @@ pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
     if serves && !has_task {
         return false;
     }
-    let reads = shard.follows() && !is_stopping;
+    let reads = shard.is_slave() && !is_stopping;
     let own = OwnReads { pulls: reads && shard.config.borrow().slave_read, offsets: reads && !has_task };
     if !conn.is_servers_own() && rules::is_for_master(row, req.cmd, own) {
         let client = state.client(conn);

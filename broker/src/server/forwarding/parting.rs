@@ -62,9 +62,9 @@ pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Sock
     let mut has_ended = |client: &Client| {
         if !(restarts && client.conn.is_detachable()) {
             refuse_all(shard, client, restarts);
-            return client.conn.is_at_rest(0);
+            return client.conn.is_quiescent(0);
         }
-        let socket = client.conn.is_at_rest(client.unanswered()).then(|| detach(shard, client)).flatten();
+        let socket = client.conn.is_quiescent(client.unanswered()).then(|| detach(shard, client)).flatten();
         socket.map(|socket| kept.push(socket)).is_some()
     };
     poll::until(DRAIN_MAX, || {

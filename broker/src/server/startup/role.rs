@@ -3,9 +3,9 @@ use super::executor;
 use crate::Io;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, BrokerRole};
-use crate::replication::controller::{Agent, Replicas, Role, Told, Who};
+use crate::replication::controller::{Agent, BrokerEndpoint, HeartbeatOffsets, Replicas, Role};
 use crate::replication::epoch_file;
-use crate::replication::standing::ReplicaState;
+use crate::replication::replica_state::ReplicaState;
 use crate::server::error::RoleError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,21 +25,21 @@ pub(super) fn take_role(
     let read = epoch_file::read(&config.store_root)?;
     let mut own = read.clone();
     own.cut(end);
-    let report = Arc::new(Told::default());
-    let standing = ReplicaState::read(&config.store_root, &read, end, opened.clean);
-    report.set_log_of(standing, end, end);
+    let report = Arc::new(HeartbeatOffsets::default());
+    let replica_state = ReplicaState::read(&config.store_root, &read, end, opened.clean);
+    report.set_log_of(replica_state, end, end);
     report.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
-    let who = Who {
+    let endpoint = BrokerEndpoint {
         cluster: config.cluster_name.clone(),
         broker: config.broker_name.clone(),
         address: config.store_host(port),
     };
     // Use the last epoch in the epoch file, even if the commit log has lost that epoch's records.
     let newest = read.last().map(|last| last.epoch);
-    let Some((role, mut replicas)) = Agent::launch(config, who, report.clone(), newest, stop)? else {
+    let Some((role, mut replicas)) = Agent::launch(config, endpoint, report.clone(), newest, stop)? else {
         return Ok(None);
     };
-    replicas.standing = if role == Role::Slave { standing } else { standing.of_master() };
+    replicas.replica_state = if role == Role::Slave { replica_state } else { replica_state.of_master() };
     let epochs = epoch_file::in_role(read.clone(), end, &role)?;
     if epochs != read {
         save_epochs(config, &epochs, cpu)?;

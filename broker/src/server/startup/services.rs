@@ -1,5 +1,5 @@
 //! Loads the stored state on shard 0, then starts the listeners and the broker's background services.
-use super::{Beside, ShardContext};
+use super::{EmbeddedServer, ShardContext};
 use crate::access;
 use crate::control::{self, Control};
 use crate::delivery::delay;
@@ -33,9 +33,9 @@ pub(super) async fn start_services(
     bound: Bound,
     fast: Option<Bound>,
     inherited: Vec<Socket>,
-    beside: Option<Beside>,
+    embedded_server: Option<EmbeddedServer>,
 ) -> Result<SocketAddr, RunError> {
-    if let (Some((replicas, _)), false) = (&parts.replicas, shard.follows()) {
+    if let (Some((replicas, _)), false) = (&parts.replicas, shard.is_slave()) {
         shard.get::<Control>().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
     }
     shard.get::<Control>().publish(shard);
@@ -67,14 +67,14 @@ pub(super) async fn start_services(
         None => {}
     }
     transaction::load(shard).await?;
-    if let Some(beside) = beside {
-        beside(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
+    if let Some(embedded_server) = embedded_server {
+        embedded_server(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
     }
     replication::pre_online::take_offsets(shard).await;
     state_log::begin(shard).await?;
     let (addr, ports) = (bound.addr, &Forwarding::of(shard).ports);
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
-    spawn_local(listener::accept(bound, parts.spread.clone(), ports.clone())).detach();
+    spawn_local(listener::accept(bound, parts.balancer.clone(), ports.clone())).detach();
     if let Some(fast) = fast {
         spawn_local(listener::accept(fast, parts.fast_spread.clone(), ports.clone())).detach();
     }
@@ -84,7 +84,7 @@ pub(super) async fn start_services(
     let levels = hand_over::take(shard).await?;
     transaction::start_checks(shard);
     delay::start(shard, &levels).await?;
-    if shard.follows() {
+    if shard.is_slave() {
         let following = |s: Rc<Shard>| async move { drop(spawn_local(replication::slave::follow(s)).detach()) };
         shard.run_on(shard.ha_shard, following).await;
         spawn_local(replication::tables::follow(shard.clone())).detach();
@@ -105,7 +105,7 @@ pub(super) async fn start_services(
     spawn_local(stats::sample(shard.clone())).detach();
     spawn_local(stats::metrics::answer(shard.clone())).detach();
     resume(parts, clients).await;
-    if parts.replicas.is_some() && !shard.follows() {
+    if parts.replicas.is_some() && !shard.is_slave() {
         succession::begin_serving(shard);
     }
     parts.config.monitor.watch.start();
@@ -116,7 +116,7 @@ pub(super) async fn start_services(
 async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
     for Socket { kind, fd, unread } in clients {
         if let Kind::Client { peer, fast } = kind {
-            listener::resume(if fast { &parts.fast_spread } else { &parts.spread }, fd, peer, unread).await;
+            listener::resume(if fast { &parts.fast_spread } else { &parts.balancer }, fd, peer, unread).await;
         }
     }
 }

@@ -5,11 +5,11 @@ use crate::access::Access;
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::control::Control;
-use crate::replication::sync_set::{self, Switch};
+use crate::replication::sync_set::{self, ControllerModeState};
 use crate::replication::{self, Replication};
+use crate::server::embedded;
 use crate::server::error::{OpenError, RunError};
 use crate::server::forwarding::{Forwarding, Mode};
-use crate::server::guest;
 use crate::server::inbox::{self, watch_flushes};
 use crate::server::intake::{self, BrokerService};
 use crate::server::shutdown;
@@ -50,8 +50,8 @@ pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<Sh
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
                 spawn_local(sync_set::watch(shard.clone())).detach();
-                spawn_local(sync_set::tell(shard.clone())).detach();
-                if !shard.follows() {
+                spawn_local(sync_set::refresh_periodically(shard.clone())).detach();
+                if !shard.is_slave() {
                     spawn_local(sync_set::check(shard.clone())).detach();
                 }
             }
@@ -97,7 +97,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         0 => Some(Control::load(&io, config, &opened.queues).await?),
         _ => None,
     };
-    let switch = || parts.replicas.clone().map(|(replicas, epochs)| Switch::new(replicas, epochs));
+    let switch = || parts.replicas.clone().map(|(replicas, epochs)| ControllerModeState::new(replicas, epochs));
     let roles = Roles {
         writer,
         control,
@@ -107,7 +107,8 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
     let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
     let mode = if config.role == BrokerRole::Slave { Mode::Forward } else { Mode::Hold };
     let forwarding = Forwarding::new(mode, parts.pools.conns(), intake::take_held);
-    let components = state::components(roles, Access::new(parts.users.clone()), forwarding);
+    let stopping = Gate::new();
+    let components = state::components(roles, Access::new(parts.users.clone()), forwarding, stopping.clone());
     let generations = Rc::<RefCell<_>>::default();
     let tiering = parts.tier.clone().map(|tier| Tiering { tier, generations: generations.clone() });
     let shard = Rc::new(Shard {
@@ -123,7 +124,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         memory: Memory::new(&parts.pools),
         conns: Rc::new(parts.pools.conns()),
         gate: Gate::new(),
-        doors: Gate::new(),
+        stopping,
         topics: RefCell::default(),
         mappings: RefCell::default(),
         groups: RefCell::default(),
@@ -133,7 +134,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         has_state_log: false.into(),
         is_draining: false.into(),
         on_disk: parts.on_disk.clone(),
-        stirred: Default::default(),
+        timer_wake: Default::default(),
         prefetch: Default::default(),
         cold_pace: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store),
@@ -216,11 +217,11 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
 
 /// Serves requests until shutdown. Shard 0 also starts the services and runs the shutdown sequence.
 async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroContext>) {
-    for (spread, fast) in [(parts.spread.clone(), false), (parts.fast_spread.clone(), true)] {
+    for (balancer, fast) in [(parts.balancer.clone(), false), (parts.fast_spread.clone(), true)] {
         let service = Rc::new(BrokerService { shard: shard.clone(), fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
         spawn_local(listener::serve(
-            spread,
+            balancer,
             shard.id,
             shard.conns.clone(),
             service,
@@ -229,13 +230,15 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         ))
         .detach();
     }
-    let Some(ShardZeroContext { bound, fast, connections, departure, beside, guest, ready, started }) = first else {
+    let Some(ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started }) = first else {
         // Shards other than 0 keep running until shard 0 signals them, because its shutdown steps run jobs on them.
         shard.gate.closed().await;
         return;
     };
-    let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, guest) {
-        (Ok(addr), Some((guest, host))) => guest::start_embedded_service(&shard, guest, host).await.map(|()| addr),
+    let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, embedded) {
+        (Ok(addr), Some((embedded, host))) => {
+            embedded::start_embedded_service(&shard, embedded, host).await.map(|()| addr)
+        }
         (opened, _) => opened,
     };
     match opened {

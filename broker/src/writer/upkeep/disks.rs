@@ -55,7 +55,7 @@ impl Disks {
         for ((path, space), logged) in dirs.all().iter().zip(spaces).zip(&mut self.states) {
             let state = match space {
                 Err(_) => State::Unavailable,
-                Ok(space) if dirs.writable().contains(path) && !policy.room().is_in(*space) => State::Full,
+                Ok(space) if dirs.writable().contains(path) && !policy.space_limits().is_in(*space) => State::Full,
                 Ok(_) => State::Usable,
             };
             let dir = path.display();

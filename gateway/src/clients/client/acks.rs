@@ -73,7 +73,7 @@ pub fn add(
                 receipt.invisible_ms,
                 receipt.queue_id,
                 receipt.revive_queue,
-                receipt.source.mark(),
+                receipt.source.retry_flag(),
             )
     };
     let pop = batch.pops.iter().rposition(|(pop, _)| is_same(pop)).unwrap_or_else(|| {
@@ -83,7 +83,7 @@ pub fn add(
             invisible_ms: receipt.invisible_ms,
             pop_ms: receipt.pop_ms,
             queue_id: receipt.queue_id,
-            retry: receipt.source.mark().to_owned(),
+            retry: receipt.source.retry_flag().to_owned(),
             revive_queue_id: receipt.revive_queue,
             start_offset: receipt.start_offset,
             topic: topic.to_owned(),

@@ -46,7 +46,7 @@ pub struct Client {
 
 impl Client {
     pub fn connect(addr: SocketAddr) -> Self {
-        Client::through(addr, &Client::login()).unwrap_or_else(|e| panic!("{addr}: {e}"))
+        Client::connect_with(addr, &Client::login()).unwrap_or_else(|e| panic!("{addr}: {e}"))
     }
 
     /// Makes new clients on this thread use the credentials and TLS settings of `transport`, until the returned guard
@@ -61,7 +61,7 @@ impl Client {
         LOGIN.with_borrow(Arc::clone)
     }
 
-    pub fn through(addr: SocketAddr, transport: &Arc<Transport>) -> std::io::Result<Self> {
+    pub fn connect_with(addr: SocketAddr, transport: &Arc<Transport>) -> std::io::Result<Self> {
         let mut client = Client::of(TcpStream::connect(addr)?);
         client.secure(transport).map(|()| client)
     }
@@ -101,11 +101,11 @@ impl Client {
 
     /// Like `connect`, but returns `None` if the connection fails.
     pub fn try_connect(addr: SocketAddr) -> Option<Self> {
-        Client::through(addr, &Client::login()).ok()
+        Client::connect_with(addr, &Client::login()).ok()
     }
 
     /// Connects a client that sends ROCKETMQ binary headers if `binary` is set, and JSON headers otherwise.
-    pub fn speaking(addr: SocketAddr, binary: bool) -> Self {
+    pub fn with_header_format(addr: SocketAddr, binary: bool) -> Self {
         Client { binary, ..Client::connect(addr) }
     }
 

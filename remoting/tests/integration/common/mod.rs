@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::command::{Command, Head, Response, write_request};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_remoting::listener::{self, Spread};
+use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::{Executor, ExecutorThread, spawn_local};
@@ -161,15 +161,15 @@ impl Server {
     pub fn start(shards: usize, limits: Limits) -> Server {
         let bound = listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = bound.addr;
-        let spread = Spread::new(shards);
+        let balancer = ConnectionBalancer::new(shards);
         let (event, events) = flume::unbounded();
         let mut bound = Some(bound);
         let (mut orders, mut threads) = (Vec::new(), Vec::new());
         for shard in 0..shards as u16 {
             let (order, inbox) = flume::unbounded();
             orders.push(order);
-            let (bound, spread, limits, event) = (bound.take(), spread.clone(), limits.clone(), event.clone());
-            threads.push(executor().spawn(move || serve_one(bound, spread, shard, limits, event, inbox)).unwrap());
+            let (bound, balancer, limits, event) = (bound.take(), balancer.clone(), limits.clone(), event.clone());
+            threads.push(executor().spawn(move || serve_one(bound, balancer, shard, limits, event, inbox)).unwrap());
         }
         Server { addr, events, orders, threads }
     }
@@ -199,7 +199,7 @@ impl Server {
 
 async fn serve_one(
     bound: Option<listener::Bound>,
-    spread: Spread,
+    balancer: ConnectionBalancer,
     shard: u16,
     limits: Limits,
     events: flume::Sender<Event>,
@@ -209,9 +209,9 @@ async fn serve_one(
     let conns = Rc::new(Conns::default());
     let service = Rc::new(Tester { shard, events, held: RefCell::default(), late: RefCell::default() });
     if let Some(bound) = bound {
-        spawn_local(listener::accept(bound, spread.clone(), gate.clone())).detach();
+        spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
     }
-    let serving = spawn_local(listener::serve(spread, shard, conns.clone(), service.clone(), limits, gate.clone()));
+    let serving = spawn_local(listener::serve(balancer, shard, conns.clone(), service.clone(), limits, gate.clone()));
     while let Ok(order) = inbox.recv_async().await {
         match order {
             Order::AnswerHeld => service.answer_held(&conns),

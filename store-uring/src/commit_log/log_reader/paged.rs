@@ -46,7 +46,7 @@ fn intact<'a>(records: &[Extent], read: &'a [u8]) -> impl Iterator<Item = &'a [u
 impl<I: Io> LogReader<I> {
     /// Counts `records` as requested by a consumer. [`LogReader::is_dense`] uses the counts to decide where reading
     /// whole blocks pays off.
-    pub fn note_demand(&self, records: &[Extent]) {
+    pub fn record_demand(&self, records: &[Extent]) {
         let (mut density, now_ms) = (self.density.borrow_mut(), self.io.now_ms());
         records.chunk_by(adjoins).for_each(|run| density.count_request(range_of(run), now_ms));
     }

@@ -7,7 +7,7 @@
 //! | 4     | the number of blocks |
 //! | 4     | CRC-32 of the block index and the number of blocks |
 //! | 4     | `UMC1` |
-use crate::derived::consume_queue::{Entry, Form};
+use crate::derived::consume_queue::{Entry, QueueType};
 use crate::derived::dispatch;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::{StoreError, UNSYNCED_BYTES_MAX, file_failed};
@@ -204,7 +204,7 @@ pub(super) struct Message<'a> {
 
 impl<'a> Message<'a> {
     /// Parses the record at the start of `bytes`. Returns `None` if it is invalid or has no consume queue entry.
-    fn parse(bytes: &'a [u8], form: Form) -> Option<Self> {
+    fn parse(bytes: &'a [u8], form: QueueType) -> Option<Self> {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
         let found = dispatch::of_record(&record, PhyOffset(record.phy_offset as u64), &[]);
         let entry = Entry { base: found.queue_offset, ..found.entry(form) };
@@ -217,7 +217,7 @@ impl Block {
         self.records.len()
     }
 
-    pub fn messages(&self, form: Form) -> impl Iterator<Item = Message<'_>> {
+    pub fn messages(&self, form: QueueType) -> impl Iterator<Item = Message<'_>> {
         self.starts.iter().filter_map(move |(_, bytes)| Message::parse(&self.records[bytes.clone()], form))
     }
 
@@ -232,7 +232,7 @@ impl Block {
 pub struct Draft<I: Io> {
     file: I::File,
     path: PathBuf,
-    form: Form,
+    form: QueueType,
     from: u64,
     end: u64,
     block: Vec<u8>,
@@ -242,7 +242,7 @@ pub struct Draft<I: Io> {
 }
 
 impl<I: Io> Draft<I> {
-    pub(super) async fn create(io: &I, dir: &Path, form: Form, from: u64) -> Result<Self, StoreError> {
+    pub(super) async fn create(io: &I, dir: &Path, form: QueueType, from: u64) -> Result<Self, StoreError> {
         let path = dir.join(format!("{from:020}{UNFINISHED}"));
         let file = open(io, &path, Access::Create).await?;
         file.set_len(0).await.map_err(|e| file_failed("truncate", &path, e))?;

@@ -5,7 +5,7 @@
 //! | 8  | 4     | `bytes`; 0 = no entry, 0x7FFFFFFF = a hole (an offset without a record) |
 //! | 12 | 8     | `tags_code`, or `unit` when that is not 0 |
 //!
-//! An entry of a batch queue ([`Form::Batch`]) points to a record that may hold many messages, and has additional
+//! An entry of a batch queue ([`QueueType::Batch`]) points to a record that may hold many messages, and has additional
 //! fields:
 //!
 //! | at | bytes | field of an [`Entry`] |
@@ -25,7 +25,7 @@ pub const BATCH_COUNT_MAX: u16 = i16::MAX as u16;
 const HOLE_BYTES: u32 = 0x7FFF_FFFF;
 /// The consume queue type, set by the topic attribute `queue.type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Form {
+pub enum QueueType {
     /// `SimpleCQ`: one entry per message, stored in `consumequeue`.
     #[default]
     Plain,
@@ -33,20 +33,20 @@ pub enum Form {
     Batch,
 }
 
-impl Form {
-    pub const ALL: [Form; 2] = [Form::Plain, Form::Batch];
+impl QueueType {
+    pub const ALL: [QueueType; 2] = [QueueType::Plain, QueueType::Batch];
     /// Length of an entry in the files.
     pub const fn entry_bytes(self) -> usize {
         match self {
-            Form::Plain => ENTRY_BYTES,
-            Form::Batch => BATCH_ENTRY_BYTES,
+            QueueType::Plain => ENTRY_BYTES,
+            QueueType::Batch => BATCH_ENTRY_BYTES,
         }
     }
     /// The directory of all queues of this kind, below the store's root.
     pub const fn dir(self) -> &'static str {
         match self {
-            Form::Plain => "consumequeue",
-            Form::Batch => "batchconsumequeue",
+            QueueType::Plain => "consumequeue",
+            QueueType::Batch => "batchconsumequeue",
         }
     }
     /// Decodes the entry in `slot`. Returns `None` if its size, offsets or message count are invalid, as in an
@@ -54,7 +54,7 @@ impl Form {
     #[inline]
     pub fn decode(self, slot: u64, bytes: &[u8]) -> Option<Entry> {
         let entry = Entry::decode(bytes)?;
-        if self == Form::Plain {
+        if self == QueueType::Plain {
             return Some(Entry { base: slot, ..entry });
         }
         let stored_ms = i64::from_be_bytes(bytes[20..28].try_into().expect("8 bytes"));
@@ -65,7 +65,7 @@ impl Form {
     }
     pub(crate) fn encode(self, entry: &Entry, out: &mut [u8]) {
         entry.encode(out);
-        if self == Form::Batch {
+        if self == QueueType::Batch {
             out[20..28].copy_from_slice(&entry.stored_ms.to_be_bytes());
             out[28..36].copy_from_slice(&entry.base.to_be_bytes());
             out[36..38].copy_from_slice(&entry.count.to_be_bytes());
@@ -91,8 +91,8 @@ impl Bounds {
         Bounds { min, max, first: min.0, end: max.0 }
     }
     /// Returns the bounds of an empty queue whose next offset is `at`.
-    pub fn empty(form: Form, at: QueueOffset) -> Self {
-        let slot = if form == Form::Plain { at.0 } else { 0 };
+    pub fn empty(form: QueueType, at: QueueOffset) -> Self {
+        let slot = if form == QueueType::Plain { at.0 } else { 0 };
         Bounds { min: at, max: at, first: slot, end: slot }
     }
 }

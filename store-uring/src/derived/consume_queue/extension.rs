@@ -16,6 +16,8 @@
 //! the newest referenced unit is unused, and the first unit after a restart is written there.
 use super::{CREATE, READ, WRITE, file_name, file_start};
 use crate::StoreError;
+#[doc(hidden)]
+pub use crate::compat::renamed_items::in_derived_consume_queue_extension::*;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{File, Io, is_unreadable, write_all};
 use std::cell::RefCell;
@@ -50,8 +52,8 @@ pub const fn place_of(address: i64) -> u64 {
     address.wrapping_sub(i64::MIN) as u64
 }
 
-fn address_of(place: u64) -> Option<i64> {
-    i64::try_from(place).ok().map(|place| i64::MIN + place).filter(|address| is_address(*address))
+fn address_of(position: u64) -> Option<i64> {
+    i64::try_from(position).ok().map(|position| i64::MIN + position).filter(|address| is_address(*address))
 }
 
 /// The extension data of one consume queue entry.
@@ -114,7 +116,7 @@ pub enum Read<'a> {
 
 /// The location and settings of a queue's extension files.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ExtensionConfig {
     pub dir: PathBuf,
     /// `mappedFileSizeConsumeQueueExt`. Must be at least [`EXTENSION_FILE_BYTES_MIN`] if `writes` is set.
     pub file_bytes: u64,
@@ -140,7 +142,7 @@ pub(super) struct Unsynced {
 /// The files of one queue's extension. Modifying them requires the queue's async lock.
 pub(super) struct Extension<I: Io> {
     io: I,
-    pub place: Place,
+    pub config: ExtensionConfig,
     state: RefCell<State<I::File>>,
 }
 
@@ -155,10 +157,10 @@ struct State<F: File> {
 }
 
 impl<I: Io> Extension<I> {
-    pub fn new(io: I, place: Place) -> Self {
+    pub fn new(io: I, config: ExtensionConfig) -> Self {
         let state =
             State { end: None, unsynced: Unsynced::default(), writer: None, reader: None, chunks: VecDeque::new() };
-        Extension { io, place, state: RefCell::new(state) }
+        Extension { io, config, state: RefCell::new(state) }
     }
 
     /// Whether `begin` has determined the append position.
@@ -170,18 +172,18 @@ impl<I: Io> Extension<I> {
     /// entry references. Appending resumes after that unit, or in a new file if there is no such unit.
     pub async fn begin(&self, last: Option<i64>) -> Result<(), StoreError> {
         let starts = self.file_starts().await?;
-        let next_file = starts.last().map_or(0, |start| start + self.place.file_bytes);
+        let next_file = starts.last().map_or(0, |start| start + self.config.file_bytes);
         let end = match last {
             Some(address) => self.end_of(address).await?.unwrap_or(next_file),
             None => next_file,
         };
-        for start in starts.into_iter().rev().take_while(|start| start + self.place.file_bytes > end) {
+        for start in starts.into_iter().rev().take_while(|start| start + self.config.file_bytes > end) {
             if start >= end {
                 self.remove_file(start).await?;
                 continue;
             }
             let file = self.io.open(&self.path(start), WRITE).await.map_err(|e| self.failed("open", start, e))?;
-            let cleared = file.punch_hole(end - start, self.place.file_bytes).await;
+            let cleared = file.punch_hole(end - start, self.config.file_bytes).await;
             cleared.map_err(|e| self.failed("zero", start, e))?;
             self.state.borrow_mut().mark_unsynced(start);
         }
@@ -203,7 +205,7 @@ impl<I: Io> Extension<I> {
 
     /// Encodes `units` and assigns them addresses from the append position onward, without changing any state.
     pub fn plan<'u>(&self, units: impl Iterator<Item = &'u Unit>) -> Plan {
-        let file_bytes = self.place.file_bytes;
+        let file_bytes = self.config.file_bytes;
         let mut at = self.state.borrow().end.expect("`begin` has set the append position");
         let mut plan = Plan { addresses: Vec::new(), pieces: vec![(at, Vec::new())], end: at };
         for unit in units {
@@ -230,7 +232,7 @@ impl<I: Io> Extension<I> {
     /// the same units can be encoded and written again.
     pub async fn write(&self, plan: &Plan) -> Result<(), StoreError> {
         for (at, bytes) in plan.pieces.iter().filter(|(_, bytes)| !bytes.is_empty()) {
-            let start = at - at % self.place.file_bytes;
+            let start = at - at % self.config.file_bytes;
             let file = self.writer(start).await?;
             let mut buf = file.buffer(bytes.len());
             buf.as_mut().copy_from_slice(bytes);
@@ -244,21 +246,21 @@ impl<I: Io> Extension<I> {
     /// Decodes the unit at `address` from the cache and passes the result to `f`. Returns `None` on a cache miss.
     pub fn look<T>(&self, address: i64, f: impl FnOnce(Read<'_>) -> T) -> Option<T> {
         let s = self.state.borrow();
-        let place = place_of(address);
+        let position = place_of(address);
         for (from, chunk) in s.chunks.iter().rev() {
             let Some(chunk) = chunk else {
-                if place == *from {
+                if position == *from {
                     return Some(f(Read::None));
                 }
                 continue;
             };
-            let Some(bytes) = place.checked_sub(*from).and_then(|skip| chunk.as_ref().get(skip as usize..)) else {
+            let Some(bytes) = position.checked_sub(*from).and_then(|skip| chunk.as_ref().get(skip as usize..)) else {
                 continue;
             };
             let read = Unit::decode(bytes);
             // A unit that the chunk's end cuts off is a cache miss, unless the chunk starts at that unit: then another
             // read would return no more of it.
-            if read != Read::Cut || place == *from {
+            if read != Read::Cut || position == *from {
                 return Some(f(read));
             }
         }
@@ -267,20 +269,20 @@ impl<I: Io> Extension<I> {
 
     /// Loads the chunk starting at `address` into the cache, for [`Extension::look`].
     pub async fn load(&self, address: i64) -> Result<(), StoreError> {
-        let (place, file_bytes) = (place_of(address), self.place.file_bytes);
-        let start = place - place % file_bytes;
-        let to = (start + file_bytes).min(place + CHUNK_BYTES);
+        let (position, file_bytes) = (place_of(address), self.config.file_bytes);
+        let start = position - position % file_bytes;
+        let to = (start + file_bytes).min(position + CHUNK_BYTES);
         // Do not cache bytes past the append position, since later writes would make them stale.
-        let to = self.state.borrow().end.map_or(to, |end| to.min(end.max(place)));
-        let bytes = match to > place {
-            true => self.read_file(start, place - start, (to - place) as usize).await?,
+        let to = self.state.borrow().end.map_or(to, |end| to.min(end.max(position)));
+        let bytes = match to > position {
+            true => self.read_file(start, position - start, (to - position) as usize).await?,
             false => None,
         };
         let mut s = self.state.borrow_mut();
         if s.chunks.len() == CHUNKS {
             s.chunks.pop_front();
         }
-        s.chunks.push_back((place, bytes));
+        s.chunks.push_back((position, bytes));
         Ok(())
     }
 
@@ -304,7 +306,7 @@ impl<I: Io> Extension<I> {
     /// references.
     pub async fn trim(&self, first: i64) -> Result<(), StoreError> {
         for start in self.file_starts().await? {
-            if start + self.place.file_bytes > place_of(first) {
+            if start + self.config.file_bytes > place_of(first) {
                 break;
             }
             self.remove_file(start).await?;
@@ -324,7 +326,7 @@ impl<I: Io> Extension<I> {
     /// Removes all files and their directories.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.clear().await?;
-        for dir in self.place.dir.ancestors().take(2) {
+        for dir in self.config.dir.ancestors().take(2) {
             match self.io.remove_dir(dir).await {
                 Ok(()) => {}
                 Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {}
@@ -366,7 +368,7 @@ impl<I: Io> Extension<I> {
         }
         // If files were created or deleted, sync every directory up to the store root, because even `consumequeue_ext`
         // itself may be new.
-        for dir in self.place.dir.ancestors().take(if names { 4 } else { 0 }) {
+        for dir in self.config.dir.ancestors().take(if names { 4 } else { 0 }) {
             match self.io.sync_dir(dir).await {
                 Err(source) if source.kind() != ErrorKind::NotFound => {
                     return Err(StoreError::File { op: "sync", path: dir.to_owned(), source });
@@ -404,7 +406,7 @@ impl<I: Io> Extension<I> {
     }
 
     fn path(&self, start: u64) -> PathBuf {
-        self.place.dir.join(file_name(start))
+        self.config.dir.join(file_name(start))
     }
 
     fn failed(&self, op: &'static str, start: u64, source: std::io::Error) -> StoreError {
@@ -413,10 +415,10 @@ impl<I: Io> Extension<I> {
 
     /// Returns the sorted start positions of the extension's files, or an empty list if the directory does not exist.
     async fn file_starts(&self) -> Result<Vec<u64>, StoreError> {
-        match self.io.list(&self.place.dir).await {
+        match self.io.list(&self.config.dir).await {
             Ok(names) => Ok(names.iter().filter_map(|name| file_start(name)).collect()),
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            Err(source) => Err(StoreError::File { op: "list", path: self.place.dir.clone(), source }),
+            Err(source) => Err(StoreError::File { op: "list", path: self.config.dir.clone(), source }),
         }
     }
 
@@ -451,16 +453,16 @@ impl<I: Io> Extension<I> {
         let path = self.path(start);
         let opened = match self.io.open(&path, CREATE).await {
             Err(e) if e.kind() == ErrorKind::NotFound => {
-                let made = self.io.create_dir(&self.place.dir).await;
-                made.map_err(|source| StoreError::File { op: "create", path: self.place.dir.clone(), source })?;
+                let made = self.io.create_dir(&self.config.dir).await;
+                made.map_err(|source| StoreError::File { op: "create", path: self.config.dir.clone(), source })?;
                 self.io.open(&path, CREATE).await
             }
             other => other,
         };
         let file = Rc::new(opened.map_err(|e| self.failed("open", start, e))?);
-        if file.len().await.map_err(|e| self.failed("stat", start, e))? < self.place.file_bytes {
+        if file.len().await.map_err(|e| self.failed("stat", start, e))? < self.config.file_bytes {
             self.state.borrow_mut().unsynced.names = true;
-            file.set_len(self.place.file_bytes).await.map_err(|e| self.failed("extend", start, e))?;
+            file.set_len(self.config.file_bytes).await.map_err(|e| self.failed("extend", start, e))?;
         }
         self.state.borrow_mut().writer = self.io.may_keep_open().then(|| (start, file.clone()));
         Ok(file)

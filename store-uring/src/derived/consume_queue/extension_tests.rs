@@ -1,5 +1,5 @@
 //! Tests of a consume queue with its extension, on the simulated disk.
-use super::extension::{Place, Unit, is_address, place_of};
+use super::extension::{ExtensionConfig, Unit, is_address, place_of};
 use super::*;
 use crate::io::sim::{Faults, SimIo, block_on};
 
@@ -19,7 +19,7 @@ fn disk() -> SimIo {
 fn queue_of(io: &SimIo, range: (u64, u64), writes: bool) -> ConsumeQueue<SimIo> {
     let at = QueueOffset;
     let queue = ConsumeQueue::new(io.clone(), PathBuf::from(DIR), FILE_BYTES, at(range.0), at(range.1));
-    queue.extended(Place { dir: PathBuf::from(EXTENSION), file_bytes: UNITS_FILE_BYTES, writes })
+    queue.extended(ExtensionConfig { dir: PathBuf::from(EXTENSION), file_bytes: UNITS_FILE_BYTES, writes })
 }
 
 fn queue(io: &SimIo, min: u64, max: u64) -> ConsumeQueue<SimIo> {

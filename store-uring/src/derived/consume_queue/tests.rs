@@ -291,7 +291,8 @@ fn many_queues_are_synced_with_one_operation() {
 fn batches(io: &SimIo, counts: &[u16]) -> ConsumeQueue<SimIo> {
     io.plant_dir(Path::new("/s/batchconsumequeue"));
     let dir = PathBuf::from("/s/batchconsumequeue/T/0");
-    let q = ConsumeQueue::of_form(Form::Batch, io.clone(), dir, 460, Bounds::empty(Form::Batch, QueueOffset(0)));
+    let q =
+        ConsumeQueue::of_form(QueueType::Batch, io.clone(), dir, 460, Bounds::empty(QueueType::Batch, QueueOffset(0)));
     for (n, count) in counts.iter().enumerate() {
         assert_eq!(q.append(q.max(), batch(n as u64, *count)), Appended::Done);
     }
@@ -351,7 +352,8 @@ fn every_offset_leads_to_the_entry_that_holds_it() {
     // Reopen the queue so that it reads only from its files, as after a restart.
     let bounds = q.bounds();
     assert_eq!((bounds.first, bounds.end), (0, 35));
-    let again = ConsumeQueue::of_form(Form::Batch, io.clone(), PathBuf::from("/s/batchconsumequeue/T/0"), 460, bounds);
+    let again =
+        ConsumeQueue::of_form(QueueType::Batch, io.clone(), PathBuf::from("/s/batchconsumequeue/T/0"), 460, bounds);
     assert_eq!(read_batches(&again, bases[20])[0].base, bases[20]);
     assert_eq!(again.append(again.max(), batch(35, 2)), Appended::Done);
     assert_eq!(again.append(QueueOffset(1), batch(9, 1)), Appended::Known);
@@ -380,7 +382,7 @@ fn a_batch_queue_is_trimmed_and_truncated_at_whole_entries() {
 
 #[test]
 fn sync_makes_all_directories_up_to_the_store_root_durable() {
-    for form in Form::ALL {
+    for form in QueueType::ALL {
         let io = SimIo::new(1, Faults::none());
         io.plant_dir(Path::new("/s"));
         let dir = Path::new("/s").join(form.dir()).join("T").join("3");

@@ -1,7 +1,7 @@
 //! Access to the extension units ([`super::extension`]) of a queue's entries. While an entry is in memory, its unit is
 //! kept in memory by slot. Afterwards the unit is read from the files by address.
-use super::extension::{Extension, Place, Read, Unit};
-use super::{Appended, CHUNK_ENTRIES, ConsumeQueue, ENTRY_BYTES, Entry, Form, State};
+use super::extension::{Extension, ExtensionConfig, Read, Unit};
+use super::{Appended, CHUNK_ENTRIES, ConsumeQueue, ENTRY_BYTES, Entry, QueueType, State};
 use crate::StoreError;
 use crate::io::{File, Io};
 use uringmq_proto::types::QueueOffset;
@@ -29,14 +29,14 @@ impl<F: File> State<F> {
 
 impl<I: Io> ConsumeQueue<I> {
     /// Attaches the queue's extension files. Call it before the first read.
-    pub fn extended(mut self, place: Place) -> Self {
-        assert!(self.form == Form::Plain, "a batch queue has no extension");
-        self.extension = Some(Extension::new(self.io.clone(), place));
+    pub fn extended(mut self, config: ExtensionConfig) -> Self {
+        assert!(self.form == QueueType::Plain, "a batch queue has no extension");
+        self.extension = Some(Extension::new(self.io.clone(), config));
         self
     }
     /// Whether new entries should be appended with extension units (`enableConsumeQueueExt`).
     pub fn makes_units(&self) -> bool {
-        self.extension.as_ref().is_some_and(|extension| extension.place.writes)
+        self.extension.as_ref().is_some_and(|extension| extension.config.writes)
     }
     /// Like [`ConsumeQueue::append`], but also stores the entry's extension unit.
     pub fn append_with(&self, at: QueueOffset, entry: Entry, unit: Unit) -> Appended {

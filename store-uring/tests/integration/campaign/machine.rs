@@ -17,7 +17,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_store::commit_log::Appender;
 use uringmq_store::commit_log::replay::{Replay, replay};
 use uringmq_store::consume_queue::extension::Unit;
-use uringmq_store::consume_queue::{Appended, Bounds, ConsumeQueue, Form};
+use uringmq_store::consume_queue::{Appended, Bounds, ConsumeQueue, QueueType};
 use uringmq_store::derived::{self, Synced};
 use uringmq_store::dispatch::Dispatch;
 use uringmq_store::index::Index;
@@ -245,21 +245,21 @@ impl Machine {
             }
             self.place(&mut run, model)?;
         }
-        let mut landed = Vec::new();
+        let mut outcome = Vec::new();
         if self.log.may_start() {
             let second = self.log.start(None, random.one_in(2));
             match random.one_in(2) {
                 true => {
                     let (second, first) = join(second.run(), first.run()).await;
-                    landed.extend([first, second]);
+                    outcome.extend([first, second]);
                 }
-                false => landed.extend(<[_; 2]>::from(join(first.run(), second.run()).await)),
+                false => outcome.extend(<[_; 2]>::from(join(first.run(), second.run()).await)),
             }
         } else {
-            landed.push(first.run().await);
+            outcome.push(first.run().await);
         }
-        for landed in landed {
-            match self.log.land(landed) {
+        for outcome in outcome {
+            match self.log.complete_write(outcome) {
                 Ok(written) => {
                     model.borrow_mut().written_to(written.to.0);
                     if written.durable {
@@ -331,7 +331,7 @@ impl Machine {
         let id = (topic.to_owned(), shape.below(queues as u64) as u32);
         let most = self.config.record_bytes_max - 8;
         let count = if shape.one_in(4) { 1 + shape.below(4) as usize } else { 1 };
-        let inner = numbered && form_of(&id.0) == Form::Batch && count == 1 && shape.one_in(2);
+        let inner = numbered && form_of(&id.0) == QueueType::Batch && count == 1 && shape.one_in(2);
         let messages = if inner { 1 + shape.below(5) as u16 } else { 0 };
         let serial = model.borrow().log.len() as u64 * 100 + n * 10;
         let lights = match count == 1 && messages == 0 && numbered && names::may_dispatch(&id.0) {
@@ -447,7 +447,7 @@ impl Machine {
             let (tags_code, place) =
                 (d.tags_code, run.numbered.then(|| (run.id.clone(), placed.queue_offset.0 + n as u64)));
             let (key, topic) = (run.keys[n].clone(), run.id.0.clone());
-            let batch = form_of(&topic) == Form::Batch;
+            let batch = form_of(&topic) == QueueType::Batch;
             let (count, stored_ms) = (d.messages(), if batch { d.store_timestamp_ms } else { 0 });
             let lights = lights.clone(); // A run with light queues has exactly one record.
             model.log.push(Rc::new(Sent { phy, bytes, at: place, lights, tags_code, count, stored_ms, key, topic }));
@@ -495,7 +495,7 @@ impl Machine {
             };
             take(d, false);
             if config.light_queues {
-                dispatch::light_places(&d, |light| take(light, true));
+                dispatch::for_each_light_queue(&d, |light| take(light, true));
             }
         })?;
         assert!(to.0 > cursor.at, "no whole record in {} bytes at {}", bytes.len(), cursor.at);

@@ -3,7 +3,7 @@ use super::{DIRS_SEEDS, ONCE_FAILED, RING_SEEDS};
 use std::path::{Path, PathBuf};
 use uringmq_proto::names::SCHEDULE_TOPIC;
 use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 
@@ -23,8 +23,8 @@ pub const DELAY_LEVELS_MS: [u64; 2] = [1000, 5000];
 pub const LIGHTS: [&[&str]; 3] = [&["%LMQ%a"], &["%LMQ%b"], &["%LMQ%b", "%LMQ%a"]];
 
 /// Returns a topic's consume queue type.
-pub fn form_of(topic: &str) -> Form {
-    if topic == BATCH_TOPIC { Form::Batch } else { Form::Plain }
+pub fn form_of(topic: &str) -> QueueType {
+    if topic == BATCH_TOPIC { QueueType::Batch } else { QueueType::Plain }
 }
 
 /// A SplitMix64 pseudo-random number generator.

@@ -31,8 +31,8 @@ impl Machine {
         if random.one_in(3) {
             let flight = self.log.start(None, false);
             self.append_to_ring(random, model)?;
-            let landed = flight.run().await;
-            self.readable = self.log.land(landed)?.to.0;
+            let outcome = flight.run().await;
+            self.readable = self.log.complete_write(outcome)?.to.0;
         }
         Ok(())
     }
@@ -61,8 +61,8 @@ impl Machine {
         if let Some((op, at)) = self.log.keeper().poisoned() {
             return Err(StoreError::Poisoned { op, at });
         }
-        let landed = self.log.start(None, false).run().await;
-        self.readable = self.log.land(landed)?.to.0;
+        let outcome = self.log.start(None, false).run().await;
+        self.readable = self.log.complete_write(outcome)?.to.0;
         Ok(())
     }
 }

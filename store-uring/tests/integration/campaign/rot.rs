@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::consume_queue::Form;
+use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::ALIGN;
 use uringmq_store::io::sim::SimIo;
 
@@ -73,7 +73,7 @@ impl Machine {
 /// Deletes a random consume queue file, as a file system repair might. Never picks a queue's last file, because after a
 /// crash nothing else records where the queue ended.
 pub fn lose_queue_file(io: &SimIo, random: &mut Random) {
-    let queues = Form::ALL.map(|form| Path::new(ROOT).join(form.dir()));
+    let queues = QueueType::ALL.map(|form| Path::new(ROOT).join(form.dir()));
     let of_queue = |path: &PathBuf| queues.iter().any(|dir| path.starts_with(dir));
     let all: Vec<PathBuf> = io.paths().into_iter().filter(of_queue).collect();
     let is_last = |path: &PathBuf| all.iter().filter(|other| other.parent() == path.parent()).max() == Some(path);

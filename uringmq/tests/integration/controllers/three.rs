@@ -125,7 +125,7 @@ fn a_follower_rejects_requests_and_reports_the_leader() {
     let (leader, _) = three.leader();
     let follower = (leader + 1) % 3;
     for binary in [false, true] {
-        let mut client = Client::speaking(three.addrs[follower], binary);
+        let mut client = Client::with_header_format(three.addrs[follower], binary);
         let group = ("brokerName", GROUP);
         let cluster = ("clusterName", "c");
         let requests: [Request<'_>; 8] = [

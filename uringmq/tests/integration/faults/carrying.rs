@@ -24,7 +24,7 @@ const DROPPED: &str = "uringmq_waiting_messages_dropped_total";
 fn start(name: &str, settings: &str) -> (Server, Clock, Client) {
     let mut server = Server::stopped(&format!("carrying-{name}"), &format!("{SETTINGS}\n{PROM}{settings}"));
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    server.through = clock.through();
+    server.through = clock.command_prefix();
     server.start_stopped();
     let mut client = server.client();
     client.create_topic(TOPIC, 1);
@@ -396,7 +396,7 @@ fn fail_over(name: &str, slave_expires: bool) {
     assert!(pair.slave.stop().success());
     let clock = Clock::make(&pair.slave.dir.join("clock")).expect("a clock");
     clock.set(3700).expect("set");
-    pair.slave.through = clock.through();
+    pair.slave.through = clock.command_prefix();
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.start();
     let mut client = pair.slave.client();

@@ -8,7 +8,7 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
     let mut server = Server::start(name, settings);
     assert!(server.stop().success());
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    server.through = clock.through();
+    server.through = clock.command_prefix();
     server.start_stopped();
     (server, clock)
 }

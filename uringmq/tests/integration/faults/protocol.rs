@@ -83,7 +83,7 @@ fn binary_header_keys_may_have_up_to_32767_bytes() {
         let (code, field) = ask;
         let value = if code == 30 { "0" } else { "false" };
         for bytes in [32_766, 32_767, 32_768] {
-            let mut client = Client::speaking(addr, true);
+            let mut client = Client::with_header_format(addr, true);
             let key = "k".repeat(bytes);
             client.ask(code, 0, &[("topic", "P"), (key.as_str(), "v"), (field, value)], b"");
             let answer = client.receive();
@@ -113,7 +113,7 @@ fn opaque_is_echoed_and_long_values_work() {
             assert_eq!((answer.opaque, answer.code, answer.flag), (opaque, 0, 1), "{:?}", answer.remark);
         }
         // A long value in a field that the broker reads, here the topic name, is rejected with a remark.
-        let mut client = Client::speaking(server.broker, binary);
+        let mut client = Client::with_header_format(server.broker, binary);
         let answer =
             client.call(17, &[("topic", &long), ("readQueueNums", "1"), ("writeQueueNums", "1"), ("perm", "6")], b"");
         assert_ne!(answer.code, 0);
@@ -198,7 +198,7 @@ fn invalid_bodies_get_an_error_response() {
     let bodies: [&[u8]; 8] = [b"", b"null", b"[]", b"{}", b"{", b"7", b"\"text\"", b"\xff\xfe\0"];
     for (addr, table) in both(&server) {
         for binary in [false, true] {
-            let mut client = Client::speaking(addr, binary);
+            let mut client = Client::with_header_format(addr, binary);
             for request in table.iter().filter(|request| !binary || request.code <= BINARY_CODE_MAX) {
                 for body in bodies {
                     for ext in [Vec::new(), request.good()] {
@@ -239,7 +239,7 @@ fn fields_that_are_missing_or_unreadable_are_named() {
     let server = own_server("faults-protocol-fields");
     for (addr, table) in both(&server) {
         for binary in [false, true] {
-            let mut client = Client::speaking(addr, binary);
+            let mut client = Client::with_header_format(addr, binary);
             for request in table.iter().filter(|request| !binary || request.code <= BINARY_CODE_MAX) {
                 try_fields(&mut client, request, binary);
             }

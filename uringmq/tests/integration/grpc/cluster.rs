@@ -60,7 +60,7 @@ fn a_broker_whose_clock_differs_delivers_and_judges_handles_by_its_own_time() {
         let mut broker = master(&server.dir, &format!("broker-{name}"), &[server.namesrv.to_string()], "");
         let clock = Clock::make(&server.dir.join(format!("clock-{name}"))).unwrap();
         clock.set(seconds).unwrap();
-        broker.through = clock.through();
+        broker.through = clock.command_prefix();
         broker.start();
         broker.client().create_topic(name, 1);
         grpc.await_route(name, 1);

@@ -66,7 +66,7 @@ fn a_returning_master_serves_the_offsets_of_its_slave_from_its_first_response() 
     }
     pair.master.launch();
     // A client with a cached route connects as soon as the port is bound.
-    let mut early = until("the master's port", || Client::through(pair.master.addr, &Default::default()).ok());
+    let mut early = until("the master's port", || Client::connect_with(pair.master.addr, &Default::default()).ok());
     assert_eq!(early.committed(GROUP, TOPIC, 0), Some(10_010), "{}", pair.master.log());
 
     pair.slave.kill();

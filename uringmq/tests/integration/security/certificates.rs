@@ -1,5 +1,5 @@
 //! Keys and certificates as OpenSSL writes them, their expiry and their host names. Each test generates its own.
-use super::doors::serves_log;
+use super::internal_ports::serves_log;
 use super::tls::answers;
 use super::{SECRET, SecuritySetup};
 use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, uringmq};

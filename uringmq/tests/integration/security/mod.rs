@@ -1,9 +1,9 @@
 //! Authentication, authorization and TLS, on every port.
 mod accounts;
 mod certificates;
-mod doors;
 mod every_code;
 mod files;
+mod internal_ports;
 mod misread;
 mod reach;
 mod tls;
@@ -26,7 +26,7 @@ pub const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
                    innerClientAuthenticationCredentials={\"accessKey\":\"inner\",\"secretKey\":\"inner-s3cret\"}\n";
 
 pub fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
-    Client::through(addr, &Transport::for_client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
+    Client::connect_with(addr, &Transport::for_client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
 }
 
 pub fn login(addr: SocketAddr, name: &str) -> Client {

@@ -8,7 +8,7 @@ use uringmq_security::Transport;
 
 /// Whether the server responds to a request over this transport, with any response code.
 pub(super) fn answers(addr: SocketAddr, transport: &Arc<Transport>) -> bool {
-    Client::through(addr, transport).is_ok_and(|mut client| {
+    Client::connect_with(addr, transport).is_ok_and(|mut client| {
         client.ask(106, 0, &[], b"");
         client.receive().is_some()
     })
@@ -27,9 +27,9 @@ fn each_tls_mode_accepts_only_its_kinds_of_connection() {
             let mut plain = server.client();
             plain.raw(&json_frame(310, 1, 0, &send_ext("Smuggled", "0", "", "0"), b"x"));
             assert_eq!(plain.receive(), None);
-            let mut client = Client::through(server.broker, &tls).unwrap();
+            let mut client = Client::connect_with(server.broker, &tls).unwrap();
             assert_ne!(client.call(351, &[("topic", "Smuggled")], b"").code, 0);
-            let mut routes = Client::through(server.namesrv, &tls).unwrap();
+            let mut routes = Client::connect_with(server.namesrv, &tls).unwrap();
             assert!(eventually(|| routes.call(105, &[("topic", "TBW102")], b"").code == 0), "it registers by TLS");
         }
     }
@@ -38,7 +38,7 @@ fn each_tls_mode_accepts_only_its_kinds_of_connection() {
 #[test]
 fn messages_of_every_size_pass_whole() {
     let server = Server::start("security-tls-sizes", "shards=2");
-    let mut client = Client::through(server.broker, &Transport::for_client(None, true).unwrap()).unwrap();
+    let mut client = Client::connect_with(server.broker, &Transport::for_client(None, true).unwrap()).unwrap();
     let sizes = [1, 4095, 16_384, 16_385, 70_000, 300_000, 4_000_000];
     let bodies = sizes.map(|size| Vec::from_iter(std::iter::repeat_with(|| fastrand::u8(..)).take(size)));
     bodies.iter().for_each(|body| drop(client.sent("T", 0, "", body)));
@@ -58,13 +58,13 @@ fn certificates_are_verified_on_both_ends_and_reloaded() {
     server.settings = format!("{}tls.server.need.client.auth=require", ours.settings);
     server.start_stopped();
     let own = ours.client(Some(ours.dir.join("client")));
-    let mut earlier = Client::through(server.broker, &own).unwrap();
+    let mut earlier = Client::connect_with(server.broker, &own).unwrap();
     earlier.sent("T", 0, "", b"x");
     for addr in [server.broker, server.namesrv] {
         assert!(answers(addr, &own));
         assert!(!answers(addr, &ours.client(None)));
         assert!(!answers(addr, &ours.client(Some(theirs.dir.join("client")))));
-        assert!(Client::through(addr, &theirs.client(Some(ours.dir.join("client")))).is_err());
+        assert!(Client::connect_with(addr, &theirs.client(Some(ours.dir.join("client")))).is_err());
     }
     let renewed = theirs.client(Some(theirs.dir.join("client")));
     let replace = |name| std::fs::copy(theirs.dir.join(name), ours.dir.join(name)).unwrap();

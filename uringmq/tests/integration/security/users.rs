@@ -149,7 +149,7 @@ fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
     pair.master.start();
     pair.slave.start();
     let transport = super::Transport::for_client(Some(super::Credentials::new("root", "root-s3cret")), true).unwrap();
-    let root = |addr| super::Client::through(addr, &transport).unwrap();
+    let root = |addr| super::Client::connect_with(addr, &transport).unwrap();
     (0..3).for_each(|_| drop(root(pair.master.addr).sent("T", 0, "", b"x")));
     let mut slave = root(pair.slave.addr);
     assert!(eventually(|| slave.bounds("T", 0).1 == 3), "{}", pair.slave.log());

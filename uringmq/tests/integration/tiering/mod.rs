@@ -37,7 +37,7 @@ pub fn start(name: &str, settings: &str) -> (Server, Client) {
 pub fn start_with_clock(name: &str, settings: &str) -> (Server, Clock, Client) {
     let mut server = stopped(name, settings);
     let clock = Clock::make(&server.dir.join("clock")).unwrap();
-    server.through = clock.through();
+    server.through = clock.command_prefix();
     server.start_stopped();
     let client = server.client();
     (server, clock, client)

@@ -115,7 +115,7 @@ impl Revival {
 /// them or they were dropped on a full disk.
 pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
     let mut delivered_to_ms = None;
-    while !owner.doors.is_closed() {
+    while !owner.stopping.is_closed() {
         if let Some(due_ms) = delivered_to_ms.take()
             && let Err(e) = sweep(&owner, due_ms).await
         {

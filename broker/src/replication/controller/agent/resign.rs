@@ -73,10 +73,10 @@ impl Agent {
     }
 
     fn ask_election(&mut self, broker_id: i64, designate_elect: bool) -> Result<(), AskError> {
-        let (who, code) = (self.who.clone(), request::CONTROLLER_ELECT_MASTER);
+        let (endpoint, code) = (self.endpoint.clone(), request::CONTROLLER_ELECT_MASTER);
         let header = ElectMaster {
-            cluster_name: &who.cluster,
-            broker_name: &who.broker,
+            cluster_name: &endpoint.cluster,
+            broker_name: &endpoint.broker,
             broker_id,
             designate_elect,
             invoke_ms: Some(now_ms()),

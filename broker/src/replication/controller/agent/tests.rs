@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Split};
-use uringmq_proto::in_sync::Stamp;
+use uringmq_proto::in_sync::SyncStateVersion;
 
 /// Scripts the mock controller's response to a request. `None` closes the connection without a response.
 type Answer = Box<dyn FnMut(&OwnedCommand) -> Option<Response> + Send>;
@@ -65,9 +65,10 @@ fn agent(at: &impl std::fmt::Display) -> Agent {
         "enableControllerMode=true\ncontrollerAddr={at}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nbrokerHeartbeatInterval=100\n"
     );
     let config = BrokerConfig::from_text(None, &text, None, &machine).unwrap().0;
-    let who = Who { cluster: "c".to_owned(), broker: "g".to_owned(), address: ([127, 0, 0, 1], 1).into() };
+    let endpoint =
+        BrokerEndpoint { cluster: "c".to_owned(), broker: "g".to_owned(), address: ([127, 0, 0, 1], 1).into() };
     let (orders, shards) = (flume::bounded(1).1, flume::bounded(1).0);
-    let mut agent = Agent::new(&config, who, Arc::default(), orders, shards).unwrap();
+    let mut agent = Agent::new(&config, endpoint, Arc::default(), orders, shards).unwrap();
     (agent.id, agent.registered) = (Some(1), true);
     agent
 }
@@ -80,7 +81,7 @@ fn replica_info(epoch: i32, set: &[i64], set_epoch: i32) -> Response {
 }
 
 fn change(set: &[i64], epoch: i32, set_epoch: i32) -> Change {
-    Change { set: set.iter().copied().collect(), of: Stamp { epoch, set_epoch } }
+    Change { set: set.iter().copied().collect(), of: SyncStateVersion { epoch, set_epoch } }
 }
 
 #[test]
@@ -96,7 +97,7 @@ fn a_change_is_sent_with_the_epochs_of_the_set_that_it_was_made_from() {
     }));
     let mut agent = agent(&at);
     agent.poll().unwrap();
-    assert_eq!(agent.view.stamp(), Stamp { epoch: 7, set_epoch: 9 });
+    assert_eq!(agent.view.stamp(), SyncStateVersion { epoch: 7, set_epoch: 9 });
     let now = agent.alter_or_poll(change(&[1, 2], 6, 8)).unwrap();
     assert_eq!(changes.try_recv().unwrap(), (Some("6".to_owned()), 8));
     assert_eq!((now.set, now.set_epoch), ([1, 3].into(), 9), "as the controller has it");
@@ -159,7 +160,7 @@ fn a_change_that_was_not_sent_is_not_made() {
     let nobody = reserved.local_addr().unwrap().port();
     let mut agent = agent(&HostPort { host: "127.0.0.1".into(), port: nobody });
     assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 9)), Err(AlterError::NotMade(_))));
-    agent.unanswered = Some(Stamp { epoch: 7, set_epoch: 9 });
+    agent.unanswered = Some(SyncStateVersion { epoch: 7, set_epoch: 9 });
     assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 9)), Err(AlterError::Unknown(_))), "an earlier one was");
     assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 10)), Err(AlterError::NotMade(_))));
 }

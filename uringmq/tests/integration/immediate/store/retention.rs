@@ -206,7 +206,7 @@ fn full_warning_hours(key: &Key) {
     let Some(mut broker) = Broker::on_small_disk(key, &settings) else { return };
     let clock = Clock::make(&broker.server.dir.join("clock")).expect("a clock");
     assert!(broker.server.stop().success());
-    broker.server.through = clock.through();
+    broker.server.through = clock.command_prefix();
     broker.server.start_stopped();
     broker.client = broker.server.client();
     // The early refusal shows that retention has taken its first sample of disk use.

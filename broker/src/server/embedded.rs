@@ -1,5 +1,5 @@
-//! Lets an in-process service with its own threads (a "guest", such as the gRPC gateway) act as a client of the shards.
-use crate::base::aside::aside_at;
+//! Lets an in-process service with its own threads (such as the gRPC gateway) act as a client of the shards.
+use crate::base::off_shard::run_off_shard_with;
 use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
 use crate::control::registration;
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_remoting::listener::{self, Bound};
-use uringmq_remoting::local::Entrance;
+use uringmq_remoting::local::LocalConnector;
 use uringmq_remoting::memory::Pool;
 use uringmq_runtime::{sleep, spawn_local};
 use uringmq_security::Transport;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 
 const CONFIG_PERIOD: Duration = Duration::from_secs(1);
 /// How long a slave must be without a master before `Host::is_cut_off` reports it. An ordinary election is shorter.
@@ -26,26 +26,26 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 /// Starts an in-process service. Called once the shards are serving, before the broker reports ready. It may block, and
 /// an error aborts startup.
-pub type Guest = Box<dyn FnOnce(Host) -> Result<(), String> + Send>;
+pub type EmbeddedService = Box<dyn FnOnce(Host) -> Result<(), String> + Send>;
 
 /// The broker's resources that an in-process service, such as the gRPC gateway, may use.
 #[non_exhaustive]
 pub struct Host {
-    pub entrance: Entrance,
+    pub entrance: LocalConnector,
     /// The broker's client address: `brokerIP1` and the listening port.
     pub address: String,
     /// The broker's configuration, refreshed every second. Its `namesrv_addr` lists the NameServers in use, including
     /// discovered ones.
     pub config: Arc<ArcSwap<BrokerConfig>>,
     pub transport: Arc<Transport>,
-    pub users: Arc<Keeper>,
+    pub users: Arc<AclStore>,
     /// The cores for the service's threads: all but the writer's, unless that is the only core.
     pub cpus: Vec<usize>,
     /// The memory pools for incoming requests, outgoing responses and long polls, in that order.
     pub pools: [Arc<Pool>; 3],
     pub(super) shard_zero: flume::Sender<Msg>,
     /// Signalled when the shards are about to close their connections.
-    pub leaving: StopHandle,
+    pub shutdown: StopHandle,
     pub(super) ports: Ports,
     pub(super) cut_off: Arc<AtomicBool>,
 }
@@ -75,14 +75,18 @@ pub(super) fn cpus_beside(writer: usize, allowed: &[usize]) -> Vec<usize> {
 
 /// Starts the in-process service, and a task that keeps `Host::config` and `Host::is_cut_off` up to date. Must run on
 /// shard 0.
-pub(super) async fn start_embedded_service(shard: &Rc<Shard>, guest: Guest, host: Host) -> Result<(), RunError> {
+pub(super) async fn start_embedded_service(
+    shard: &Rc<Shard>,
+    embedded: EmbeddedService,
+    host: Host,
+) -> Result<(), RunError> {
     let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
     // Keep the normal thread priority, because the service's threads inherit it.
-    aside_at(|| (), usize::MAX, move || guest(host)).await.map_err(RunError::EmbeddedServer)?;
+    run_off_shard_with(|| (), usize::MAX, move || embedded(host)).await.map_err(RunError::EmbeddedServer)?;
     spawn_local(async move {
         let mut connected = Instant::now();
         while let Some(config) = config.upgrade() {
-            if !watched.config().controller_mode || !watched.follows() || watched.master_is_there() {
+            if !watched.config().controller_mode || !watched.is_slave() || watched.master_is_there() {
                 connected = Instant::now();
             }
             cut_off.store(connected.elapsed() > CUT_OFF_AFTER, Ordering::Relaxed);

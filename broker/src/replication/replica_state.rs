@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use tracing::warn;
 use uringmq_proto::epochs::Epochs;
-use uringmq_store::turn::Turn;
+use uringmq_store::turn::AsyncLock;
 use uringmq_store::{StoreError, json_table};
 
 const FILE: &str = "replicaState.json";
@@ -33,7 +33,7 @@ impl ReplicaState {
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub(crate) fn read(root: &Path, epochs: &Epochs, end: u64, stopped_clean: bool) -> Self {
         let text = std::fs::read(table_file::path(root, FILE));
-        let mut standing = match text.and_then(|text| Ok(serde_json::from_slice::<ReplicaState>(&text)?)) {
+        let mut state = match text.and_then(|text| Ok(serde_json::from_slice::<ReplicaState>(&text)?)) {
             Ok(stored) => stored,
             Err(error) if error.kind() == ErrorKind::NotFound => ReplicaState::default(),
             Err(error) => {
@@ -41,12 +41,12 @@ impl ReplicaState {
                 ReplicaState { unverified: true, ..ReplicaState::default() }
             }
         };
-        standing.unverified |= end < standing.confirmed;
-        let is_same_log = epoch_before(epochs, standing.confirmed) == standing.confirmed_epoch;
-        standing.set_confirmed(epochs, if is_same_log { standing.confirmed.min(end) } else { 0 });
-        standing.lacks_history |= end == 0;
-        standing.unverified |= end == 0 || !stopped_clean;
-        standing
+        state.unverified |= end < state.confirmed;
+        let is_same_log = epoch_before(epochs, state.confirmed) == state.confirmed_epoch;
+        state.set_confirmed(epochs, if is_same_log { state.confirmed.min(end) } else { 0 });
+        state.lacks_history |= end == 0;
+        state.unverified |= end == 0 || !stopped_clean;
+        state
     }
 
     /// Marks the log as verified and complete, because a master's copy is the reference for all replicas.
@@ -68,12 +68,12 @@ fn epoch_before(epochs: &Epochs, end: u64) -> i32 {
 pub(super) struct ReplicaStateFile {
     current: Cell<ReplicaState>,
     saved: Cell<Option<ReplicaState>>,
-    saving: Turn,
+    saving: AsyncLock,
 }
 
 impl ReplicaStateFile {
-    pub(super) fn new(standing: ReplicaState) -> Self {
-        ReplicaStateFile { current: Cell::new(standing), ..ReplicaStateFile::default() }
+    pub(super) fn new(state: ReplicaState) -> Self {
+        ReplicaStateFile { current: Cell::new(state), ..ReplicaStateFile::default() }
     }
 
     pub(super) fn get(&self) -> ReplicaState {
@@ -81,19 +81,20 @@ impl ReplicaStateFile {
     }
 
     pub(super) fn change(&self, edit: impl FnOnce(&mut ReplicaState)) {
-        let mut standing = self.get();
-        edit(&mut standing);
-        self.current.set(standing);
+        let mut state = self.get();
+        edit(&mut state);
+        self.current.set(state);
     }
 
     /// Saves the replica state if it has changed. Every earlier change is durable when this returns.
     pub(super) async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
         let _turn = self.saving.take().await;
-        let standing = self.get();
-        if self.saved.get() != Some(standing) {
-            let text = serde_json::to_vec(&standing).expect("serializable");
-            json_table::save_alone(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text).await?;
-            self.saved.set(Some(standing));
+        let state = self.get();
+        if self.saved.get() != Some(state) {
+            let text = serde_json::to_vec(&state).expect("serializable");
+            json_table::save_without_backup(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text)
+                .await?;
+            self.saved.set(Some(state));
         }
         Ok(())
     }

@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_security::Transport;
-use uringmq_security::acl::Keeper;
+use uringmq_security::acl::AclStore;
 use uringmq_security::tls::Purpose;
 
 /// Loads the TLS settings into `config.transport`, and loads the users. Blocking; the caller must hold the store lock.
-pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
+pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     config.transport = Transport::load(&config.security)?;
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
-    let keeper = Keeper::load(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
+    let acl_store = AclStore::load(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
     let exposures = [
         (
-            !keeper.authenticates(),
+            !acl_store.authenticates(),
             "read, write and reconfigure everything (authenticationEnabled, authorizationEnabled)",
         ),
         (
@@ -25,5 +25,5 @@ pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<Keeper>, RunError> {
         ),
     ];
     config.transport.warn_if_open("broker", config.listen_addr().ip(), &exposures);
-    Ok(Arc::new(keeper))
+    Ok(Arc::new(acl_store))
 }

@@ -11,7 +11,7 @@ use uringmq_runtime::spawn_local;
 
 /// Statistics and configuration update state for administrative requests. Lives on shard 0.
 #[derive(Default)]
-pub struct Figures {
+pub struct AdminState {
     pub(crate) history: History,
     pub started_ms: Cell<i64>,
     /// Raised by each `UPDATE_BROKER_CONFIG`.
@@ -24,19 +24,19 @@ pub struct Figures {
     pub(super) expired: RefCell<Unconsumed>,
 }
 
-impl Component for Figures {
+impl Component for AdminState {
     const SLOT: Slot = Slot::Figures;
 }
 
 /// Samples the traffic every 10 s until shutdown, and starts a master's check for expiring messages. Runs on shard 0.
 pub async fn sample(shard: Rc<Shard>) {
     shard.assert_shard_zero();
-    if !shard.follows() {
+    if !shard.is_slave() {
         spawn_local(expiring::watch(shard.clone())).detach();
     }
-    shard.get::<Figures>().started_ms.set(shard.now_ms());
+    shard.get::<AdminState>().started_ms.set(shard.now_ms());
     let history = shard.get::<History>();
-    while !shard.doors.is_closed() {
+    while !shard.stopping.is_closed() {
         history.sample(&shard).await;
         shard.sleep(history.until_next_tick()).await;
     }

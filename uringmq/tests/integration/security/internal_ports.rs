@@ -66,19 +66,20 @@ fn a_secured_group_fails_over_and_loses_nothing() {
     add_user(&mut group.client_of_master(), "app", &["Topic:failover Get"]);
     let app = Transport::for_client(Some(Credentials::new("app", "app-s3cret")), true).unwrap();
     for broker in &group.brokers {
-        let has_user =
-            || Client::through(broker.addr, &app).unwrap().call(30, &[("topic", "failover"), ("queueId", "0")], b"");
+        let has_user = || {
+            Client::connect_with(broker.addr, &app).unwrap().call(30, &[("topic", "failover"), ("queueId", "0")], b"")
+        };
         until("the user on each broker", || (has_user().code != super::NO_PERMISSION).then_some(()));
     }
     kill_masters_under_load(&mut group);
-    Client::through(group.master_address().unwrap(), &app).unwrap().bounds("failover", 0);
+    Client::connect_with(group.master_address().unwrap(), &app).unwrap().bounds("failover", 0);
 
     let controller = group.servers[0].addr;
     assert!(!answers(controller, &Arc::default()));
     let peer_codes = [61_001, 61_002, 61_003, 61_004, 61_005];
     for code in uringmq_controller::requests::ROWS.iter().map(|row| row.code).chain(peer_codes) {
         for transport in [&app, &Transport::for_client(None, true).unwrap()] {
-            assert_refused(&Client::through(controller, transport).unwrap().call(code, &[], b""), "not signed");
+            assert_refused(&Client::connect_with(controller, transport).unwrap().call(code, &[], b""), "not signed");
         }
     }
 }

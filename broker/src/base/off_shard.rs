@@ -6,14 +6,14 @@ pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
 /// The nice increment of the worker thread. The thread shares its shard's core, and the shard should have priority.
 const NICE: i32 = 5;
 
-pub(crate) async fn aside<T: Send + 'static>(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_off_shard<T: Send + 'static>(entries: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
     // SAFETY: `nice` takes no pointers, and on Linux changes only the calling thread's priority.
-    aside_at(|| _ = unsafe { libc::nice(NICE) }, entries, work).await
+    run_off_shard_with(|| _ = unsafe { libc::nice(NICE) }, entries, work).await
 }
 
 /// Runs `work` on a new thread that first calls `set_priority`. Runs it inline if `entries` is small or no thread can
 /// be spawned.
-pub(crate) async fn aside_at<T: Send + 'static>(
+pub(crate) async fn run_off_shard_with<T: Send + 'static>(
     set_priority: fn(),
     entries: usize,
     work: impl FnOnce() -> T + Send + 'static,
@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn only_large_work_leaves_the_thread() {
-        let here = |entries| block_on(aside(entries, || std::thread::current().id())) == std::thread::current().id();
+        let here =
+            |entries| block_on(run_off_shard(entries, || std::thread::current().id())) == std::thread::current().id();
         assert!(here(INLINE_ENTRIES_MAX) && !here(INLINE_ENTRIES_MAX + 1));
     }
 }

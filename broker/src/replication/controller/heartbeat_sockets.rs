@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 
 #[derive(Debug, Default)]
-pub struct Kept(pub Vec<(HostPort, TcpStream)>);
+pub struct HeartbeatSockets(pub Vec<(HostPort, TcpStream)>);
 
 fn close_on_exec(fd: RawFd, on: bool) -> io::Result<()> {
     let flag = if on { libc::FD_CLOEXEC } else { 0 };
@@ -31,12 +31,12 @@ pub(crate) fn adopt(fd: RawFd) -> Option<OwnedFd> {
     (is_inherited && close_on_exec(fd, true).is_ok()).then(|| unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-impl Kept {
+impl HeartbeatSockets {
     /// The environment variable that passes the sockets across a restart: `address=descriptor` entries separated by
     /// `,`.
     pub const VARIABLE: &str = "URINGMQ_HEARTBEATS";
 
-    /// Keeps the sockets open across `exec`, and returns the value for [`Kept::VARIABLE`].
+    /// Keeps the sockets open across `exec`, and returns the value for [`HeartbeatSockets::VARIABLE`].
     pub fn hand_on(self) -> String {
         let entry =
             |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", keep_across_exec(stream.into()).ok()?));
@@ -45,7 +45,7 @@ impl Kept {
 
     /// Adopts the sockets inherited across `exec`. Ignores descriptors that are not connected sockets.
     pub fn take_over() -> Self {
-        std::env::var(Self::VARIABLE).map_or_else(|_| Kept::default(), |text| Self::of_text(&text))
+        std::env::var(Self::VARIABLE).map_or_else(|_| HeartbeatSockets::default(), |text| Self::of_text(&text))
     }
 
     fn of_text(text: &str) -> Self {
@@ -60,7 +60,7 @@ impl Kept {
                 }
             }
         };
-        Kept(text.split(',').filter_map(entry).collect())
+        HeartbeatSockets(text.split(',').filter_map(entry).collect())
     }
 }
 
@@ -78,8 +78,8 @@ mod tests {
         let mut theirs = listener.accept().unwrap().0;
         ours.write_all(b"a").unwrap();
         let at = HostPort { host: "127.0.0.1".into(), port };
-        let text = Kept(vec![(at.clone(), ours)]).hand_on();
-        let mut taken = Kept::of_text(&format!("{text},nonsense,h:1=1"));
+        let text = HeartbeatSockets(vec![(at.clone(), ours)]).hand_on();
+        let mut taken = HeartbeatSockets::of_text(&format!("{text},nonsense,h:1=1"));
         assert_eq!(taken.0.len(), 1);
         let (back, mut stream) = taken.0.remove(0);
         stream.write_all(b"b").unwrap();
