@@ -97,7 +97,7 @@ export function group({ name }) {
     findings.replaceChildren(
       ...(found.length
         ? found
-        : [note(behind ? t("No fault was found: its queues are being pulled.") : t("It is not behind."))]),
+        : [note(behind ? t("No fault was found: its queues are being pulled.") : t("The group has no lag."))]),
     );
     lag.push(behind);
     load.push(

@@ -84,7 +84,7 @@ export const TEXTS = new Map([
   ["In/s", "写入/秒"],
   ["Include system entries", "包括系统项"],
   ["It has not reached topic {} yet.", "此消息暂存于系统主题，目标主题为 {}。"],
-  ["It is not behind.", "没有堆积。"],
+  ["The group has no lag.", "没有堆积。"],
   ["Transaction checks were resumed.", "已恢复回查。"],
   ["Original topic, for all groups", "原主题（所有消费组）"],
   ["Key", "Key"],
@@ -393,7 +393,7 @@ export const FINDINGS = new Map([
     "The consumer is catching up, or is stuck if the committed offset stands still. See consumerStatus -s.",
     "消费者正在追赶进度；如果消费位点不动，则已卡住。请查看 consumerStatus -s。",
   ],
-  ["Queue{} {} of {} on {}: nobody pulls.", "{3} 上 {2} 的队列 {1}：无人拉取。"],
+  ["Queue{} {} of {} on {}: no consumer is pulling.", "{3} 上 {2} 的队列 {1}：无人拉取。"],
   [
     "Check that the members have different client ids, the same subscriptions and the same allocation strategy.",
     "请确认各成员的客户端 ID 不同，且订阅关系和队列分配策略相同。",

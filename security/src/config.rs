@@ -45,7 +45,7 @@ listed_config! {
     "tls.server.certPath" => server_chain: PathBuf = PathBuf::new();
     /// The server's private key, in PEM.
     "tls.server.keyPath" => server_key: PathBuf = PathBuf::new();
-    /// The password of that key, if it is encrypted.
+    /// The password of the key in `tls.server.keyPath`, if it is encrypted.
     "tls.server.keyPassword" => server_key_password: Secret = Secret::default();
     /// Whether clients present a certificate. A presented certificate is always verified.
     "tls.server.need.client.auth" => client_auth: ClientAuth = ClientAuth::None;
@@ -68,7 +68,7 @@ listed_config! {
     "tls.client.certPath" => client_chain: PathBuf = PathBuf::new();
     /// The private key of `tls.client.certPath`.
     "tls.client.keyPath" => client_key: PathBuf = PathBuf::new();
-    /// The password of that key, if it is encrypted.
+    /// The password of the key in `tls.client.keyPath`, if it is encrypted.
     "tls.client.keyPassword" => client_key_password: Secret = Secret::default();
     /// UringMQ only. Another server's certificate must be valid for one of these hosts. Empty: for any host.
     "tls.node.hosts" => node_hosts: Hosts = Hosts::default();

@@ -127,7 +127,7 @@ fn of_queue(group: &Group, queue: &Queue) -> Option<(String, &'static str)> {
             "The consumer is catching up, or is stuck if the committed offset stands still. See consumerStatus -s.",
         )),
         _ if queue.idle_ms.is_none_or(|idle| idle > IDLE_MS) => Some((
-            "nobody pulls".to_owned(),
+            "no consumer is pulling".to_owned(),
             "Check that the members have different client ids, the same subscriptions and the same allocation strategy.",
         )),
         _ => None,
@@ -167,7 +167,7 @@ mod tests {
         let lock = |holder: &str| Some(Lock { holder: holder.to_owned(), expires_in_ms: 1 });
         let old = Queue { age_ms: Some(60_000), in_flight: 1, puller: Some("a".into()), ..pulled.clone() };
         assert_eq!(causes(Queue::default(), &[]), ["No consumer of the group is connected."]);
-        assert_eq!(causes(Queue::default(), &one), ["Queue 3 of T on b: nobody pulls."]);
+        assert_eq!(causes(Queue::default(), &one), ["Queue 3 of T on b: no consumer is pulling."]);
         assert_eq!(causes(pulled.clone(), &one), ["T on b gets 5.0 messages per second, and the group consumes 0.0."]);
         assert_eq!(
             causes(old.clone(), &one),

@@ -43,7 +43,7 @@ def test_a_lag_grows_and_shrinks(page, java):
     picture(page, "group-behind")
     java.do("start", "billing", "Payments")
     expect(tile(page, "Lag")).to_have_text("0")
-    expect(page.locator("#findings")).to_have_text("It is not behind.")
+    expect(page.locator("#findings")).to_have_text("The group has no lag.")
     expect(page.get_by_role("cell", name="Payments (*)")).to_be_visible()
     picture(page, "group")
     java.do("stop", "billing")

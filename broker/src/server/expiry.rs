@@ -26,7 +26,7 @@ enum DeletionBlocked {
     Stuck(Kind),
     #[error("half of the commit log already consists of messages that were carried forward")]
     TooManyCopies,
-    #[error("the master has not carried them forward yet")]
+    #[error("the master has not carried the segment's waiting messages forward yet")]
     ByMaster,
     #[error("failed to carry them forward: {0}")]
     Store(#[from] StoreError),

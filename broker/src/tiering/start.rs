@@ -67,7 +67,11 @@ pub(crate) fn open(
             Ok(()) => break,
             Err(error) if !error.is_transient() => return Err(error.into()),
             Err(error) if attempt % WARN_EVERY == 0 => {
-                warn!(tier = %settings.location, %error, "this store has never read the tier's manifest, and starts once it has");
+                warn!(
+                    tier = %settings.location,
+                    %error,
+                    "failed to read the tier's manifest; the broker cannot start without it, retrying"
+                );
             }
             Err(_) => {}
         }

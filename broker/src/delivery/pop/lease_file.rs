@@ -199,7 +199,7 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 pub(crate) async fn save_periodically(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         if let Err(e) = save(&shard).await {
-            warn!(error = %e, "failed to save the table of popped messages; retrying");
+            warn!(error = %e, "failed to save popLeases.json; retrying");
         }
         shard.sleep(PERIOD).await;
     }

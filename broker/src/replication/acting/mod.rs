@@ -36,7 +36,7 @@ pub async fn follow(shard: Rc<Shard>) {
 
 fn set_acting(shard: &Shard, acts: bool) {
     match (shard.get::<Escape>().acting.replace(acts), acts) {
-        (false, true) => info!("no master is alive: this slave takes over its duties"),
+        (false, true) => info!("no master is alive; this slave is acting as master"),
         (true, false) => info!("this slave is no longer acting as master"),
         _ => {}
     }

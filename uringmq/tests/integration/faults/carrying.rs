@@ -384,7 +384,8 @@ fn fail_over(name: &str, slave_expires: bool) {
     catch_up(&mut master, &mut slave);
     if slave_expires {
         limit_log(&mut slave, 3 * MIB);
-        let is_kept = || pair.slave.log().contains("the master has not carried them forward yet");
+        let is_kept =
+            || pair.slave.log().contains("the master has not carried the segment's waiting messages forward yet");
         assert!(eventually(|| is_kept() || log_range(&mut slave).start > 0));
         assert_eq!(log_range(&mut slave).start, 0);
     }

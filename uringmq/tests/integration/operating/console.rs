@@ -185,7 +185,7 @@ fn the_idle_queue_the_lock_and_the_differing_member_are_named() {
     let expected = [
         "The members' subscriptions differ: client-of-g subscribes to T (*); client-of-g subscribes to T (A).",
         "Queue 2 of T on b: locked by gone, which is not a member of the group.",
-        "Queue 1 of T on b: nobody pulls.",
+        "Queue 1 of T on b: no consumer is pulling.",
     ];
     assert_eq!(causes(&view)[..3], expected);
     assert_eq!(causes(&admin(server.namesrv, "lag -g g"))[..3], expected);

@@ -343,6 +343,6 @@ fn a_min_broker_id_notification_makes_a_slave_take_over_before_its_next_poll() {
     // notices that its master is gone.
     until("the slave's taking over", || {
         group.slave.client().ok(905, &[("minBrokerId", "1"), ("brokerName", "broker-a")], b"");
-        group.slave.log().contains("takes over its duties").then_some(())
+        group.slave.log().contains("this slave is acting as master").then_some(())
     });
 }

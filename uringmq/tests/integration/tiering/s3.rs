@@ -90,7 +90,7 @@ fn a_store_that_has_never_read_the_manifest_waits_for_the_bucket() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let text = || std::fs::read_to_string(&log).unwrap_or_default();
-            let has_waited = eventually(|| text().contains("has never read the tier's manifest"));
+            let has_waited = eventually(|| text().contains("the broker cannot start without it"));
             let has_served = text().contains("accepting requests");
             minio.process.signal(Signal::SIGCONT);
             assert!(has_waited && !has_served, "{}", text());

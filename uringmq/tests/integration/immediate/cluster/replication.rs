@@ -204,7 +204,7 @@ fn remote_escape(key: &Key) {
     client.sent(acting::DELAYED, 0, &props(&[("UNIQ_KEY", "due"), ("TIMER_DELAY_MS", "200")]), b"due");
     acting::copied(&group);
     group.leader.kill();
-    assert!(eventually(|| group.slave.log().contains("takes over its duties")));
+    assert!(eventually(|| group.slave.log().contains("this slave is acting as master")));
     let mut other = group.other.client();
     assert!(stays(|| acting::arrived(&mut other).is_empty()));
     key.set(&mut group.slave.client(), "true");
