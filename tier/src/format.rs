@@ -5,6 +5,7 @@
 //! the commit log. Everything else is encoded with postcard, so changing a type's fields or their order changes the
 //! format.
 pub(crate) mod block;
+mod chunks;
 pub(crate) mod object;
 pub(crate) mod pack;
 pub(crate) mod row;

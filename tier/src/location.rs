@@ -16,10 +16,10 @@ const OVERWRITE_HEADERS: [(&str, &str); 2] =
 
 /// A parsed `tieredStoreUrl`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Location(Place);
+pub struct Location(Backend);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Backend {
     Directory(PathBuf),
     S3 { bucket: String, prefix: String, region: Option<String>, uses_instance_credentials: bool },
 }
@@ -51,7 +51,7 @@ impl Location {
         }
         match (url.scheme(), url.host_str()) {
             ("file", None) if text.starts_with("file:/") && url.query().is_none() && url.fragment().is_none() => {
-                Ok(Location(Place::Directory(url.to_file_path().map_err(|()| FORMS)?)))
+                Ok(Location(Backend::Directory(url.to_file_path().map_err(|()| FORMS)?)))
             }
             ("s3", Some(_)) if url.port().is_some() => {
                 Err("names a bucket, not a server; set the server's address in objectStoreEndpoint".into())
@@ -77,19 +77,24 @@ impl Location {
         }
         let prefix = object_store::path::Path::from_url_path(url.path())
             .map_err(|_| "needs a prefix without empty parts or control characters")?;
-        Ok(Location(Place::S3 { bucket: bucket.to_owned(), prefix: prefix.into(), region, uses_instance_credentials }))
+        Ok(Location(Backend::S3 {
+            bucket: bucket.to_owned(),
+            prefix: prefix.into(),
+            region,
+            uses_instance_credentials,
+        }))
     }
 
     pub(crate) fn connect(&self, access: &Access) -> Result<Client> {
         let wrong = |why: String| TierError::Misconfigured(format!("tieredStoreUrl {self}: {why}").into());
         match &self.0 {
-            Place::Directory(dir) => {
+            Backend::Directory(dir) => {
                 std::fs::create_dir_all(dir).map_err(|e| wrong(format!("cannot create the directory: {e}")))?;
                 let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| wrong(e.to_string()))?.with_fsync(true);
                 let directory = Some(dir.clone());
                 Ok(Client { store: Arc::new(store), prefix: String::new(), forbids_overwrites: false, directory })
             }
-            Place::S3 { bucket, prefix, region, uses_instance_credentials } => {
+            Backend::S3 { bucket, prefix, region, uses_instance_credentials } => {
                 // This fails only if another part of the process has installed a provider already.
                 #[allow(deprecated, reason = "docs/dependencies.md says why ring is used")]
                 let _ = rustls::crypto::ring::default_provider().install_default();
@@ -110,8 +115,8 @@ impl Location {
 impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.0 {
-            Place::Directory(dir) => write!(f, "file://{}", dir.components().collect::<PathBuf>().display()),
-            Place::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
+            Backend::Directory(dir) => write!(f, "file://{}", dir.components().collect::<PathBuf>().display()),
+            Backend::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
         }
     }
 }

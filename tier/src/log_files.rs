@@ -66,9 +66,10 @@ impl LogFiles {
 
     pub fn read(&self, range: Range<u64>, buffer: &mut LogBuffer) -> Result<()> {
         let (from, to) = (range.start - range.start % ALIGN as u64, range.end.next_multiple_of(ALIGN as u64));
-        if buffer.memory.len() < (to - from) as usize + ALIGN {
+        let needed = (to - from) as usize + ALIGN;
+        if buffer.memory.len() < needed {
             buffer.memory = Vec::new(); // free it first, so that both never exist at once
-            buffer.memory = vec![0; (to - from) as usize + ALIGN];
+            buffer.memory = vec![0; needed + ALIGN]; // a range of equal length can touch one more block
         }
         let padding = buffer.memory.as_ptr().align_offset(ALIGN);
         let place = |phy: u64| padding + (phy - from) as usize;

@@ -1,6 +1,6 @@
 //! The names of the objects that the manifest refers to, and the assembly of an object from sections.
+use super::chunks::Chunks;
 use super::section::{self, Section};
-use bytes::Bytes;
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
@@ -88,9 +88,10 @@ pub(crate) struct Built {
     pub payload: PutPayload,
 }
 
+/// Builds objects one after the other, and reuses the memory of those that were dropped.
 #[derive(Default)]
 pub(crate) struct ObjectWriter {
-    sections: Vec<Bytes>,
+    chunks: Chunks,
     bytes: u64,
     scratch: Vec<u8>,
 }
@@ -100,12 +101,13 @@ impl ObjectWriter {
         let stored = section::seal(raw, &mut self.scratch);
         let section = Section { at: self.bytes, bytes: stored.len() as u32, raw_bytes: raw.len() as u32 };
         self.bytes += stored.len() as u64;
-        self.sections.push(stored.into());
+        self.chunks.append(&stored);
         section
     }
 
-    pub fn finish(mut self, id: ObjectId, root: &[u8]) -> Built {
+    pub fn finish(&mut self, id: ObjectId, root: &[u8]) -> Built {
         let root = self.push(root);
-        Built { object: ObjectRef { id, root }, payload: PutPayload::from_iter(self.sections) }
+        self.bytes = 0;
+        Built { object: ObjectRef { id, root }, payload: PutPayload::from_iter(self.chunks.take()) }
     }
 }

@@ -40,6 +40,7 @@ pub(crate) fn pack(
     retentions: &HashMap<Arc<str>, Retention>,
     round_bytes: usize,
     namer: &mut Namer,
+    out: &mut ObjectWriter,
 ) -> Packed {
     let mut queues = Vec::from_iter(&scan.queues);
     queues.sort_unstable_by_key(|(id, _)| id);
@@ -58,7 +59,7 @@ pub(crate) fn pack(
     let round = Round { log_end: scan.log.end, last_record: scan.last_record(), packs: Vec::new() };
     let mut packed = Packed { round, payloads: Vec::new() };
     for ((class, _), topics) in groups {
-        let mut pack = PackWriter::new(scan);
+        let mut pack = PackWriter::new(scan, out);
         let runs = match class {
             Class::RESTORE => pack.add_in_log_order(&topics),
             _ => topics.iter().map(|(queues, hours)| pack.add_topic(queues, *hours)).collect(),
@@ -72,7 +73,7 @@ pub(crate) fn pack(
 
 struct PackWriter<'s> {
     scan: &'s Scan,
-    out: ObjectWriter,
+    out: &'s mut ObjectWriter,
     directory: Directory,
     block: Vec<u8>,
     /// For the block being built: its first queue, its last queue and its last record.
@@ -84,10 +85,10 @@ struct PackWriter<'s> {
 }
 
 impl<'s> PackWriter<'s> {
-    fn new(scan: &'s Scan) -> Self {
+    fn new(scan: &'s Scan, out: &'s mut ObjectWriter) -> Self {
         PackWriter {
             scan,
-            out: ObjectWriter::default(),
+            out,
             directory: Directory::default(),
             block: Vec::with_capacity(2 * BLOCK_BYTES),
             open: None,
@@ -144,8 +145,8 @@ impl<'s> PackWriter<'s> {
 
     fn finish(mut self, class: Class, namer: &mut Namer) -> (PackRef, PutPayload) {
         self.close_block_at(0);
-        self.directory.offsets = Table::write(&mut self.out, self.offsets);
-        self.directory.keys = Table::write(&mut self.out, self.keys);
+        self.directory.offsets = Table::write(self.out, self.offsets);
+        self.directory.keys = Table::write(self.out, self.keys);
         let built = self.out.finish(namer.next(Kind::Pack, self.scan.log.start), &section::encode(&self.directory));
         let PackWriter { first_ms, last_ms, .. } = self;
         (PackRef { object: built.object, log_end: self.scan.log.end, class, first_ms, last_ms }, built.payload)

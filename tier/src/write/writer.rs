@@ -2,7 +2,7 @@
 use super::snapshots::Snapshots;
 use super::{expiry, packing, rewind, scan, summarize};
 use crate::error::{Result, TierError, blocking};
-use crate::format::object::Namer;
+use crate::format::object::{Namer, ObjectWriter};
 use crate::host::{Host, Progress, Retention};
 use crate::inventory;
 use crate::log_files::{Agreement, LogBuffer};
@@ -21,6 +21,8 @@ use tracing::{info, warn};
 
 const TICK: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_secs(1);
+/// After this long without a round, the memory for rounds is freed, so that an idle broker holds none.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of rounds that are uploaded concurrently. A single stream to S3 is slower than a broker can write
 /// its commit log.
@@ -66,7 +68,8 @@ pub(crate) struct Writer {
     /// The newest commit whose state this writer has stored.
     base: u64,
     uploads: VecDeque<Upload>,
-    buffer: LogBuffer,
+    /// The buffers of the last round, for the next one to reuse.
+    memory: Option<(LogBuffer, ObjectWriter)>,
     snapshots: Snapshots,
     topics_version: i64,
     last_round: LastRun,
@@ -85,7 +88,7 @@ impl Writer {
             namer: Namer::default(),
             base: 0,
             uploads: VecDeque::new(),
-            buffer: LogBuffer::default(),
+            memory: None,
             snapshots: Snapshots::default(),
             topics_version: 0,
             last_round: LastRun(Some(Instant::now())),
@@ -212,6 +215,9 @@ impl Writer {
         while self.wants_round(&progress) {
             self.start_round(&progress).await?;
         }
+        if self.last_round.has_passed(IDLE_AFTER) {
+            self.memory = None;
+        }
         let has_committed = self.commit_next().await?;
         let has_more_upkeep = self.maintain(&progress).await?;
         match snapshot {
@@ -278,7 +284,7 @@ impl Writer {
 
     async fn start_round(&mut self, progress: &Progress) -> Result<()> {
         let (replica, range) = (self.replica.clone(), self.next_offset()..progress.safe_end);
-        let (round_bytes, buffer) = (replica.round_bytes, std::mem::take(&mut self.buffer));
+        let (round_bytes, (buffer, mut out)) = (replica.round_bytes, self.memory.take().unwrap_or_default());
         let scan = scan::scan((&replica.log, &*self.host), range, round_bytes, replica.indexes_keys, buffer).await?;
         let (topics, state) = (scan.topics(), self.state());
         let resolve = |(topic, retention): (Arc<str>, Retention)| {
@@ -289,13 +295,11 @@ impl Writer {
         };
         let retentions = topics.clone().into_iter().zip(self.host.retentions(topics).await?).map(resolve).collect();
         let (named_from, mut namer) = (self.namer, self.namer);
-        let (packed, scan, namer) =
-            blocking(move || (packing::pack(&scan, &retentions, round_bytes, &mut namer), scan, namer)).await?;
+        let pack = move || (packing::pack(&scan, &retentions, round_bytes, &mut namer, &mut out), scan, namer, out);
+        let (packed, scan, namer, out) = blocking(pack).await?;
         replica.skipped_records.fetch_add(scan.skipped, Ordering::Relaxed);
-        // Keep the buffer for reuse only after a full round, so that an idle broker holds none.
-        if scan.buffer.bytes().len() == round_bytes {
-            self.buffer = scan.buffer;
-        }
+        // A single large record can make the buffer exceed the memory that is planned for it.
+        self.memory = (scan.buffer.bytes().len() <= round_bytes).then_some((scan.buffer, out));
         self.namer = namer;
         let (bytes, mut upload) =
             (packed.payloads.iter().map(|payload| payload.content_length()).sum(), JoinSet::new());
