@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
+# `./test.sh long PART...` runs only those parts of the long tier (see LONG_PARTS), after the checks and builds that all need.
 # `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md). `epoll:STAGE` runs it on epoll.
 # Installs missing tools if this user may, and otherwise skips what needs them. With FORBID_SKIPS=1, a skip for lack of
 # rights or tools is a failure. No stage starts after one has failed, except that KEEP_GOING=1 goes on after
@@ -379,6 +380,27 @@ SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 instal
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade)
 
+LONG_PARTS=(rust clusters full epoll soaks alone)
+
+long_part() {
+  # A debug build would take a fraction of the load, and leave less CPU time to the clients.
+  if [ "$1" != rust ]; then local -x URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq}; fi
+  case $1 in
+    rust) side_by_side 2 "${RUST[@]}" ;;
+    clusters) side_by_side 2 "${CLUSTERS[@]}" ;;
+    full) side_by_side 3 "${FULL[@]}" ;;
+    epoll) side_by_side 3 "${EPOLL[@]}" ;;
+    soaks) side_by_side 5 "${SOAKS[@]}" ;;
+    alone)
+      # Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
+      run_stage differential
+      # The clients of these two keep their timeouts of 3 s.
+      run_stage availability
+      run_stage tiering
+      ;;
+  esac
+}
+
 case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;
   '')
@@ -386,19 +408,17 @@ case ${1:-} in
     side_by_side 3 "${QUICK[@]}"
     ;;
   long)
+    shift
+    if [ $# -eq 0 ]; then set -- "${LONG_PARTS[@]}"; fi
+    for part in "$@"; do
+      if [[ " ${LONG_PARTS[*]} " != *" $part "* ]]; then
+        echo "unknown part '$part'; parts: ${LONG_PARTS[*]}"
+        echo "0 passed, 1 failed"
+        exit 2
+      fi
+    done
     for name in "${FIRST[@]}" release; do run_stage "$name"; done
-    side_by_side 2 "${RUST[@]}"
-    # A debug build would take a fraction of the load, and leave less CPU time to the clients.
-    export URINGMQ_BIN=${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/uringmq}
-    side_by_side 2 "${CLUSTERS[@]}"
-    side_by_side 3 "${FULL[@]}"
-    side_by_side 3 "${EPOLL[@]}"
-    side_by_side 5 "${SOAKS[@]}"
-    # Alone: Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
-    run_stage differential
-    # Alone: the clients keep their timeouts of 3 s.
-    run_stage availability
-    run_stage tiering
+    for part in "$@"; do long_part "$part"; done
     ;;
   *)
     choose_backend >"$LOGS/backend.log"
