@@ -93,7 +93,10 @@ pub(crate) fn prepare_store(
 
 fn lock_store(root: &Path) -> Result<Checked, StartError> {
     let warnings = Vec::from_iter(open_files());
-    let lock = uringmq_store::lock::lock(root)?;
+    let lock = uringmq_store::lock::lock(root).map_err(|error| match error {
+        uringmq_store::StoreError::File { source, .. } => StartError::Directory { path: root.to_owned(), source },
+        other => other.into(),
+    })?;
     uringmq_store::rocksdb_tables::check(root)?;
     Ok(Checked { lock, warnings })
 }

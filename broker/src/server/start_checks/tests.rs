@@ -78,3 +78,10 @@ fn a_disk_s_interrupts_by_its_directory() {
     // The result depends on the machine, so only check that the lookup does not panic.
     println!("interrupts of the disk below here go to core {:?}", disk_interrupt_cpu(Path::new(".")));
 }
+
+#[test]
+fn a_store_that_cannot_be_created_is_reported_with_its_key() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let error = lock_store(&file.path().join("store")).unwrap_err().to_string();
+    assert!(error.contains("/store cannot be used for the store") && error.contains("set storePathRootDir"), "{error}");
+}
