@@ -72,6 +72,10 @@ pub(crate) fn unless<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
     outcome.map(Some).or_else(|failure| if failure.code == Some(code) { Ok(None) } else { Err(failure) })
 }
 
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+}
+
 pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
 
 /// One broker replica, master or slave.
@@ -168,12 +172,17 @@ impl Cluster {
     /// never has more than one request in flight.
     fn exchange(&self, address: &str, request: Request<'_>) -> io::Result<OwnedCommand> {
         let kept = self.clients.borrow_mut().remove(address).take_if(Client::is_reusable);
+        let has_responded = kept.is_some();
         let mut client = kept.map_or_else(|| self.connect(address), Ok)?;
         let response = client.call(request).map_err(|error| match error {
             CallError::Frame(InvalidFrame::Prefix(error)) => {
                 io::Error::other(format!("it does not speak RocketMQ's remoting protocol ({error})"))
             }
-            error => error.into(),
+            error => match io::Error::from(error) {
+                // The TLS settings fit, so the advice in `call` would mislead.
+                error if has_responded && is_closed(&error) => io::Error::other("it closed the connection"),
+                error => error,
+            },
         })?;
         self.clients.borrow_mut().insert(address.to_owned(), client);
         Ok(response)
@@ -197,7 +206,7 @@ impl Cluster {
         self.exchange(address, Request { code, ext, body, signer: self.credentials.as_ref() }).map_err(|error| {
             match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+                _ if is_closed(&error) => {
                     format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
                 }
                 _ => format!("cannot reach {address}: {error}"),

@@ -10,6 +10,14 @@ pub fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     if std::path::absolute(job.root).ok() != std::path::absolute(&config.store_root).ok() {
         warn_of(&[format!("set storePathRootDir={} before you start the broker", job.root.display())]);
     }
+    let controller_step = match config.controller_mode {
+        true => format!(
+            "If the controllers still know the group, remove it first: uringmq admin cleanBrokerMetadata -a CONTROLLER \
+             -bn {} -c {} -l\n",
+            config.broker_name, config.cluster_name
+        ),
+        false => String::new(),
+    };
     let done =
         uringmq_broker::restore(config, job.root, job.is_forced, job.progress).map_err(|error| error.to_string())?;
     let time =
@@ -17,6 +25,7 @@ pub fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     Ok(format!(
         "messages: {} in the tier, {} timers, {} delayed; {}\ntables: {} topics, {} groups and their offsets; {}\n\
          With ACL, put back config/accessControl.json or create the users again.\n\
+         {controller_step}\
          Start this store as the master, start its slaves empty, and restart the consumers.",
         done.tiered_messages,
         done.timers,

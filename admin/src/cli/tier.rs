@@ -1,6 +1,6 @@
 //! `tier`: the status of tiered storage, its verification, and a rewind.
 use super::error::{Error, Result};
-use super::output::Output;
+use super::output::{self, Output};
 use crate::cluster::{Broker, Cluster, number};
 use crate::store::bar::Bar;
 use clap::{Args, Subcommand};
@@ -97,7 +97,7 @@ impl Command {
                     .collect::<Result<Vec<_>>>()?;
                 out.finish(&reports)?;
                 if reports.iter().all(|report| report.result.problems.is_empty()) {
-                    Ok(())
+                    if out.is_json { Ok(()) } else { output::write(b"No object is missing or damaged.\n") }
                 } else {
                     Err(Error::TierDamaged)
                 }

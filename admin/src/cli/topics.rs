@@ -26,6 +26,8 @@ pub(super) enum Command {
     TopicRoute(TopicRouteArgs),
     /// Show the offsets of a topic's queues
     TopicStatus(TopicStatusArgs),
+    /// Show a topic's settings and attributes on each broker
+    GetTopicConfig(GetTopicConfigArgs),
     /// List the clusters that have a topic
     TopicClusterList(TopicClusterListArgs),
     /// Create or replace a topic; with --merge, change some of its settings
@@ -45,6 +47,7 @@ impl Command {
             Self::TopicList(_) => out.finish(list(cluster)?),
             Self::TopicRoute(args) => out.finish(route(cluster, args)?),
             Self::TopicStatus(args) => out.finish(status(cluster, args)?),
+            Self::GetTopicConfig(args) => out.finish(config(cluster, &args.topic)?),
             Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
             Self::UpdateTopic(args) => out.finish(update(cluster, args)?),
             Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args)?),
@@ -91,6 +94,29 @@ fn list_with_groups(cluster: &Cluster) -> Result<Vec<TopicGroups>> {
         groups,
     });
     Ok(rows.collect())
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct GetTopicConfigArgs {
+    /// The topic
+    #[arg(short = 't', long)]
+    topic: String,
+}
+
+#[derive(Serialize)]
+struct BrokerTopicConfig {
+    broker: String,
+    config: TopicConfig,
+}
+
+fn config(cluster: &Cluster, topic: &str) -> Result<Vec<BrokerTopicConfig>> {
+    let mut all = Vec::new();
+    for (broker, _) in cluster.holders(topic, None)? {
+        let found = cluster.topic_config(&broker.address, topic)?;
+        all.extend(found.map(|config| BrokerTopicConfig { broker: broker.name, config }));
+    }
+    Ok(all)
 }
 
 #[derive(Args)]

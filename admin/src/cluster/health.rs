@@ -121,7 +121,7 @@ fn of_missing(broker: &MissingBroker) -> Check {
 
 fn of_replicas(subject: &str, node: &Node, wanted: i32) -> Option<Check> {
     let in_sync = node.replication.in_sync_slave_nums + 1;
-    let text = format!("has {in_sync} of {wanted} replicas in sync");
+    let text = format!("has {in_sync} of {} replicas in sync", wanted.max(in_sync));
     let remedy = "Start its slaves, or wait until they have caught up. Until then, sends fail or have fewer copies.";
     (node.replication.master && wanted > 1)
         .then(|| if in_sync < wanted { Check::fail(subject, text, remedy) } else { Check::ok(subject, text) })

@@ -114,8 +114,11 @@ impl<'a> Sender<'a> {
             let count = data.map_or(0, |data| data.write_queue_nums).min(if creates { NEW_QUEUES } else { i32::MAX });
             queues.extend((0..count).map(|id| (master.clone(), id)));
         }
-        let (broker, queue) =
-            pick(queues).ok_or_else(|| format!("topic {topic} has no {such}writable queue; see topicRoute"))?;
+        let (broker, queue) = pick(queues).ok_or_else(|| {
+            let masterless = route.broker_datas.iter().find(|data| !data.broker_addrs.contains_key(&0));
+            let cause = masterless.map(|data| format!("broker {} has no master now", data.broker_name));
+            format!("topic {topic} has no {such}writable queue; {}", cause.as_deref().unwrap_or("see topicRoute"))
+        })?;
         let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
         Ok(Sender { cluster, topic: topic.to_owned(), broker, queue, creates, ids })
     }

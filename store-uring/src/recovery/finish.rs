@@ -73,7 +73,8 @@ impl<I: Io> Recovery<'_, I> {
         if !q.is_fully_expired() {
             return Ok(());
         }
-        self.report.note(format!("{}: no records left in the log; continuing at offset {expired_to}", q.found.name()));
+        let cause = "its messages have expired, or are only in the tier";
+        self.report.note(format!("{}: {cause}; continuing at offset {expired_to}", q.found.name()));
         self.restart(i, expired_to - 1).await?;
         self.append(i, expired_to - 1, Entry::hole(PhyOffset(0))).await?;
         self.queues[i].last_phy = None;

@@ -207,6 +207,13 @@ impl Agent {
         let text = e.to_string();
         match text == self.last_error {
             true => debug!(error = text, "controller request failed"),
+            false if matches!(e, AskError::Refused { answered: response::CONTROLLER_ELECT_MASTER_FAILED, .. }) => {
+                warn!(
+                    error = text,
+                    "the group has no master; start a member of its SyncStateSet, or see the runbook for UringMQNoMaster if \
+                 all are lost or this store was restored"
+                )
+            }
             false => warn!(error = text, "controller request failed; retrying"),
         }
         self.last_error = text;

@@ -78,3 +78,13 @@ fn a_profile_saves_the_connection_and_help_has_sections() {
         "{help}"
     );
 }
+
+#[test]
+fn a_topics_settings_are_shown_with_its_attributes() {
+    let (server, _client) = start("topic-config", "");
+    admin(server.namesrv, "updateTopic -t Kept -r 3 -w 3 -a +reserve.time=8760");
+    await_route(&server, "Kept");
+    let config = &admin(server.namesrv, "getTopicConfig -t Kept")[0]["config"];
+    assert_eq!((&config["readQueueNums"], &config["attributes"]["reserve.time"]), (&json!(3), &json!("8760")));
+    assert!(refusal(&server, "getTopicConfig -t Unknown").contains("Unknown"));
+}
