@@ -168,8 +168,8 @@ pub fn to_vec<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(serde_json::ser::CompactFormatter, Keys::Bare))
 }
 
-/// Like [`to_vec`], but quotes the marked keys, for clients that request standard JSON. Apache 5.5.0 applies no further
-/// escaping.
+/// Like [`to_vec`], but also quotes the keys made by [`bare_key`], for clients that request standard JSON. In all other
+/// respects the text is the same, as it is in Apache 5.5.0.
 pub fn to_vec_strict<T: Serialize>(value: &T) -> Vec<u8> {
     write(value, Dialect::new(serde_json::ser::CompactFormatter, Keys::Quoted))
 }

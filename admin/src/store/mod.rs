@@ -1,5 +1,5 @@
-//! `uringmq store check|dump|stat|rebuild|replay|export|restore PATH`: inspects the store of a stopped UringMQ or Apache
-//! broker, rebuilds its derived files, or restores it from tiered storage.
+//! `uringmq store check|dump|stat|rebuild|replay|export|restore PATH`: inspects the store of a stopped UringMQ or
+//! Apache broker, rebuilds its derived files, or restores it from tiered storage.
 //!
 //! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only
 //! commands take a shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.

@@ -26,8 +26,8 @@ use uringmq_store::consume_queue::QueueType;
 use uringmq_store::{StoreError, dispatch};
 
 /// The target size of an `AppendGroup`. A group goes to the writer at the end of the event loop iteration, or earlier
-/// if one more send as large as the last would exceed this size. A buffer that grew beyond it would be half empty, and
-/// would have to be copied for the tail cache.
+/// if one more send as large as the last would exceed this size. Beyond it the buffer's capacity would double. The tail
+/// cache keeps these buffers, and would have to copy one that is half empty so as not to waste its memory.
 const GROUP_BYTES: usize = 256 * 1024;
 #[deprecated = "the limit is a share of memoryLimitBytes"]
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -37,7 +37,8 @@ pub async fn accept(
     socket.read_exact(&mut record).await?;
     let length = u16::from_be_bytes([record[3], record[4]]);
     (&mut socket).take(length.into()).read_to_end(&mut record).await?;
-    // Use the workaround only if `tls.protocols` and `tls.ciphers` allow its cipher suite.
+    // An invalid server name can be tolerated only with one particular cipher suite (see the module comment), so
+    // `tls.protocols` and `tls.ciphers` must allow that suite.
     let is_allowed = config.crypto_provider().cipher_suites.contains(&SupportedCipherSuite::Tls13(plain_suite()));
     if is_allowed && swap_invalid_name(&mut record[RECORD_HEADER_BYTES..]) {
         config = restoring(&config, verifier, &record[RECORD_HEADER_BYTES..])?;

@@ -17,7 +17,7 @@ pub(crate) struct Class(u8);
 impl Class {
     /// The class of records that only a restore reads, such as timer messages.
     pub const RESTORE: Class = Class(u8::MAX);
-    /// All retentions from 2^20 hours (120 years) on share a class.
+    /// The highest class. Class `n` has the retentions up to 2^n hours, and this one (120 years) also all longer ones.
     const LONGEST: u32 = 20;
     /// The number of classes, excluding `RESTORE`.
     pub const COUNT: usize = Self::LONGEST as usize + 1;

@@ -111,8 +111,8 @@ async fn read_all(shard: &Shard, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
     }
 }
 
-/// Reads a unit's commit log record, and retries I/O errors until shutdown begins. Returns `None` then, or if the record
-/// is missing or corrupt.
+/// Reads a unit's commit log record, and retries I/O errors until shutdown begins. Returns `None` then, or if the
+/// record is missing or corrupt.
 async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
     while !shard.stopping.is_closed() {
         match shard.stored_record(unit.phy, unit.bytes).await {
