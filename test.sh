@@ -314,6 +314,7 @@ run_stage() {
     install) stage install scripts/check-install ;;
     readme) stage readme scripts/check-readme ;;
     readme-confined) stage readme-confined scripts/check-readme --confined ;;
+    tutorial) stage tutorial scripts/check-tutorial ;;
     stores-short) stage stores-short stores --only apache-kill ;;
     stores) stage stores stores ;;
     pairs-short) stage pairs-short pairs --only ours-leads ;;
@@ -374,7 +375,7 @@ FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short s3 campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock dledger s3 chaos kill kill-sync)
+FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial dledger s3 chaos kill kill-sync)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.

@@ -22,6 +22,7 @@ needs_of() {
     deb) echo root ip dpkg-shlibdeps lintian systemd-analyze /usr/bin/python3 ;;
     readme*) echo "$clients ip namespaces" ;;
     availability) echo "$clients ip mkfs.ext4" ;;
+    tutorial) echo ip namespaces ;;
     s3) echo python3 ip namespaces minio ;;
     tiering) echo "$clients ip namespaces minio" ;;
     install) echo "$clients git" ;;
