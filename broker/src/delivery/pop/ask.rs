@@ -296,7 +296,11 @@ impl Job {
             queue_id: part.queue as i32,
             queue_offset: offset,
         };
-        encode_retried(&record, &self.topic().name, &receipt.text(), body)
+        if !encode_retried(&record, &self.topic().name, &receipt.text(), body) {
+            // Without `POP_CK`, clients build the handle from the retry topic's name and the response's header.
+            body.extend_from_slice(stored);
+        }
+        true
     }
 }
 
@@ -335,6 +339,7 @@ pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Ve
     }
 }
 
+/// Returns false, and appends nothing, if the handle does not fit into the properties.
 fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec<u8>) -> bool {
     let mut properties = message::without(record.properties, &[prop::POP_CK, prop::CRC32]);
     message::push_property(&mut properties, prop::POP_CK, handle);
@@ -354,8 +359,6 @@ fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec
     };
     let at = body.len();
     if record::encode(body, &renamed).is_err() {
-        // The handle does not fit into the properties. The message stays unacknowledged, so it is revived later with a
-        // new handle, or needs an operator's attention.
         return false;
     }
     let (queue_offset, phy) = (record.queue_offset as u64, record.phy_offset as u64);
