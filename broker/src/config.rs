@@ -295,8 +295,7 @@ impl BrokerConfig {
     }
 
     /// The number of shards (executor threads) to start. On two cores the default is one, leaving a core for kernel I/O
-    /// and other processes. A second shard would add a cross-core hop to half of the messages for little gain
-    /// (`docs/performance.md`).
+    /// and other processes. A second shard would add a cross-core hop to half of the messages for little gain.
     pub fn shard_count(&self, cpus: usize) -> usize {
         match (self.shards, self.cpu_set.0.len()) {
             (0, 0) => {

@@ -40,7 +40,6 @@ impl ProducerPriority {
     /// Caps the bytes sent without a pause after a burst of log growth.
     const QUOTA_BYTES_MAX: u64 = 16 << 20;
     /// The pause as a multiple of the read's duration, which gives reads the disk for a fifth of the time.
-    /// `docs/performance.md` has the measured effect.
     const PAUSE_FACTOR: u32 = 4;
     const PAUSE_MAX: Duration = Duration::from_millis(20);
 
