@@ -7,7 +7,7 @@ use crate::shard::appends::{Gathered, NewMessage, Receipt};
 use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::Record;
+use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
@@ -64,6 +64,16 @@ pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'
     match names::is_send_forbidden(name) {
         true => Err("REAL_TOPIC does not accept messages"),
         false => Ok(name),
+    }
+}
+
+/// Adds an optional property to the copy of a message, unless the properties would then exceed their limit. The message
+/// matters more than the property: it could not be stored with it, and would be lost.
+pub(crate) fn push_if_it_fits(properties: &mut String, name: &str, value: &str) {
+    let bytes = properties.len();
+    message::push_property(properties, name, value);
+    if properties.len() > PROPERTIES_BYTES_MAX {
+        properties.truncate(bytes);
     }
 }
 

@@ -15,7 +15,6 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::StoreError;
 
 /// The limits on the batch that one call of `step` moves.
 const MESSAGES_MAX: usize = 128;
@@ -79,11 +78,8 @@ pub(super) async fn step(
     }
     owner.push_appends();
     for (bytes, copy) in gathered {
-        match async { copy?.stored().await }.await {
-            Ok(_) => tally.add_copy(bytes),
-            Err(StoreError::TooLarge { .. }) => warn!(%group, bytes, "the copy of a retry is too large; dropping it"),
-            Err(e) => return Err(e.into()),
-        }
+        copy?.stored().await?;
+        tally.add_copy(bytes);
     }
     if is_undisturbed() {
         owner.offsets.set(key, group, next as i64);
@@ -119,11 +115,11 @@ async fn destination(
         properties = message::without(&properties, &[prop::RETRY_TOPIC]);
     }
     let topic = if how == Move::ToPull {
-        retry::push_if_it_fits(&mut properties, prop::RETRY_TOPIC, first);
+        append::push_if_it_fits(&mut properties, prop::RETRY_TOPIC, first);
         let name = names::retry_topic(group);
         owner.topic(&name).ok_or(BrokerError::NoTopic(name))?
     } else {
-        retry::push_if_it_fits(&mut properties, prop::ORIGIN_GROUP, group);
+        append::push_if_it_fits(&mut properties, prop::ORIGIN_GROUP, group);
         retry::topic(owner, first, group).await?
     };
     Ok(Some((topic, properties)))

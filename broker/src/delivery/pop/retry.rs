@@ -133,16 +133,6 @@ pub(super) async fn topic(shard: &Rc<Shard>, first: &str, group: &str) -> Result
     Ok(topic)
 }
 
-/// Adds a property to the copy of a retry, unless the properties would then exceed their limit. The message matters
-/// more than the property: it could not be stored with it, and would be lost.
-pub(super) fn push_if_it_fits(properties: &mut String, name: &str, value: &str) {
-    let bytes = properties.len();
-    message::push_property(properties, name, value);
-    if properties.len() > record::PROPERTIES_BYTES_MAX {
-        properties.truncate(bytes);
-    }
-}
-
 /// Returns the group's dead-letter topic, creating it if needed. May be called on any shard.
 pub(crate) async fn dead_letter_topic(shard: &Rc<Shard>, group: &str) -> Result<Arc<Topic>, BrokerError> {
     saved_topic(shard, names::dlq_topic(group), None).await

@@ -16,9 +16,9 @@ pub use table::Open;
 use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::carry::wait_until;
 use crate::delivery::pop::log::{self, Entry, Key, Route};
-use crate::delivery::pop::{Pop, progress, retry};
+use crate::delivery::pop::{Pop, progress};
 use crate::delivery::system_queue::{self, Step};
-use crate::delivery::timer;
+use crate::delivery::{append, timer};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -332,8 +332,8 @@ fn retry_properties(record: &Record<'_>, c: &CheckPoint) -> String {
     let first = first.map_or_else(|| c.pop_ms.to_string(), str::to_owned);
     let mut text =
         message::without(record.properties, &[prop::FIRST_POP_TIME, prop::ORIGIN_GROUP, prop::POP_CK, prop::CRC32]);
-    retry::push_if_it_fits(&mut text, prop::FIRST_POP_TIME, &first);
-    retry::push_if_it_fits(&mut text, prop::ORIGIN_GROUP, &c.group);
+    append::push_if_it_fits(&mut text, prop::FIRST_POP_TIME, &first);
+    append::push_if_it_fits(&mut text, prop::ORIGIN_GROUP, &c.group);
     text
 }
 

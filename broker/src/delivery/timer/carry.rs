@@ -154,12 +154,7 @@ impl<'r> Source<'r> {
         }
         let mut text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
         if message::property(&text, ORDER).is_none() {
-            message::push_property(&mut text, ORDER, &record.phy_offset.to_string());
-        }
-        if text.len() > record::PROPERTIES_BYTES_MAX {
-            // The added properties exceed the size limit, so keep the original ones. The copy may then lose its exact
-            // due time, but is delivered by the end of its wheel slot at the latest.
-            text = message::without(record.properties, &[prop::CRC32]);
+            append::push_if_it_fits(&mut text, ORDER, &record.phy_offset.to_string());
         }
         let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
         let prepared_transaction_offset = carried::encode_source(self.unit.phy);
@@ -225,13 +220,10 @@ pub(crate) fn gather_delayed(shard: &Shard, record: &Record<'_>, due_ms: i64) ->
     ];
     let out_ms = put::slot_of(due_ms, shard.get::<Timers>().store().wheel.precision_ms());
     let mut text = message::without(record.properties, &replaced);
-    for (name, value) in [
-        (LEVEL, i64::from(record.queue_id) + 1),
-        (ORDER, record.phy_offset),
-        (prop::TIMER_DELIVER_MS, due_ms),
-        (prop::TIMER_OUT_MS, out_ms),
-    ] {
-        message::push_property(&mut text, name, &value.to_string());
+    message::push_property(&mut text, prop::TIMER_OUT_MS, &out_ms.to_string());
+    let level = i64::from(record.queue_id) + 1;
+    for (name, value) in [(LEVEL, level), (ORDER, record.phy_offset), (prop::TIMER_DELIVER_MS, due_ms)] {
+        append::push_if_it_fits(&mut text, name, &value.to_string());
     }
     let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
     // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.

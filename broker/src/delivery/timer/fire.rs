@@ -241,7 +241,8 @@ fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
 }
 
 /// The properties of a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
-/// because a relative delay cannot be applied to the copy's store time.
+/// because a relative delay cannot be applied to the copy's store time. If that does not fit, the timer is due at the end
+/// of its wheel slot.
 pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
     let property = |name| message::property(record.properties, name);
     let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -251,10 +252,10 @@ pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
         dropped.push(prop::TIMER_DELIVER_MS);
     }
     let mut text = message::without(record.properties, &dropped);
-    message::push_property(&mut text, prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
     if let Some(times) = times {
-        message::push_property(&mut text, prop::TIMER_DELIVER_MS, &times.due_ms.to_string());
+        append::push_if_it_fits(&mut text, prop::TIMER_DELIVER_MS, &times.due_ms.to_string());
     }
+    append::push_if_it_fits(&mut text, prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
     text
 }
 
@@ -282,9 +283,9 @@ mod tests {
         };
         let before = "TIMER_DELAY_SEC\u{1}5\u{2}TIMER_OUT_MS\u{1}9000\u{2}";
         let once = rolled(before);
-        assert_eq!(once, format!("{before}TIMER_ROLL_TIMES\u{1}1\u{2}TIMER_DELIVER_MS\u{1}9250\u{2}"));
+        assert_eq!(once, format!("{before}TIMER_DELIVER_MS\u{1}9250\u{2}TIMER_ROLL_TIMES\u{1}1\u{2}"));
         let twice = rolled(&once);
-        assert!(twice.contains("TIMER_ROLL_TIMES\u{1}2\u{2}TIMER_DELIVER_MS\u{1}9250\u{2}"), "{twice}");
+        assert!(twice.contains("TIMER_DELIVER_MS\u{1}9250\u{2}TIMER_ROLL_TIMES\u{1}2\u{2}"), "{twice}");
         assert_eq!(TimerProperties::of(&twice).due_ms(9000, 8000, true, 1000), 9250);
     }
 }

@@ -437,6 +437,23 @@ fn a_timer_beyond_the_roll_window_is_enqueued_again() {
 }
 
 #[test]
+fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
+    let server = Server::start("timers-roll-long", "shards=1\ntimerRollWindowSlot=8");
+    let mut client = server.client();
+    client.create_topic("rolled", 1);
+    let is_accepted = |bytes| {
+        let more = [("TIMER_DELAY_MS", "11700"), ("long", &"x".repeat(bytes))];
+        try_send(&mut client, "rolled", "far", &more).code == 0
+    };
+    assert!((32_500..32_767).rev().any(is_accepted));
+    let delivered = wait_for(&mut client, "rolled", 1);
+    assert_eq!(keys(&delivered), ["far"]);
+    let stored = all(&mut client, TIMER);
+    assert_eq!(stored.len(), 2, "the timer and its rolled copy");
+    assert!(delivered[0].store_timestamp_ms >= stored[0].store_timestamp_ms + 11_700);
+}
+
+#[test]
 fn a_full_timer_slot_rejects_sends() {
     let server = Server::start("timers-full", "shards=2\ntimerCongestNumEachSlot=3");
     let mut client = server.client();

@@ -11,7 +11,6 @@ use crate::shard::appends::NewMessage;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::warn;
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
@@ -76,7 +75,7 @@ impl Revival {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
         let mut gathered = Vec::with_capacity(messages.len() + 1);
-        for (offset, bytes) in &messages {
+        for (_, bytes) in &messages {
             let (Some(retry), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else { continue };
             let text = retry_properties(&record, c);
             let copy = NewMessage {
@@ -85,12 +84,7 @@ impl Revival {
                 wait_durable: true,
                 ..NewMessage::copy_of(&record, retry, 0, &text)
             };
-            match append::gather(&owner, &copy) {
-                Err(StoreError::TooLarge { .. }) => {
-                    warn!(topic = c.topic, offset, "retry copy of a popped message is too large; dropping it");
-                }
-                copy => gathered.push(copy?),
-            }
+            gathered.push(append::gather(&owner, &copy)?);
         }
         let copies = gathered.len();
         gathered.push(log::gather_ack(&owner, self.revive_queue, &open.key, &open.left, c.visible_ms())?);
