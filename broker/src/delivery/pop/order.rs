@@ -37,7 +37,7 @@ struct OrderedBatch {
     /// The queue offsets of messages whose invisible time the consumer has set itself. The gRPC gateway's automatic
     /// renewal must not override that time. Not persisted.
     unrenewable: BTreeSet<i64>,
-    /// Offsets for which this pop does not count as a delivery attempt. Not persisted.
+    /// Offsets for which this pop does not count as a delivery attempt. Persisted as part of `counts`.
     uncounted: BTreeSet<i64>,
 }
 
@@ -60,13 +60,18 @@ impl OrderedBatch {
     fn stored(&self) -> OrderInfo {
         let first = self.offsets.first().copied().unwrap_or(0);
         let rest = self.offsets.iter().skip(1).map(|offset| offset - first);
+        // The stored form counts this pop for every offset, so an uncounted offset is stored with one delivery fewer.
+        let mut counts = self.counts.clone();
+        for offset in self.uncounted.iter().filter(|offset| self.offsets.contains(offset)) {
+            counts.insert(*offset, self.attempts(*offset) - 1);
+        }
         OrderInfo {
             attempt: self.attempt.clone(),
             acked: self.acked as i64,
             invisible_ms: self.invisible_ms,
             last_ms: self.pop_ms,
             offsets: self.offsets.first().copied().into_iter().chain(rest).collect(),
-            counts: self.counts.iter().map(|(offset, count)| (*offset, *count)).collect(),
+            counts: counts.into_iter().collect(),
             visible_ms: self.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).collect(),
             pop_ms: self.pop_ms,
         }
@@ -89,7 +94,7 @@ impl OrderedBatch {
     /// The number of delivery attempts of a message, including this pop.
     fn attempts(&self, offset: i64) -> i32 {
         let counts_now = self.offsets.contains(&offset) && !self.uncounted.contains(&offset);
-        self.counts.get(&offset).copied().unwrap_or(0).saturating_add(counts_now.into())
+        self.counts.get(&offset).copied().unwrap_or(0).saturating_add(counts_now.into()).max(0)
     }
 
     /// If this batch redelivers part of `before`, merges in the rest of `before`, so that its out-of-order
@@ -396,6 +401,31 @@ mod tests {
         assert_eq!(give(&orders, "c", 140, &[1, 2]), (vec![(1, 2)], 0));
         assert_eq!(give(&orders, "", 160, &[1]), (vec![(1, 3)], 3));
         assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 4)], 4), "an empty attempt id never matches");
+    }
+
+    /// The state that a restart or a new master gets.
+    fn reloaded(orders: &Orders) -> Orders {
+        let after = Orders::default();
+        after.apply(KEY, &group(), orders.logged(KEY, &group()));
+        after
+    }
+
+    #[test]
+    fn a_message_left_out_of_a_redelivery_gains_no_attempt_from_a_reload() {
+        let orders = Orders::default();
+        give(&orders, "a", 100, &[0, 1, 2]);
+        orders.ack(KEY, &group(), 1, 100);
+        assert_eq!(give(&orders, "b", 120, &[0]), (vec![(0, 1)], 1));
+        assert_eq!(give(&reloaded(&reloaded(&orders)), "c", 140, &[0, 2]), (vec![(0, 2), (2, 1)], 1));
+    }
+
+    #[test]
+    fn a_suspended_pop_stays_uncounted_after_a_reload() {
+        let orders = Orders::default();
+        give(&orders, "a", 100, &[0]);
+        give(&orders, "b", 120, &[0, 1]);
+        orders.suspend(KEY, &group(), 120, 125);
+        assert_eq!(give(&reloaded(&orders), "c", 140, &[0, 1]), (vec![(0, 1)], 0));
     }
 
     #[test]
