@@ -7,6 +7,7 @@
 use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route};
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
+use slab::Slab;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -136,6 +137,8 @@ pub(super) struct Leases {
     /// The in-flight messages that were copied out of expiring segments. Maps a message's original commit log offset to
     /// the offset of its newest copy and the number of leases on the message.
     carried: RefCell<HashMap<u64, (u64, usize)>>,
+    /// The leases that revivals in progress have removed from `all`, one entry per checkpoint.
+    reviving: RefCell<Slab<Vec<Lease>>>,
     limit: Cell<usize>,
     /// The table contains every lease whose pop time is later than this.
     complete_after_ms: Cell<i64>,
@@ -201,6 +204,27 @@ impl Leases {
         }
         self.dirty.set(true);
         Some(removed)
+    }
+
+    /// Removes `leases` while `store` writes their retries, and puts them back if it fails.
+    pub async fn revive<E>(
+        &self,
+        key: QueueKey,
+        leases: impl Iterator<Item = Lease>,
+        store: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let removed = leases.filter_map(|lease| self.remove(key, &lease)).collect();
+        let slot = self.reviving.borrow_mut().insert(removed);
+        let outcome = store.await;
+        let removed = self.reviving.borrow_mut().remove(slot);
+        self.dirty.set(true);
+        outcome.inspect_err(|_| removed.into_iter().for_each(|lease| self.put(key, lease)))
+    }
+
+    /// The leases whose retries are not stored yet. A snapshot must include them: if the broker stops before the write,
+    /// it revives their checkpoints again, and only the lease locates a message whose segment has expired.
+    pub fn reviving(&self) -> Vec<Lease> {
+        self.reviving.borrow().iter().flat_map(|(_, leases)| leases).cloned().collect()
     }
 
     /// Returns the table's current entry for the same delivery as `lease`.
@@ -276,5 +300,23 @@ mod tests {
         assert!(leases.has_tracked(15) && !leases.has_tracked(5));
         leases.put(key, lease(1, 20));
         assert_eq!((leases.count(key, &"".into()), leases.has_tracked(20), leases.has_tracked(21)), (1, false, true));
+    }
+
+    #[test]
+    fn a_lease_stays_in_snapshots_until_its_retry_is_stored() {
+        let (leases, key) = (Leases::default(), QueueKey::default());
+        let lease = Lease::new(&Arc::new(Grant::of(&CheckPoint::default(), 0)), 7);
+        leases.start(10, 0, 0);
+        leases.put(key, lease.clone());
+        for (outcome, left) in [(Err(()), 1), (Ok(()), 0)] {
+            let store = async {
+                assert!(leases.is_empty());
+                assert_eq!(Vec::from_iter(leases.reviving().iter().map(|lease| lease.offset)), [7]);
+                outcome
+            };
+            let revival = leases.revive(key, [lease.clone()].into_iter(), store);
+            assert_eq!(futures_lite::future::block_on(revival), outcome);
+            assert_eq!((leases.count(key, &"".into()), leases.reviving().len()), (left, 0));
+        }
     }
 }

@@ -180,12 +180,14 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
             let leases = &owner.get::<Pop>().leases;
             leases.dirty.set(false);
             let mut pages = leases.pages();
+            let mut write = |lease: Lease| {
+                serde_json::to_writer(&mut text, &lease).expect("a lease serializes to JSON");
+                text.push(b',');
+            };
             while let Some(page) = pages.next_page().await {
-                for (_, lease) in page {
-                    serde_json::to_writer(&mut text, &lease).expect("a lease serializes to JSON");
-                    text.push(b',');
-                }
+                page.into_iter().for_each(|(_, lease)| write(lease));
             }
+            leases.reviving().into_iter().for_each(write);
             (text, leases.complete_after_ms().max(complete_after_ms))
         });
         (text, complete_after_ms) = appended.await.ok_or_else(stopping)?;

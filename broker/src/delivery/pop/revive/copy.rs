@@ -88,14 +88,14 @@ impl Revival {
         }
         let copies = gathered.len();
         gathered.push(log::gather_ack(&owner, self.revive_queue, &open.key, &open.left, c.visible_ms())?);
-        let ended: Vec<Lease> = open.left.iter().filter_map(|at| pop.leases.remove(*key, &lease(*at)?)).collect();
         owner.push_appends();
-        for one in gathered {
-            if let Err(e) = one.stored().await {
-                ended.into_iter().for_each(|lease| pop.leases.put(*key, lease));
-                return Err(e.into());
+        let stored = async {
+            for one in gathered {
+                one.stored().await?;
             }
-        }
+            Ok::<(), StoreError>(())
+        };
+        pop.leases.revive(*key, open.left.iter().filter_map(|at| lease(*at)), stored).await?;
         count(&pop.revived, copies);
         // As for send-backs, repeated failures are counted under the original topic.
         if let Some(first) = owner.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
