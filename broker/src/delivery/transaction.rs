@@ -88,6 +88,10 @@ pub struct HalfMessages {
     /// The offset in the state log's queue from which a new master must read to find the transactions that have ended
     /// but have no op message yet.
     lists_from: Cell<u64>,
+    /// The number of commits and rollbacks that hold a claim.
+    endings: Cell<usize>,
+    /// Set at shutdown. A later commit could be stored without its op message, so none may begin.
+    is_closed: Cell<bool>,
     checks: Cell<u64>,
     discarded: Cell<u64>,
 }
@@ -247,8 +251,7 @@ async fn write_ops(shard: Rc<Shard>) {
     }
 }
 
-/// Writes op messages for all transactions ended so far. Also called just before the writer stops, so that ended
-/// transactions are not checked again after a clean restart.
+/// Writes op messages for all transactions ended so far.
 pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let (bytes, next_list) = (shard.config.borrow().transaction_op_bytes, Delivered::of(shard).next_list.get());

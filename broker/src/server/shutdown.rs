@@ -45,7 +45,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
         control::unregister(shard).await;
         shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
     }
-    if let Err(e) = transaction::flush_ops(shard).await {
+    if let Err(e) = transaction::ending::close(shard).await {
         warn!(error = %e, "failed to write op messages; some transactions will be checked again");
     }
     state_log::close(shard).await;

@@ -1,13 +1,29 @@
 //! Ensures that only one request at a time commits or rolls back a transaction. Shard 0 grants the claim and records
 //! the outcome; the connection's shard stores the committed message.
 use super::halves::Claim;
-use super::{HalfMessages, first_offset, has_escaped};
+use super::{HalfMessages, first_offset, flush_ops, has_escaped};
 use crate::base::error::stopping;
+use crate::base::poll;
 use crate::delivery::delivered::{self, Delivered};
 use crate::shard::Shard;
 use std::rc::Rc;
+use std::time::Duration;
 use uringmq_proto::record::Record;
+use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
+
+/// How long a shutdown waits for the commits in progress, and then for the check scan.
+const CLOSE_WAIT: Duration = Duration::from_secs(5);
+
+/// Lets the commits, rollbacks and check scan in progress finish, and writes their op messages, so that a clean restart
+/// commits no transaction twice. Later requests fail, and are settled by a check. Call before the writer stops.
+pub(crate) async fn close(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let service = shard.get::<HalfMessages>();
+    service.is_closed.set(true);
+    poll::until(CLOSE_WAIT, || service.endings.get() == 0).await;
+    let _turn = timeout(CLOSE_WAIT, Box::pin(service.scan_lock.take())).await;
+    flush_ops(shard).await
+}
 
 /// An exclusive claim to end a transaction. The holder must call `finish` or `give_back`.
 pub(crate) struct Ending {
@@ -27,17 +43,21 @@ impl Ending {
         let (first, own) = (first_offset(half), half.queue_offset as u64);
         let asked = shard.run_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
+            if service.is_closed.get() {
+                return None;
+            }
             // If the half message was requeued again after this record, identify it by its original offset. That offset
             // always maps to the newest copy, whereas the offsets of intermediate copies may have been forgotten.
             let claimed = if service.halves.borrow().newest(first) > own { first } else { own };
             let claim = if has_escaped(&shard, claimed) { Claim::Ended } else { service.claim(claimed) };
             let was_discarded = claim == Claim::Past && service.passed.borrow_mut().reclaim(first);
             if claim != Claim::Open && !was_discarded {
-                return Err(claim);
+                return Some(Err(claim));
             }
-            Ok(Ending { first, claimed, was_discarded, delivery: Delivered::of(&shard).begin(&shard) })
+            service.endings.set(service.endings.get() + 1);
+            Some(Ok(Ending { first, claimed, was_discarded, delivery: Delivered::of(&shard).begin(&shard) }))
         });
-        asked.await.ok_or_else(stopping)
+        asked.await.flatten().ok_or_else(stopping)
     }
 
     /// Marks the transaction as ended, without waiting. Shard 0 applies this before any later message from this shard.
@@ -51,7 +71,7 @@ impl Ending {
                 service.passed.borrow_mut().reclaim(self.first);
                 service.end(self.claimed, shard.config.borrow().transaction_op_bytes);
             }
-            Delivered::of(&shard).end(self.delivery);
+            self.release(&shard);
         });
     }
 
@@ -62,8 +82,14 @@ impl Ending {
                 service.passed.borrow_mut().discard(self.first);
             }
             service.give_back(self.claimed);
-            Delivered::of(&shard).end(self.delivery);
+            self.release(&shard);
         };
         shard.run_on(0, give_back).await;
+    }
+
+    fn release(self, shard: &Shard) {
+        let endings = &shard.get::<HalfMessages>().endings;
+        endings.set(endings.get() - 1);
+        Delivered::of(shard).end(self.delivery);
     }
 }

@@ -315,6 +315,28 @@ fn ended_transactions_are_not_checked_after_a_restart() {
     server.check_healthy("T04");
 }
 
+#[test]
+fn commits_that_meet_a_shutdown_are_stored_once() {
+    let mut server = Server::start("faults-transactions-stop", &format!("{SLOW}\nshards=2"));
+    for topic in ["Stop0", "Stop1", "Stop2"] {
+        let mut client = server.client();
+        client.create_topic(topic, 1);
+        let halves = Vec::from_iter((0..500).map(|n| send_half(&mut client, topic, 0, "p", &format!("{n:03}"), &[])));
+        for half in &halves {
+            let numbers = [half.offset.to_string(), half.phy.to_string()];
+            client.ask(37, 0, &end_ext("p", half, COMMIT, "false", &numbers), b"");
+        }
+        assert!(server.stop().success());
+        server.start_stopped();
+        // These stand for the producer's responses to the checks.
+        let mut client = server.client();
+        halves.iter().for_each(|half| end(&mut client, "p", half, COMMIT));
+        let mut stored = keys(&all(&mut client, topic, 0));
+        stored.sort();
+        assert_eq!(stored, Vec::from_iter(halves.into_iter().map(|half| half.key)));
+    }
+}
+
 /// Each check stores a new copy of the half message. Ending any copy ends the transaction, and a commit delivers the
 /// message once.
 #[test]
