@@ -241,8 +241,8 @@ fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
 }
 
 /// The properties of a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
-/// because a relative delay cannot be applied to the copy's store time. If that does not fit, the timer is due at the end
-/// of its wheel slot.
+/// because a relative delay cannot be applied to the copy's store time. If that does not fit, the timer is due at the
+/// end of its wheel slot.
 pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
     let property = |name| message::property(record.properties, name);
     let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
