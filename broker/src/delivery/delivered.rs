@@ -76,6 +76,11 @@ impl Delivered {
         self.in_progress.borrow_mut().remove(key);
     }
 
+    /// Whether no commit, rollback, or delivery of a timer or delayed message is in progress.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_progress.borrow().is_empty()
+    }
+
     /// Takes the finished deliveries that are not in the state log yet, and returns them with a commit log offset. Once
     /// they are logged, the state log covers every delivery stored before that offset, so a new master needs to scan
     /// the commit log only from there.

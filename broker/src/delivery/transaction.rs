@@ -88,8 +88,6 @@ pub struct HalfMessages {
     /// The offset in the state log's queue from which a new master must read to find the transactions that have ended
     /// but have no op message yet.
     lists_from: Cell<u64>,
-    /// The number of commits and rollbacks that hold a claim.
-    endings: Cell<usize>,
     /// Set at shutdown. A later commit could be stored without its op message, so none may begin.
     is_closed: Cell<bool>,
     checks: Cell<u64>,

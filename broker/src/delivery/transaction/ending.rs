@@ -12,7 +12,7 @@ use uringmq_proto::record::Record;
 use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
 
-/// How long a shutdown waits for the commits in progress, and then for the check scan.
+/// How long a shutdown waits for the commits and deliveries in progress, and then for the check scan.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
 /// Lets the commits, rollbacks and check scan in progress finish, and writes their op messages, so that a clean restart
@@ -20,7 +20,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 pub(crate) async fn close(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let service = shard.get::<HalfMessages>();
     service.is_closed.set(true);
-    poll::until(CLOSE_WAIT, || service.endings.get() == 0).await;
+    poll::until(CLOSE_WAIT, || Delivered::of(shard).is_idle()).await;
     let _turn = timeout(CLOSE_WAIT, Box::pin(service.scan_lock.take())).await;
     flush_ops(shard).await
 }
@@ -54,7 +54,6 @@ impl Ending {
             if claim != Claim::Open && !was_discarded {
                 return Some(Err(claim));
             }
-            service.endings.set(service.endings.get() + 1);
             Some(Ok(Ending { first, claimed, was_discarded, delivery: Delivered::of(&shard).begin(&shard) }))
         });
         asked.await.flatten().ok_or_else(stopping)
@@ -71,7 +70,7 @@ impl Ending {
                 service.passed.borrow_mut().reclaim(self.first);
                 service.end(self.claimed, shard.config.borrow().transaction_op_bytes);
             }
-            self.release(&shard);
+            Delivered::of(&shard).end(self.delivery);
         });
     }
 
@@ -82,14 +81,8 @@ impl Ending {
                 service.passed.borrow_mut().discard(self.first);
             }
             service.give_back(self.claimed);
-            self.release(&shard);
+            Delivered::of(&shard).end(self.delivery);
         };
         shard.run_on(0, give_back).await;
-    }
-
-    fn release(self, shard: &Shard) {
-        let endings = &shard.get::<HalfMessages>().endings;
-        endings.set(endings.get() - 1);
-        Delivered::of(shard).end(self.delivery);
     }
 }
