@@ -61,6 +61,7 @@ impl OrderedBatch {
         let first = self.offsets.first().copied().unwrap_or(0);
         let rest = self.offsets.iter().skip(1).map(|offset| offset - first);
         // The stored form counts this pop for every offset, so an uncounted offset is stored with one delivery fewer.
+        // That is -1 if it had no earlier delivery.
         let mut counts = self.counts.clone();
         for offset in self.uncounted.iter().filter(|offset| self.offsets.contains(offset)) {
             counts.insert(*offset, self.attempts(*offset) - 1);
