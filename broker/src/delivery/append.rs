@@ -11,6 +11,17 @@ use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
+/// Properties that the broker adds for information only. The copy of a waiting message gives them up if it has no other
+/// room for the properties that its delivery needs.
+pub(super) const INFORMATIONAL: &[&str] = &[
+    prop::MSG_REGION,
+    prop::TRACE_ON,
+    prop::CLUSTER,
+    prop::TRANSACTION_ID,
+    prop::TIMER_ENQUEUE_MS,
+    prop::TIMER_DEQUEUE_MS,
+];
+
 /// Returns the real topic and queue of a message that waits in the system topic `waits_in`, or the reason why it can
 /// never be delivered. The properties can stay unchanged: a leftover `DELAY` does not delay the message again, because
 /// only send requests are checked for it.
@@ -88,4 +99,15 @@ pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreErr
 /// must call `push_appends` before awaiting the result.
 pub fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
     shard.gather_in(m, &light_queues::keys_of(shard, m)?)
+}
+
+/// Like [`gather`], for the copy of a waiting message. If its properties exceed their limit, counting the light queue
+/// offsets that the writer will add, it is stored without the [`INFORMATIONAL`] ones.
+pub(crate) fn gather_fitted(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
+    match gather(shard, m) {
+        Err(StoreError::TooLarge { .. }) => {
+            gather(shard, &NewMessage { properties: &message::without(m.properties, INFORMATIONAL), ..*m })
+        }
+        gathered => gathered,
+    }
 }

@@ -515,7 +515,7 @@ fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, CopyError> {
     let without_crc =
         record.properties.contains(prop::CRC32).then(|| message::without(record.properties, &[prop::CRC32]));
     let properties = without_crc.as_deref().unwrap_or(record.properties);
-    Ok(append::gather(
+    Ok(append::gather_fitted(
         shard,
         &delivered::with_source_offset(shard, &record, NewMessage::copy_of(&record, &topic, queue, properties)),
     )?)

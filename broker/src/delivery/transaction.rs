@@ -453,7 +453,12 @@ async fn requeue(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Opti
     let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) + more;
     let mut properties = with_checks(half.properties, checks);
     message::push_property(&mut properties, prop::TRAN_PREPARED_QUEUE_OFFSET, &first.to_string());
-    message::push_property(&mut properties, FIRST_STORE_MS, &first_store_ms(half).to_string());
+    let first_ms = first_store_ms(half).to_string();
+    message::push_property(&mut properties, FIRST_STORE_MS, &first_ms);
+    if properties.len() > record::PROPERTIES_BYTES_MAX {
+        properties = message::without(&properties, &[append::INFORMATIONAL, &[FIRST_STORE_MS]].concat());
+        append::push_if_it_fits(&mut properties, FIRST_STORE_MS, &first_ms);
+    }
     let too_long = (properties.len() > record::PROPERTIES_BYTES_MAX).then_some("its properties are too long to copy");
     if let Some(why) = append::live_destination(shard, half, names::TRANS_HALF_TOPIC).err().or(too_long) {
         return discard(shard, half, why).await.map(|()| None);

@@ -231,7 +231,7 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
         wait_durable: true,
         ..NewMessage::copy_of(half, &topic, place, &text)
     };
-    let gathered = append::gather(shard, &committed)?;
+    let gathered = append::gather_fitted(shard, &committed)?;
     shard.push_appends_together().await;
     gathered.stored().await?;
     Ok(())

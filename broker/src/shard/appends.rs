@@ -162,6 +162,11 @@ impl Appends {
     }
 }
 
+/// The space that a record reserves for a property whose value, a list of `numbers` offsets, the writer fills in.
+pub(crate) fn reserved_bytes(name: &str, numbers: usize) -> usize {
+    name.len() + 2 + numbers * (NUMBER_CHARS_MAX + 1)
+}
+
 /// A message that the broker itself stores, such as a due delayed message or a send-back.
 #[derive(Clone)]
 pub struct NewMessage<'a> {
@@ -277,13 +282,12 @@ impl<'s> RunBuilder<'s> {
         if messages == 0 && lights.is_empty() {
             return self.record(r, keys);
         }
-        let property = |name: &str, numbers: usize| name.len() + 2 + numbers * (NUMBER_CHARS_MAX + 1);
         let mut reserved = 0;
         if messages > 0 {
-            reserved += property(prop::INNER_BASE, 1);
+            reserved += reserved_bytes(prop::INNER_BASE, 1);
         }
         if !lights.is_empty() {
-            reserved += property(prop::INNER_MULTI_QUEUE_OFFSET, lights.len());
+            reserved += reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len());
         }
         let mut more = r.more_properties.to_owned();
         more.extend(std::iter::repeat_n(message::VALUE_END, reserved));

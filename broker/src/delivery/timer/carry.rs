@@ -227,7 +227,7 @@ pub(crate) fn gather_delayed(shard: &Shard, record: &Record<'_>, due_ms: i64) ->
     }
     let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
     // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.
-    append::gather(shard, &NewMessage { wait_durable: true, ..NewMessage::copy_of(record, &topic, 0, &text) })
+    append::gather_fitted(shard, &NewMessage { wait_durable: true, ..NewMessage::copy_of(record, &topic, 0, &text) })
 }
 
 /// Whether delivering a delayed message that is due at `due_ms` could overtake an earlier one that retention turned

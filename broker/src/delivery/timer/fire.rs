@@ -203,20 +203,8 @@ fn copy(
     queue: u32,
 ) -> Result<Gathered, StoreError> {
     let text = delivered_text(record.properties, waiting.write_ms, shard.now_ms());
-    match append::gather(
-        shard,
-        &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, topic, queue, &text)),
-    ) {
-        // The enqueue and dequeue timestamps do not fit, so deliver the message without them.
-        Err(StoreError::TooLarge { .. }) => {
-            let text = message::without(record.properties, &[prop::CRC32]);
-            append::gather(
-                shard,
-                &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, topic, queue, &text)),
-            )
-        }
-        gathered => gathered,
-    }
+    let copy = NewMessage::copy_of(record, topic, queue, &text);
+    append::gather_fitted(shard, &delivered::with_source_offset(shard, record, copy))
 }
 
 /// The properties of a delivered timer message: the original ones, plus its enqueue and dequeue times.
@@ -229,8 +217,8 @@ fn delivered_text(properties: &str, enqueued_ms: i64, now_ms: i64) -> String {
         return text;
     }
     let mut text = message::without(properties, &[ORDER, prop::CRC32, prop::TIMER_ENQUEUE_MS, prop::TIMER_DEQUEUE_MS]);
-    message::push_property(&mut text, prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
-    message::push_property(&mut text, prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
+    append::push_if_it_fits(&mut text, prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
+    append::push_if_it_fits(&mut text, prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
     text
 }
 

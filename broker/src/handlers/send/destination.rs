@@ -28,8 +28,8 @@ pub(super) struct Destination<'a> {
     /// The queue id in the real topic, where consumers will find the message.
     pub real_queue: u32,
     pub deferral: Option<Deferral>,
-    /// The light queues (LMQ) to dispatch to. Empty for a half, timer or delayed message, which is dispatched to them
-    /// only when it reaches its real topic.
+    /// The light queues (LMQ) to dispatch to. A half, timer or delayed message is dispatched to them only when it
+    /// reaches its real topic.
     pub light_queues: LightKeys,
     /// The number of messages if the record holds a whole batch (an inner batch), otherwise 0.
     pub inner_messages: u16,
@@ -79,7 +79,7 @@ pub(super) fn of_message<'a>(send: &AdmittedSend<'a>, props: &SendProps<'_>) -> 
         target: deferral.map_or(Ok(real), |deferral| system_queue(send, deferral))?,
         real_queue: real.queue,
         deferral,
-        light_queues: if deferral.is_some() { LightKeys::new() } else { light_queues },
+        light_queues,
         inner_messages,
         drops_priority,
     }))

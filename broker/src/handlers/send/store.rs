@@ -6,13 +6,13 @@ use crate::base::error::BrokerError;
 use crate::delivery::light_queues;
 use crate::delivery::timer::put;
 use crate::handlers::send_common::make_uniq_key;
-use crate::shard::appends::{KeyProps, PendingSend, RunBuilder};
+use crate::shard::appends::{KeyProps, PendingSend, RunBuilder, reserved_bytes};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop, sys_flag};
-use uringmq_proto::record::{EncodeError, NewRecord};
+use uringmq_proto::record::{EncodeError, NewRecord, PROPERTIES_BYTES_MAX};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{names, recall};
 
@@ -68,10 +68,15 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             }
         }
     }
+    let mut lights = &to.light_queues[..];
+    if to.deferral.is_some() && !lights.is_empty() {
+        stored.check_room_for_offsets(lights.len())?;
+        lights = &[];
+    }
     append(send, to.target, uniq_key, wait, |run, pending| {
         let (record, max) = (record(send, to.target, &stored.kept, &stored.added), send.config.message_bytes_max);
-        run.record_late(&record, &keys, to.inner_messages, &to.light_queues).map_err(|e| encode_refusal(e, max))?;
-        if !to.light_queues.is_empty() && run.bytes() > max {
+        run.record_late(&record, &keys, to.inner_messages, lights).map_err(|e| encode_refusal(e, max))?;
+        if !lights.is_empty() && run.bytes() > max {
             return Err(illegal(max)); // with light queues, the Apache broker applies the limit to the whole record
         }
         pending.recall = recall;
@@ -199,6 +204,17 @@ impl StoredProps<'_> {
 
     fn add(&mut self, name: &str, value: &str) {
         message::push_property(self.added.to_mut(), name, value);
+    }
+
+    /// A deferred message gets its light queue offsets only at delivery, when it is too late to refuse it.
+    fn check_room_for_offsets(&self, light_queues: usize) -> Result<(), BrokerError> {
+        let bytes = self.kept.len() + self.added.len() + reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, light_queues);
+        if bytes <= PROPERTIES_BYTES_MAX {
+            return Ok(());
+        }
+        let remark =
+            format!("properties of {bytes} bytes with their light queue offsets, limit {PROPERTIES_BYTES_MAX}");
+        Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark))
     }
 
     fn add_real_queue(&mut self, topic: &str, queue: u32) {

@@ -447,3 +447,10 @@ fn next_version() -> u64 {
     let before = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(now_ms.max(last + 1)));
     now_ms.max(before.expect("always some") + 1)
 }
+
+/// Calls `send` with ever shorter property values until the broker accepts one, and returns that value. `send` returns
+/// the response code.
+pub fn longest_accepted(mut send: impl FnMut(&str) -> i32) -> String {
+    let mut values = (32_400..32_767).rev().map(|bytes| "x".repeat(bytes));
+    values.find(|value| send(value) == 0).expect("a value that fits")
+}

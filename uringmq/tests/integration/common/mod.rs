@@ -16,7 +16,7 @@ mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};
 pub use launch::{Running, binary, uringmq};
-pub use messages::{Message, Pull, Sent, batch_of, props, send_ext};
+pub use messages::{Message, Pull, Sent, batch_of, longest_accepted, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms, popped_offsets, stored_topic};
 pub use server::{Lease, Process, Server, Shared, free_port, test_dir};

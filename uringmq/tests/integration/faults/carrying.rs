@@ -3,7 +3,9 @@
 use super::retry::send_back;
 use super::timers::{TIMER, await_pending_timers};
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
-use crate::common::{Client, Message, Pair, Pull, Server, eventually, now_ms, props, send_ext, stays, until};
+use crate::common::{
+    Client, Message, Pair, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, until,
+};
 use crate::operating::{Http, PROM};
 use std::ops::Range;
 use uringmq_bench::Clock;
@@ -168,6 +170,17 @@ fn timers_and_recalls_outlive_their_segments() {
     assert_receives(&mut client, TOPIC, ["a", "b", "c", "rolls"]);
     await_pending_timers(&mut client, TOPIC, 0);
     assert!(!server.log().contains("skipped timer"), "{}", server.log());
+}
+
+#[test]
+fn a_delayed_message_with_full_properties_outlives_its_segment() {
+    let (_server, clock, mut client) = start("full-delayed", "shards=1");
+    let long = longest_accepted(|long| client.send(TOPIC, 0, &props(&[("DELAY", "2"), ("long", long)]), b"full").code);
+    expire_log(&mut client);
+    expire_log(&mut client);
+    assert_eq!(client.bounds(TOPIC, 0).1, 0);
+    clock.set(3600).expect("set");
+    assert_eq!(assert_receives(&mut client, TOPIC, ["full"]).prop("long"), Some(&*long));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Light queues (LMQ): messages appear in them as well as in their own queues, with gapless offsets, across shutdowns
 //! and kill -9.
-use crate::common::{Client, Pop, Pull, Server, props, uringmq};
+use crate::common::{Client, Pop, Pull, Server, longest_accepted, props, uringmq};
 use std::time::{Duration, Instant};
 use uringmq_proto::message::parse_offset_id;
 
@@ -277,6 +277,21 @@ fn delayed_messages_enter_light_queues_on_delivery() {
         wait_for_end(&mut client, "%LMQ%a", 2);
         assert_eq!(client.pull_all("%LMQ%a", 0, 1, 1)[0].body, b"late");
         server.check_healthy("delayed messages of light queues");
+    }
+}
+
+#[test]
+fn waiting_messages_with_full_properties_enter_their_light_queues() {
+    let server = Server::start("lmq-full", &format!("{SETTINGS}\nmessageDelayLevel=1s"));
+    let mut client = server.client();
+    client.create_topic("T", 1);
+    for (light, wait) in [("%LMQ%delay", ("DELAY", "1")), ("%LMQ%timer", ("TIMER_DELAY_MS", "2000"))] {
+        let lights = dispatch_to(&format!("{light},%LMQ%b,%LMQ%c"));
+        let mut send = |long: &str| client.send("T", 0, &(props(&[wait, ("long", long)]) + &lights), b"full").code;
+        let long = longest_accepted(&mut send);
+        assert_eq!(send(&format!("{long}x")), ILLEGAL);
+        wait_for_end(&mut client, light, 1);
+        assert_eq!(client.pull_all(light, 0, 0, 1)[0].prop("long"), Some(&*long));
     }
 }
 

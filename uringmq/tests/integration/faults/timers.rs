@@ -1,6 +1,6 @@
 //! Tests timer messages, their limits and recalls. Messages are never delivered early, arrive in order of due time, and
 //! survive restarts and kill -9. An undeliverable message never blocks others.
-use crate::common::{Client, Message, Pull, Server, eventually, props};
+use crate::common::{Client, Message, Pull, Server, eventually, longest_accepted, props};
 use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::recall;
@@ -441,11 +441,9 @@ fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
     let server = Server::start("timers-roll-long", "shards=1\ntimerRollWindowSlot=8");
     let mut client = server.client();
     client.create_topic("rolled", 1);
-    let is_accepted = |bytes| {
-        let more = [("TIMER_DELAY_MS", "11700"), ("long", &"x".repeat(bytes))];
-        try_send(&mut client, "rolled", "far", &more).code == 0
-    };
-    assert!((32_500..32_767).rev().any(is_accepted));
+    longest_accepted(|long| {
+        try_send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "11700"), ("long", long)]).code
+    });
     let delivered = wait_for(&mut client, "rolled", 1);
     assert_eq!(keys(&delivered), ["far"]);
     let stored = all(&mut client, TIMER);

@@ -3,7 +3,7 @@
 use crate::common::halves::{
     COMMIT, HALF, Half, ROLLBACK, end, end_ext, join, next_check, send_half, try_end, try_send_half,
 };
-use crate::common::{Client, Message, Pull, Server, props, stays};
+use crate::common::{Client, Message, Pull, Server, longest_accepted, props, stays};
 
 pub const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
@@ -313,6 +313,21 @@ fn ended_transactions_are_not_checked_after_a_restart() {
         assert_eq!(seen, 100, "round {round}");
     }
     server.check_healthy("T04");
+}
+
+#[test]
+fn a_half_message_with_full_properties_is_checked_and_committed() {
+    let server = Server::start("faults-transactions-full", &format!("{QUICK}\ntransactionCheckMax=1000"));
+    let (mut client, mut producer) = (server.client(), server.client());
+    client.create_topic("Full", 1);
+    join(&mut producer, "p");
+    let long = longest_accepted(|long| try_send_half(&mut client, "Full", 0, "p", "k", &[("long", long)]).code);
+    next_check(&mut producer);
+    let (half, checked) = next_check(&mut producer);
+    assert_eq!(checked.prop("TRANSACTION_CHECK_TIMES"), Some("2"));
+    assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
+    let stored = all(&mut client, "Full", 0);
+    assert_eq!(Vec::from_iter(stored.iter().map(|message| message.prop("long"))), [Some(&*long)]);
 }
 
 #[test]

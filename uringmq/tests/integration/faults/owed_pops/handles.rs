@@ -1,6 +1,6 @@
 //! Tests POP receipt handles: renewals, superseded handles, and out-of-order acknowledgements.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, kill, ordered, pop, restart, take, try_change};
-use crate::common::{Client, Pop, Server, now_ms, props};
+use crate::common::{Client, Pop, Server, longest_accepted, now_ms, props};
 use crate::faults::clock;
 use uringmq_proto::codes::response;
 
@@ -132,8 +132,7 @@ fn a_message_whose_properties_are_at_the_limit_is_retried() {
     let server = Server::start("owed-long-properties", SETTINGS);
     let mut client = server.client();
     client.create_topic("T", 1);
-    let is_accepted = |bytes| client.send("T", 0, &props(&[("long", &"x".repeat(bytes))]), b"long").code == 0;
-    assert!((32_500..32_767).rev().any(is_accepted));
+    longest_accepted(|long| client.send("T", 0, &props(&[("long", long)]), b"long").code);
     super::fail(&mut client, "T", "g", 1);
     assert_eq!(drain(&mut client, "T", "g"), ["long"]);
 }
