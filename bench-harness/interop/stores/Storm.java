@@ -1,6 +1,7 @@
 package stores;
 
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -70,7 +71,8 @@ public final class Storm {
     /** {@code nanos}: when it was consumed; {@code stored} and {@code due} by the wall clock; of a popped one, when its invisible time is over. */
     private record Got(int n, int queue, long offset, long nanos, long lateMillis, int reconsumed, long stored, long due) {}
 
-    private record Kill(String victim, long nanos, long millis) {}
+    /** The victim died between {@code millis} and {@code deadMillis}. {@code timersSavedTo} is the timer progress that was then on disk. */
+    private record Kill(String victim, long nanos, long millis, long deadMillis, long timersSavedTo) {}
 
     private final Path work;
     private final Broker.Programs programs;
@@ -120,8 +122,10 @@ public final class Storm {
         while (System.nanoTime() < end) {
             Thread.sleep(1000 + random.nextInt(4000));
             String victim = random.nextInt(2) == 0 ? victims.get(0) : victims.get(1 + random.nextInt(victims.size() - 1));
-            killed.add(new Kill(victim, System.nanoTime(), System.currentTimeMillis()));
+            long nanos = System.nanoTime();
+            long millis = System.currentTimeMillis();
             running.get(victim).kill();
+            killed.add(new Kill(victim, nanos, millis, System.currentTimeMillis(), timersSavedTo()));
             kills.merge(victim, 1, Integer::sum);
             Thread.sleep(random.nextInt(1500));
             start(victim);
@@ -131,6 +135,13 @@ public final class Storm {
         Checks.await("everything that was acknowledged is consumed", SETTLE_SECONDS,
             () -> Arrays.stream(Kind.values()).allMatch(kind -> missing(kind).isEmpty()));
         return kills + " killed";
+    }
+
+    /** The first field of {@code timercheck}: the time before which a restart delivers no timer again. 0 before the first save. */
+    private long timersSavedTo() throws IOException {
+        Path file = work.resolve("store/config/timercheck");
+        byte[] bytes = Files.exists(file) ? Files.readAllBytes(file) : new byte[0];
+        return bytes.length < Long.BYTES ? 0 : ByteBuffer.wrap(bytes).getLong();
     }
 
     private void start(String name) throws Exception {
@@ -264,7 +275,8 @@ public final class Storm {
 
     /**
      * A message is stored once; one that comes by a delay, a timer or a commit is stored again when the broker was killed before it had saved
-     * that the first copy was stored.
+     * that the first copy was stored. Timers are judged by the progress on disk, because on a busy machine the syncs of a save can take
+     * longer than {@link #UNSAVED_MILLIS} allows. Only one kill in ten may find such a slow save.
      */
     private String copies(Kind kind) throws IOException {
         Map<Integer, TreeMap<Long, Long>> stored = new HashMap<>(); // by place: a light queue has the same message again
@@ -274,6 +286,7 @@ public final class Storm {
             }
         }
         int again = 0;
+        Set<Kill> slowSaves = new HashSet<>();
         for (Map.Entry<Integer, TreeMap<Long, Long>> message : stored.entrySet()) {
             List<Long> times = message.getValue().values().stream().sorted().toList();
             int once = kind == Kind.LIGHT ? lightsOf(message.getKey()).size() : 1;
@@ -281,14 +294,21 @@ public final class Storm {
                 long first = times.get(i - 1);
                 long second = times.get(i);
                 boolean may = List.of(Kind.LEVEL, Kind.TIMER, Kind.TRANSACTION).contains(kind);
-                boolean explained = may && killed.stream().anyMatch(kill -> kill.victim.equals("broker") && kill.millis >= first
-                    && kill.millis <= second && kill.millis - first <= UNSAVED_MILLIS);
+                Kill cause = killed.stream().filter(kill -> kill.victim.equals("broker") && kill.deadMillis >= first && kill.millis <= second)
+                    .findFirst().orElse(null);
+                boolean explained = may && cause != null
+                    && (kind == Kind.TIMER ? cause.timersSavedTo <= first : cause.millis - first <= UNSAVED_MILLIS);
                 Checks.that(explained, () -> message.getKey() + " was stored at " + times + ", and no kill explains it: the broker's before were at "
                     + killed.stream().filter(kill -> kill.victim.equals("broker") && kill.millis <= second).map(Kill::millis).toList());
+                if (cause.millis - first > UNSAVED_MILLIS) {
+                    slowSaves.add(cause);
+                }
                 again++;
             }
         }
-        return stored.size() + " messages, " + again + " stored again";
+        int slowSavesMax = Math.max(1, kills.getOrDefault("broker", 0) / 10);
+        Checks.that(slowSaves.size() <= slowSavesMax, () -> "the saved progress was over " + UNSAVED_MILLIS + " ms old at " + slowSaves);
+        return stored.size() + " messages, " + again + " stored again, " + slowSaves.size() + " slow saves";
     }
 
     /** Known fault T04: a producer that said what became of a half is asked again only when a kill may have lost its word. */
