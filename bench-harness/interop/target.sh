@@ -194,7 +194,9 @@ stop_target() {
     local deadline=$((SECONDS + patience))
     while kill -0 "$pid" 2>/dev/null; do
       if [ "$SECONDS" -ge "$deadline" ]; then
-        echo "server (pid $pid) did not stop within $patience s" >&2
+        echo "server (pid $pid) did not stop within $patience s; its threads:" >&2
+        ps -L -o tid,stat,time,wchan:32,comm -p "$pid" >&2
+        tail -n 20 "/proc/$pid"/task/*/stack >&2 2>/dev/null # only root may read these
         kill -KILL "$pid" 2>/dev/null
         bad=1
         break
