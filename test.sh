@@ -211,7 +211,7 @@ kill_loop() (
     what=(kill --min-ms 100 --max-ms 800)
   fi
   if [ "${3:-}" = chaos ]; then what=(chaos --store "$dir/store" --min-ms 100 --max-ms 800); fi
-  if timeout 900 "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" \
+  if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" \
     && "$bin" store check "$dir/store"; then
     rm -rf "$dir"
     echo "1 passed, 0 failed"
