@@ -70,7 +70,10 @@ fn interrupt_and_resume(count: usize) {
     add_letters(&server, &mut client, 0..count);
     let mut first =
         command(&server, &["dlq", "redrive", "-g", "g", "--rate", &(count / 5).to_string()]).spawn().unwrap();
-    assert!(eventually(|| client.bounds("%RETRY%g", 0).1 as usize > count / 10 + 30));
+    // Each step has its own deadline, so that a large count does not require a high rate.
+    for redriven in (0..=count / 10).step_by(200) {
+        assert!(eventually(|| client.bounds("%RETRY%g", 0).1 as usize > redriven + 30));
+    }
     first.kill().unwrap();
     first.wait().unwrap();
     let (small_kib, _) =
