@@ -441,9 +441,10 @@ fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
     let server = Server::start("timers-roll-long", "shards=1\ntimerRollWindowSlot=8");
     let mut client = server.client();
     client.create_topic("rolled", 1);
-    longest_accepted(|long| {
+    let long = longest_accepted(|long| {
         try_send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "11700"), ("long", long)]).code
     });
+    assert!(long.len() >= 32_500, "only {} bytes were accepted", long.len());
     let delivered = wait_for(&mut client, "rolled", 1);
     assert_eq!(keys(&delivered), ["far"]);
     let stored = all(&mut client, TIMER);

@@ -132,7 +132,8 @@ fn a_message_whose_properties_are_at_the_limit_is_retried() {
     let server = Server::start("owed-long-properties", SETTINGS);
     let mut client = server.client();
     client.create_topic("T", 1);
-    longest_accepted(|long| client.send("T", 0, &props(&[("long", long)]), b"long").code);
+    let long = longest_accepted(|long| client.send("T", 0, &props(&[("long", long)]), b"long").code);
+    assert!(long.len() >= 32_500, "only {} bytes were accepted", long.len());
     super::fail(&mut client, "T", "g", 1);
     assert_eq!(drain(&mut client, "T", "g"), ["long"]);
 }
