@@ -308,7 +308,7 @@ public final class Storm {
         }
         int slowSavesMax = Math.max(1, kills.getOrDefault("broker", 0) / 10);
         Checks.that(slowSaves.size() <= slowSavesMax, () -> "the saved progress was over " + UNSAVED_MILLIS + " ms old at " + slowSaves);
-        return stored.size() + " messages, " + again + " stored again, " + slowSaves.size() + " slow saves";
+        return stored.size() + " messages, " + again + " stored again" + (kind == Kind.TIMER ? ", " + slowSaves.size() + " slow saves" : "");
     }
 
     /** Known fault T04: a producer that said what became of a half is asked again only when a kill may have lost its word. */
