@@ -26,7 +26,7 @@ use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
-use crate::shard::queue_info::{self, groups_of_topic, topics_of_group};
+use crate::shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
 #[doc(hidden)]
 pub use crate::shard::queue_info::{Facts, Wanted, facts_of};
 use crate::shard::traffic::Series;
@@ -35,6 +35,7 @@ use history::{DAY, HOUR, History, MINUTE};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::body::stats::{
@@ -105,13 +106,15 @@ async fn own_lags(
     owner: Rc<Shard>,
     group: Arc<str>,
     topic: Arc<Topic>,
+    until: Instant,
 ) -> Result<Vec<(u32, OffsetWrapper)>, StoreError> {
     owner.caught_up().await;
     let mut rows = Vec::new();
     for (index, key) in backlog::own_queues(&owner, &topic).enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let at = backlog::position(&owner, key, &group).await;
-        let facts = queue_info::facts(&owner, key, Some(&group), Wanted { before: true, ..Wanted::default() }).await?;
+        let wanted = Wanted { before: true, ..Wanted::default() };
+        let facts = queue_info::facts(&owner, key, Some(&group), wanted, until).await?;
         if i64::from(key.queue) < i64::from(topic.config.read_queue_nums) || at.consumed < facts.max {
             let (committed, pulled) = (Some(at.consumed as i64), Some(at.delivered as i64));
             // Pass `min: 0`, because `backlog::position` already accounts for expired messages.
@@ -121,17 +124,19 @@ async fn own_lags(
     Ok(rows)
 }
 
-/// Adds a group's per-queue offsets and consumption rate on `topic` to `stats`.
+/// Adds a group's per-queue offsets and consumption rate on `topic` to `stats`. `until` is the request's
+/// [`tier_deadline`].
 async fn add_lag(
     shard: &Rc<Shard>,
     group: &str,
     topic: &Arc<Topic>,
+    until: Instant,
     stats: &mut ConsumeStats,
 ) -> Result<(), StoreError> {
     let broker = shard.config().broker_name.clone();
     for owner in 0..shard.shards {
         let (group, asked) = (Arc::from(group), topic.clone());
-        let rows = shard.run_on(owner, move |owner| own_lags(owner, group, asked)).await.ok_or_else(stopping)?;
+        let rows = shard.run_on(owner, move |owner| own_lags(owner, group, asked, until)).await.ok_or_else(stopping)?;
         for (queue, row) in rows? {
             stats.offset_table.insert(message_queue(&broker, topic, queue), row);
         }
@@ -169,10 +174,10 @@ pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
         (None, None) => topics_of(shard, h.consumer_group).await,
     };
     let group = find_group(shard, h.consumer_group);
-    let mut stats = ConsumeStats::default();
+    let (mut stats, until) = (ConsumeStats::default(), tier_deadline());
     for topic in topics {
         if listed.is_some() || !is_unsubscribed(group.as_deref(), &topic.name) {
-            add_lag(shard, h.consumer_group, &topic, &mut stats).await?;
+            add_lag(shard, h.consumer_group, &topic, until, &mut stats).await?;
         }
     }
     Ok(Response::ok().body(fastjson::to_vec(&stats)))
@@ -185,6 +190,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
     let mut names: Vec<&Arc<str>> = groups.by_name.keys().collect();
     names.sort_unstable();
+    let until = tier_deadline();
     for name in names {
         let group = groups.get(name).map(|group| &**group);
         let topics = shard.topics.borrow().clone();
@@ -199,7 +205,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
                 continue;
             }
             let mut stats = ConsumeStats::default();
-            add_lag(shard, name, topic, &mut stats).await?;
+            add_lag(shard, name, topic, until, &mut stats).await?;
             for row in stats.offset_table.values() {
                 body.total_diff = body.total_diff.saturating_add(row.broker_offset - row.consumer_offset);
                 body.total_inflight_diff =

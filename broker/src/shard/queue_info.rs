@@ -16,6 +16,12 @@ use uringmq_store::consume_queue::Entry;
 /// Statistics wait this long in total for store times from the tier, and then leave them out.
 const TIER_TIME: Duration = Duration::from_secs(1);
 
+/// Returns the time at which a statistics request that begins now stops waiting for the tier. All queues of the request
+/// must share it, or a slow tier would delay the response once for each queue.
+pub(crate) fn tier_deadline() -> Instant {
+    Instant::now() + TIER_TIME
+}
+
 /// The key of the queue that a request names, or `None` for an unknown topic or a negative id.
 pub fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
     let queue = u32::try_from(queue_id).ok()?;
@@ -137,14 +143,14 @@ pub async fn facts_of(
     wanted: Wanted,
 ) -> Result<Vec<(QueueKey, Facts)>, StoreError> {
     let group: Option<Arc<str>> = group.map(Into::into);
-    let until = Instant::now() + TIER_TIME;
+    let until = tier_deadline();
     let answers = shard.run_on_all(move |owner| {
         let (keys, group) = (keys.clone(), group.clone());
         async move {
             owner.caught_up().await;
             let mut mine = Vec::new();
             for key in keys.iter().filter(|key| owner.owner(**key) == owner.id) {
-                mine.push((*key, facts_until(&owner, *key, group.as_deref(), wanted, until).await?));
+                mine.push((*key, facts(&owner, *key, group.as_deref(), wanted, until).await?));
                 yield_if_needed().await;
             }
             Ok::<_, StoreError>(mine)
@@ -162,16 +168,6 @@ pub async fn facts_of(
     Ok(all)
 }
 
-/// Reads one queue's offsets and the wanted store times. Must run on the queue's owner shard.
-pub(crate) async fn facts(
-    owner: &Shard,
-    key: QueueKey,
-    group: Option<&str>,
-    wanted: Wanted,
-) -> Result<Facts, StoreError> {
-    facts_until(owner, key, group, wanted, Instant::now() + TIER_TIME).await
-}
-
 /// The store time of a message in the tier, or `None` if it cannot be read before `until`.
 async fn tiered_time(owner: &Shard, queue: &Queue, offset: u64, until: Instant) -> Option<i64> {
     if let Some(row) = queue.tier_row().filter(|row| !row.is_empty() && row.end == offset + 1) {
@@ -180,7 +176,9 @@ async fn tiered_time(owner: &Shard, queue: &Queue, offset: u64, until: Instant) 
     timeout(until.checked_duration_since(Instant::now())?, Box::pin(store_time_at(owner, queue, offset))).await?.ok()?
 }
 
-async fn facts_until(
+/// Reads one queue's offsets and the wanted store times. `until` is the request's [`tier_deadline`]. Must run on the
+/// queue's owner shard.
+pub(crate) async fn facts(
     owner: &Shard,
     key: QueueKey,
     group: Option<&str>,

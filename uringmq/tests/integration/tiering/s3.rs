@@ -144,3 +144,31 @@ fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
     assert_replays(&mut client, &sent);
     assert_eq!(client.pull_all("%RETRY%slow_T", 0, 0, 1)[0].body, b"0");
 }
+
+#[test]
+#[ignore = "needs MinIO and a network namespace"]
+fn the_lag_of_many_queues_is_reported_during_an_outage() {
+    let (mut server, minio) = stopped_on_s3("s3-lag");
+    server.start_stopped();
+    let topics = Vec::from_iter((0..32).map(|index| format!("T{index}")));
+    topics.iter().for_each(|topic| drop(send(&mut server.client(), topic, 0..3)));
+    expire_log(&server);
+    minio.process.signal(Signal::SIGSTOP);
+    // The restart empties the tier's cache, so the time of each last consumed message must come from the bucket.
+    server.kill();
+    server.start_stopped();
+    let mut client = server.client();
+    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    topics.iter().for_each(|topic| assert_eq!(client.commit("g", topic, 0, 1).code, 0));
+    let lag_and_times = |line: &str| {
+        let (has_succeeded, output) = admin(&server, line);
+        assert!(has_succeeded, "{output}");
+        let report: Value = serde_json::from_str(&output).unwrap();
+        let times = report["queues"].as_array().unwrap().iter().filter(|queue| queue["lastTime"] != 0).count();
+        (report["lag"].as_i64().unwrap(), times)
+    };
+    assert_eq!(lag_and_times("consumerProgress --json -g g"), (64, 0));
+    assert_eq!(lag_and_times(&format!("brokerConsumeStats --json -b {}", server.broker)), (64, 0));
+    minio.process.signal(Signal::SIGCONT);
+    assert!(eventually(|| lag_and_times("consumerProgress --json -g g") == (64, 32)));
+}
