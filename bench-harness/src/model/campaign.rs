@@ -1,5 +1,6 @@
 //! Runs many operation sequences in parallel, shrinks those that fail, and prints the results.
-use super::ops::Sequence;
+use super::ops::{Sequence, shard_count};
+use super::reference::Symptom;
 use super::run::{self, Failure, Options, Outcome};
 use super::subject::Subject;
 use super::{generate, shrink};
@@ -8,7 +9,7 @@ use clap::Args;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A sequence is rerun after a failed request, and counts as a failure after this many runs.
+/// A sequence is rerun after a timeout, and counts as a failure after this many runs.
 const ATTEMPTS: usize = 3;
 /// The shorter timeout used while shrinking, enough on a machine that is not overloaded. The result is confirmed with
 /// the full `--patience`.
@@ -25,8 +26,12 @@ pub(crate) struct Plan {
     /// Run exactly this many sequences, however long they take
     #[arg(long, conflicts_with = "seconds", value_parser = clap::value_parser!(u32).range(1..))]
     sequences: Option<u32>,
+    /// The numbers of shards from which each start draws one
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = shard_count)]
+    #[arg(default_values_t = generate::SHARDS.to_vec())]
+    shards: Vec<u32>,
     /// Run this sequence, as a failure printed it, and show every step
-    #[arg(long, value_name = "SEQUENCE", conflicts_with_all = ["seed", "seconds", "sequences"])]
+    #[arg(long, value_name = "SEQUENCE", conflicts_with_all = ["seed", "seconds", "sequences", "shards"])]
     replay: Option<Sequence>,
     /// Go on with other seeds after a failure
     #[arg(long)]
@@ -43,32 +48,36 @@ pub(crate) struct Plan {
 pub(crate) type SubjectFactory<'a> = Box<dyn Fn() -> Result<Box<dyn Subject>, BenchError> + Sync + 'a>;
 
 pub(crate) struct Campaign<'a> {
-    pub(crate) plan: Plan,
-    pub(crate) jobs: Vec<SubjectFactory<'a>>,
-}
-
-/// Runs a sequence, retrying if the outcome is inconclusive. Returns the number of deliveries, or the failure.
-fn judge(
-    factory: &SubjectFactory<'_>,
-    sequence: &Sequence,
-    options: Options,
-) -> Result<Result<usize, Failure>, BenchError> {
-    let mut attempt = 1;
-    loop {
-        match run::run(&mut *factory()?, sequence, options)? {
-            Outcome::Passed { deliveries } => return Ok(Ok(deliveries)),
-            Outcome::Undecided(failure) if attempt < ATTEMPTS => println!("starting over after {}", failure.fault),
-            Outcome::Undecided(failure) | Outcome::Failed(failure) => return Ok(Err(failure)),
-        }
-        attempt += 1;
-    }
+    plan: Plan,
+    jobs: Vec<SubjectFactory<'a>>,
+    /// How many runs were repeated after a timeout.
+    pub(super) retries: AtomicUsize,
 }
 
 fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
 }
 
-impl Campaign<'_> {
+impl<'a> Campaign<'a> {
+    pub(crate) fn new(plan: Plan, jobs: Vec<SubjectFactory<'a>>) -> Self {
+        Campaign { plan, jobs, retries: AtomicUsize::new(0) }
+    }
+
+    /// Runs a sequence, and starts over if a request times out.
+    pub(super) fn judge(&self, factory: &SubjectFactory<'_>, sequence: &Sequence) -> Result<Outcome, BenchError> {
+        let attempt = || run::run(&mut *factory()?, sequence, self.options());
+        for _ in 1..ATTEMPTS {
+            match attempt()? {
+                Err(Failure { fault, .. }) if fault.symptom == Symptom::TimedOut => {
+                    println!("starting over after {fault}");
+                    self.retries.fetch_add(1, Relaxed);
+                }
+                outcome => return Ok(outcome),
+            }
+        }
+        attempt()
+    }
+
     fn options(&self) -> Options {
         Options { patience: seconds(self.plan.patience), traces: self.plan.replay.is_some() }
     }
@@ -91,7 +100,7 @@ impl Campaign<'_> {
 
     pub(crate) fn run(&self) -> Result<(), BenchError> {
         if let Some(sequence) = &self.plan.replay {
-            let outcome = judge(&self.jobs[0], sequence, self.options())?;
+            let outcome = self.judge(&self.jobs[0], sequence)?;
             println!("passed, {} deliveries", outcome.map_err(|failure| BenchError::Wrong(failure.fault.to_string()))?);
             return Ok(());
         }
@@ -102,6 +111,7 @@ impl Campaign<'_> {
             let Failure { fault, sequence } = shortened.as_ref().unwrap_or(failure);
             println!("FAILED seed {seed}: {fault}\n  uringmq bench model --replay '{sequence}'");
         }
+        println!("timeouts retried: {}", self.retries.load(Relaxed));
         println!("{} passed, {} failed", count - failures.len(), failures.len());
         if failures.is_empty() {
             Ok(())
@@ -112,7 +122,9 @@ impl Campaign<'_> {
 
     /// Runs generated sequences. Returns how many ran, and the failures with their seeds.
     fn search(&self) -> Result<(usize, Vec<(u64, Failure)>), BenchError> {
-        let (plan, begun, is_over) = (&self.plan, Instant::now(), AtomicBool::new(false));
+        let plan = &self.plan;
+        let begun = Instant::now();
+        let is_over = AtomicBool::new(false);
         let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));
         let results = self.in_parallel(|factory, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
@@ -120,7 +132,7 @@ impl Campaign<'_> {
                 return None;
             }
             let seed = first_seed + index as u64;
-            let result = judge(factory, &generate::sequence(seed), self.options());
+            let result = self.judge(factory, &generate::sequence(seed, &plan.shards));
             match &result {
                 Ok(Ok(deliveries)) => println!("seed {seed}: passed, {deliveries} deliveries"),
                 Ok(Err(failure)) => {
@@ -136,7 +148,8 @@ impl Campaign<'_> {
 
     /// A shorter sequence with the same symptom, if one is found in time.
     fn shorten(&self, failure: &Failure) -> Result<Option<Failure>, BenchError> {
-        let (begun, options) = (Instant::now(), self.options());
+        let begun = Instant::now();
+        let options = self.options();
         let hasty = Options { patience: options.patience.min(SHRINKING_PATIENCE), ..options };
         let is_alike = |other: &Failure| other.fault.symptom == failure.fault.symptom;
         let trial = |factory: &SubjectFactory<'_>, sequence| {
@@ -144,7 +157,7 @@ impl Campaign<'_> {
                 return None;
             }
             match run::run(&mut *factory().ok()?, &sequence, hasty).ok()? {
-                Outcome::Failed(other) | Outcome::Undecided(other) if is_alike(&other) => Some(other.sequence),
+                Err(other) if is_alike(&other) => Some(other.sequence),
                 _ => None,
             }
         };
@@ -152,7 +165,7 @@ impl Campaign<'_> {
             |all: &[Sequence]| self.in_parallel(|factory, index| Some(trial(factory, all.get(index)?.clone())));
         match shrink::shrink(failure.sequence.clone(), try_all) {
             same if same == failure.sequence => Ok(None),
-            shorter => Ok(judge(&self.jobs[0], &shorter, options)?.err().filter(is_alike)),
+            shorter => Ok(self.judge(&self.jobs[0], &shorter)?.err().filter(is_alike)),
         }
     }
 }

@@ -6,7 +6,8 @@ use fastrand::Rng;
 
 /// Steps per sequence. Each step is one operation, or a few that belong together.
 const STEPS: usize = 30;
-const SHARDS: &[u32] = &[1, 4];
+/// The default numbers of shards. The broker's layout changes at 8 and at 16.
+pub(super) const SHARDS: &[u32] = &[1, 2, 4, 8, 16];
 
 type Step = fn(&mut Generator);
 
@@ -15,8 +16,8 @@ const DISTURBANCES: &[Step] = &[
     |g| g.push(|g| Op::Topic(g.topic(), g.queues())),
     |g| g.push(|g| Op::Drain(g.group())),
     |g| g.push(|g| Op::Lag(g.group())),
-    |g| g.push(|g| Op::Restart(pick(&mut g.rng, SHARDS))),
-    |g| g.push(|g| Op::Kill(pick(&mut g.rng, SHARDS))),
+    |g| g.push(|g| Op::Restart(pick(&mut g.rng, &g.shards))),
+    |g| g.push(|g| Op::Kill(pick(&mut g.rng, &g.shards))),
     |g| g.push(|g| Op::Wait(pick(&mut g.rng, &[300, 1000, 3000]))),
     Generator::change_mode,
     Generator::recreate_topic,
@@ -27,6 +28,7 @@ const DISTURBANCES: &[Step] = &[
 
 struct Generator {
     rng: Rng,
+    shards: Vec<u32>,
     /// The groups, each with a topic that it reads.
     pairs: Vec<(Group, Topic)>,
     modes: Vec<Mode>,
@@ -49,7 +51,8 @@ fn subset<T>(rng: &mut Rng, all: impl Iterator<Item = T>, most: usize) -> Vec<T>
     all
 }
 
-pub(super) fn sequence(seed: u64) -> Sequence {
+/// Each start draws its number of shards from `shards`.
+pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
     let mut rng = Rng::with_seed(seed);
     let pairs = Group::ALL.iter().flat_map(|group| Topic::ALL.iter().map(move |topic| (*group, *topic)));
     let mut g = Generator {
@@ -62,6 +65,7 @@ pub(super) fn sequence(seed: u64) -> Sequence {
         kinds: [subset(&mut rng, SendKind::ALL.iter().copied(), 3), vec![SendKind::Plain]].concat(),
         verdicts: [subset(&mut rng, Verdict::ALL.iter().copied(), 4), vec![Verdict::Ack]].concat(),
         rng: rng.fork(),
+        shards: shards.to_vec(),
         ops: Vec::new(),
         postponed: Vec::new(),
     };
@@ -81,7 +85,9 @@ pub(super) fn sequence(seed: u64) -> Sequence {
         g.ops.extend(g.postponed.extract_if(.., |_| rng.bool()));
     }
     g.ops.append(&mut g.postponed);
-    Sequence { shards: pick(&mut rng, SHARDS), ops: g.ops }
+    let shards = pick(&mut rng, shards);
+    let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL) };
+    Sequence { shards, storage, ops: g.ops }
 }
 
 impl Generator {
@@ -168,18 +174,50 @@ mod tests {
     #[test]
     fn a_seed_always_gives_the_same_sequence_which_can_be_read_from_its_text() {
         for seed in 0..200 {
-            assert_eq!(sequence(seed).to_string().parse(), Ok(sequence(seed)));
+            assert_eq!(sequence(seed, SHARDS).to_string().parse(), Ok(sequence(seed, SHARDS)));
         }
     }
 
     #[test]
     fn the_seeds_of_the_short_run_use_every_feature() {
-        let text = String::from_iter((1..=24).map(|seed| format!("{};", sequence(seed))));
-        let ops = "start 1,start 4,delete-topic,delete-group,decide,recall,drain,reset,lag,expire,restart,kill";
+        let text = String::from_iter((1..=24).map(|seed| format!("{};", sequence(seed, SHARDS))));
+        let ops = "delete-topic,delete-group,decide,recall,drain,reset,lag,expire,restart,kill";
         let wanted = (ops.split(',').map(str::to_owned))
             .chain(Mode::ALL.iter().map(|mode| format!(" {mode};")))
             .chain(SendKind::ALL.iter().map(|kind| format!(" {kind} queue")))
             .chain(Verdict::ALL.iter().map(Verdict::to_string));
         assert_eq!(Vec::from_iter(wanted.filter(|words| !text.contains(words))), [""; 0]);
+    }
+
+    fn later_shards(sequence: &Sequence) -> impl Iterator<Item = u32> {
+        sequence.ops.iter().filter_map(|op| match op {
+            Op::Restart(shards) | Op::Kill(shards) => Some(*shards),
+            _ => None,
+        })
+    }
+
+    #[test]
+    fn the_seeds_of_the_short_run_use_every_layout_and_storage() {
+        let all = Vec::from_iter((1..=24).map(|seed| sequence(seed, SHARDS)));
+        for shards in [1, 2, 4, 8, 16] {
+            assert!(all.iter().any(|one| one.shards == shards), "no start with {shards}");
+            assert!(all.iter().flat_map(later_shards).any(|later| later == shards), "no restart with {shards}");
+        }
+        for has_tier in [false, true] {
+            let mut expiring = all.iter().filter(|one| one.ops.contains(&Op::Expire));
+            assert!(expiring.any(|one| one.storage.has_tier == has_tier), "no expiry with has_tier = {has_tier}");
+        }
+        for mode in AckMode::ALL {
+            let mut killed = all.iter().filter(|one| one.ops.iter().any(|op| matches!(op, Op::Kill(_))));
+            assert!(killed.any(|one| one.storage.ack_mode == *mode), "no kill with {mode}");
+        }
+    }
+
+    #[test]
+    fn every_start_has_one_of_the_given_numbers_of_shards() {
+        for seed in 0..50 {
+            let drawn = sequence(seed, &[3, 8]);
+            assert!(later_shards(&drawn).chain([drawn.shards]).all(|shards| matches!(shards, 3 | 8)), "{drawn}");
+        }
     }
 }

@@ -18,11 +18,24 @@ mod run;
 
 pub(crate) mod campaign;
 
+#[cfg(test)]
+mod tests;
+
 use crate::support::error::BenchError;
+use crate::support::process::catch_interrupts;
 use campaign::{Campaign, Plan, SubjectFactory};
 use clap::Args;
 use std::path::PathBuf;
 use subject::{Ports, Standalone};
+use uringmq_runtime::{Backend, locked_memory};
+
+/// A sequence mostly waits for timers and invisible times.
+const JOBS_PER_CORE: usize = 16;
+/// Keeps the clients within the usual limit of 1,024 open files, and the rings within a container's `/dev/shm`.
+const DEFAULT_JOBS_MAX: usize = 64;
+/// The memory and the executors of one server with 16 shards.
+const JOB_MEMORY_KIB: usize = 512 << 10;
+const JOB_EXECUTORS: usize = 18;
 
 #[derive(Args, Debug)]
 pub(crate) struct ModelArgs {
@@ -35,9 +48,9 @@ pub(crate) struct ModelArgs {
     /// One more line for the broker's configuration
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<String>,
-    /// Sequences that run at once, each with its own broker
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
-    jobs: u32,
+    /// Sequences that run at once, each with its own broker [default: 16 for each core, up to 64, if memory allows]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=256))]
+    jobs: Option<u32>,
     #[command(flatten)]
     plan: Plan,
 }
@@ -46,12 +59,34 @@ fn setting(text: &str) -> Result<String, &'static str> {
     text.contains('=').then(|| text.to_owned()).ok_or("expected KEY=VALUE")
 }
 
+fn available_memory_kib() -> Option<usize> {
+    let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let value = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    value.split_whitespace().next()?.parse().ok()
+}
+
+fn default_jobs() -> usize {
+    let by_cores = JOBS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
+    let by_memory = available_memory_kib().unwrap_or(0) / JOB_MEMORY_KIB;
+    let most = by_cores.min(by_memory).clamp(1, DEFAULT_JOBS_MAX);
+    let backend = crate::on_executor(None, || async { Ok(Backend::current()) });
+    if matches!(backend, Ok(Backend::Epoll)) {
+        return most;
+    }
+    // The servers share one limit of locked memory, so the buffers of one could leave none for the rings of another.
+    let fits = |jobs: &usize| matches!(locked_memory::check(jobs * JOB_EXECUTORS), Ok(None));
+    (1..=most).rfind(fits).unwrap_or(1)
+}
+
 pub(crate) fn main(args: ModelArgs) -> Result<(), BenchError> {
     let binary = args.binary.map_or_else(std::env::current_exe, std::fs::canonicalize);
-    let (binary, set) = (&binary.map_err(BenchError::io("--binary"))?, &args.set);
+    let binary = &binary.map_err(BenchError::io("--binary"))?;
+    let set = &args.set;
     let dir = &args.dir.unwrap_or_else(std::env::temp_dir);
     let factory =
         |ports| -> SubjectFactory<'_> { Box::new(move || Ok(Box::new(Standalone::new(binary, dir, ports, set)?))) };
-    let jobs = (0..args.jobs).map(|_| Ports::claim().map(factory)).collect::<Result<_, _>>()?;
-    Campaign { plan: args.plan, jobs }.run()
+    let count = args.jobs.map_or_else(default_jobs, |jobs| jobs as usize);
+    let jobs = (0..count).map(|_| Ports::claim().map(factory)).collect::<Result<_, _>>()?;
+    catch_interrupts();
+    Campaign::new(args.plan, jobs).run()
 }

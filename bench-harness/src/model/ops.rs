@@ -108,6 +108,12 @@ words! {
         Keep = "keep-offsets",
         Clean = "clean-offsets",
     }
+    /// What the acknowledgement of a send waits for.
+    AckMode {
+        Write = "write-ack",
+        Memory = "memory-ack",
+        Sync = "sync-flush",
+    }
 }
 
 impl Group {
@@ -202,7 +208,7 @@ fn number(what: &str, word: &str, range: RangeInclusive<u32>) -> Result<u32, Str
     found.ok_or_else(|| format!("{what} is '{word}', not {} to {}", range.start(), range.end()))
 }
 
-fn shard_count(word: &str) -> Result<u32, String> {
+pub(super) fn shard_count(word: &str) -> Result<u32, String> {
     number("the number of shards", word, 1..=16)
 }
 
@@ -245,16 +251,30 @@ impl FromStr for Op {
     }
 }
 
+/// The settings that a broker keeps for a whole sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Storage {
+    pub(super) has_tier: bool,
+    pub(super) ack_mode: AckMode,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sequence {
     /// The number of shards at the broker's first start.
     pub(super) shards: u32,
+    pub(super) storage: Storage,
     pub(super) ops: Vec<Op>,
 }
 
 impl Display for Sequence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "start {}", self.shards)?;
+        if self.storage.has_tier {
+            write!(f, " tier")?;
+        }
+        if self.storage.ack_mode != AckMode::Write {
+            write!(f, " {}", self.storage.ack_mode)?;
+        }
         self.ops.iter().try_for_each(|op| write!(f, "; {op}"))
     }
 }
@@ -264,10 +284,20 @@ impl FromStr for Sequence {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut steps = text.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty());
-        let shards = steps.next().and_then(|first| first.strip_prefix("start "));
-        let shards = shard_count(shards.ok_or("a sequence begins with 'start SHARDS'")?)?;
+        let start = Vec::from_iter(steps.next().unwrap_or_default().split_whitespace());
+        let ["start", shards, settings @ ..] = &start[..] else {
+            return Err("a sequence begins with 'start SHARDS'".to_owned());
+        };
+        let shards = shard_count(shards)?;
+        let mut storage = Storage { has_tier: false, ack_mode: AckMode::Write };
+        for word in settings {
+            match *word {
+                "tier" => storage.has_tier = true,
+                _ => storage.ack_mode = word.parse().map_err(|why| format!("{why}, tier"))?,
+            }
+        }
         let ops = steps.map(|step| step.parse().map_err(|why| format!("in '{step}': {why}")));
-        Ok(Sequence { shards, ops: ops.collect::<Result<_, _>>()? })
+        Ok(Sequence { shards, storage, ops: ops.collect::<Result<_, _>>()? })
     }
 }
 
@@ -276,10 +306,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_start_without_settings_has_the_defaults_of_the_broker() {
+        let sequence: Sequence = "start 4; roll".parse().unwrap();
+        assert_eq!(sequence.storage, Storage { has_tier: false, ack_mode: AckMode::Write });
+    }
+
+    #[test]
     fn a_bad_sequence_is_refused_with_its_step_and_the_limit() {
         for (text, error) in [
             ("roll", "a sequence begins with 'start SHARDS'"),
             ("start 1; topic orders 5", "in 'topic orders 5': the number of queues is '5', not 1 to 4"),
+            ("start 1 s3", "'s3' is not one of write-ack, memory-ack, sync-flush, tier"),
             ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers"),
             ("start 1; settle shop", "in 'settle shop': unknown operation, or wrong number of words"),
         ] {

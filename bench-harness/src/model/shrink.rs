@@ -9,7 +9,7 @@ type Cut = Vec<usize>;
 
 fn without(sequence: &Sequence, cuts: &[Cut]) -> Sequence {
     let kept = sequence.ops.iter().enumerate().filter(|(index, _)| !cuts.iter().any(|cut| cut.contains(index)));
-    Sequence { shards: sequence.shards, ops: kept.map(|(_, op)| op.clone()).collect() }
+    Sequence { ops: kept.map(|(_, op)| op.clone()).collect(), ..*sequence }
 }
 
 /// Groups the operations' indexes by kind, so that each kind can be left out as a whole.
@@ -55,6 +55,7 @@ mod tests {
         let ops = (0..40).flat_map(|ms| [Op::Wait(ms), Op::Roll, Op::Recall]).collect();
         let fails = |ops: &[Op]| ops.iter().skip_while(|op| **op != Op::Wait(17)).any(|op| *op == Op::Roll);
         let try_all = |all: &[Sequence]| all.iter().map(|one| fails(&one.ops).then(|| one.clone())).collect();
-        assert_eq!(shrink(Sequence { shards: 4, ops }, try_all).to_string(), "start 4; wait 17; roll");
+        let sequence = Sequence { ops, .."start 4 tier memory-ack".parse().unwrap() };
+        assert_eq!(shrink(sequence, try_all).to_string(), "start 4 tier memory-ack; wait 17; roll");
     }
 }

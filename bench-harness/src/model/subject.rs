@@ -1,5 +1,6 @@
 //! The system under test. Clients and sequences know only the trait, so a replicated group can take the place of the
 //! single broker: its `stop` ends the master, and its `start` returns the addresses of the next one.
+use super::ops::{AckMode, Storage};
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
@@ -18,6 +19,8 @@ pub(crate) const DELAY_LEVEL_MS: i64 = 2000;
 pub(crate) const INVISIBLE_MS: i64 = 3000;
 
 const START_OR_STOP_MAX: Duration = Duration::from_secs(180);
+/// The ring of `asyncFlushAck=MEMORY` must be on tmpfs.
+const SHARED_MEMORY: &str = "/dev/shm";
 
 /// The configuration that every subject needs. It enables features, and makes files small and waits short.
 pub(crate) fn settings() -> String {
@@ -28,7 +31,8 @@ pub(crate) fn settings() -> String {
          mappedFileSizeTimerLog=1048576\nmaxHashSlotNum=1000\nmaxIndexNum=10000\nwarmAheadBytes=0\n\
          deleteWhen={every_hour}\ncleanResourceInterval=300\ncleanFileForciblyEnable=false\nmessageDelayLevel={}s\n\
          transactionTimeOut=1000\ntransactionCheckInterval=2000\ntransactionCheckMax=100000\n\
-         defaultInvisibleTimeMills={INVISIBLE_MS}\nminInvisibleTimeMillsForRecv={INVISIBLE_MS}\n",
+         defaultInvisibleTimeMills={INVISIBLE_MS}\nminInvisibleTimeMillsForRecv={INVISIBLE_MS}\n\
+         asyncFlushRingBytes={SEGMENT_BYTES}\ntieredStoreGroupCommitTimeout=1000\n",
         DELAY_LEVEL_MS / 1000
     )
 }
@@ -41,7 +45,7 @@ pub(crate) struct Addresses {
 
 pub(crate) trait Subject {
     /// Returns when the broker accepts writes. The first start has an empty store.
-    fn start(&mut self, shards: u32) -> Result<Addresses, BenchError>;
+    fn start(&mut self, shards: u32, storage: Storage) -> Result<Addresses, BenchError>;
     fn stop(&mut self) -> Result<(), BenchError>;
     fn kill(&mut self);
     /// Makes the segments below this log offset older than the retention time.
@@ -50,10 +54,11 @@ pub(crate) trait Subject {
     fn crash(&self) -> Option<String>;
 }
 
-/// `uringmq standalone` on loopback ports, in a directory that is removed with this value.
+/// `uringmq standalone` on loopback ports, in directories that are removed with this value.
 pub(super) struct Standalone {
     binary: PathBuf,
     dir: PathBuf,
+    ring_dir: PathBuf,
     addresses: Addresses,
     conf: String,
     server: Option<Server>,
@@ -73,25 +78,49 @@ impl Ports {
 impl Standalone {
     pub(super) fn new(binary: &Path, parent: &Path, ports: Ports, more: &[String]) -> Result<Self, BenchError> {
         let [broker, namesrv, grpc] = ports.0.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let dir = parent.join(format!("uringmq-model-{}-{}", std::process::id(), broker.port()));
-        fs::create_dir(&dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
+        let name = format!("uringmq-model-{}-{}", std::process::id(), broker.port());
+        let dir = std::path::absolute(parent.join(&name)).map_err(BenchError::io("--dir"))?;
+        let ring_dir = Path::new(SHARED_MEMORY).join(format!("{name}-ring"));
         let conf = format!(
             "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={}\nnamesrvAddr={namesrv}\ngrpcPort={}\n\
-             grpcThreads=1\nstorePathRootDir={}\nmetricsExporterType=DISABLE\nconsoleEnable=false\n{}{}\n",
+             grpcThreads=1\nstorePathRootDir={}\nmetricsExporterType=DISABLE\nconsoleEnable=false\n\
+             asyncFlushRingDir={}\n{}{}\n",
             broker.port(),
             grpc.port(),
             dir.join("store").display(),
+            ring_dir.display(),
             settings(),
             more.join("\n")
         );
-        Ok(Standalone { binary: binary.to_owned(), dir, addresses: Addresses { broker, grpc }, conf, server: None })
+        let create = |dir: &Path| fs::create_dir(dir).map_err(BenchError::io(format!("creating {}", dir.display())));
+        create(&dir)?;
+        let addresses = Addresses { broker, grpc };
+        let subject = Standalone { binary: binary.to_owned(), dir, ring_dir, addresses, conf, server: None };
+        create(&subject.ring_dir)?;
+        create(&subject.dir.join("tier"))?;
+        Ok(subject)
+    }
+
+    /// The sequence's settings come first, so that `--set` overrides them.
+    fn conf_for(&self, shards: u32, storage: Storage) -> String {
+        let mut conf = format!("shards={shards}\n");
+        if storage.has_tier {
+            let escaped = self.dir.to_string_lossy().replace('%', "%25").replace('#', "%23").replace('?', "%3F");
+            conf += &format!("tieredStoreUrl=file://{escaped}/tier\n");
+        }
+        conf += match storage.ack_mode {
+            AckMode::Write => "",
+            AckMode::Memory => "asyncFlushAck=MEMORY\n",
+            AckMode::Sync => "flushDiskType=SYNC_FLUSH\n",
+        };
+        conf + &self.conf
     }
 }
 
 impl Subject for Standalone {
-    fn start(&mut self, shards: u32) -> Result<Addresses, BenchError> {
+    fn start(&mut self, shards: u32, storage: Storage) -> Result<Addresses, BenchError> {
         let path = self.dir.join("broker.conf");
-        fs::write(&path, format!("shards={shards}\n{}", self.conf)).map_err(BenchError::io("writing broker.conf"))?;
+        fs::write(&path, self.conf_for(shards, storage)).map_err(BenchError::io("writing broker.conf"))?;
         let server = Server::start(&format!("{} standalone -c {}", shown(&self.binary), shown(&path)))?;
         while server.printed("uringmq ready").is_none() {
             if server.wait(Duration::from_millis(20)) {
@@ -135,6 +164,8 @@ impl Subject for Standalone {
 impl Drop for Standalone {
     fn drop(&mut self) {
         self.kill();
-        let _ = fs::remove_dir_all(&self.dir); // A leftover directory does not affect later runs.
+        for dir in [&self.dir, &self.ring_dir] {
+            let _ = fs::remove_dir_all(dir); // A leftover directory does not affect later runs.
+        }
     }
 }

@@ -10,6 +10,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -166,6 +167,27 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Makes SIGINT and SIGTERM fail [`check_interrupt`] instead of ending this process, so that it can stop its servers
+/// and remove their files.
+pub(crate) fn catch_interrupts() {
+    extern "C" fn record(_: libc::c_int) {
+        IS_INTERRUPTED.store(true, Ordering::Relaxed);
+    }
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler stores into an atomic and does nothing else.
+        unsafe { libc::signal(signal, record as *const () as libc::sighandler_t) };
+    }
+}
+
+pub(crate) fn check_interrupt() -> Result<(), BenchError> {
+    if IS_INTERRUPTED.load(Ordering::Relaxed) {
+        return Err(BenchError::Process("stopped by a signal".to_owned()));
+    }
+    Ok(())
 }
 
 /// Quotes a path for the shell.

@@ -162,10 +162,7 @@ impl Consumer for GrpcConsumer {
             _ => verdict,
         };
         timed(verdict, new_invisible_ms(verdict), || match self.request(handle, verdict) {
-            // After a timeout the outcome is unknown, which is not a refusal.
-            Err(BenchError::Refused { code, remark, .. }) if code != Code::ProxyTimeout as i32 => {
-                Ok(Some(format!("code {code}, {remark}")))
-            }
+            Err(BenchError::Refused { code, remark, .. }) => Ok(Some(format!("code {code}, {remark}"))),
             outcome => outcome.map(|()| None),
         })
     }

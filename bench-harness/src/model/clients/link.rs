@@ -1,5 +1,5 @@
 //! A blocking remoting connection that also collects the broker's transaction check requests.
-use super::invalid;
+use super::{invalid, timed_out};
 use crate::model::ops::Group;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
@@ -82,10 +82,15 @@ impl Link {
         }
     }
 
-    /// Returns the response, whatever its code.
+    /// Returns the response, whatever its code, unless it reports a timeout.
     pub(super) fn call(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, BenchError> {
         self.write(code, false, ext, body)?;
-        self.read_response().map_err(BenchError::io(format!("request {code}")))
+        let what = format!("request {code}");
+        let response = self.read_response().map_err(BenchError::io(&what))?;
+        if response.code == response::FLUSH_DISK_TIMEOUT {
+            return Err(timed_out(what, "FLUSH_DISK_TIMEOUT".to_owned()));
+        }
+        Ok(response)
     }
 
     pub(crate) fn succeed(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, BenchError> {

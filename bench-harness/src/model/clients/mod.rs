@@ -20,6 +20,7 @@ use super::ops::{Group, Mode};
 use super::reference::Id;
 use super::subject::Addresses;
 use crate::support::error::BenchError;
+use std::io::{self, ErrorKind};
 
 pub(super) fn consumer(addresses: Addresses, group: Group, mode: Mode) -> Result<Box<dyn Consumer>, BenchError> {
     Ok(match mode {
@@ -40,10 +41,48 @@ fn invalid(what: &'static str, why: impl ToString) -> BenchError {
     BenchError::Answer { what, why: why.to_string() }
 }
 
+/// The error for a response which reports a timeout in the server. The request may still take effect.
+fn timed_out(what: impl Into<String>, remark: String) -> BenchError {
+    BenchError::io(what)(io::Error::new(ErrorKind::TimedOut, remark))
+}
+
+/// Whether a request timed out, in the client or in the server. A blocking socket reports that as `WouldBlock`.
+pub(super) fn is_timeout(error: &BenchError) -> bool {
+    let BenchError::Io { source, .. } = error else { return false };
+    matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock)
+}
+
 pub(crate) fn id_in(body: &[u8]) -> Result<Id, BenchError> {
     String::from_utf8_lossy(body).parse().map_err(|_| invalid("reading a message", "its body was never sent"))
 }
 
 pub(crate) fn unique_key(id: Id) -> String {
     format!("01{id:032X}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+    use std::time::Duration;
+    use uringmq_gateway::api::{Code, Status};
+
+    #[test]
+    fn a_silent_server_is_a_timeout_and_a_closed_connection_is_not() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let mut closed = Link::connect(address).unwrap();
+        drop(server.accept().unwrap());
+        assert!(!is_timeout(&closed.succeed(0, &[], b"").unwrap_err()));
+        let mut ignored = Link::connect_within(address, Duration::from_millis(500)).unwrap();
+        assert!(is_timeout(&ignored.succeed(0, &[], b"").unwrap_err()));
+    }
+
+    #[test]
+    fn a_grpc_status_is_a_timeout_only_by_its_code() {
+        for (code, expected) in [(Code::ProxyTimeout, true), (Code::InternalServerError, false)] {
+            let status = Status { code: code.into(), message: "timeout".to_owned() };
+            assert_eq!(is_timeout(&session::check("a call", Some(status)).unwrap_err()), expected);
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! A blocking gRPC connection.
-use super::invalid;
 use super::link::CALL_MAX;
+use super::{invalid, timed_out};
 use crate::model::ops::Topic;
 use crate::support::error::BenchError;
 use std::io;
@@ -22,6 +22,9 @@ fn wait<T>(what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, B
 
 pub(super) fn check(what: &'static str, status: Option<Status>) -> Result<(), BenchError> {
     let status = status.unwrap_or_default();
+    if matches!(status.code(), Code::ProxyTimeout | Code::MasterPersistenceTimeout) {
+        return Err(timed_out(what, status.message));
+    }
     if status.is_ok() { Ok(()) } else { Err(BenchError::Refused { what, code: status.code, remark: status.message }) }
 }
 

@@ -133,7 +133,7 @@ impl GroupState {
     }
 
     /// Records the group's first receive from `topic`, which sets its start offsets. The group must get all later
-    /// messages, and all of each readable queue that still starts at offset 0. Other existing messages are optional,
+    /// messages, and all of each readable queue that still has offset 0 on disk. Other existing messages are optional,
     /// because the start depends on the client.
     pub(crate) fn subscribe(&mut self, log: &Log, topic: Topic) {
         if !self.topics.insert(topic) {
@@ -141,7 +141,7 @@ impl GroupState {
         }
         for queue in 0..QUEUES_MAX {
             let bounds = log.bounds(topic, queue);
-            let is_required = bounds.start == 0 && queue < log.readable_queues(topic);
+            let is_required = log.on_disk(topic, queue).start == 0 && queue < log.readable_queues(topic);
             self.expected.extend(
                 bounds.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), is_required)),
             );
@@ -186,14 +186,16 @@ impl GroupState {
     }
 
     /// Drops the pending deliveries of expired messages. Retries that were still waiting in the broker at `closed_ms`,
-    /// when the last expired segment was closed, must survive.
+    /// when the last expired segment was closed, must survive. With a tier, all retries must.
     pub(super) fn expired(&mut self, log: &Log, closed_ms: i64) {
         let is_gone = |entry: &PendingDelivery| match entry.delivery.source {
             Source::Queue(position) => position.offset < log.bounds(entry.delivery.topic, position.queue).start,
             Source::Retry => false,
         };
         self.expected.retain(|entry| !is_gone(entry));
-        self.make_optional(|entry| entry.may_be_pulled && entry.not_before_ms <= closed_ms + CLOCK_SLACK_MS);
+        if !log.has_tier {
+            self.make_optional(|entry| entry.may_be_pulled && entry.not_before_ms <= closed_ms + CLOCK_SLACK_MS);
+        }
     }
 
     pub(super) fn killed(&mut self) {

@@ -73,6 +73,8 @@ pub(crate) enum Symptom {
     WrongLag,
     NotExpired,
     Refused,
+    /// A request timed out, which an overloaded machine can cause too.
+    TimedOut,
     Crashed,
 }
 

@@ -38,8 +38,9 @@ struct Queues {
 pub(crate) struct Log {
     messages: Vec<Message>,
     topics: BTreeMap<Topic, Queues>,
-    /// Records below this log offset have expired.
+    /// Records below this log offset have expired from the disk.
     pub(super) start: u64,
+    pub(super) has_tier: bool,
 }
 
 impl Log {
@@ -69,8 +70,13 @@ impl Log {
         self.topics.get(&topic).map_or(&[], |queues| &queues.entries[queue as usize])
     }
 
-    /// The offsets of the messages that have not expired.
+    /// The offsets of the messages that consumers can read. A tier keeps all of them, except those of lite topics.
     pub(crate) fn bounds(&self, topic: Topic, queue: u32) -> Range<u64> {
+        let on_disk = self.on_disk(topic, queue);
+        if self.has_tier && topic != Topic::Chat { 0..on_disk.end } else { on_disk }
+    }
+
+    pub(super) fn on_disk(&self, topic: Topic, queue: u32) -> Range<u64> {
         let entries = self.entries(topic, queue);
         entries.partition_point(|entry| entry.log_offset < self.start) as u64..entries.len() as u64
     }

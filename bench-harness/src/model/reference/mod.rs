@@ -23,6 +23,13 @@ impl Model {
         Model { log: Log::default(), accounts: Group::ALL.iter().copied().map(GroupState::new).collect() }
     }
 
+    /// The model of a broker whose tier keeps messages for longer than the run.
+    pub(super) fn with_tier() -> Self {
+        let mut model = Model::new();
+        model.log.has_tier = true;
+        model
+    }
+
     pub(super) fn account(&self, group: Group) -> &GroupState {
         &self.accounts[group as usize]
     }

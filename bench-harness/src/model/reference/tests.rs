@@ -206,6 +206,18 @@ fn lag_counts_what_is_in_flight_and_not_what_has_expired() {
 }
 
 #[test]
+fn with_a_tier_expired_messages_and_retries_are_still_owed() {
+    for (has_tier, expected) in [(false, None), (true, Some(NotDelivered))] {
+        for mut h in [History::new(Mode::Pop, 1), History::after(Mode::Pull, Verdict::Fail)] {
+            h.model.log.has_tier = has_tier;
+            h.later();
+            h.model.expired(100, h.now_ms);
+            assert_eq!(h.missing(), expected, "{}", h.mode);
+        }
+    }
+}
+
+#[test]
 fn a_retry_stays_owed_when_its_group_is_ordered_for_a_while_and_then_pulls() {
     let mut h = History::after(Mode::Pop, Verdict::Fail);
     for mode in [Mode::GrpcFifo, Mode::Pull] {

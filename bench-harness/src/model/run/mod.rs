@@ -2,12 +2,13 @@
 mod consume;
 mod store;
 
-use super::clients::{Admin, Producer};
-use super::ops::{Decision, Group, Op, QUEUES_MAX, Sequence, Topic};
+use super::clients::{Admin, Producer, is_timeout};
+use super::ops::{Decision, Group, Op, QUEUES_MAX, Sequence, Storage, Topic};
 use super::reference::{Fault, Model, Symptom};
 use super::subject::{Addresses, Subject};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
+use crate::support::process::check_interrupt;
 use consume::Member;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -54,17 +55,12 @@ pub(super) struct Failure {
     pub(super) sequence: Sequence,
 }
 
-pub(super) enum Outcome {
-    Passed {
-        deliveries: usize,
-    },
-    Failed(Failure),
-    /// The run is inconclusive: a request failed, which an overloaded machine can cause too.
-    Undecided(Failure),
-}
+/// The number of deliveries, if the sequence passed.
+pub(super) type Outcome = Result<usize, Failure>;
 
 struct Run<'a> {
     subject: &'a mut dyn Subject,
+    storage: Storage,
     options: Options,
     begun: Instant,
     model: Model,
@@ -80,15 +76,17 @@ struct Run<'a> {
     horizon_ms: i64,
 }
 
-/// Runs a sequence against `subject`. Returns an error only if the first start or connection fails; violations are part
-/// of the outcome.
+/// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, or after a signal;
+/// violations are part of the outcome.
 pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Options) -> Result<Outcome, BenchError> {
-    let addresses = subject.start(sequence.shards)?;
+    check_interrupt()?;
+    let addresses = subject.start(sequence.shards, sequence.storage)?;
     let mut run = Run {
         subject,
+        storage: sequence.storage,
         options,
         begun: Instant::now(),
-        model: Model::new(),
+        model: if sequence.storage.has_tier { Model::with_tier() } else { Model::new() },
         addresses,
         admin: Admin::connect(addresses)?,
         producer: Producer::connect(addresses)?,
@@ -108,16 +106,18 @@ pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Optio
     });
     let Err(stop) = steps.and_then(|()| run.finish()) else {
         let deliveries = Group::ALL.iter().map(|group| run.model.account(*group).deliveries()).sum();
-        return Ok(Outcome::Passed { deliveries });
+        return Ok(Ok(deliveries));
     };
-    let failure = |fault| Failure { fault, sequence: Sequence { shards: sequence.shards, ops: performed } };
-    Ok(match stop {
-        Stop::Fault(fault) => Outcome::Failed(failure(fault)),
+    check_interrupt()?;
+    let fault = match stop {
+        Stop::Fault(fault) => fault,
         Stop::Request(error) => match run.subject.crash() {
-            Some(output) => Outcome::Failed(failure(Symptom::Crashed.because(output))),
-            None => Outcome::Undecided(failure(Symptom::Refused.because(error.to_string()))),
+            Some(output) => Symptom::Crashed.because(output),
+            None if is_timeout(&error) => Symptom::TimedOut.because(error.to_string()),
+            None => Symptom::Refused.because(error.to_string()),
         },
-    })
+    };
+    Ok(Err(Failure { fault, sequence: Sequence { ops: performed, ..*sequence } }))
 }
 
 impl Run<'_> {
@@ -148,6 +148,7 @@ impl Run<'_> {
     }
 
     fn perform(&mut self, op: &Op) -> Result<(), Stop> {
+        check_interrupt()?;
         self.trace(op);
         // Serve transaction checks only before some operations, so that some responses arrive after their transaction
         // has ended.
@@ -191,7 +192,7 @@ impl Run<'_> {
     }
 
     fn start(&mut self, shards: u32) -> Result<(), Stop> {
-        self.addresses = self.subject.start(shards).map_err(crashed)?;
+        self.addresses = self.subject.start(shards, self.storage).map_err(crashed)?;
         self.admin = Admin::connect(self.addresses)?;
         self.producer.reconnect(self.addresses)?;
         self.members.values_mut().try_for_each(|member| member.reconnect(self.addresses))?;
@@ -207,6 +208,7 @@ impl Run<'_> {
                 return Ok(());
             }
             sleep(ROUND);
+            check_interrupt()?;
             self.producer.serve_checks()?;
         }
         Ok(check(self)??)
