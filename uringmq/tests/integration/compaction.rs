@@ -132,9 +132,11 @@ fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compacti
     let (mut updates, mut kills) = (100_000, 0);
     for attempt in 0.. {
         assert!(attempt < 50, "only {kills} kills came during a pass");
-        // A compaction pass takes only milliseconds, so poll without sleeping.
+        // A compaction pass takes only milliseconds, so poll often.
         let deadline = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < deadline && !files(&queues).iter().any(is_compacting) {}
+        while Instant::now() < deadline && !files(&queues).iter().any(is_compacting) {
+            std::thread::sleep(Duration::from_micros(500));
+        }
         server.kill();
         kills += usize::from(files(&queues).iter().any(is_compacting));
         server.settings = format!("{SETTINGS}\ncommitLogBytesMax={}\nshards={}", 2 * SEGMENT_BYTES, 1 + kills % 2);

@@ -71,8 +71,20 @@ impl Running {
         self.child.id()
     }
 
+    /// Sends `signal`. For `SIGSTOP`, also waits until it has taken effect: the other threads run on until the one that
+    /// receives the signal gets CPU time.
     pub fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.pid() as i32), signal).expect("the process exists");
+        if signal == Signal::SIGSTOP {
+            assert!(eventually(|| self.has_stopped_thread()), "SIGSTOP did not stop the server: {}", self.log());
+        }
+    }
+
+    /// Once one thread has stopped, no other returns from the kernel.
+    fn has_stopped_thread(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("its threads");
+        let mut states = threads.flatten().flat_map(|thread| std::fs::read_to_string(thread.path().join("status")));
+        states.any(|status| status.contains("State:\tT"))
     }
 
     /// Sends `signal` and waits for the process to exit. Returns its exit status and its log.

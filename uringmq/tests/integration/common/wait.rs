@@ -3,21 +3,28 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Sleeps between two polls. Busy polling would take CPU time from the server that the test is waiting for.
 pub fn pause() {
     std::thread::sleep(POLL_INTERVAL);
 }
 
+/// Sleeps for a tenth of the time since `begun`, within limits. A short wait then ends promptly, and a long one needs
+/// few polls.
+fn back_off(begun: Instant, least: Duration) {
+    std::thread::sleep((begun.elapsed() / 10).clamp(least, POLL_INTERVAL_MAX));
+}
+
 /// Polls until `holds` returns true. Returns false if the deadline passes first.
 #[must_use]
 pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + TIMEOUT;
+    let begun = Instant::now();
     while !holds() {
-        if Instant::now() >= deadline {
+        if begun.elapsed() >= TIMEOUT {
             return false;
         }
-        pause();
+        back_off(begun, POLL_INTERVAL);
     }
     true
 }
@@ -34,22 +41,23 @@ pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(begun.elapsed() < CLUSTER_TIMEOUT, "{what}: not within {CLUSTER_TIMEOUT:?}");
-        std::thread::sleep(CLUSTER_POLL_INTERVAL);
+        back_off(begun, CLUSTER_POLL_INTERVAL);
     }
 }
 
 /// How long `stays` polls. This exceeds the period of every background task that a test watches.
 const WATCH: Duration = Duration::from_millis(700);
+const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Whether `holds` is true at every poll for [`WATCH`]. A slow machine cannot make this false.
+/// Whether `holds` is true at every poll for [`WATCH`], and once after it. A slow machine cannot make this false.
 #[must_use]
 pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
-    while holds() {
-        if begun.elapsed() >= WATCH {
-            return true;
+    while begun.elapsed() < WATCH {
+        if !holds() {
+            return false;
         }
-        pause();
+        std::thread::sleep(WATCH_POLL_INTERVAL);
     }
-    false
+    holds()
 }

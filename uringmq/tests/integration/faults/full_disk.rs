@@ -1,6 +1,6 @@
 //! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the
 //! broker recovers automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
-use crate::common::{Pull, Server, eventually, needs, props, test_dir};
+use crate::common::{Pull, Server, eventually, needs, props, test_dir, until};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -136,17 +136,9 @@ fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk
 /// being deleted.
 fn send_all(server: &Server, count: usize, body: &[u8]) {
     let mut client = server.client();
-    let mut refusals = 0;
     for n in 0..count as i64 {
-        loop {
-            let sent = client.send("Full", 0, "", body);
-            if sent.code == 0 {
-                assert_eq!(sent.queue_offset, n);
-                break;
-            }
-            refusals += 1;
-            assert!(sent.code == 14 && refusals < 200_000, "{}: {}", sent.code, sent.remark);
-        }
+        let sent = until("space for a send", || Some(client.send("Full", 0, "", body)).filter(|sent| sent.code != 14));
+        assert_eq!((sent.code, sent.queue_offset), (0, n), "{}", sent.remark);
     }
 }
 
@@ -222,8 +214,7 @@ fn a_free_space_limit_refuses_sends_and_listed_topics_are_refused_earlier() {
     client.must_succeed = false;
     let ballast = disk.0.join("ballast");
     let refused = |topic: &str, client: &mut crate::common::Client, remark: &str| {
-        let found = (0..1_000_000).find_map(|_| Some(client.send(topic, 0, "", b"x")).filter(|sent| sent.code != 0));
-        let found = found.expect("it is refused in the end");
+        let found = until("a refusal", || Some(client.send(topic, 0, "", b"x")).filter(|sent| sent.code != 0));
         assert!(found.code == 14 && found.remark.contains(remark), "{}: {}", found.code, found.remark);
     };
     std::fs::write(&ballast, vec![1; 6 << 20]).expect("free space for the ballast");

@@ -1,7 +1,6 @@
 //! Tests queue offsets and consumer offsets. Uses three shards, so that queue owners and connections are on different
 //! shards.
-use crate::common::{Client, Message, Pull, Server, Shared, props};
-use std::time::{Duration, Instant};
+use crate::common::{Client, Message, Pull, Server, Shared, props, until};
 use uringmq_proto::body;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::response as code;
@@ -234,11 +233,10 @@ fn pulls_searches_and_new_groups_follow_the_deletion_of_the_first_segment() {
     (0..14).for_each(|_| drop(client.sent("Head", 0, "", &body))); // a segment has 8 MiB
     client.pull_all("Head", 0, 0, 14);
     client.ok(25, &[], b"fileReservedTime=0");
-    let until = Instant::now() + Duration::from_secs(40);
-    while client.bounds("Head", 0).0 == 0 {
-        assert!(Instant::now() < until, "the first segment stays");
+    until("the first segment is deleted", || {
         client.ok(329, &[], b"");
-    }
+        (client.bounds("Head", 0).0 > 0).then_some(())
+    });
     let (min, max) = client.bounds("Head", 0);
     assert!((1..14).contains(&min) && max == 14, "{min} {max}");
     pull_around(&mut client, "Head", (min, max));

@@ -1,6 +1,5 @@
 //! Tests message queries by key: hash collisions, extreme parameters, multiple keys and duplicate unique keys.
-use crate::common::{Client, Message, Shared, props};
-use std::time::{Duration, Instant};
+use crate::common::{Client, Message, Shared, props, until};
 
 static SERVER: Shared = Shared::new("faults-query", "shards=2");
 
@@ -8,14 +7,10 @@ const UNIQUE: (&str, &str) = ("_UNIQUE_KEY_QUERY", "true");
 
 /// Repeats a query until it finds `count` messages, because the response to a send does not wait for the index.
 fn found(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)], count: usize) -> Vec<Message> {
-    let until = Instant::now() + Duration::from_secs(30);
-    loop {
-        let (code, messages) = client.query(topic, key, more);
-        if messages.len() >= count || Instant::now() > until {
-            assert_eq!(messages.len(), count, "{topic} {key:?} {more:?}: code {code}");
-            return messages;
-        }
-    }
+    let what = format!("{count} messages for {topic} {key:?} {more:?}");
+    let messages = until(&what, || Some(client.query(topic, key, more).1).filter(|found| found.len() >= count));
+    assert_eq!(messages.len(), count, "{what}");
+    messages
 }
 
 fn none(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) {

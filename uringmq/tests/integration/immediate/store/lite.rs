@@ -3,7 +3,7 @@ use crate::common::{Client, Server, eventually, stays};
 use crate::faults::clock;
 use crate::faults::lite::{ME, SETTINGS, broker_info, change, consume, of_lite, prepare, send, subscribe};
 use crate::immediate::Key;
-use crate::immediate::cluster::{goes_idle, soon};
+use crate::immediate::cluster::goes_idle;
 use serde_json::Value;
 use uringmq_bench::Clock;
 
@@ -100,7 +100,7 @@ fn min_ttl(key: &Key) {
     clock.set(EXPIRED_S).expect("set");
     assert!(stays(|| light_queues(&mut client) == 1));
     key.set(&mut client, "0");
-    assert!(soon(|| light_queues(&mut client) == 0), "the lite topic outlives the lowered minimum");
+    assert!(eventually(|| light_queues(&mut client) == 0), "the lite topic outlives the lowered minimum");
 }
 
 fn ttl_check_interval(key: &Key) {
