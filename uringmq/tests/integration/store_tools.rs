@@ -65,6 +65,11 @@ fn fill(server: &Server) {
     client.send_many("Anew", 0, "", 2);
 }
 
+/// The number of state log records, which the broker may append at any time.
+fn state_records(root: &Path) -> u64 {
+    lines(&tool(&["dump", "--topic", uringmq_proto::names::STATE_LOG_TOPIC], root)).len() as u64
+}
+
 fn settings() -> String {
     format!("mappedFileSizeCommitLog={SEGMENT}\nshards=2\n")
 }
@@ -139,7 +144,7 @@ fn an_intact_store_passes_the_check_and_is_not_modified() {
     let (status, faults, report) = check(&root);
     assert_eq!((status, faults.as_slice()), (0, &[][..]));
     assert_eq!(report["clean"], true);
-    assert_eq!(report["records"], MESSAGES as u64 + 1 + 5 + 5 + 2);
+    assert_eq!(report["records"], MESSAGES as u64 + 1 + 5 + 5 + 2 + state_records(&root));
     assert_eq!(
         report["index_items"].as_u64().unwrap(),
         lines(&tool(&["dump"], &root)).len() as u64 + 3 * MESSAGES as u64
@@ -474,7 +479,7 @@ fn a_rebuild_skips_damage_and_reports_it() {
     let output = tool(&["rebuild"], &root);
     assert!(text(&output).contains(&format!("no record from {offset} to")), "{}", text(&output));
     let (status, faults, report) = check(&root);
-    assert_eq!(report["records"], MESSAGES as u64 + 12);
+    assert_eq!(report["records"], MESSAGES as u64 + 12 + state_records(&root));
     let hole = format!("no records in the log for queue offsets {queue_offset} to {queue_offset}");
     assert!(faults.iter().all(|f| f.2.contains(&hole) || f.0 == file), "{faults:#?}");
     let place = format!("consumequeue/{TOPIC}/{queue}/{:020}", 0);
@@ -502,7 +507,11 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     let (code, faults, report) = check(&store);
     assert_eq!((code, faults.len()), (0, 0), "{report}");
     let stat = &lines(&tool(&["stat", "--json"], &store))[0];
-    assert_eq!(stat["messages"].as_i64(), Some(end + 40), "in all, light queues not counted again");
+    assert_eq!(
+        stat["messages"].as_i64(),
+        Some(end + 40 + state_records(&store) as i64),
+        "in all, light queues not counted again"
+    );
     assert_eq!(stat["topics"]["Batches"]["queues"]["0"]["max_offset"].as_i64(), Some(end));
     assert_eq!(stat["topics"]["%LMQ%a"]["queues"]["0"]["max_offset"].as_i64(), Some(40));
 

@@ -13,6 +13,8 @@ pub struct Message {
     pub queue_id: i32,
     pub queue_offset: i64,
     pub phy_offset: i64,
+    /// The size of its record in the commit log.
+    pub record_bytes: i64,
     pub store_timestamp_ms: i64,
     pub born_timestamp_ms: i64,
     pub flag: i32,
@@ -38,6 +40,7 @@ impl Message {
                 queue_id: r.queue_id,
                 queue_offset: r.queue_offset,
                 phy_offset: r.phy_offset,
+                record_bytes: r.bytes as i64,
                 store_timestamp_ms: r.store_timestamp_ms,
                 born_timestamp_ms: r.born_timestamp_ms,
                 flag: r.flag,

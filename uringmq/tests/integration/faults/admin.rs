@@ -1,5 +1,5 @@
 //! Tests topic name validation, command-line flags and the latency statistics of the send path.
-use crate::common::{Client, Pull, Server, Shared, test_dir, uringmq};
+use crate::common::{Client, Pull, Server, Shared, eventually, test_dir, uringmq};
 use std::path::Path;
 use std::process::Output;
 use uringmq_proto::body::{self, stats::KvTable};
@@ -176,6 +176,7 @@ fn the_latency_stages_of_a_send_are_counted_and_can_be_reset() {
         assert!(stage_count(&mut client, stage, "false") > 0, "{stage}");
     }
     assert!(stage_count(&mut client, "4-write", "true") > 0);
-    assert_eq!(stage_count(&mut client, "4-write", "false"), 0, "the count was reset");
+    // A background record may be written between two requests. Without a reset, the count never returns to 0.
+    assert!(eventually(|| stage_count(&mut client, "4-write", "true") == 0), "the count was reset");
     server.check_healthy("questions about stages");
 }

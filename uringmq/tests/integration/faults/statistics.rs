@@ -32,8 +32,7 @@ fn counts_equal_what_was_sent_and_consumed() {
         messages.extend(client.pull_all("T", queue, 0, 12));
     }
     let client = &mut clients[0];
-    let stored = runtime_info(client);
-    let bytes = stored("commitLogMaxOffset").parse().ok();
+    let bytes = Some(messages.iter().map(|message| message.record_bytes).sum());
     assert_eq!([sum(client, "TOPIC_PUT_SIZE", "T"), sum(client, "GROUP_GET_SIZE", "T@test-group")], [bytes; 2]);
     assert_ne!(client.send("T", 0, "", &vec![0; 5 << 20]).code, 0);
     assert_eq!(client.pull(&Pull { group: "few", count: 5, ..Pull::at("T", 0, 0) }).messages.len(), 5);

@@ -2,7 +2,7 @@
 //! partly read requests, 6 MiB for responses, 4 MiB for sends, and 2 MiB each for requests in progress and held
 //! requests.
 use crate::common::state::GroupQueue;
-use crate::common::{Client, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
+use crate::common::{Client, Message, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
 use std::io::Write;
 use uringmq_proto::command::OwnedCommand;
 
@@ -33,14 +33,16 @@ fn is_busy(answer: &OwnedCommand, resource: &str) -> bool {
 
 /// 24 consumers each request 16 MiB with `ask` and never read the responses. The broker must close stalled connections
 /// and keep its memory bounded.
-fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, i64)) {
+fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, &Message)) {
     let server = Server::start(name, SMALLEST);
     let (mut healthy, body) = (server.client(), vec![7; MIB]);
     (0..16).for_each(|_| drop(healthy.sent("Large", 0, "", &body)));
-    assert_eq!(healthy.pull_all("Large", 0, 0, 16).len(), 16);
+    let messages = healthy.pull_all("Large", 0, 0, 16);
     let (before, mut stalled) = (peak_mib(&server), [(); 24].map(|()| server.client()));
     for (nth, client) in stalled.iter_mut().enumerate() {
-        (0..16).for_each(|offset| ask(client, nth, offset));
+        for message in &messages {
+            ask(client, nth, message);
+        }
     }
     assert!(
         eventually(|| server.log().contains("responses, and memory is short; connection closed")),
@@ -58,7 +60,9 @@ fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, i64)) {
 
 #[test]
 fn consumers_that_do_not_read_their_pulls_are_closed() {
-    stalled_consumers("limits-pulls", |client, _, offset| _ = client.ask_pull(&Pull::at("Large", 0, offset)));
+    stalled_consumers("limits-pulls", |client, _, message| {
+        _ = client.ask_pull(&Pull::at("Large", 0, message.queue_offset))
+    });
 }
 
 #[test]
@@ -68,8 +72,8 @@ fn consumers_that_do_not_read_their_pops_are_closed() {
 
 #[test]
 fn clients_that_do_not_read_their_view_message_responses_are_closed() {
-    stalled_consumers("limits-views", |client, _, _| {
-        _ = client.ask(33, 0, &[("offset", "0"), ("topic", "Large")], b"")
+    stalled_consumers("limits-views", |client, _, message| {
+        _ = client.ask(33, 0, &[("offset", &message.phy_offset.to_string()), ("topic", "Large")], b"")
     });
 }
 
@@ -124,9 +128,11 @@ fn frames_that_together_exceed_the_memory_all_arrive() {
 #[test]
 fn without_a_shortage_a_stalled_connection_lasts_until_the_idle_time() {
     let server = Server::start("limits-idle", "serverChannelMaxIdleTimeSeconds=2");
-    let (mut reader, mut writer) = (server.client(), server.client());
-    reader.sent("Large", 0, "", &vec![5; 3 * MIB]);
+    // Each connection is opened just before its use, so that it is not closed as idle first.
+    server.client().sent("Large", 0, "", &vec![5; 3 * MIB]);
+    let mut reader = server.client();
     (0..4).for_each(|_| _ = reader.ask_pull(&Pull::at("Large", 0, 0)));
+    let mut writer = server.client();
     writer.write(&json_frame(310, 1, 0, &[], &[0; 500])[..100]);
     for line in ["has not read its responses for 2000 ms", "has not completed a frame in 2000 ms"] {
         assert!(eventually(|| server.log().contains(line)), "{}", server.log());

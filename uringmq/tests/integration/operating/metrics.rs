@@ -4,6 +4,7 @@ use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
 use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, test_dir};
 use crate::failover::group::Group;
 use crate::faults::retry::send_back;
+use crate::faults::timers::statistic;
 use uringmq_monitor::metrics::names;
 
 #[test]
@@ -14,7 +15,10 @@ fn the_metrics_equal_the_load() {
     (0..).zip(&mut clients).for_each(|(queue, client)| client.send_many("T", queue, "", 10 + queue as usize));
     let client = &mut clients[0];
     let messages = [0, 1, 2].map(|queue| client.pull_all("T", queue, 0, 10 + queue as usize));
-    let stored_bytes = http.metric("rocketmq_storage_size", &[]);
+    let stored_bytes = Some(messages.iter().flatten().map(|message| message.record_bytes as f64).sum());
+    let log_end_before = statistic(client, "commitLogMaxOffset");
+    let storage_size = http.metric("rocketmq_storage_size", &[]).unwrap() as i64;
+    assert!((log_end_before..=statistic(client, "commitLogMaxOffset")).contains(&storage_size), "{storage_size}");
     assert_eq!(client.pull(&Pull { group: "g", count: 7, ..Pull::at("T", 0, 0) }).messages.len(), 7);
     client.commit("g", "T", 0, 4);
     client.commit("g", "T", 1, 11);

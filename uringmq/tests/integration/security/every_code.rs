@@ -1,10 +1,12 @@
 //! Sends every request code as an authorized client and as three unauthorized ones.
 use super::{ACL, add_user, assert_refused, login, secured, signing};
 use crate::common::halves::send_half;
-use crate::common::{Client, Server};
+use crate::common::{Client, Message, Server};
 use crate::faults::fields::{BROKER, NAMESRV, Request};
+use crate::faults::timers::statistic;
 use uringmq_broker::requests::ROWS;
 use uringmq_namesrv::requests::{Who, who};
+use uringmq_proto::names::STATE_LOG_TOPIC;
 
 /// Request bodies that name a topic, a group or a change, for the codes whose default body in `BROKER` names none.
 const BODIES: &[(i32, &str)] = &[
@@ -16,29 +18,47 @@ const BODIES: &[(i32, &str)] = &[
     (3002, r#"{"password":"another"}"#),
 ];
 
-/// Creates topic `P` with a half message at commit log offset 0, followed by a normal message.
-fn prepare(client: &mut Client) {
+/// Creates topic `P` with a half message and a normal message. Returns the commit log offset of the half message.
+fn prepare(client: &mut Client) -> String {
     client.create_topic("P", 4);
-    send_half(client, "P", 0, "g", "k", &[]);
+    let half = send_half(client, "P", 0, "g", "k", &[]);
     let sent = client.sent("P", 0, "", b"something");
     client.pull_all("P", 0, sent.queue_offset, 1);
+    half.phy.to_string()
 }
 
-fn ask(client: &mut Client, request: &Request) -> uringmq_proto::command::OwnedCommand {
+/// Sends a valid request. If it names a message by its commit log offset, that is `half_at`.
+fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::command::OwnedCommand {
     let body = BODIES.iter().find(|row| row.0 == request.code).map_or(request.body, |row| row.1);
-    // Name a client that is not connected, so that requests which the broker relays to a client return at once.
-    let ext =
-        request.good().into_iter().map(|field| if field.0 == "clientId" { ("clientId", "absent") } else { field });
+    let ext = request.good().into_iter().map(|(name, value)| match (request.code, name) {
+        // Name a client that is not connected, so that requests which the broker relays to a client return at once.
+        (_, "clientId") => (name, "absent"),
+        (33 | 36, "offset") | (37, "commitLogOffset") => (name, half_at),
+        _ => (name, value),
+    });
     client.call(request.code, &Vec::from_iter(ext), body.as_bytes())
 }
 
-/// A snapshot of the broker's state: the commit log's end offset, topics, groups, consumer offsets, request modes,
-/// configuration, users and policies.
+/// The topic of each record in the commit log, except for the state log, which the broker may append to at any time.
+fn logged_topics(root: &mut Client) -> Vec<String> {
+    let end = statistic(root, "commitLogMaxOffset");
+    let mut topics = Vec::new();
+    let mut at = 0;
+    while at < end {
+        let record = Message::all(&root.ok(33, &[("offset", &at.to_string())], b"").body).remove(0);
+        at += record.record_bytes;
+        topics.push(record.topic);
+    }
+    topics.retain(|topic| topic != STATE_LOG_TOPIC);
+    topics
+}
+
+/// A snapshot of the broker's state: its messages, topics, groups, consumer offsets, request modes, configuration,
+/// users and policies.
 fn state(root: &mut Client) -> Vec<String> {
-    let mut text = |code| String::from_utf8(root.ok(code, &[], b"").body).unwrap();
-    let runtime: serde_json::Value = serde_json::from_str(&text(28)).unwrap();
-    let end = runtime["table"]["commitLogMaxOffset"].as_str().unwrap().to_owned();
-    [end].into_iter().chain([21, 201, 43, 402, 26, 3005, 3010].map(text)).collect()
+    let tables =
+        [21, 201, 43, 402, 26, 3005, 3010].map(|code| String::from_utf8(root.ok(code, &[], b"").body).unwrap());
+    logged_topics(root).into_iter().chain(tables).collect()
 }
 
 #[test]
@@ -47,8 +67,8 @@ fn every_broker_request_is_served_only_to_authorized_users() {
     let (server, mut root) = secured("security-codes", QUIET);
     let open = Server::start("security-codes-open", &format!("shards=2\n{QUIET}"));
     let mut anyone = open.client();
-    prepare(&mut root);
-    prepare(&mut anyone);
+    let half_at = prepare(&mut root);
+    let open_half_at = prepare(&mut anyone);
     add_user(&mut root, "stranger", &["Topic:Other* All", "Group:other* All", "Cluster:Other All"]);
     let topics = ["Topic:P* All", "Topic:DefaultCluster_REPLY_TOPIC Pub"];
     add_user(
@@ -65,7 +85,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
         (login(server.broker, "stranger"), "User:stranger has no permission"),
     ] {
         for request in requests() {
-            let answer = ask(&mut client, request);
+            let answer = ask(&mut client, request, &half_at);
             assert!(answer.ext.is_empty(), "{}: {answer:?}", request.code);
             assert_eq!(answer.code, super::NO_PERMISSION, "{}: {answer:?}", request.code);
             assert_refused(&answer, why);
@@ -78,8 +98,8 @@ fn every_broker_request_is_served_only_to_authorized_users() {
     let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
     for request in requests() {
         let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005, 31027].contains(&request.code);
-        let answer = ask(if needs_super { &mut root } else { &mut entitled }, request);
-        assert_eq!(answer.code, ask(&mut anyone, request).code, "{}: {answer:?}", request.code);
+        let answer = ask(if needs_super { &mut root } else { &mut entitled }, request, &half_at);
+        assert_eq!(answer.code, ask(&mut anyone, request, &open_half_at).code, "{}: {answer:?}", request.code);
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
         successes += usize::from(answer.code == 0);
     }
