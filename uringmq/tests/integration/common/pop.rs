@@ -19,6 +19,9 @@ pub struct Pop<'a> {
     pub count: i32,
     pub invisible_ms: i64,
     pub poll_ms: i64,
+    /// When the poll time starts. The broker drops a pop that arrives 500 ms after its poll time is over. 0 means "on
+    /// arrival", which holds however long the machine stalls and whatever the broker's clock says.
+    pub born_ms: i64,
     /// Where a new group starts: 0 for the minimum offset, 1 for the maximum offset.
     pub init_mode: i32,
     pub expression: &'a str,
@@ -36,6 +39,7 @@ impl<'a> Pop<'a> {
             count: 32,
             invisible_ms: 60_000,
             poll_ms: 0,
+            born_ms: 0,
             init_mode: 0,
             expression: "",
             attempt: "",
@@ -150,10 +154,7 @@ impl Client {
     pub fn ask_pop(&mut self, pop: &Pop<'_>) -> i32 {
         let text = |number: i64| number.to_string();
         let (queue, count, init) = (pop.queue.to_string(), pop.count.to_string(), pop.init_mode.to_string());
-        // The broker drops a pop that arrives 500 ms after its poll time is over. A born time of 0 means "on arrival",
-        // which holds however long the machine stalls and whatever the broker's clock says.
-        let born_ms = if pop.poll_ms == 0 { 0 } else { now_ms() };
-        let (invisible, poll, born) = (text(pop.invisible_ms), text(pop.poll_ms), text(born_ms));
+        let (invisible, poll, born) = (text(pop.invisible_ms), text(pop.poll_ms), text(pop.born_ms));
         let mut ext = vec![
             ("consumerGroup", pop.group),
             ("topic", pop.topic),

@@ -1,12 +1,12 @@
 //! Steps the wall clock while delayed messages are pending. A preloaded library shifts only the broker's view of the
 //! time, so nothing else on the machine is affected.
+use super::restart::wait_for_end;
 use crate::common::{Client, Message, Pull, Server, props};
-use std::time::{Duration, Instant};
 use uringmq_bench::Clock;
 
+/// Starts a server whose wall clock the test can set. A long delay then elapses exactly when the test wants it to.
 pub fn start(name: &str, settings: &str) -> (Server, Clock) {
-    let mut server = Server::start(name, settings);
-    assert!(server.stop().success());
+    let mut server = Server::stopped(name, settings);
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
     server.through = clock.command_prefix();
     server.start_stopped();
@@ -19,15 +19,8 @@ fn send(client: &mut Client, topic: &str, property: &str, value: &str, body: &st
 
 /// Waits until the topic has `want.len()` messages, asserts that their bodies are `want`, and returns them.
 fn await_bodies(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
-    let began = Instant::now();
-    let (mut all, mut pull) = (Vec::<Message>::new(), Pull::at(topic, 0, 0).now());
-    while all.len() < want.len() {
-        let pulled = client.pull(&pull);
-        all.extend(pulled.messages);
-        pull.offset = if pulled.code == 0 { pulled.next } else { pull.offset };
-        assert!(began.elapsed() < Duration::from_secs(60), "{topic}: {} of {want:?} came", all.len());
-        crate::common::pause();
-    }
+    wait_for_end(client, topic, 0, want.len() as i64);
+    let all = client.pull(&Pull::at(topic, 0, 0).now()).messages;
     let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
     assert_eq!(bodies, want.iter().map(|body| body.as_bytes()).collect::<Vec<_>>());
     all
@@ -48,7 +41,7 @@ fn a_clock_step_blocks_no_delivery(name: &str, settings: &str) {
     await_bodies(&mut client, "level", &["a minute"]);
     // Clock set back: a timer keeps its absolute due time, a delay level never waits longer than its delay, and new
     // messages use the new time.
-    send(&mut client, "timed", "TIMER_DELAY_MS", "1500", "before");
+    send(&mut client, "timed", "TIMER_DELAY_MS", "60000", "before");
     send(&mut client, "level", "DELAY", "4", "at once"); // 30 s
     clock.set(0).expect("set");
     await_bodies(&mut client, "level", &["a minute", "at once"]);

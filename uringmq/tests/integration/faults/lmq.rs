@@ -1,5 +1,6 @@
 //! Light queues (LMQ): messages appear in them as well as in their own queues, with gapless offsets, across shutdowns
 //! and kill -9.
+use super::{clock, restart};
 use crate::common::{Client, Pop, Pull, Server, longest_accepted, props, uringmq};
 use std::time::{Duration, Instant};
 use uringmq_proto::message::parse_offset_id;
@@ -15,11 +16,7 @@ fn dispatch_to(lights: &str) -> String {
 }
 
 fn wait_for_end(client: &mut Client, light: &str, end: i64) {
-    let begun = Instant::now();
-    while client.bounds(light, 0).1 < end {
-        assert!(begun.elapsed() < TIMEOUT, "{light} ends at {:?}, not at {end}", client.bounds(light, 0));
-        crate::common::pause();
-    }
+    restart::wait_for_end(client, light, 0, end);
 }
 
 /// Asserts that each light queue holds exactly the expected bodies, in order.
@@ -263,8 +260,8 @@ fn the_light_queue_quota_is_enforced_and_named_in_the_remark() {
 #[test]
 fn delayed_messages_enter_light_queues_on_delivery() {
     for shards in [1, 2] {
-        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=5s 6s");
-        let mut server = Server::start(&format!("lmq-delay-{shards}"), &settings);
+        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=10m");
+        let (mut server, clock) = clock::start(&format!("lmq-delay-{shards}"), &settings);
         let mut client = server.client();
         client.create_topic("T", 1);
         client.sent("T", 0, &(dispatch_to("%LMQ%a") + &props(&[("DELAY", "1")])), b"late");
@@ -274,6 +271,7 @@ fn delayed_messages_enter_light_queues_on_delivery() {
         server.kill();
         server.start_stopped();
         let mut client = server.client();
+        clock.set(600).expect("set");
         wait_for_end(&mut client, "%LMQ%a", 2);
         assert_eq!(client.pull_all("%LMQ%a", 0, 1, 1)[0].body, b"late");
         server.check_healthy("delayed messages of light queues");

@@ -1,15 +1,32 @@
 //! POP consumption: acknowledged messages are not redelivered and unacknowledged ones are, across shards, restarts and
 //! kill -9. Also covers invalid parameters, long retry topic names, the in-flight threshold, and the header fields and
 //! receipt handles that clients depend on.
+use super::clock;
 use crate::common::{Client, Pop, Popped, Server, eventually, props};
 use std::collections::{BTreeMap, BTreeSet};
+use uringmq_bench::Clock;
 
 const SETTINGS: &str = "brokerName=broker-a";
-/// An invisible time that a test waits out. Its acknowledgements must arrive within this time, even on a busy machine.
-const INVISIBLE_MS: i64 = 6000;
+/// An invisible time that passes only when a test sets the clock. Up to twice as much bypasses the timer wheel.
+const INVISIBLE_S: i64 = 60;
+const INVISIBLE_MS: i64 = INVISIBLE_S * 1000;
 
 fn start(name: &str, settings: &str) -> Server {
     Server::start(name, &format!("{SETTINGS}\n{settings}"))
+}
+
+fn start_with_clock(name: &str, settings: &str) -> (Server, Clock) {
+    clock::start(name, &format!("{SETTINGS}\n{settings}"))
+}
+
+/// Lets a sentinel message expire, and asserts that the group gets no other. Any message whose invisible time is over
+/// would be redelivered before it. The sentinel adds one message to the retry topic.
+fn assert_nothing_is_revived(client: &mut Client, pop: &Pop<'_>) {
+    client.sent(pop.topic, 0, "", b"sentinel");
+    assert_eq!(client.pop(&Pop { invisible_ms: 1000, ..*pop }).bodies(), ["sentinel"]);
+    let again = client.pop(&pop.held());
+    assert_eq!(again.bodies(), ["sentinel"]);
+    client.acked(pop.group, &again.messages[0]);
 }
 
 /// Sends `count` messages round-robin to a topic's queues, and returns their bodies.
@@ -34,7 +51,7 @@ fn retried(client: &mut Client, group: &str, topic: &str) -> i64 {
 
 /// Acknowledges half of the popped messages, and asserts that exactly the other half is redelivered, once, as retries.
 fn unacked_messages_are_redelivered(name: &str, settings: &str) {
-    let server = start(name, settings);
+    let (server, clock) = start_with_clock(name, settings);
     let mut client = server.client();
     client.create_topic("popped", 4);
     let sent = send(&mut client, "popped", 4, 40);
@@ -45,6 +62,7 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     let (acked, left): (Vec<Popped>, Vec<Popped>) =
         first.into_iter().partition(|popped| popped.message.queue_offset % 2 == 0);
     acked.iter().for_each(|popped| client.acked("g", popped));
+    clock.set(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()));
     for popped in &second {
@@ -63,11 +81,8 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
         let topic = if number % 2 == 0 { popped.topic.clone() } else { "popped".to_owned() };
         client.acked("g", &Popped { topic, ..popped.clone() });
     }
-    // Let a sentinel message expire. Any wrongly revived message would be redelivered before it.
-    client.sent("popped", 0, "", b"last");
-    let last = client.pop_all(&pop, 1);
-    let again = client.pop_all(&pop, 1);
-    assert_eq!((last[0].body(), again[0].body()), ("last".to_owned(), "last".to_owned()));
+    clock.set(2 * INVISIBLE_S).expect("set");
+    assert_nothing_is_revived(&mut client, &pop);
     assert_eq!(retried(&mut client, "g", "popped"), left.len() as i64 + 1);
     server.check_healthy(name);
 }
@@ -199,7 +214,7 @@ fn long_polls_beyond_the_limit_get_polling_full() {
     }
     assert!(eventually(|| client.polling("full", "g", -1) == 2));
     assert_eq!(client.pop(&pop).code, 209);
-    let ext = [("consumerGroup", "g"), ("topic", "full"), ("queueId", "-1"), ("pollTime", "5000")];
+    let ext = [("consumerGroup", "g"), ("topic", "full"), ("queueId", "-1"), ("pollTime", "60000")];
     let born = crate::common::now_ms().to_string();
     let answer = client.ok(200_054, &[&ext[..], &[("bornTime", &born)]].concat(), b"");
     assert_eq!((answer.get("hasMsg"), answer.get("pollingFull")), (Some("false"), Some("true")));
@@ -233,31 +248,31 @@ fn a_notification_waits_and_takes_nothing() {
 /// handle acknowledges the message.
 #[test]
 fn the_invisible_time_of_one_message_is_changed() {
-    let server = start("pop-change", "shards=2");
+    let (server, clock) = start_with_clock("pop-change", "shards=2");
     let mut client = server.client();
     client.create_topic("changed", 1);
     send(&mut client, "changed", 1, 3);
     let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("changed", "g") };
     let first = client.pop_all(&pop, 3);
-    let longer = client.change_invisible("g", &first[0], 60_000);
+    let longer = client.change_invisible("g", &first[0], 2 * INVISIBLE_MS);
     let shorter = client.change_invisible("g", &first[1], 1000);
     assert_ne!((&longer.handle, &shorter.handle), (&first[0].handle, &first[1].handle));
     client.acked("g", &first[2]);
-    let second = client.pop_all(&Pop { count: 1, invisible_ms: 60_000, ..pop }, 1);
+    let second = client.pop_all(&Pop { count: 1, ..pop }, 1);
     assert_eq!(second[0].body(), "m001");
     client.acked("g", &second[0]);
+    clock.set(INVISIBLE_S).expect("set");
+    assert_nothing_is_revived(&mut client, &pop);
     client.acked("g", &longer);
-    // Let a sentinel message expire. A message revived at its original invisible time would be redelivered before it.
-    client.sent("changed", 0, "", b"last");
-    let last = client.pop_all(&pop, 1);
-    assert_eq!((last[0].body(), client.pop_all(&pop, 1)[0].body()), ("last".to_owned(), "last".to_owned()));
-    assert_eq!(retried(&mut client, "g", "changed"), 2);
+    clock.set(2 * INVISIBLE_S).expect("set");
+    assert_nothing_is_revived(&mut client, &pop);
+    assert_eq!(retried(&mut client, "g", "changed"), 3);
     server.check_healthy("changed times");
 }
 
 #[test]
 fn one_request_acknowledges_many() {
-    let server = start("pop-batch", "shards=4");
+    let (server, clock) = start_with_clock("pop-batch", "shards=4");
     let mut client = server.client();
     client.create_topic("batched", 4);
     send(&mut client, "batched", 4, 40);
@@ -265,9 +280,12 @@ fn one_request_acknowledges_many() {
     let (kept, acked): (Vec<Popped>, Vec<Popped>) =
         client.pop_all(&pop, 40).into_iter().partition(|popped| popped.body() == "m017");
     client.batch_ack("g", &acked);
-    let second = client.pop_all(&Pop { invisible_ms: 60_000, ..pop }, 1);
+    clock.set(INVISIBLE_S).expect("set");
+    let second = client.pop_all(&pop, 1);
     assert_eq!((bodies(&second), retried(&mut client, "g", "batched")), (bodies(&kept), 1));
     client.batch_ack("g", &second);
+    clock.set(2 * INVISIBLE_S).expect("set");
+    assert_nothing_is_revived(&mut client, &pop);
     server.check_healthy("batch acknowledgements");
 }
 
@@ -295,7 +313,7 @@ fn the_longest_names_are_retried() {
 /// Stops or kills the broker between all steps. Every unacknowledged message must be redelivered, and no acknowledged
 /// one.
 fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
-    let mut server = start(name, settings);
+    let (mut server, clock) = start_with_clock(name, settings);
     let again = |server: &mut Server| {
         match kill {
             true => server.kill(),
@@ -306,8 +324,7 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     let mut client = server.client();
     client.create_topic("kept", 4);
     let sent = send(&mut client, "kept", 4, 60);
-    // Long enough for two restarts on a machine that is busy.
-    let pop = Pop { invisible_ms: 15_000, ..Pop::of("kept", "g") };
+    let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("kept", "g") };
     let mut first = client.pop_all(&pop, 30);
     again(&mut server);
     let mut client = server.client();
@@ -318,11 +335,13 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     acked.iter().for_each(|popped| client.acked("g", popped));
     again(&mut server);
     let mut client = server.client();
+    clock.set(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()), "each once");
     second.iter().for_each(|popped| client.acked("g", popped));
     again(&mut server);
     let mut client = server.client();
+    clock.set(2 * INVISIBLE_S).expect("set");
     client.sent("kept", 0, "", b"last");
     let last = client.pop_all(&Pop { invisible_ms: 1500, ..pop }, 1);
     again(&mut server);
@@ -359,7 +378,7 @@ fn kills_lose_and_repeat_nothing_on_four_shards() {
 /// first, also after a restart.
 #[test]
 fn ordered_pops_keep_the_order_over_a_restart() {
-    let mut server = start("pop-order", "shards=2");
+    let (mut server, clock) = start_with_clock("pop-order", "shards=2");
     let mut client = server.client();
     client.create_topic("ordered", 2);
     send(&mut client, "ordered", 2, 12);
@@ -379,6 +398,8 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     server.stop();
     server.start_stopped();
     let mut client = server.client();
+    assert_eq!(client.pop(&Pop { attempt: "two", ..pop }).code, 210, "the queue is still blocked");
+    clock.set(INVISIBLE_S).expect("set");
     let answer = client.pop(&Pop { attempt: "two", ..pop }.held());
     assert_eq!(
         (bodies(&answer.messages), answer.counts.as_str()),
@@ -391,7 +412,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let mut waiter = server.client();
     let opaque = waiter.ask_pop(&Pop { attempt: "four", ..pop }.held());
     client.sent("ordered", 1, "", b"more");
-    let rest = client.pop(&Pop { attempt: "three", count: 3, invisible_ms: 60_000, ..pop }).messages;
+    let rest = client.pop(&Pop { attempt: "three", count: 3, ..pop }).messages;
     rest.iter().for_each(|popped| client.acked("g", popped));
     assert_eq!(waiter.popped(opaque, "g").bodies(), ["more"]);
     server.check_healthy("ordered pops");

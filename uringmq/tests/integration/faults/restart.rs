@@ -1,36 +1,28 @@
 //! Topics, groups, committed offsets and pending delayed messages survive both a clean shutdown and kill -9.
-use crate::common::{Client, Pull, Server, eventually, props};
-use std::time::{Duration, Instant};
+use super::clock;
+use crate::common::{Client, Server, eventually, props};
 use uringmq_proto::body;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 
 const SETTINGS: &str =
-    "shards=3\nmessageDelayLevel=1s 2s 3s\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
-/// The longest delay level is 3 s, but an overloaded machine may need far longer to deliver.
-const DELIVERY_MAX: Duration = Duration::from_secs(60);
+    "shards=3\nmessageDelayLevel=10m 20m 30m\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
 
 /// Waits until the queue's maximum offset is at least `end`.
 pub fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
-    let began = Instant::now();
-    while client.bounds(topic, queue).1 < end {
-        assert!(began.elapsed() < DELIVERY_MAX, "queue {queue} of {topic} ends at {:?}", client.bounds(topic, queue));
-        let ahead = Pull { suspend_ms: 1000, ..Pull::at(topic, queue, end - 1) };
-        client.pull(&ahead); // waits up to 1 s for a new message
-    }
+    let has_all = eventually(|| client.bounds(topic, queue).1 >= end);
+    assert!(has_all, "queue {queue} of {topic} ends at {:?}, not at {end}", client.bounds(topic, queue));
 }
 
 /// Waits until the file `config/<table>` contains `text`, so that the value survives a kill.
 pub fn wait_for_persist(server: &Server, table: &str, text: &str) {
-    let began = Instant::now();
     let path = server.store().join("config").join(table);
-    while !std::fs::read_to_string(&path).is_ok_and(|now| now.contains(text)) {
-        assert!(began.elapsed() < DELIVERY_MAX, "{text} is not in {}", path.display());
-        crate::common::pause();
-    }
+    let is_saved = || std::fs::read_to_string(&path).is_ok_and(|now| now.contains(text));
+    assert!(eventually(is_saved), "{text} is not in {}", path.display());
 }
 
 fn survives(clean: bool) {
-    let mut server = Server::start(&format!("restart-{clean}"), SETTINGS);
+    // No message is due before the restart, because a kill may repeat a recent delivery.
+    let (mut server, clock) = clock::start(&format!("restart-{clean}"), SETTINGS);
     let mut client = server.client();
     client.create_topic("Kept", 3);
     client.create_topic("Gone", 3);
@@ -44,7 +36,9 @@ fn survives(clean: bool) {
     for level in ["1", "2", "3"] {
         client.sent("Kept", 0, &props(&[("DELAY", level)]), level.as_bytes());
     }
-    wait_for_persist(&server, "consumerOffset.json", "43");
+    for row in ["0:41", "1:42", "2:43"] {
+        wait_for_persist(&server, "consumerOffset.json", row);
+    }
     match clean {
         true => assert!(server.stop().success()),
         false => server.kill(),
@@ -52,6 +46,8 @@ fn survives(clean: bool) {
     server.start_stopped();
 
     let mut client = server.client();
+    assert_eq!(client.bounds("Kept", 0), (0, 100), "no delayed message is early");
+    clock.set(1800).expect("set");
     wait_for_end(&mut client, "Kept", 0, 103);
     for queue in 0..3 {
         let count = 100 + queue as usize;

@@ -1,4 +1,5 @@
 //! Tests metadata files in `config/` that were corrupted or edited while the broker was stopped.
+use super::restart::wait_for_persist;
 use crate::common::{Client, Pull, Server, props};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -43,14 +44,6 @@ fn flip(path: &Path, at: usize) {
     file.set_modified(modified).expect("the time it had");
 }
 
-fn wait_for_persist(server: &Server, name: &str, text: &str) {
-    let began = Instant::now();
-    while !std::fs::read_to_string(table(server, name)).is_ok_and(|now| now.contains(text)) {
-        assert!(began.elapsed() < DELIVERY_MAX, "{text} is not in {name}");
-        crate::common::pause();
-    }
-}
-
 /// Sends a message with delay level 1 and waits for its delivery.
 fn deliver_delayed_message(client: &mut Client, body: &[u8]) {
     let end = client.bounds("Kept", 1).1;
@@ -77,10 +70,10 @@ fn prepared(name: &str) -> (Server, PathBuf) {
         let group = format!(r#"{{"groupName":"{}"}}"#, ["kept-group", "later-group"][n]);
         client.ok(200, &[], group.as_bytes());
         assert_eq!(client.commit("kept-group", "Kept", 0, offset).code, 0);
-        wait_for_persist(&server, "consumerOffset.json", &offset.to_string());
+        wait_for_persist(&server, "consumerOffset.json", &format!("0:{offset}"));
         deliver_delayed_message(&mut client, b"one");
+        wait_for_persist(&server, "delayOffset.json", &format!("1:{}", n + 1));
     }
-    wait_for_persist(&server, "delayOffset.json", "2");
     assert!(server.stop().success());
     let saved = server.dir.join("saved");
     copy_all(&server.store().join("config"), &saved);

@@ -1,15 +1,17 @@
 //! Tests timer messages, their limits and recalls. Messages are never delivered early, arrive in order of due time, and
 //! survive restarts and kill -9. An undeliverable message never blocks others.
-use crate::common::{Client, Message, Pull, Server, eventually, longest_accepted, props};
-use std::time::{SystemTime, UNIX_EPOCH};
+use super::clock;
+use crate::common::{Client, Message, Pull, Server, eventually, longest_accepted, now_ms, props, stays};
+use std::io::Read;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::recall;
 
 pub const TIMER: &str = "rmq_sys_wheel_timer";
 const RECALLS: &str = "recallMessageEnable=true";
 
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
+/// A pull of queue 0 that outlasts the longest delay of these tests by far.
+fn patient_pull(topic: &str) -> Pull<'_> {
+    Pull { suspend_ms: 50_000, ..Pull::at(topic, 0, 0) }
 }
 
 fn try_send(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) -> OwnedCommand {
@@ -53,7 +55,7 @@ fn all(client: &mut Client, topic: &str) -> Vec<Message> {
 
 /// Pulls queue 0 from its start until at least `count` messages have arrived.
 fn wait_for(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::new(), Pull::at(topic, 0, 0));
+    let (mut all, mut pull) = (Vec::new(), patient_pull(topic));
     while all.len() < count {
         let pulled = client.pull(&pull);
         assert_eq!(pulled.code, 0, "after {} of {count}: {pulled:?}", all.len());
@@ -147,7 +149,7 @@ fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
     let server = Server::start("timers-odd", "shards=2");
     let mut client = server.client();
     client.create_topic("odd", 1);
-    let (past, far) = ((now_ms() - 1).to_string(), (now_ms() + 259_201_000).to_string());
+    let (past, far) = ((now_ms() - 1).to_string(), (now_ms() + 259_260_000).to_string());
     let mut stored = 0;
     for (name, value, code) in [
         ("TIMER_DELAY_SEC", "9223372036854775807", 13),
@@ -183,9 +185,9 @@ fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
     let batch = client.send_batch("odd", 0, &[(b"x", &in_batch)]);
     assert_eq!((batch.code, client.bounds(TIMER, 0)), (0, (0, 0)), "an item of a batch is an ordinary message");
     // A delay level takes precedence over the three timer properties.
-    let level = try_send(&mut client, "odd", "level", &[("DELAY", "1"), ("TIMER_DELAY_SEC", "x")]);
+    let level = try_send(&mut client, "odd", "level", &[("DELAY", "18"), ("TIMER_DELAY_SEC", "x")]);
     assert_eq!((level.code, level.get("recallHandle")), (0, None));
-    assert_eq!(client.bounds("SCHEDULE_TOPIC_XXXX", 0), (0, 1));
+    assert_eq!(client.bounds("SCHEDULE_TOPIC_XXXX", 17), (0, 1));
     // The limit that the rejections name is exactly the longest accepted delay, in seconds or in milliseconds.
     for (n, (name, value)) in
         [("TIMER_DELAY_SEC", "259199"), ("TIMER_DELAY_SEC", "259200"), ("TIMER_DELAY_MS", "259200000")]
@@ -260,7 +262,7 @@ fn a_recalled_message_is_not_delivered() {
     // The count stays at 0 while further slots are processed.
     let until_ms = now_ms() + 2500;
     while now_ms() < until_ms {
-        assert_eq!(waiting(&mut client, "recalled"), 0);
+        assert!(stays(|| waiting(&mut client, "recalled") == 0));
     }
     server.check_healthy("recalls");
 }
@@ -268,18 +270,19 @@ fn a_recalled_message_is_not_delivered() {
 /// `timerStopEnqueue` keeps the recall off the wheel, as a slow disk or a backlog of timers would.
 #[test]
 fn an_acknowledged_recall_holds_although_it_reaches_the_wheel_late() {
-    let server = Server::start("timers-late-recall", &format!("shards=2\n{RECALLS}"));
+    let (server, clock) = clock::start("timers-late-recall", &format!("shards=2\n{RECALLS}"));
     let mut client = server.client();
     client.create_topic("recalled", 1);
-    let due_ms = now_ms() + 7000; // the recall must arrive before this
-    let deliver = due_ms.to_string();
+    let deliver = (now_ms() + 100_000).to_string();
     let at = [("TIMER_DELIVER_MS", deliver.as_str())];
     let handle = send(&mut client, "recalled", "goes", &at).expect("a handle");
     send(&mut client, "recalled", "stays", &at);
     await_pending_timers(&mut client, "recalled", 2);
     client.ok(25, &[], b"timerStopEnqueue=true");
     client.ok(370, &[("producerGroup", "p"), ("topic", "recalled"), ("recallHandle", &handle)], b"");
-    assert!(eventually(|| now_ms() > due_ms + 1000));
+    clock.set(101).expect("set");
+    // The timers are due. Give the broker time for a wrong delivery.
+    std::thread::sleep(std::time::Duration::from_secs(2));
     client.ok(25, &[], b"timerStopEnqueue=false");
     send(&mut client, "recalled", "last", &[("TIMER_DELAY_MS", "1500")]);
     assert_eq!(keys(&wait_for(&mut client, "recalled", 2)), ["stays", "last"]);
@@ -340,7 +343,7 @@ fn pending_timers_survive_restarts_and_kills() {
 
 /// Pulls queue 0 from its start until the last message received has the body `key`.
 fn wait_until(client: &mut Client, topic: &str, key: &str) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::<Message>::new(), Pull::at(topic, 0, 0));
+    let (mut all, mut pull) = (Vec::<Message>::new(), patient_pull(topic));
     while all.last().is_none_or(|last| last.body != key.as_bytes()) {
         let pulled = client.pull(&pull);
         assert_eq!(pulled.code, 0, "after {:?}: {pulled:?}", keys(&all));
@@ -449,7 +452,9 @@ fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
     assert_eq!(keys(&delivered), ["far"]);
     let stored = all(&mut client, TIMER);
     assert_eq!(stored.len(), 2, "the timer and its rolled copy");
-    assert!(delivered[0].store_timestamp_ms >= stored[0].store_timestamp_ms + 11_700);
+    let out_ms = stored[0].prop("TIMER_OUT_MS").and_then(|text| text.parse().ok()).expect("a slot");
+    assert!(delivered[0].store_timestamp_ms >= due_ms(&stored[0], &delivered[0], out_ms));
+    assert!(delivered[0].store_timestamp_ms >= stored[0].born_timestamp_ms + 11_700);
 }
 
 #[test]
@@ -497,8 +502,10 @@ fn the_timer_checkpoint_has_apaches_binary_layout() {
     let number = |field: usize| i64::from_be_bytes(bytes[field * 8..field * 8 + 8].try_into().expect("8 bytes"));
     assert_eq!((bytes.len(), number(1), number(2), number(3)), (4096, 4 * 52, 4, 4));
     assert!(number(0) % 1000 == 0 && number(6) > 0);
-    let log = std::fs::read(server.store().join("timerlog/00000000000000000000")).expect("the log");
-    assert_eq!((log.len(), &log[..4]), (104_857_600, [0, 0, 0, 52].as_slice()));
+    let mut log = std::fs::File::open(server.store().join("timerlog/00000000000000000000")).expect("the log");
+    let mut unit_size = [0; 4];
+    log.read_exact(&mut unit_size).expect("its first unit");
+    assert_eq!((log.metadata().expect("its size").len(), unit_size), (104_857_600, [0, 0, 0, 52]));
     server.start_stopped();
     let mut client = server.client();
     let answered = client.ok(60, &[], b"").body;
@@ -557,7 +564,7 @@ fn startup_does_not_scan_all_pending_timers() {
 
 #[test]
 fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
-    let (mut server, clock) = crate::faults::clock::start("timers-unreadable", "");
+    let (mut server, clock) = clock::start("timers-unreadable", "");
     send(&mut server.client(), "unreadable", "kept", &[("TIMER_DELAY_SEC", "600")]);
     let (file, aside) = (server.store().join("timerlog/00000000000000000000"), server.dir.join("aside"));
     assert!(eventually(|| file.exists()) && server.stop().success());

@@ -50,11 +50,12 @@ fn discarded(client: &mut Client, count: usize) -> Vec<Message> {
     panic!("only {} of {count} were discarded", all.len());
 }
 
-/// Waits until op messages mark `count` half messages as ended, and returns their queue offsets.
-fn await_ops(client: &mut Client, count: usize) -> Vec<i64> {
+/// Waits until op messages mark all of `halves` as ended. Returns the queue offsets that the op messages name.
+fn await_ops(client: &mut Client, halves: &[Half]) -> Vec<i64> {
     let (mut named, mut pull) = (Vec::new(), Pull::at(OP, 0, 0));
-    while named.len() < count {
+    while let Some(open) = halves.iter().find(|half| !named.contains(&half.offset)) {
         let pulled = client.pull(&pull);
+        assert_eq!(pulled.code, 0, "no op message names {open:?}");
         for op in &pulled.messages {
             assert_eq!(op.prop("TAGS"), Some("d"));
             let text = std::str::from_utf8(&op.body).expect("text");
@@ -115,7 +116,7 @@ fn a_half_message_is_visible_only_after_its_commit() {
             assert_eq!(paid.prop(name), value, "{name}");
         }
         assert_eq!(client.pull(&Pull::at("Paid", 2, 0).of("TagA")).messages.len(), 2, "its tag counts");
-        let mut named = await_ops(&mut client, 8);
+        let mut named = await_ops(&mut client, &halves);
         named.sort_unstable();
         assert_eq!(named, (0..8).collect::<Vec<_>>());
         server.check_healthy("transactions");
@@ -292,12 +293,14 @@ fn ended_transactions_are_not_checked_after_a_restart() {
         let mut client = server.client();
         client.create_topic(&format!("Over{round}"), 2);
         let topic = format!("Over{round}");
+        let mut ended = Vec::new();
         for n in 0..200 {
             let half = send_half(&mut client, &topic, n % 2, "p", &format!("{round}-{n}"), &[]);
             end(&mut client, "p", &half, if n < 100 { COMMIT } else { ROLLBACK });
+            ended.push(half);
         }
         if kill {
-            await_ops(&mut client, 200 * (round + 1));
+            await_ops(&mut client, &ended);
             server.kill();
         } else {
             assert!(server.stop().success());
@@ -380,6 +383,8 @@ fn any_copy_of_a_half_message_ends_its_transaction_once() {
     end(&mut client, "p", &newest, COMMIT);
     end(&mut client, "p", &never, ROLLBACK);
     end(&mut client, "p", &never, COMMIT);
+    // The heartbeat's round trip skips the checks that wait in the socket, however many they are.
+    join(&mut producer, "p");
     // Skip checks that were already in flight. After that, only the marker may be checked.
     checks_until(&mut producer, "marker", 2);
     assert_eq!(checks_until(&mut producer, "marker", 3), ["marker"; 3]);

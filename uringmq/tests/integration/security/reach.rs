@@ -133,7 +133,10 @@ fn next_code(client: &mut Client) -> i32 {
 
 #[test]
 fn a_member_of_the_producer_group_neither_sees_nor_ends_another_topics_transaction() {
-    let (server, mut root) = secured("security-reach-half", "transactionTimeOut=100\ntransactionCheckInterval=100");
+    let (server, mut root) = secured(
+        "security-reach-half",
+        "transactionTimeOut=100\ntransactionCheckInterval=100\ntransactionCheckMax=100000",
+    );
     add_user(&mut root, "app", &MINE);
     add_user(&mut root, "owner", &["Topic:theirs Pub"]);
     let (mut app, mut owner) = (login(server.broker, "app"), login(server.broker, "owner"));

@@ -124,7 +124,7 @@ fn a_held_pop_ends_although_the_clients_clock_is_ahead() {
     let mut client = server.client();
     client.create_topic("T", 1);
     clock.set(-3600).unwrap();
-    assert_eq!(client.pop(&Pop { poll_ms: 200, ..pop("T", "g") }).code, response::POLLING_TIMEOUT);
+    assert_eq!(client.pop(&Pop { poll_ms: 200, born_ms: now_ms(), ..pop("T", "g") }).code, response::POLLING_TIMEOUT);
 }
 
 #[test]

@@ -32,8 +32,7 @@ fn fill(client: &mut Client, topic: &str, bodies: &[&str]) {
     assert!(eventually(|| client.bounds(topic, 0).1 > last));
 }
 
-/// Pops `count` messages. It avoids long polling, whose deadline depends on the broker's clock, which these tests
-/// change.
+/// Pops exactly `count` messages.
 fn take(client: &mut Client, pop: &Pop<'_>, count: usize) -> Vec<Popped> {
     let mut all = Vec::new();
     let has_all = eventually(|| {

@@ -2,6 +2,7 @@
 use super::*;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
 use crate::common::stays;
+use crate::faults::clock;
 
 fn counts(server: &Server) -> [u64; 4] {
     let found = admin(server.namesrv, "waiting list -t T");
@@ -13,7 +14,7 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
     let (mut server, mut client) = start("waiting", "messageDelayLevel=1s 1h\ntransactionTimeOut=3600000");
     create(&server, &mut client, "Other", 1);
     // These timers of another topic make the listing need more than one request.
-    (0..4200).for_each(|_| drop(client.sent("Other", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"x")));
+    client.send_many("Other", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), 4200);
     for (id, delay) in
         [("later", ("TIMER_DELAY_SEC", "7200")), ("sooner", ("TIMER_DELAY_SEC", "600")), ("level", ("DELAY", "2"))]
     {
@@ -47,12 +48,14 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
 
 #[test]
 fn a_recalled_timer_is_not_delivered() {
-    let (server, mut client) = start("recall", "recallMessageEnable=true\ntimerStopDequeue=true");
-    ["recalled", "kept"]
-        .into_iter()
-        .for_each(|id| drop(client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "8")]), id.as_bytes())));
+    let (server, clock) = clock::start("on-call-recall", "brokerName=broker-a\nshards=2\nrecallMessageEnable=true");
+    let mut client = server.client();
+    create(&server, &mut client, "T", 1);
+    ["recalled", "kept"].into_iter().for_each(|id| {
+        drop(client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "600")]), id.as_bytes()))
+    });
     admin(server.namesrv, "waiting recall -t T -i recalled");
-    client.ok(25, &[], b"timerStopDequeue=false");
+    clock.set(600).expect("set");
     assert!(eventually(|| client.bounds("T", 0).1 > 0) && stays(|| client.bounds("T", 0).1 == 1));
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].body, b"kept");
 }
