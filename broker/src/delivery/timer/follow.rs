@@ -128,13 +128,13 @@ pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'stati
 
 /// Chooses the wheel slot for a timer that is enqueued at `write_ms`, and returns whether the timer rolls there. The
 /// slot is `out_ms`, unless that was already read or lies beyond the roll window.
-fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64) -> (i64, bool) {
+fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64, precision_ms: i64) -> (i64, bool) {
     let ahead_ms = out_ms.saturating_sub(write_ms);
     if ahead_ms < window_ms {
         return (out_ms.max(read_ms), false);
     }
     // A timer just beyond the window advances by only half a window, so that it does not roll shortly before it is due.
-    let step_ms = if ahead_ms - window_ms < window_ms / 3 { window_ms / 2 } else { window_ms };
+    let step_ms = if ahead_ms - window_ms < window_ms / 3 { floor_ms(window_ms / 2, precision_ms) } else { window_ms };
     (write_ms + step_ms, true)
 }
 
@@ -142,13 +142,13 @@ fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64) -> (i64, b
 /// the record and the settings, so all replicas agree on it.
 pub(super) fn own_slot(record: &Record<'_>, times: &Times, precision_ms: i64, window_ms: i64) -> (i64, bool) {
     let slot = |ms| floor_ms(ms, precision_ms);
-    slot_for(slot(times.out_ms), slot(record.store_timestamp_ms), i64::MIN, window_ms)
+    slot_for(slot(times.out_ms), slot(record.store_timestamp_ms), i64::MIN, window_ms, precision_ms)
 }
 
 /// An upper bound on the slot that a master chose for a message stored at `stored_ms`. A message that was due soon may
 /// have been enqueued up to `LATE_MS` late, on a later slot.
-fn latest_master_slot(out_ms: i64, stored_ms: i64, window_ms: i64) -> i64 {
-    slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms).0
+fn latest_master_slot(out_ms: i64, stored_ms: i64, window_ms: i64, precision_ms: i64) -> i64 {
+    slot_for(out_ms, stored_ms, stored_ms.saturating_add(LATE_MS), window_ms, precision_ms).0
 }
 
 /// Whether the master's progress shows that it has delivered this timer record. The master has put all timer queue
@@ -159,10 +159,11 @@ pub fn master_delivered(
     record: &Record<'_>,
     times: &Times,
 ) -> bool {
-    let slot = |ms| floor_ms(ms, config.timer_precision_ms);
-    let window_ms = config.timer_roll_window_slots.saturating_mul(config.timer_precision_ms);
+    let precision_ms = config.timer_precision_ms;
+    let slot = |ms| floor_ms(ms, precision_ms);
+    let window_ms = config.timer_roll_window_slots.saturating_mul(precision_ms);
     record.queue_offset < enqueued_to
-        && latest_master_slot(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms) < done_ms
+        && latest_master_slot(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms, precision_ms) < done_ms
 }
 
 /// Timer messages that are written to the timer log and added to the wheel together.
@@ -220,11 +221,12 @@ impl<'s> Batch<'s> {
             // Roll the timer no later than `own_ms`, the slot that replicas compute from its store time. Once the
             // replicated progress passes that slot, a new master would assume that the timer has rolled, and skip it.
             (own_ms, true) if out_ms > self.write_ms => (own_ms.min(self.write_ms + window_ms).max(earliest_ms), true),
-            _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms),
+            _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms, precision_ms),
         };
         let Ok(delay_ms) = i32::try_from(slot_ms - self.write_ms) else {
             return log_skip(self.shard, entry.phy, "delivery time is too far away");
         };
+        assert_eq!(slot_ms % precision_ms, 0, "a timer's slot time is a multiple of the wheel's precision");
         let property = |name| message::property(record.properties, name);
         let (topic, delete_key) = (property(prop::REAL_TOPIC).unwrap_or_default(), property(prop::TIMER_DEL_UNIQKEY));
         let mut magic = PLAIN;
@@ -278,6 +280,8 @@ fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
     let unit = pending.unit;
+    let is_held = timers.writing_from_ms.get().is_some_and(|from_ms| from_ms <= pending.slot_ms);
+    assert!(is_held, "a slot is kept open until its new timers are on the wheel");
     let fresh = wheel.get(pending.slot_ms).is_none();
     wheel.add(pending.slot_ms, pending.at, if unit.deletes() { -1 } else { 1 });
     count(&timers.enqueued);
@@ -341,19 +345,29 @@ mod tests {
     #[test]
     fn the_masters_latest_slot_follows_from_the_store_time() {
         let window = 172_800_000;
-        assert_eq!(latest_master_slot(90_000, 50_000, window), 90_000);
-        assert_eq!(latest_master_slot(52_000, 50_000, window), 50_000 + LATE_MS, "it may have been enqueued late");
-        assert_eq!(latest_master_slot(50_000 + 2 * window, 50_000, window), 50_000 + window, "it rolled");
+        assert_eq!(latest_master_slot(90_000, 50_000, window, 1000), 90_000);
+        assert_eq!(
+            latest_master_slot(52_000, 50_000, window, 1000),
+            50_000 + LATE_MS,
+            "it may have been enqueued late"
+        );
+        assert_eq!(latest_master_slot(50_000 + 2 * window, 50_000, window, 1000), 50_000 + window, "it rolled");
     }
 
     #[test]
     fn a_timer_gets_its_own_slot_or_rolls_if_beyond_the_window() {
         let window = 172_800_000;
-        assert_eq!(slot_for(9000, 5000, 5000, window), (9000, false));
-        assert_eq!(slot_for(4000, 5000, 5000, window), (5000, false), "its slot was read");
-        assert_eq!(slot_for(5000 + window - 1000, 5000, 5000, window), (5000 + window - 1000, false));
-        assert_eq!(slot_for(5000 + window, 5000, 5000, window), (5000 + window / 2, true));
-        assert_eq!(slot_for(5000 + window + window / 3, 5000, 5000, window), (5000 + window, true));
-        assert_eq!(slot_for(i64::MAX, 5000, 5000, window), (5000 + window, true));
+        assert_eq!(slot_for(9000, 5000, 5000, window, 1000), (9000, false));
+        assert_eq!(slot_for(4000, 5000, 5000, window, 1000), (5000, false), "its slot was read");
+        assert_eq!(slot_for(5000 + window - 1000, 5000, 5000, window, 1000), (5000 + window - 1000, false));
+        assert_eq!(slot_for(5000 + window, 5000, 5000, window, 1000), (5000 + window / 2, true));
+        assert_eq!(slot_for(5000 + window + window / 3, 5000, 5000, window, 1000), (5000 + window, true));
+        assert_eq!(slot_for(i64::MAX, 5000, 5000, window, 1000), (5000 + window, true));
+    }
+
+    #[test]
+    fn half_of_an_odd_window_ends_at_the_start_of_a_slot() {
+        assert_eq!(slot_for(14_000, 5000, 5000, 9000, 1000), (9000, true));
+        assert_eq!(slot_for(5300, 5000, 5000, 300, 100), (5100, true));
     }
 }

@@ -46,6 +46,7 @@ fn next(shard: &Shard) -> Option<(i64, Slot)> {
 
 async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
     let timers = shard.get::<Timers>();
+    assert!(!timers.near.borrow().has(slot_ms), "a timer slot is loaded only once");
     timers.near.borrow_mut().begin(slot_ms, true);
     let mut chain = Chain { window: Window::default(), next: Some(slot.last) };
     let mut knows_recalls = false;
@@ -77,6 +78,7 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
             sleep(shard, 10).await;
         }
     }
+    assert!(timers.near.borrow().is_loading(slot_ms), "a timer slot cannot finish while it loads");
     timers.near.borrow_mut().loaded(slot_ms);
     timers.due.set();
 }
@@ -166,6 +168,9 @@ where
     /// until shutdown begins.
     async fn take(&mut self, shard: &Shard, slot_ms: i64) -> Vec<Unit> {
         let log = &shard.get::<Timers>().store().log;
+        let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+        // With an odd `timerRollWindowSlot`, release 79e0e642 wrote units whose time is in the middle of their slot.
+        let is_in_slot = |unit: &Unit| (slot_ms..slot_ms + precision_ms).contains(&unit.slot_ms());
         let mut units = Vec::with_capacity(READS);
         // Stop at a deleted timer log file: the commit log records of its units are deleted too.
         while let Some(at) = self.next.filter(|at| *at >= log.first())
@@ -177,7 +182,7 @@ where
                 // too.
                 Ok(Some(unit)) if carried::is_replaced(shard, unit.phy) => self.next = None,
                 // A valid unit belongs to this slot and links backward.
-                Ok(Some(unit)) if unit.slot_ms() == slot_ms && unit.prev.is_none_or(|prev| prev < at) => {
+                Ok(Some(unit)) if is_in_slot(&unit) && unit.prev.is_none_or(|prev| prev < at) => {
                     units.push(unit);
                     self.next = unit.prev;
                 }
