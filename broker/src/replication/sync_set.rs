@@ -118,6 +118,7 @@ impl ControllerModeState {
     /// Builds a request to change the current SyncStateSet. It carries the epoch in which this broker became master,
     /// even if a newer epoch is known, so that the controller refuses changes from a replaced master.
     fn change(&self, to: impl FnOnce(&BTreeSet<i64>) -> BTreeSet<i64>) -> Change {
+        assert!(self.altering.get(), "only the task that set `altering` changes the SyncStateSet");
         let view = self.view.borrow();
         Change { set: to(&view.set), of: SyncStateVersion { epoch: self.replicas.first.epoch, ..view.stamp() } }
     }
@@ -371,7 +372,10 @@ async fn join(shard: &Rc<Shard>, id: i64) {
         sleep(JOIN_WAIT).await;
         false
     });
-    if !has_all.await {
+    // A newer set that settles an earlier proposal of this replica also ends the wait for it. Messages beyond `floor`
+    // may then have been acknowledged without it, so it must start again.
+    let is_awaited = || switch.joining.borrow().counted(&switch.view.borrow().set, switch.replicas.id).contains(&id);
+    if !has_all.await || !is_awaited() {
         switch.joining.borrow_mut().give_up(id);
         debug!(id, "a replica fell behind before it was proposed for the SyncStateSet");
         return replication(shard).settle(shard);
