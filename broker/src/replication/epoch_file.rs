@@ -80,6 +80,8 @@ pub fn in_role(mut epochs: Epochs, end: u64, role: &Role) -> Result<Epochs, Epoc
             return Err(EpochFileError::Old { given: *given, own });
         }
         epochs.lead(*given, end);
+        let has_begun = epochs.last().is_some_and(|last| last.epoch == *given && last.start <= end);
+        assert!(has_begun, "a master appends only in its own epoch");
         return Ok(epochs);
     }
     epochs.cut(end);

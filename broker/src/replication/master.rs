@@ -258,12 +258,14 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
             slave.bell.wait().await;
             continue;
         };
+        assert!(slave.acked.get() <= at, "a slave's accepted report never exceeds what it was sent");
         out.clear();
         let (min, written) = (shard.marks.min().0, shard.marks.written.load(Ordering::Acquire));
         if at < min {
             return Err(Disconnect::Behind { at, min });
         }
         let next = gather(shard, &mut backlog, at, written, &mut out).await?;
+        assert!(next == at || (at..=written).contains(&next), "a slave is sent only written bytes, in order");
         if out.is_empty() {
             let quiet = last.elapsed();
             let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;
@@ -365,7 +367,8 @@ impl HeadFormat {
         match self {
             HeadFormat::Plain => out[..HEAD_BYTES].copy_from_slice(&TransferHead { at, body_bytes }.encode()),
             HeadFormat::Switch { epochs, confirm } => {
-                let epoch = epochs.of(at).expect("a master has begun its epoch").0;
+                let (epoch, end) = epochs.of(at).expect("a master has begun its epoch");
+                assert!(end.is_none_or(|end| at + body_bytes as u64 <= end), "a frame lies within one epoch");
                 let head = Head { body_bytes, at, epoch, confirm: *confirm };
                 out[..ha_switch::HEAD_BYTES].copy_from_slice(&head.encode());
             }

@@ -42,6 +42,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use sync_set::ControllerModeState;
 use uringmq_proto::body::stats::{HaClientRuntimeInfo, HaConnectionInfo, HaRuntimeInfo};
+use uringmq_proto::in_sync::ALONE;
 
 /// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
 /// least three.
@@ -90,6 +91,10 @@ impl Replication {
         if let Some(switch) = self.switch.as_ref().filter(|_| config.all_in_sync()) {
             let before = shard.marks.replicated.load(Ordering::Acquire);
             let mark = switch.mark(shard, &slaves, before, shard.marks.readable().0);
+            assert!(before == ALONE || before <= mark, "the confirmed offset would move back from {before} to {mark}");
+            if mark != ALONE {
+                assert_written(shard, mark);
+            }
             if shard.marks.replicated.swap(mark, Ordering::AcqRel) != mark {
                 shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
             }
@@ -102,6 +107,7 @@ impl Replication {
         };
         let all_progress: SmallVec<[SlaveProgress; 8]> = slaves.iter().map(progress).collect();
         let mark = replicated_mark(confirmed_per_slave(&all_progress), config.copies(shard.marks.in_sync()));
+        assert_written(shard, mark);
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
             shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
         }
@@ -192,6 +198,12 @@ impl Replication {
             master_commit_log_max_offset: end,
         }
     }
+}
+
+/// A confirmed offset beyond the log's end would acknowledge later sends that no slave has.
+fn assert_written(shard: &Shard, confirmed: u64) {
+    let written = shard.marks.written.load(Ordering::Acquire);
+    assert!(confirmed <= written, "the confirmed offset {confirmed} would pass the written offset {written}");
 }
 
 /// One connection's replication progress: the slave's broker id, its first reported offset and its confirmed offset.

@@ -277,7 +277,10 @@ async fn apply_frame_metadata(shard: &Rc<Shard>, intake: &Intake) -> Result<(), 
     if !begun.is_empty() {
         let epochs = {
             let mut epochs = switch.epochs.borrow_mut();
-            begun.iter().for_each(|entry| epochs.begin(entry.epoch, entry.start));
+            for entry in begun {
+                assert!(epochs.last().is_none_or(|last| last.epoch < entry.epoch), "a slave's epoch only grows");
+                epochs.begin(entry.epoch, entry.start);
+            }
             epochs.clone()
         };
         // Save epochs before their data. If the data is never written, the next startup drops the extra epochs.
@@ -510,6 +513,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
         let appended = copy::submit(shard, piece);
         intake.emptied.set();
         let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
+        assert!(end.0 <= next, "a slave reports only bytes that it has received");
         intake.end.set(end.0);
         report(shard, link, intake).await?;
     }

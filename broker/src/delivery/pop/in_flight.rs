@@ -36,6 +36,7 @@ impl Held {
     }
 
     fn drop_visible(&mut self, now_ms: i64) {
+        assert_eq!(self.by_time.len(), self.until_ms.len(), "a message in flight has exactly one deadline");
         while let Some((_, offset)) = self.by_time.first().copied().filter(|(until_ms, _)| *until_ms <= now_ms) {
             self.remove(offset);
         }

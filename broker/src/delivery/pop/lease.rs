@@ -6,6 +6,7 @@
 //! start without `popLeases.json`. Their messages are still revived from the checkpoints.
 use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route};
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use serde::{Deserialize, Serialize};
 use slab::Slab;
 use std::cell::{Cell, RefCell};
@@ -190,7 +191,8 @@ impl Leases {
             let (newest, leases) = carried.entry(from).or_default();
             (*newest, *leases) = (to.max(*newest), *leases + 1);
         }
-        all.insert(lease.id(key), lease);
+        let replaced = all.insert(lease.id(key), lease);
+        assert!(replaced.is_none(), "a delivery's lease is counted only once");
     }
 
     /// Removes and returns the table's entry for the same delivery as `lease`.
@@ -198,10 +200,13 @@ impl Leases {
         let removed = self.all.borrow_mut().remove(&lease.id(key))?;
         let (mut counts, mut carried) = (self.counts.borrow_mut(), self.carried.borrow_mut());
         let of_group = counts.entry((key, lease.grant.group.clone()));
+        assert!(matches!(of_group, Entry::Occupied(_)), "every lease is counted for its queue and group");
         of_group.and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
         if let Some(Carried { from, .. }) = removed.carried {
+            assert!(carried.contains_key(&from), "a message's copy stays known until its last lease ends");
             carried.entry(from).and_replace_entry_with(|_, (to, count)| (count > 1).then(|| (to, count - 1)));
         }
+        assert!(counts.len().max(carried.len()) <= self.all.borrow().len(), "no count outlives its leases");
         self.dirty.set(true);
         Some(removed)
     }

@@ -40,7 +40,7 @@ pub async fn run(shard: Rc<Shard>) {
             continue;
         }
         for (_, replaced) in due.extract_if(.., |(phy, _)| carried::is_replaced(&shard, *phy)) {
-            timers.near.borrow_mut().done(replaced.slot_ms, None);
+            timers.near.borrow_mut().finish(replaced.slot_ms, None);
         }
         if due.is_empty() {
             yield_to_io().await;
@@ -68,6 +68,7 @@ async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> boo
         log_failure(shard, &e, "failed to store due timer messages");
         sleep(shard, super::RETRY_MS).await;
     }
+    assert!(batch.is_empty(), "a due timer stays undelivered only after an error");
     true
 }
 
@@ -75,6 +76,7 @@ async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> boo
 /// writer, and waits for the results. Removes finished messages from `batch`, and returns the first error, if any.
 async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -> Option<StoreError> {
     let reads = records_of(shard, batch).await;
+    assert_eq!(reads.len(), batch.len(), "every due timer has a record or a read error");
     let _delivery = Delivery::begin(shard);
     let (mut failed, mut due, mut left) = (None, Vec::with_capacity(batch.len()), Vec::new());
     for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
@@ -118,7 +120,7 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
                 let timers = shard.get::<Timers>();
                 timers.copied_to.set(timers.copied_to.get().max(receipt.phy.0 + 1));
                 count(if waiting.rolls { &timers.rolled } else { &timers.delivered });
-                timers.near.borrow_mut().done(waiting.slot_ms, counted(&bytes));
+                timers.near.borrow_mut().finish(waiting.slot_ms, counted(&bytes));
             }
             Err(CopyError::Never(why)) => {
                 delivered::record_finished(shard, phy);
@@ -146,7 +148,7 @@ async fn records_of(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Re
 
 fn skip(shard: &Shard, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>, why: &'static str) {
     log_skip(shard, phy, why);
-    shard.get::<Timers>().near.borrow_mut().done(waiting.slot_ms, topic);
+    shard.get::<Timers>().near.borrow_mut().finish(waiting.slot_ms, topic);
 }
 
 /// The topic whose pending count includes this record. Returns `None` for a rolled recall, since recalls are not
@@ -174,7 +176,7 @@ fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting
         Err(why) => return give_up(why),
     };
     if stops::was_done(shard, &record, waiting.slot_ms, due_ms) {
-        shard.get::<Timers>().near.borrow_mut().done(waiting.slot_ms, counted(bytes));
+        shard.get::<Timers>().near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
         return false;
     }
     let property = |name| message::property(record.properties, name).unwrap_or_default();
@@ -183,7 +185,7 @@ fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting
         !waiting.rolls && timers.near.borrow().is_deleted(waiting.slot_ms, topic, property(prop::UNIQ_KEY));
     if is_recalled {
         count(&timers.cancelled);
-        timers.near.borrow_mut().done(waiting.slot_ms, Some(topic));
+        timers.near.borrow_mut().finish(waiting.slot_ms, Some(topic));
     }
     !is_recalled
 }

@@ -132,7 +132,16 @@ impl Near {
             self.held_bytes -= waiting.record.as_ref().map_or(0, |record| record.len());
             taken.push((phy, waiting));
         }
+        assert!(self.held_bytes == 0 || !self.waiting.is_empty(), "only waiting timers count as cached bytes");
         taken
+    }
+
+    /// Like [`Near::done`], but panics if the slot has no unfinished message. Counting a message twice would end the
+    /// slot before its last delivery.
+    pub(super) fn finish(&mut self, slot_ms: i64, topic: Option<&str>) {
+        let is_open = self.slots.get(&slot_ms).is_some_and(|slot| slot.open > 0);
+        assert!(is_open, "each timer of slot {slot_ms} finishes only once");
+        self.done(slot_ms, topic);
     }
 
     /// Marks a message returned by `take_due` as finished. `topic` is the topic whose pending count includes it, if
@@ -217,6 +226,19 @@ mod tests {
         assert!(near.sweep(1000).is_empty());
         assert_eq!(near.sweep(2000), [(1000, BTreeMap::from([("T".to_owned(), 2)]))]);
         assert!(!near.has(1000));
+    }
+
+    #[test]
+    #[should_panic(expected = "each timer of slot 2000 finishes only once")]
+    fn a_timer_cannot_finish_twice() {
+        let mut near = Near::default();
+        for slot_ms in [1000, 2000] {
+            near.begin(slot_ms, false);
+            near.add(slot_ms + 1, PhyOffset(1), waiting(slot_ms, 10));
+            near.take_due(slot_ms + 1, 10, 1000);
+            near.finish(slot_ms, None);
+        }
+        near.finish(2000, None);
     }
 
     #[test]

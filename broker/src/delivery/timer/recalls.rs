@@ -48,9 +48,11 @@ pub(crate) fn begin(shard: &Shard, slot_ms: i64) -> bool {
 /// until it is on the wheel.
 pub(crate) fn end(shard: &Shard, slot_ms: i64, queue_offset: Option<u64>) {
     let timers = shard.get::<Timers>();
-    if let Some(pending) = timers.recalls.0.borrow_mut().get_mut(&slot_ms) {
-        pending.storing -= 1;
-        pending.queue_end = pending.queue_end.max(queue_offset.map_or(0, |offset| offset + 1));
-    }
+    let mut slots = timers.recalls.0.borrow_mut();
+    let pending = slots.get_mut(&slot_ms).filter(|pending| pending.storing > 0);
+    let pending = pending.expect("a slot stays paused while its recall is being stored");
+    pending.storing -= 1;
+    pending.queue_end = pending.queue_end.max(queue_offset.map_or(0, |offset| offset + 1));
+    drop(slots);
     timers.due.set();
 }
