@@ -7,7 +7,8 @@ pub(crate) mod in_raft_network {
 }
 
 pub(crate) mod in_state {
+    // A re-export, because variants cannot be imported through a type alias.
     #[doc(hidden)]
     #[deprecated(note = "use `ChangeRequest`")]
-    pub type Ask = crate::state::ChangeRequest;
+    pub use crate::state::ChangeRequest as Ask;
 }

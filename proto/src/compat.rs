@@ -37,9 +37,10 @@ pub(crate) mod in_in_sync {
 }
 
 pub(crate) mod in_settings {
+    // A re-export, because variants cannot be imported through a type alias.
     #[doc(hidden)]
     #[deprecated(note = "use `ValueSource`")]
-    pub type Place = crate::settings::ValueSource;
+    pub use crate::settings::ValueSource as Place;
 }
 
 pub(crate) mod in_settings_security {

@@ -23,9 +23,10 @@ pub(crate) mod in_delivery_timer_put {
     #[deprecated(note = "use `TimerProperties`")]
     pub type Wish<'a> = crate::delivery::timer::put::TimerProperties<'a>;
 
+    // A re-export, because variants cannot be imported through a type alias.
     #[doc(hidden)]
     #[deprecated(note = "use `TimerDecision`")]
-    pub type Fate = crate::delivery::timer::put::TimerDecision;
+    pub use crate::delivery::timer::put::TimerDecision as Fate;
 }
 
 pub(crate) mod in_handlers_stats {
@@ -47,9 +48,10 @@ pub(crate) mod in_metadata_mappings {
 }
 
 pub(crate) mod in_config {
+    // A re-export, because variants cannot be imported through a type alias.
     #[doc(hidden)]
     #[deprecated(note = "use `ValueSource`")]
-    pub type Place = crate::config::ValueSource;
+    pub use crate::config::ValueSource as Place;
 }
 
 pub(crate) mod in_replication_agree {

@@ -19,9 +19,10 @@ pub(crate) mod in_derived_compaction {
 }
 
 pub(crate) mod in_derived_consume_queue {
+    // A re-export, because variants cannot be imported through a type alias.
     #[doc(hidden)]
     #[deprecated(note = "use `QueueType`")]
-    pub type Form = crate::derived::consume_queue::QueueType;
+    pub use crate::derived::consume_queue::QueueType as Form;
 }
 
 pub(crate) mod in_derived_consume_queue_extension {

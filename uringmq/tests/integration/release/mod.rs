@@ -8,6 +8,7 @@ mod carried;
 mod controller;
 mod features;
 mod names;
+mod renamed_enums;
 mod replicated;
 mod store;
 
