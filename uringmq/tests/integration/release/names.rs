@@ -1,6 +1,6 @@
 //! The names that scripts and dashboards use, as a running binary shows them: flags, configuration keys, metrics and
 //! HTTP routes. This build must show every name that a release showed.
-use super::{fixtures, output_dir, writer};
+use super::{FIXTURES, fixtures, output_dir, writer};
 use crate::common::{Server, binary, eventually};
 use crate::operating::Http;
 use crate::operating::console::{PAGE, create_dead_letter, log_in};
@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+
+/// The releases whose names are in a directory of their own, because they added names after their format's fixtures.
+const RELEASES: [&str; 1] = ["79e0e642"];
 
 /// The names of each subject, such as the flags of a subcommand. A fixture has a line `subject: name name` for each.
 type Names = BTreeMap<String, BTreeSet<String>>;
@@ -25,7 +28,9 @@ fn record(file: &str, observe: impl FnOnce(&Path) -> Names) {
 
 /// Lists the names that are in a released fixture `file` but not in `now`.
 fn missing(file: &str, now: &Names) -> Vec<String> {
-    let released = String::from_iter(fixtures(2, file).iter().map(|path| fs::read_to_string(path).expect(file)));
+    let mut paths = fixtures(2, file);
+    paths.extend(RELEASES.map(|release| format!("{FIXTURES}/release-{release}/{file}").into()));
+    let released = String::from_iter(paths.iter().map(|path| fs::read_to_string(path).expect(file)));
     assert!(!released.is_empty(), "{file}");
     let mut missing = Vec::new();
     for (subject, names) in released.lines().map(|line| line.split_once(':').expect(line)) {
