@@ -1,6 +1,7 @@
 //! Runs blocking calls on other threads. A call that has started runs to its end even if its future is dropped, so it
 //! must own its descriptors and buffers.
 use crate::Backend;
+use crate::erased::Erased;
 use crate::task::unless_cancelled;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -16,8 +17,18 @@ thread_local! {
     static NORMAL: Arc<Semaphore> = Arc::new(Semaphore::new(NORMAL_CALLS_MAX));
 }
 
+type Call = Box<dyn FnOnce() -> Erased + Send>;
+
+fn erase<R: Send + 'static>(call: impl FnOnce() -> R + Send + 'static) -> Call {
+    Box::new(move || Erased::new(call()))
+}
+
 /// Runs `call` after the earlier calls that this executor has passed to this function.
 pub async fn in_order<R: Send + 'static>(call: impl FnOnce() -> R + Send + 'static) -> R {
+    run_in_order(erase(call)).await.restore()
+}
+
+async fn run_in_order(call: Call) -> Erased {
     match Backend::current() {
         Backend::IoUring => glommio::executor().spawn_blocking(call).await,
         Backend::Epoll => with_permit(IN_ORDER.with(Arc::clone), call).await,
@@ -34,6 +45,10 @@ pub enum Priority {
 
 /// Runs a file operation on the pool of this epoll executor, concurrently with others.
 pub async fn on_pool<R: Send + 'static>(priority: Priority, call: impl FnOnce() -> R + Send + 'static) -> R {
+    run_on_pool(priority, erase(call)).await.restore()
+}
+
+async fn run_on_pool(priority: Priority, call: Call) -> Erased {
     match priority {
         Priority::Normal => with_permit(NORMAL.with(Arc::clone), call).await,
         Priority::Log => run(call).await,
@@ -50,12 +65,16 @@ pub fn drop_on_pool(value: impl Send + 'static) {
 
 /// Runs `call` on the pool once one of `permits` is free. The closure holds the permit, because the call keeps running
 /// if this future is dropped.
-async fn with_permit<R: Send + 'static>(permits: Arc<Semaphore>, call: impl FnOnce() -> R + Send + 'static) -> R {
+async fn with_permit(permits: Arc<Semaphore>, call: Call) -> Erased {
     let permit = permits.acquire_owned().await;
-    run(move || (call(), drop(permit)).0).await
+    run(move || {
+        let _permit = permit;
+        call()
+    })
+    .await
 }
 
-async fn run<R: Send + 'static>(call: impl FnOnce() -> R + Send + 'static) -> R {
+async fn run(call: impl FnOnce() -> Erased + Send + 'static) -> Erased {
     match unless_cancelled(tokio::task::spawn_blocking(call).await) {
         Some(result) => result,
         None => std::future::pending().await, // The executor is shutting down, and drops the caller.

@@ -1,16 +1,21 @@
 //! Starts a thread that runs one executor.
+use crate::erased::Erased;
 use crate::selection::tool_backend;
+use crate::task::BoxedFuture;
 use crate::{Backend, CURRENT, blocking};
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use std::io;
+use std::marker::PhantomData;
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::LocalOptions;
 
 /// The pid by which the affinity calls refer to the calling thread.
 const THIS_THREAD: Pid = Pid::from_raw(0);
+
+type Work = Box<dyn FnOnce() -> BoxedFuture<Erased> + Send>;
 
 /// The settings of an executor's thread.
 #[must_use]
@@ -63,14 +68,18 @@ impl Executor {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        let thread = match self.backend {
+        let thread = self.start(Box::new(move || Box::pin(async move { Erased::new(work().await) })))?;
+        Ok(ExecutorThread(thread, PhantomData))
+    }
+
+    fn start(self, work: Work) -> io::Result<Thread> {
+        Ok(match self.backend {
             Backend::IoUring => Thread::IoUring(self.glommio().spawn(work).map_err(from_glommio)?),
             Backend::Epoll => {
                 let thread = thread::Builder::new().name(format!("{}-epoll", self.name));
                 Thread::Epoll(thread.spawn(move || self.run_on_epoll(work))?)
             }
-        };
-        Ok(ExecutorThread(thread))
+        })
     }
 
     /// Runs `work` on a new thread, and blocks until it returns.
@@ -93,7 +102,7 @@ impl Executor {
         builder.name(&self.name)
     }
 
-    fn run_on_epoll<T: 'static, F: Future<Output = T> + 'static>(self, work: impl FnOnce() -> F) -> io::Result<T> {
+    fn run_on_epoll(self, work: Work) -> io::Result<Erased> {
         let pool_cpus = match self.pool_cpus.as_slice() {
             [] => sched_getaffinity(THIS_THREAD)?,
             cpus => cpu_set(cpus)?,
@@ -128,20 +137,21 @@ fn from_glommio(error: GlommioError<()>) -> io::Error {
 }
 
 /// A thread that runs an executor until its work returns a `T`.
-pub struct ExecutorThread<T: Send + 'static>(Thread<T>);
+pub struct ExecutorThread<T: Send + 'static>(Thread, PhantomData<fn() -> T>);
 
-enum Thread<T: Send + 'static> {
-    IoUring(ExecutorJoinHandle<T>),
-    Epoll(thread::JoinHandle<io::Result<T>>),
+enum Thread {
+    IoUring(ExecutorJoinHandle<Erased>),
+    Epoll(thread::JoinHandle<io::Result<Erased>>),
 }
 
 impl<T: Send + 'static> ExecutorThread<T> {
     /// Blocks until the thread ends. Fails if the executor could not be set up, or if its work panicked.
     #[expect(clippy::disallowed_methods, reason = "called by the thread that started the executor")]
     pub fn join(self) -> io::Result<T> {
-        match self.0 {
+        let result = match self.0 {
             Thread::IoUring(thread) => thread.join().map_err(from_glommio),
             Thread::Epoll(thread) => thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked"))),
-        }
+        };
+        result.map(Erased::restore)
     }
 }

@@ -5,6 +5,7 @@
 //! order, and a dropped task is cancelled. Every function here uses the back end of the calling thread.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod blocking;
+mod erased;
 mod executor;
 pub mod limits;
 pub mod locked_memory;
@@ -19,7 +20,7 @@ pub use executor::{Executor, ExecutorThread};
 pub use glommio::sync::Semaphore;
 pub use probe::{Unavailable, check_io_uring};
 pub use selection::{IoBackend, Selection, configure_tools};
-pub use task::{Background, JoinHandle, Task, spawn_local};
+pub use task::{Background, JoinHandle, Task, spawn_local, spawn_unboxed};
 pub use timer::{Timer, sleep, timeout, yield_if_needed, yield_to_io};
 
 use std::cell::Cell;

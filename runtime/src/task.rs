@@ -4,13 +4,30 @@ use glommio::{Latency, Shares, TaskQueueHandle};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
+pub(crate) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+
 /// Starts a task, and runs it up to its first wait before returning.
 #[inline]
 pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+    spawn_boxed(Box::pin(future))
+}
+
+#[inline(never)]
+fn spawn_boxed<T: 'static>(future: BoxedFuture<T>) -> Task<T> {
     Task(match Backend::current() {
         Backend::IoUring => Either::IoUring(glommio::spawn_local(future)),
-        Backend::Epoll => Either::Epoll(CancelOnDrop(EpollTask::start(Box::pin(future)))),
+        Backend::Epoll => Either::Epoll(CancelOnDrop(EpollTask::start(future))),
     })
+}
+
+/// Like [`spawn_local`], for a task that starts for each request or batch. It saves an allocation on io_uring, but
+/// compiles glommio's task code again for each caller.
+#[inline]
+pub fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+    match Backend::current() {
+        Backend::IoUring => Task(Either::IoUring(glommio::spawn_local(future))),
+        Backend::Epoll => spawn_local(future),
+    }
 }
 
 enum Either<U, E> {
@@ -83,7 +100,7 @@ impl<T> Unpin for EpollTask<T> {}
 impl<T: 'static> EpollTask<T> {
     /// Polls `future` once and spawns it if it is pending, because tokio alone would only queue it. The no-op waker
     /// loses no wake-up, because tokio polls every new task again with the task's own waker.
-    fn start(mut future: Pin<Box<dyn Future<Output = T>>>) -> Self {
+    fn start(mut future: BoxedFuture<T>) -> Self {
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => EpollTask::Finished(Some(result)),
             Poll::Pending => EpollTask::Running(tokio::task::spawn_local(future)),
@@ -143,6 +160,7 @@ impl Background {
 
     /// Starts a detached task, which first runs after the caller waits.
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) {
+        let future: BoxedFuture<()> = Box::pin(future);
         match self.0 {
             Some(queue) => drop(glommio::spawn_local_into(future, queue).expect("the queue is never removed").detach()),
             None => drop(tokio::task::spawn_local(future)),

@@ -9,6 +9,7 @@ pub(crate) mod pace;
 pub mod placement;
 pub(crate) mod poll;
 pub mod quiet;
+pub(crate) mod reply;
 pub mod responses;
 pub mod stop_signal;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Runs work that is proportional to a table's size on a new thread, so that the shard keeps serving requests.
 //! The executor's blocking thread is not used, because the store's directory operations would queue behind that work.
+use super::reply;
 
 /// Work on up to this many entries takes less than a millisecond, so it runs on the shard's own thread.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;
@@ -21,8 +22,15 @@ pub(crate) async fn run_off_shard_with<T: Send + 'static>(
     if entries <= INLINE_ENTRIES_MAX {
         return work();
     }
-    let ((job_sender, job), (done, result)) = (flume::bounded(1), flume::bounded(1));
-    let _ = job_sender.send(move || _ = done.send(work())); // cannot fail: the receiver `job` is still alive
+    let (sender, result) = reply::channel();
+    start(set_priority, Box::new(move || sender.send(work())));
+    result.receive().await.expect("a panic on the worker thread ends the process")
+}
+
+/// The work passes through a channel, because a failed `spawn` does not return its closure.
+fn start(set_priority: fn(), work: Box<dyn FnOnce() + Send>) {
+    let (job_sender, job) = flume::bounded(1);
+    let _ = job_sender.send(work); // cannot fail: the receiver `job` is still alive
     let worker_job = job.clone();
     let spawned = std::thread::Builder::new().name("tables".into()).spawn(move || {
         set_priority();
@@ -31,7 +39,6 @@ pub(crate) async fn run_off_shard_with<T: Send + 'static>(
     if spawned.is_err() {
         job.try_iter().for_each(|work| work());
     }
-    result.recv_async().await.expect("a panic on the worker thread ends the process")
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ use uringmq_proto::headers::offset::{
 use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_proto::{fastjson, names};
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, spawn_unboxed};
 use uringmq_store::StoreError;
 
 /// Looks up a queue on its owner shard. `None` if the queue is unknown or was never written to.
@@ -155,7 +155,7 @@ fn check_commit(offset: i64) -> Result<(), BrokerError> {
 fn respond_when_safe(shard: &Rc<Shard>, req: &Request<'_>, response: Response, is_start: bool) -> Answer {
     let (answer, later) = if req.retried { (response.into(), None) } else { (Answer::Later, Some(response)) };
     let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
-    spawn_local(async move {
+    spawn_unboxed(async move {
         let _task = task;
         if is_start {
             persist::save_start(&shard).await;

@@ -19,7 +19,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMessage};
 use uringmq_proto::names::{self, perm};
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, spawn_unboxed};
 
 /// The maximum number of messages per pop. A checkpoint has one bit for each.
 pub const MESSAGES_MAX: i32 = 32;
@@ -177,7 +177,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         by_properties,
     };
     let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
-    spawn_local(async move {
+    spawn_unboxed(async move {
         let _task = task;
         match job.run(&shard).await {
             Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.stopping.is_closed() => {

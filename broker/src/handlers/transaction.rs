@@ -22,7 +22,7 @@ use uringmq_proto::headers::transaction::{EndTransaction, ResumeCheckHalfMessage
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::spawn_unboxed;
 use uringmq_security::acl::Actions;
 
 /// The `END_TRANSACTION` fields that identify the half message, copied for the async task. `phy` is its commit log
@@ -63,7 +63,7 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
     };
     let (shard, group, origin) = (shard.clone(), h.producer_group.to_owned(), req.origin);
     let (task, sender) = (shard.memory.task(group.len()), req.sender());
-    spawn_local(async move {
+    spawn_unboxed(async move {
         let _task = task;
         shard.await_append_memory().await;
         let confirmed = async {

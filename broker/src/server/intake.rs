@@ -22,7 +22,7 @@ use uringmq_proto::frame::{self, Split};
 use uringmq_proto::types::QueueKey;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::Conn;
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, spawn_unboxed};
 
 /// The broker's service on one shard, for the main port or the fast one (listenPort - 2).
 pub struct BrokerService {
@@ -261,7 +261,7 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
             let shard = shard.clone();
             let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
-            spawn_local(async move {
+            spawn_unboxed(async move {
                 let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);

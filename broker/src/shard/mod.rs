@@ -39,6 +39,7 @@ pub use traffic::Counters;
 
 use crate::base::lease::MasterLease;
 use crate::base::placement::{self, ShardId};
+use crate::base::reply;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::metadata::generations::Generations;
 use crate::metadata::mappings::MappingTable;
@@ -259,9 +260,9 @@ impl Shard {
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
         Fut: Future<Output = T> + 'static,
     {
-        let (tx, rx) = flume::bounded(1);
-        self.mesh.push(to, Msg::task(move |shard| async move { drop(tx.send(job(shard).await)) }));
-        rx.recv_async().await.ok()
+        let (sender, result) = reply::channel();
+        self.mesh.push(to, Msg::task(move |shard| async move { sender.send(job(shard).await) }));
+        result.receive().await
     }
 
     /// Starts `job` on shard `to`, and does not wait for it.

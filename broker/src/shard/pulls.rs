@@ -22,7 +22,7 @@ use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
-use uringmq_runtime::{Semaphore, spawn_local};
+use uringmq_runtime::{Semaphore, spawn_local, spawn_unboxed};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
@@ -98,7 +98,7 @@ impl Shard {
             }
             None => {
                 let (shard, task) = (self.clone(), self.memory.task(0));
-                spawn_local(async move {
+                spawn_unboxed(async move {
                     let _task = task;
                     let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
                     if first {
@@ -387,7 +387,7 @@ impl Shard {
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
-        spawn_local(async move {
+        spawn_unboxed(async move {
             let _reserved = reserved;
             match shard.read_cold(&found, cached, &mut records).await {
                 Ok(()) => shard.answer_cold(found, &records),

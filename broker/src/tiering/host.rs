@@ -2,6 +2,7 @@
 //! threads, and access the broker's state through tasks on shard 0.
 use super::{retention, snapshot};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::base::reply;
 use crate::control::Control;
 use crate::replication::Replication;
 use crate::shard::Shard;
@@ -21,14 +22,14 @@ impl ShardZero {
         &self,
         job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
     ) -> Result<T, TierError> {
-        let (answer, answered) = flume::bounded(1);
+        let (answer, answered) = reply::channel();
         let task = Msg::task(move |shard| async move {
             if !shard.stopping.is_closed() {
-                let _ = answer.send(job(shard).await); // fails only if the tier has stopped
+                answer.send(job(shard).await);
             }
         });
         self.0.send_async(task).await.map_err(|_| TierError::Stopping)?;
-        answered.recv_async().await.map_err(|_| TierError::Stopping)
+        answered.receive().await.ok_or(TierError::Stopping)
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::spawn_unboxed;
 use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
 
@@ -138,7 +138,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
 pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
     let (done, answer) = flume::bounded(1);
     let job = move |shard: Rc<Shard>| {
-        spawn_local(async move {
+        spawn_unboxed(async move {
             let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
             let copier = copier.expect("chunks are sent only to a slave's writer");
             // Sending fails only if the replication connection has already closed.
