@@ -1,11 +1,12 @@
 //! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs
-//! in its own network namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, and
-//! their clocks are stepped. Producers and consumers record a history, which [`check`] verifies. [`workloads`] exercise
-//! all other state, which [`judge`] verifies. Requires root and iproute2; some faults also need mkfs.ext4 and loop
-//! devices, or a C compiler.
+//! in its own network namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, their
+//! power is cut and their clocks are stepped. Producers and consumers record a history, which [`check`] verifies.
+//! [`workloads`] exercise all other state, which [`judge`] verifies. Requires root and iproute2; some faults also need
+//! mkfs.ext4 and loop devices, or a C compiler.
 //!
-//! The main thread injects the faults one at a time. The seed determines which faults occur, but not the timing of
-//! their effects.
+//! The main thread injects the faults one at a time. The seed determines the brokers' [`layout`] and which faults
+//! occur, but not the timing of their effects.
+mod args;
 mod check;
 mod client;
 mod clocks;
@@ -14,34 +15,34 @@ mod disk;
 mod elect;
 mod history;
 mod judge;
+mod layout;
 mod nemesis;
 mod net;
 mod nodes;
 mod operation;
+mod power;
 mod readback;
 mod replace;
 mod report;
 mod restart;
 mod secrets;
+mod setup;
+mod tier;
 mod upgrade;
 mod wait;
 mod workloads;
 
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::login;
 use crate::support::peer::{Caller, mix, now_ms};
+pub(crate) use args::ClusterArgs;
 use check::{Replica, Rules, check};
-use clap::Args;
 use client::{Controls, Plan, TOPIC};
-use disk::Disk;
 use history::{ClusterState, Event, History};
 use nemesis::{Fault, Kind, SeededRng};
-use net::Net;
-use nodes::{BROKERS, NodeId, Nodes, Role, Setting, node_dir};
+use nodes::{BROKERS, NodeId, Nodes, Role};
 use operation::{Action, Workload};
 use std::fs;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
@@ -56,99 +57,11 @@ const TABLES_COPIED: Duration = Duration::from_secs(11);
 /// The clients count as finished once no message has been sent or consumed for this long.
 const SILENCE_MS: i64 = 4000;
 
-#[derive(Args, Debug, Clone)]
-pub(crate) struct ClusterArgs {
-    /// Binary that the nodes run; defaults to this one
-    #[arg(long, value_name = "PATH")]
-    bin: Option<PathBuf>,
-    /// Start the brokers from this older binary, and upgrade them one at a time under load before the other faults
-    #[arg(long, value_name = "PATH")]
-    upgrade_from: Option<PathBuf>,
-    /// Directory for configurations, stores, logs and the history; data from an earlier run is removed
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
-    /// Seconds during which faults are injected
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
-    /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time
-    /// limit)
-    #[arg(long)]
-    failovers: Option<u32>,
-    /// Kinds of faults, injected repeatedly in this order
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause,partition,one-way,slow")]
-    nemesis: Vec<Kind>,
-    /// Random seed for the faults; printed in the output
-    #[arg(long)]
-    seed: Option<u64>,
-    /// Set allAckInSyncStateSet=false; lost messages are counted but are not violations. Implies --messages-only
-    #[arg(long = "async")]
-    asynchronous: bool,
-    /// Check only plain messages and their consumers, without ACL
-    #[arg(long)]
-    messages_only: bool,
-    /// Milliseconds between two steps of each client that exercises other state
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=500))]
-    state_pause_ms: u64,
-    /// Extra line for every broker's configuration
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    set: Vec<String>,
-    /// Producers; each sends one message at a time
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    producers: u32,
-    /// Milliseconds between two sends of a producer
-    #[arg(long, default_value_t = 10)]
-    pause_ms: u64,
-    /// Queues of the topic, each with a consumer
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
-    queues: u32,
-    /// Largest body in bytes
-    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(12..=65536))]
-    size: u32,
-    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover
-    #[arg(long, default_value_t = 15)]
-    window_secs: u32,
-    /// Name prefix for namespaces, links and cgroups; concurrent runs need different prefixes and subnets
-    #[arg(long, default_value = "uq", value_parser = prefix)]
-    prefix: String,
-    /// Subnet of the nodes: the first three octets of a /24
-    #[arg(long, default_value = "10.231.77", value_parser = subnet)]
-    subnet: Subnet,
-    /// Size of each broker's disk in MiB, if disk faults are selected
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(256..))]
-    disk_mib: u32,
-}
-
-impl ClusterArgs {
-    fn workloads(&self) -> Vec<Workload> {
-        if self.messages_only || self.asynchronous {
-            Vec::new()
-        } else if self.nemesis.contains(&Kind::Clock) {
-            Workload::UNTIMED.to_vec()
-        } else {
-            [&Workload::UNTIMED[..], &Workload::TIMED].concat()
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Subnet([u8; 3]);
-
-fn subnet(text: &str) -> Result<Subnet, String> {
-    let parts: Option<Vec<u8>> = text.split('.').map(|part| part.parse().ok()).collect();
-    let parts = parts.and_then(|parts| <[u8; 3]>::try_from(parts).ok());
-    parts.map(Subnet).ok_or_else(|| "expected three octets, such as 10.231.77".to_owned())
-}
-
-fn prefix(text: &str) -> Result<String, String> {
-    let good = (1..=8).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    if good { Ok(text.to_owned()) } else { Err("expected one to eight lowercase letters".to_owned()) }
-}
-
 pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     wait::catch_signals();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
-    let nodes = prepare(&args)?;
+    let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;
     let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
@@ -162,55 +75,6 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     }
     let history = run.args.dir.join("history.jsonl");
     Err(BenchError::Wrong(format!("{violations} violations with seed {seed}; the history: {}", history.display())))
-}
-
-/// Removes the data of an earlier run, and creates the nodes' network namespaces, disks and configuration files.
-fn prepare(args: &ClusterArgs) -> Result<Nodes, BenchError> {
-    // SAFETY: `geteuid` has no preconditions.
-    if unsafe { libc::geteuid() } != 0 {
-        return Err(BenchError::Process("network namespaces need root".to_owned()));
-    }
-    let io = |path: &PathBuf| BenchError::io(path.display().to_string());
-    fs::create_dir_all(&args.dir).map_err(io(&args.dir))?;
-    let dir = fs::canonicalize(&args.dir).map_err(io(&args.dir))?;
-    let bin = match &args.bin {
-        Some(bin) => fs::canonicalize(bin).map_err(io(bin))?,
-        None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
-    };
-    let old_bin = args.upgrade_from.as_ref().map(|bin| fs::canonicalize(bin).map_err(io(bin))).transpose()?;
-    let hosts: Vec<u8> = NodeId::all_nodes().into_iter().map(NodeId::host).collect();
-    let net = Net::make(&args.prefix, args.subnet.0, &hosts)?;
-    let mut disks = Vec::new();
-    for id in NodeId::all_nodes() {
-        let place = node_dir(&dir, id);
-        if id.role == Role::Broker {
-            disk::unmount(&place);
-        }
-        for file in
-            [place.clone(), place.with_extension("log"), place.with_extension("conf"), place.with_extension("img")]
-        {
-            let removed = if file.is_dir() { fs::remove_dir_all(&file) } else { fs::remove_file(&file) };
-            removed.or_else(|error| if file.exists() { Err(error) } else { Ok(()) }).map_err(io(&file))?;
-        }
-        if id.role == Role::Broker && args.nemesis.iter().any(|kind| kind.needs_disk()) {
-            disks.push(Disk::make(&place, args.disk_mib, &format!("{}{}", args.prefix, id.host()))?);
-        }
-    }
-    if args.nemesis.contains(&Kind::SlowDisk) && !disks.iter().all(Disk::can_throttle) {
-        return Err(BenchError::Process(
-            "this kernel cannot throttle a cgroup's writes: remove slow-disk from --nemesis".to_owned(),
-        ));
-    }
-    let mut more = format!("allAckInSyncStateSet={}\n", !args.asynchronous);
-    let mut common = String::new();
-    if !args.workloads().is_empty() {
-        common = secrets::node_setting();
-        login::sign_as(secrets::operator())?;
-        more.extend([secrets::settings(), workloads::settings()]);
-    }
-    args.set.iter().for_each(|line| more += &format!("{line}\n"));
-    let old_bins = std::array::from_fn(|_| old_bin.clone());
-    Nodes::new(Setting { bin, old_bins, dir, more, common, clocks: args.nemesis.contains(&Kind::Clock) }, net, disks)
 }
 
 struct Run {
@@ -315,8 +179,9 @@ impl Run {
     /// Injects one fault after another until the time limit or the failover count is reached, or the group fails to
     /// recover.
     fn faults(&mut self, mut rng: SeededRng) -> Result<(), BenchError> {
-        if self.args.upgrade_from.is_some() {
-            self.inject(&Fault::choose(&mut rng, Kind::Upgrade, self.history.live().master.unwrap_or_default(), true))?;
+        if let Some(old) = &self.nodes.setting().old {
+            let kind = if old.has_state_log { Kind::RollingUpgrade } else { Kind::Upgrade };
+            self.inject(&Fault::choose(&mut rng, kind, self.history.live().master.unwrap_or_default(), true))?;
         }
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();
@@ -352,8 +217,14 @@ impl Run {
         fault.begin(&mut self.nodes, &self.history).map_err(named)?;
         let other =
             |live: &ClusterState| live.acknowledged.is_some_and(|(at, by)| at >= at_ms && Some(by) != before.master);
-        let changed = fault.of_master && self.wait(FAILOVER_TIMEOUT, other)?;
-        let changed_ms = now_ms() - at_ms;
+        let outcome = if !fault.of_master {
+            "no new master awaited".to_owned()
+        } else if self.wait(FAILOVER_TIMEOUT, other)? {
+            format!("a new master acknowledged after {} ms", now_ms() - at_ms)
+        } else {
+            self.wrong.push(format!("no new master acknowledged a send within {FAILOVER_TIMEOUT:?} of: {fault}"));
+            "no new master".to_owned()
+        };
         wait::sleep(fault.hold)?;
         fault.heal(&mut self.nodes)?;
         for id in self.nodes.exited() {
@@ -365,11 +236,6 @@ impl Run {
         let took_ms = now_ms() - healed_ms;
         self.history.add(Event::Healed { at_ms: now_ms(), took_ms: recovered.is_ok().then_some(took_ms) });
         recovered.map_err(named)?;
-        let outcome = match (fault.of_master, changed) {
-            (true, true) => format!("a new master acknowledged after {changed_ms} ms"),
-            (true, false) => "no new master".to_owned(),
-            _ => "no new master awaited".to_owned(),
-        };
         let live = self.history.live();
         println!(
             "{:>4} failovers, {:>8} sends: {fault}: {outcome}; whole {took_ms} ms after the healing, epoch {}",
@@ -392,8 +258,15 @@ impl Run {
             self.wrong.extend(secrets::leaks(&self.nodes.store(broker))?);
         }
         let end = readback::settled(&self.nodes)?;
+        let replicas = readback::replicas(&self.nodes, self.args.queues)?;
+        // The files are read last, because with `asyncFlushAck=MEMORY` they follow the end that a broker reports.
         self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
-        readback::replicas(&self.nodes, self.args.queues)
+        if self.nodes.setting().layout.has_tier() {
+            let live = self.history.live();
+            let master = self.nodes.at(NodeId::broker(live.master.unwrap_or_default()));
+            self.attempt(|_| tier::check(master, end))?;
+        }
+        Ok(replicas)
     }
 
     /// Prints the report and returns the number of violations. `replicas` is `None` if their state could not be read.

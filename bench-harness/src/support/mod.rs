@@ -10,6 +10,5 @@ pub(crate) mod ports;
 pub(crate) mod process;
 pub(crate) mod report;
 #[cfg(test)]
-#[expect(dead_code, reason = "a link to the integration tests' file, of which this crate uses a part")]
-mod skip;
+pub(crate) mod skip;
 pub(crate) mod usage;

@@ -1,6 +1,6 @@
 //! Operator-requested master elections. These call the controllers directly, because starting `uringmq admin` would
 //! give a joining replica time to catch up.
-use super::nodes::{GROUP_NAME, NodeId, Nodes};
+use super::nodes::{BROKERS, GROUP_NAME, NodeId, Nodes};
 use super::{replace, wait};
 use crate::model::clients::Link;
 use crate::support::error::BenchError;
@@ -19,6 +19,12 @@ fn leader(nodes: &Nodes) -> Option<(Link, ReplicasInfo)> {
         let mut all: BrokerReplicasInfo = uringmq_proto::body::parse(&response.body).ok()?;
         Some((link, all.replicas_info_table.remove(GROUP_NAME)?))
     })
+}
+
+/// Waits until a controller leads, and all brokers are in its SyncStateSet and alive.
+pub(super) fn await_leader(nodes: &Nodes) -> Result<(), BenchError> {
+    let living = |group: ReplicasInfo| group.in_sync_replicas.iter().filter(|member| member.alive).count();
+    wait::require("a leading controller", || leader(nodes).is_some_and(|(_, group)| living(group) == BROKERS))
 }
 
 /// The broker's id, if it is in the SyncStateSet.

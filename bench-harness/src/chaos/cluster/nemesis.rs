@@ -1,9 +1,10 @@
 //! Chooses faults from the seed: the kind, the target node and the duration.
+use super::disk::Disk;
 use super::history::{History, Impact};
 use super::net::{Cut, HOST};
-use super::nodes::{BROKERS, CLIENT_PORTS, NodeId, Nodes, Role};
+use super::nodes::{BROKERS, CLIENT_PORTS, CONTROLLERS, NodeId, Nodes, Role};
 use super::restart::{self, Loss};
-use super::{clocks, elect, replace, upgrade};
+use super::{clocks, elect, power, replace, upgrade};
 use crate::support::error::BenchError;
 use crate::support::peer::mix;
 use clap::ValueEnum;
@@ -51,9 +52,16 @@ pub(crate) enum Kind {
     EmptyLog,
     /// The master's client ports are blocked while its HA port works; then it is killed
     BlockPort,
-    /// The upgrade that `--upgrade-from` begins with
+    /// A broker or controller loses power, and with it what it has not synced
+    PowerCut,
+    /// All nodes lose power at once; the run then uses SYNC_FLUSH
+    PowerCutAll,
+    /// The upgrade that `--upgrade-from` begins with, from a release without a state log
     #[value(skip)]
     Upgrade,
+    /// The same from a later release
+    #[value(skip)]
+    RollingUpgrade,
 }
 
 impl Kind {
@@ -78,20 +86,32 @@ impl Kind {
             Kind::ShortLog => "short-log",
             Kind::EmptyLog => "empty-log",
             Kind::BlockPort => "block-port",
-            Kind::Upgrade => "upgrade",
+            Kind::PowerCut => "power-cut",
+            Kind::PowerCutAll => "power-cut-all",
+            Kind::Upgrade | Kind::RollingUpgrade => "upgrade",
         }
     }
 
     pub(super) fn impact(self) -> Impact {
         match self {
-            Kind::Elect | Kind::ElectJoiner | Kind::Stop | Kind::RollingRestart | Kind::StopAll => Impact::Planned,
+            Kind::Elect
+            | Kind::ElectJoiner
+            | Kind::Stop
+            | Kind::RollingRestart
+            | Kind::RollingUpgrade
+            | Kind::StopAll => Impact::Planned,
             Kind::Upgrade => Impact::Upgrade,
             _ => Impact::Crash,
         }
     }
 
-    pub(super) fn needs_disk(self) -> bool {
-        matches!(self, Kind::DiskFull | Kind::SlowDisk)
+    /// Whether the nodes of `role` need disks of their own. The NameServers of a run store nothing.
+    pub(super) fn needs_disk(self, role: Role) -> bool {
+        match self {
+            Kind::DiskFull | Kind::SlowDisk => role == Role::Broker,
+            Kind::PowerCut | Kind::PowerCutAll => role != Role::Namesrv,
+            _ => false,
+        }
     }
 }
 
@@ -120,9 +140,12 @@ enum FaultAction {
     ElectJoiner { slave: NodeId, is_empty: bool },
     Stop,
     Rolling,
+    RollingUpgrade,
     Upgrade,
     StopAll,
     KillAll,
+    PowerCut,
+    PowerCutAll,
     Lose { loss: Loss, kills_all: bool },
     BlockPort { from: From },
 }
@@ -147,7 +170,7 @@ impl SeededRng {
         self.0 % end.max(1)
     }
 
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+    pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len() as u64) as usize]
     }
 }
@@ -160,15 +183,16 @@ impl Fault {
             |rng: &mut SeededRng| NodeId::broker((master + 1 + rng.below(BROKERS as u64 - 1) as usize) % BROKERS);
         let target = match rng.below(10) {
             _ if kind == Kind::ReplaceController => NodeId::controller(0),
-            any if matches!(kind, Kind::RollingRestart | Kind::ShortLog | Kind::EmptyLog) => {
+            any if matches!(kind, Kind::RollingRestart | Kind::RollingUpgrade | Kind::ShortLog | Kind::EmptyLog) => {
                 NodeId::broker((master + any as usize) % BROKERS)
             }
             _ if masters_only || matches!(kind, Kind::Elect | Kind::ElectJoiner | Kind::BlockPort) => {
                 NodeId::broker(master)
             }
+            any @ (0..=2 | 9) if kind == Kind::PowerCut => NodeId::controller(any as usize % CONTROLLERS),
             0..=6 => NodeId::broker(master),
             7 | 8 => slave(rng),
-            _ if kind.needs_disk() || kind == Kind::ReplaceBroker => NodeId::broker(master),
+            _ if kind.needs_disk(Role::Broker) || kind == Kind::ReplaceBroker => NodeId::broker(master),
             _ => {
                 let others: Vec<NodeId> =
                     NodeId::initial_nodes().into_iter().filter(|id| id.role != Role::Broker).collect();
@@ -204,6 +228,9 @@ impl Fault {
             Kind::Stop => (FaultAction::Stop, true),
             Kind::RollingRestart => (FaultAction::Rolling, false),
             Kind::Upgrade => (FaultAction::Upgrade, false),
+            Kind::RollingUpgrade => (FaultAction::RollingUpgrade, false),
+            Kind::PowerCut => (FaultAction::PowerCut, true),
+            Kind::PowerCutAll => (FaultAction::PowerCutAll, false),
             Kind::StopAll => (FaultAction::StopAll, false),
             Kind::KillAll => (FaultAction::KillAll, false),
             Kind::ShortLog | Kind::EmptyLog => {
@@ -216,12 +243,11 @@ impl Fault {
         };
         let of_master = fails_over && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
-            (
-                Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::Upgrade | Kind::StopAll | Kind::KillAll,
-                _,
-            ) => 0,
+            (Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::Upgrade | Kind::RollingUpgrade, _) => 0,
+            (Kind::StopAll | Kind::KillAll | Kind::PowerCutAll, _) => 0,
             (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + rng.below(2000),
-            (Kind::Kill | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _) | (_, true) => rng.below(3000),
+            (Kind::Kill | Kind::PowerCut | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _)
+            | (_, true) => rng.below(3000),
             (Kind::Pause, _) => 2000 + rng.below(5000),
             (Kind::Clock, _) => 6000 + rng.below(2000), // Controllers and NameServers scan for dead brokers every 5 s.
             _ => 6000 + rng.below(14_000),
@@ -238,14 +264,17 @@ impl Fault {
             FaultAction::Pause => nodes.signal(self.target, Signal::SIGSTOP),
             FaultAction::Cut { .. } => nodes.net.cut(&self.cuts())?,
             FaultAction::Slow { kbit } => nodes.net.slow(self.target.host(), Some(kbit))?,
-            FaultAction::DiskFull => nodes.disks[self.target.index].fill()?,
-            FaultAction::SlowDisk { bytes } => nodes.disks[self.target.index].slow(Some(bytes))?,
+            FaultAction::DiskFull => self.disk(nodes).fill()?,
+            FaultAction::SlowDisk { bytes } => self.disk(nodes).slow(Some(bytes))?,
             FaultAction::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
             FaultAction::Elect { slave } => elect::member(nodes, slave)?,
             FaultAction::ElectJoiner { slave, is_empty } => elect::joiner(nodes, slave, is_empty)?,
             FaultAction::Stop => nodes.stop(&[self.target])?,
             FaultAction::Rolling => restart::rolling(nodes, history, self.target.index)?,
             FaultAction::Upgrade => upgrade::group(nodes, history, self.target)?,
+            FaultAction::RollingUpgrade => upgrade::rolling(nodes, history, self.target)?,
+            FaultAction::PowerCut => power::cut(nodes, &[self.target])?,
+            FaultAction::PowerCutAll => power::cut(nodes, &nodes.current())?,
             FaultAction::StopAll => nodes.stop(&nodes.current())?,
             FaultAction::KillAll => nodes.kill_together(&nodes.current()),
             FaultAction::Lose { loss, kills_all } => restart::with_loss(nodes, history, self.target, loss, kills_all)?,
@@ -262,10 +291,13 @@ impl Fault {
             | FaultAction::Stop
             | FaultAction::StopAll
             | FaultAction::KillAll
+            | FaultAction::PowerCut
+            | FaultAction::PowerCutAll
             | FaultAction::Lose { .. } => nodes.start_stopped()?,
             FaultAction::Elect { .. }
             | FaultAction::ElectJoiner { .. }
             | FaultAction::Rolling
+            | FaultAction::RollingUpgrade
             | FaultAction::Upgrade => {}
             FaultAction::BlockPort { from } => {
                 nodes.kill(self.target);
@@ -275,13 +307,17 @@ impl Fault {
             FaultAction::Pause => nodes.signal(self.target, Signal::SIGCONT),
             FaultAction::Cut { .. } => nodes.net.cut(&[])?,
             FaultAction::Slow { .. } => nodes.net.slow(self.target.host(), None)?,
-            FaultAction::DiskFull => nodes.disks[self.target.index].empty(),
-            FaultAction::SlowDisk { .. } => nodes.disks[self.target.index].slow(None)?,
+            FaultAction::DiskFull => self.disk(nodes).empty(),
+            FaultAction::SlowDisk { .. } => self.disk(nodes).slow(None)?,
             FaultAction::Clock { seconds } => clocks::step(nodes, self.target, -seconds)?,
             FaultAction::ReplaceController { .. } => replace::oldest_controller(nodes)?,
             FaultAction::ReplaceBroker => replace::broker(nodes, self.target)?,
         }
         Ok(())
+    }
+
+    fn disk<'a>(&self, nodes: &'a Nodes) -> &'a Disk {
+        nodes.disk(self.target).expect("the target of a disk fault has a disk")
     }
 
     /// The hosts that the target is cut off from.
@@ -306,7 +342,7 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if matches!(self.what, FaultAction::StopAll | FaultAction::KillAll) {
+        if matches!(self.what, FaultAction::StopAll | FaultAction::KillAll | FaultAction::PowerCutAll) {
             return f.write_str(self.kind.word());
         }
         write!(f, "{} of {}", self.kind.word(), self.target)?;
@@ -329,7 +365,7 @@ impl fmt::Display for Fault {
             }
             FaultAction::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
             FaultAction::Upgrade => write!(f, " and its slaves"),
-            FaultAction::Rolling => write!(f, " and then the others"),
+            FaultAction::Rolling | FaultAction::RollingUpgrade => write!(f, " and then the others"),
             FaultAction::Lose { loss, kills_all } => {
                 let loss = format!("{loss:?}").to_lowercase();
                 write!(f, ", which loses its {loss}{}", if kills_all { ", with all brokers killed" } else { "" })

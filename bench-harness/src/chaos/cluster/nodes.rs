@@ -1,20 +1,23 @@
 //! The cluster's nodes: three brokers of one group, three controllers and two NameServers. Each is a process in its own
 //! namespace.
 use super::disk::Disk;
+use super::layout::Layout;
 use super::net::Net;
 use crate::Clock;
 use crate::support::error::BenchError;
 use crate::support::process::{Server, shown};
 use nix::sys::signal::Signal;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fmt, fs};
+use std::{fmt, fs, io};
 
 pub(super) const GROUP_NAME: &str = "chaos";
 pub(super) const BROKERS: usize = 3;
-const CONTROLLERS: usize = 3;
+pub(super) const CONTROLLERS: usize = 3;
 /// Number of addresses reserved for controllers. Replacements rotate through them, so that at times no address in the
 /// brokers' `controllerAddr` belongs to a member.
 const CONTROLLER_SLOTS: usize = 2 * CONTROLLERS;
@@ -110,15 +113,25 @@ impl fmt::Display for NodeId {
 /// Cluster-wide settings for launching the nodes.
 pub(super) struct Setting {
     pub(super) bin: PathBuf,
-    /// The older binary that each broker runs until it is upgraded.
-    pub(super) old_bins: [Option<PathBuf>; BROKERS],
+    pub(super) old: Option<OldRelease>,
     pub(super) dir: PathBuf,
+    /// A directory on tmpfs, with a subdirectory for each node. It is removed at the end of the run.
+    pub(super) shared_memory: PathBuf,
+    pub(super) layout: Layout,
     /// Lines appended to every broker's configuration, after the harness's defaults.
     pub(super) more: String,
     /// Lines of every node's configuration.
     pub(super) common: String,
     /// Whether each node gets its own adjustable clock.
     pub(super) clocks: bool,
+}
+
+/// The release that a run upgrades from.
+pub(super) struct OldRelease {
+    pub(super) bin: PathBuf,
+    pub(super) has_state_log: bool,
+    /// The nodes that are not upgraded yet.
+    pub(super) nodes: Vec<NodeId>,
 }
 
 struct Node {
@@ -133,18 +146,23 @@ pub(super) struct Nodes {
     /// The current controller members, whose ids are `n{number}` for each number in the range.
     pub(super) members: Range<usize>,
     pub(super) net: Net,
-    /// One disk per broker; empty unless disk faults are selected.
-    pub(super) disks: Vec<Disk>,
+    /// The disks that the selected faults need.
+    disks: Vec<(NodeId, Disk)>,
     /// One clock per node; empty unless clock faults are selected.
     pub(super) clocks: Vec<(NodeId, Clock)>,
 }
 
 impl Nodes {
     /// Writes the configurations; starts nothing.
-    pub(super) fn new(setting: Setting, net: Net, disks: Vec<Disk>) -> Result<Nodes, BenchError> {
+    pub(super) fn new(setting: Setting, net: Net, disks: Vec<(NodeId, Disk)>) -> Result<Nodes, BenchError> {
         let nodes = NodeId::all_nodes().into_iter().map(|id| Node { id, server: None }).collect();
         let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, net, disks, clocks: Vec::new() };
+        // Anyone can write to the parent, so a directory or link that exists is not used.
+        let shared_memory = &nodes.setting.shared_memory;
+        remove(shared_memory)?;
+        fs::create_dir(shared_memory).map_err(BenchError::io(shared_memory.display().to_string()))?;
         for node in &nodes.nodes {
+            nodes.lose_shared_memory(node.id)?;
             let dir = nodes.dir(node.id);
             fs::create_dir_all(&dir).map_err(BenchError::io(dir.display().to_string()))?;
             if NodeId::initial_nodes().contains(&node.id) {
@@ -183,8 +201,19 @@ impl Nodes {
         }
     }
 
-    pub(super) fn bin(&self) -> &Path {
-        &self.setting.bin
+    pub(super) fn setting(&self) -> &Setting {
+        &self.setting
+    }
+
+    pub(super) fn disk(&self, id: NodeId) -> Option<&Disk> {
+        self.disks.iter().find(|(of, _)| *of == id).map(|(_, disk)| disk)
+    }
+
+    /// Empties the directory of a stopped node's ring, as a restart of its machine would.
+    pub(super) fn lose_shared_memory(&self, id: NodeId) -> Result<(), BenchError> {
+        let dir = node_dir(&self.setting.shared_memory, id);
+        remove(&dir)?;
+        fs::create_dir(&dir).map_err(BenchError::io(dir.display().to_string()))
     }
 
     pub(super) fn dir(&self, id: NodeId) -> PathBuf {
@@ -226,10 +255,13 @@ impl Nodes {
             Role::Broker => format!(
                 "enableControllerMode=true\ncontrollerAddr={}\nnamesrvAddr={}\nbrokerName={GROUP_NAME}\nbrokerIP1={address}\n\
                  brokerIP2={address}\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\nmappedFileSizeCommitLog={SEGMENT_BYTES}\n\
-                 maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nslaveReadEnable=true\ncleanFileForciblyEnable=false\n{}\n",
+                 maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nslaveReadEnable=true\ncleanFileForciblyEnable=false\n\
+                 asyncFlushRingDir={}\n{}\n{}\n",
                 self.list(Role::Controller, ";"),
                 self.list(Role::Namesrv, ";"),
                 dir.join("store").display(),
+                node_dir(&self.setting.shared_memory, id).display(),
+                self.setting.layout.0[id.index].join("\n"),
                 self.setting.more
             ),
         }
@@ -247,7 +279,7 @@ impl Nodes {
         let log = self.setting.dir.join(format!("{}-{}.log", id.role.word(), id.index));
         let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.command_prefix());
         let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
-        let old_bin = self.setting.old_bins.get(id.index).filter(|_| id.role == Role::Broker).and_then(Option::as_ref);
+        let old_bin = self.setting.old.as_ref().filter(|old| old.nodes.contains(&id)).map(|old| &old.bin);
         let command = format!(
             "ip netns exec {} {} {} {} -c {} >>{} 2>&1",
             self.net.space(id.host()),
@@ -258,9 +290,7 @@ impl Nodes {
             shown(&log)
         );
         let server = Server::start(&command)?;
-        if id.role == Role::Broker
-            && let Some(disk) = self.disks.get(id.index)
-        {
+        if let Some(disk) = self.disk(id) {
             disk.admit(server.pid())?;
         }
         self.node(id).server = Some(server);
@@ -289,6 +319,17 @@ impl Nodes {
         ids.iter().for_each(|id| self.kill(*id));
     }
 
+    /// Sends SIGSTOP to all given nodes at once, and waits until none of their threads runs.
+    pub(super) fn freeze(&mut self, ids: &[NodeId]) {
+        ids.iter().for_each(|id| self.signal(*id, Signal::SIGSTOP));
+        for id in ids {
+            if let Some(server) = &self.node(*id).server {
+                let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+                let _ = waitid(Id::Pid(Pid::from_raw(server.pid() as i32)), flags); // It is a child, and not reaped.
+            }
+        }
+    }
+
     /// Sends SIGTERM to all given nodes at once, and waits for them to exit.
     pub(super) fn stop(&mut self, ids: &[NodeId]) -> Result<(), BenchError> {
         ids.iter().for_each(|id| self.signal(*id, Signal::SIGTERM));
@@ -311,15 +352,32 @@ impl Nodes {
         self.current().into_iter().filter(|id| !exited.contains(id)).try_for_each(|id| self.start(id))
     }
 
-    /// Makes the broker run the new binary from its next start.
-    pub(super) fn upgrade(&mut self, broker: NodeId) {
-        self.setting.old_bins[broker.index] = None;
+    /// Makes the node run the new binary from its next start.
+    pub(super) fn upgrade(&mut self, id: NodeId) {
+        if let Some(old) = &mut self.setting.old {
+            old.nodes.retain(|node| *node != id);
+        }
     }
 
     pub(super) fn signal(&mut self, id: NodeId, signal: Signal) {
         if let Some(server) = &self.node(id).server {
             server.signal(signal);
         }
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        self.nodes.clear();
+        let _ = remove(&self.setting.shared_memory); // The next run with this prefix tries again.
+    }
+}
+
+/// Removes a file or a directory, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), BenchError> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(BenchError::io(path.display().to_string())),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Replaces controllers and brokers by the steps of docs/controller.md, with `uringmq admin`.
-use super::nodes::{GROUP_NAME, NodeId, Nodes};
+use super::nodes::{GROUP_NAME, NodeId, Nodes, remove};
 use crate::support::error::BenchError;
 use serde_json::Value;
 use std::process::{Command, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
 
 /// How long a failing admin command is retried. A killed broker counts as alive until the leading controller has seen
 /// its connection close.
@@ -36,20 +36,15 @@ pub(super) fn broker(nodes: &mut Nodes, id: NodeId) -> Result<(), BenchError> {
 }
 
 fn remove_store(nodes: &Nodes, id: NodeId) -> Result<(), BenchError> {
-    let store = nodes.dir(id).join("store");
-    match fs::remove_dir_all(&store) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(BenchError::io(store.display().to_string())(error))
-        }
-        _ => Ok(()),
-    }
+    nodes.lose_shared_memory(id)?;
+    remove(&nodes.dir(id).join("store"))
 }
 
 /// Retries a `uringmq admin` subcommand until it succeeds or times out, and returns its JSON output.
 fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
     let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + ADMIN_TIMEOUT);
     loop {
-        let mut command = Command::new(nodes.bin());
+        let mut command = Command::new(&nodes.setting().bin);
         command.arg("admin").args(words).args(["--json", "-a", &controller.to_string()]).stdin(Stdio::null());
         let output = command.output().map_err(BenchError::io("running uringmq admin"))?;
         if output.status.success() {

@@ -40,6 +40,7 @@ pub(super) fn with_loss(
         wait::sleep(Duration::from_secs(1))?;
     }
     nodes.kill_together(&Vec::from_iter(NodeId::all(Role::Broker).filter(|id| kills_all || *id == victim)));
+    nodes.lose_shared_memory(victim)?;
     let damaged = match loss {
         Loss::Tail => damage::shorten_log(&store, end),
         Loss::Log => damage::shorten_log(&store, 0),

@@ -1,5 +1,4 @@
-//! Rolling upgrade from a release that has no state log. Slaves of that release lack the latest state, so none may
-//! become master. They stay outside the SyncStateSet until the master runs the new binary on its own store.
+//! Upgrades a cluster under load, by the steps of docs/upgrade.md.
 use super::history::{ClusterState, History};
 use super::nodes::{BROKERS, NodeId, Nodes, Role};
 use super::{elect, wait};
@@ -21,7 +20,24 @@ const DELETED_GROUP: &str = "DeletedInUpgrade";
 const GROUP_TABLES: [&str; 4] =
     ["subscriptionGroup.json", "consumerOffset.json", "messageRequestMode.json", "stateLog.json"];
 
-/// Upgrades the brokers one at a time. A failover is a violation.
+/// Restarts one node at a time with the new binary: the broker `first`, then the controllers and NameServers, and then
+/// the other brokers. So each release of the broker meets each release of the others.
+pub(super) fn rolling(nodes: &mut Nodes, history: &History, first: NodeId) -> Result<(), BenchError> {
+    let mut order = nodes.current();
+    order.sort_by_key(|id| *id != first);
+    for id in order {
+        nodes.stop(&[id])?;
+        nodes.upgrade(id);
+        nodes.start(id)?;
+        wait::sleep(PAUSE)?;
+        elect::await_leader(nodes)?;
+        wait::recovered(history)?;
+    }
+    Ok(())
+}
+
+/// Upgrades the brokers of a release that has no state log. Its slaves lack the latest state, so a failover is a
+/// violation. They stay outside the SyncStateSet until the master runs the new binary on its own store.
 pub(super) fn group(nodes: &mut Nodes, history: &History, master: NodeId) -> Result<(), BenchError> {
     let slaves = Vec::from_iter(NodeId::all(Role::Broker).filter(|id| *id != master));
     call(nodes, master, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, format!(r#"{{"groupName":"{DELETED_GROUP}"}}"#))?;

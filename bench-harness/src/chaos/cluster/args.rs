@@ -1,0 +1,96 @@
+//! The flags of `bench cluster`.
+use super::nemesis::Kind;
+use super::operation::Workload;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct ClusterArgs {
+    /// Binary that the nodes run; defaults to this one
+    #[arg(long, value_name = "PATH")]
+    pub(super) bin: Option<PathBuf>,
+    /// Start the nodes from this older binary, and upgrade them one at a time under load before the other faults
+    #[arg(long, value_name = "PATH")]
+    pub(super) upgrade_from: Option<PathBuf>,
+    /// Directory for configurations, stores, logs and the history; data from an earlier run is removed
+    #[arg(long, value_name = "DIR")]
+    pub(super) dir: PathBuf,
+    /// Seconds during which faults are injected
+    #[arg(long, default_value_t = 60)]
+    pub(super) seconds: u64,
+    /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time
+    /// limit)
+    #[arg(long)]
+    pub(super) failovers: Option<u32>,
+    /// Kinds of faults, injected repeatedly in this order
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause,partition,one-way,slow")]
+    pub(super) nemesis: Vec<Kind>,
+    /// Random seed for the faults, the shards, the tier and the acknowledgement mode; printed in the output
+    #[arg(long)]
+    pub(super) seed: Option<u64>,
+    /// Numbers of shards, from which the seed draws one for each broker
+    #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(super) shards: Vec<u16>,
+    /// Set allAckInSyncStateSet=false; lost messages are counted but are not violations. Implies --messages-only
+    #[arg(long = "async")]
+    pub(super) asynchronous: bool,
+    /// Check only plain messages and their consumers, without ACL
+    #[arg(long)]
+    pub(super) messages_only: bool,
+    /// Milliseconds between two steps of each client that exercises other state
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=500))]
+    pub(super) state_pause_ms: u64,
+    /// Extra line for every broker's configuration; it replaces what the seed draws for that key
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub(super) set: Vec<String>,
+    /// Producers; each sends one message at a time
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) producers: u32,
+    /// Milliseconds between two sends of a producer
+    #[arg(long, default_value_t = 10)]
+    pub(super) pause_ms: u64,
+    /// Queues of the topic, each with a consumer
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub(super) queues: u32,
+    /// Largest body in bytes
+    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(12..=65536))]
+    pub(super) size: u32,
+    /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover
+    #[arg(long, default_value_t = 15)]
+    pub(super) window_secs: u32,
+    /// Name prefix for namespaces, links and cgroups; concurrent runs need different prefixes and subnets
+    #[arg(long, default_value = "uq", value_parser = prefix)]
+    pub(super) prefix: String,
+    /// Subnet of the nodes: the first three octets of a /24
+    #[arg(long, default_value = "10.231.77", value_parser = subnet)]
+    pub(super) subnet: Subnet,
+    /// Size of each node's disk in MiB, if disk faults or power cuts are selected
+    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(256..))]
+    pub(super) disk_mib: u32,
+}
+
+impl ClusterArgs {
+    pub(super) fn workloads(&self) -> Vec<Workload> {
+        if self.messages_only || self.asynchronous {
+            Vec::new()
+        } else if self.nemesis.contains(&Kind::Clock) {
+            Workload::UNTIMED.to_vec()
+        } else {
+            [&Workload::UNTIMED[..], &Workload::TIMED].concat()
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Subnet(pub(super) [u8; 3]);
+
+fn subnet(text: &str) -> Result<Subnet, String> {
+    let parts: Option<Vec<u8>> = text.split('.').map(|part| part.parse().ok()).collect();
+    let parts = parts.and_then(|parts| <[u8; 3]>::try_from(parts).ok());
+    parts.map(Subnet).ok_or_else(|| "expected three octets, such as 10.231.77".to_owned())
+}
+
+fn prefix(text: &str) -> Result<String, String> {
+    let good = (1..=8).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_lowercase());
+    if good { Ok(text.to_owned()) } else { Err("expected one to eight lowercase letters".to_owned()) }
+}
