@@ -1,5 +1,6 @@
 //! Sends the same requests to UringMQ's controller as to Apache's, whose responses are recorded in `apache-5.5.0.txt`.
 //! Codes, header fields and bodies are compared. Remarks are not, because their wording differs.
+use super::alone::NO_SCAN;
 use crate::common::{Client, Process, free_port, test_dir};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
@@ -121,7 +122,7 @@ fn ours_answers_as_apaches() {
     let mut controller = Process::new("controller", test_dir("controller-against-apache"));
     let conf = format!(
         "controllerDLegerGroup=g1\ncontrollerDLegerPeers=n0-127.0.0.1:{port}\ncontrollerDLegerSelfId=n0\n\
-         controllerStorePath={}\n",
+         controllerStorePath={}\n{NO_SCAN}\n",
         controller.store().display()
     );
     controller.start(&conf).expect("a controller");

@@ -9,6 +9,8 @@ use uringmq_proto::frame::{self, Split};
 
 const GROUP: &str = "broker-a";
 const LONG_MS: u64 = 600_000;
+/// Keeps the periodic scan from electing a master just before a test requests that election.
+pub(super) const NO_SCAN: &str = "scanInactiveMasterInterval=3600000";
 
 pub struct SingleController {
     process: Process,
@@ -73,7 +75,7 @@ fn register_group(alone: &SingleController, addresses: [&str; 3], master_ms: u64
 
 #[test]
 fn a_disconnected_master_is_replaced_by_the_replica_with_the_longest_log() {
-    let alone = start("controller-close", "");
+    let alone = start("controller-close", NO_SCAN);
     let (two, three) = (NotificationListener::new(), NotificationListener::new());
     let (mut client, [one, mut second, third]) =
         register_group(&alone, ["127.0.0.1:1", &two.address(), &three.address()], LONG_MS);
@@ -145,7 +147,7 @@ fn a_returning_member_is_elected_without_an_election_request() {
 
 #[test]
 fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
-    let mut alone = start("controller-unclean", "");
+    let mut alone = start("controller-unclean", NO_SCAN);
     let (mut client, [one, _second, _third]) =
         register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
     assert_eq!(alter(&mut client, GROUP, 1, (1, 2), &[1]), 0);

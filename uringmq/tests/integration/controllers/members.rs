@@ -1,5 +1,5 @@
 //! Changes the controllers' Raft membership through `uringmq admin`. `failover/replacing.rs` does so with real brokers.
-use super::{admin, apply_id, await_leader, beat, until};
+use super::{admin, apply_id, await_leader, beat, has_one_id, until};
 use crate::common::{Client, Node, binary, eventually, free_port, test_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -101,8 +101,7 @@ impl Controllers {
 
     /// Whether the leader of the controllers `among` has assigned exactly one broker id in `group`.
     pub fn knows(&self, among: &[u64], group: &str) -> bool {
-        let next = self.client_of_leader(among).ok(1012, &[("clusterName", "c"), ("brokerName", group)], b"");
-        next.get("nextBrokerId") == Some("2")
+        has_one_id(&mut self.client_of_leader(among), group)
     }
 }
 

@@ -12,6 +12,8 @@ use crate::common::{Client, uringmq};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
+use uringmq_proto::codes::response::CONTROLLER_NOT_LEADER;
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,6 +39,34 @@ pub fn await_leader(addrs: &[SocketAddr]) -> usize {
         assert!(Instant::now() < deadline, "no leader: {named:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// Sends a request to the leader that `client` is connected to, and follows `CONTROLLER_NOT_LEADER` as a broker does.
+/// A leader responds with that code whenever its followers miss one Raft heartbeat. A lone controller must not.
+fn call_leader(client: &mut Client, code: i32, fields: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
+    let response = client.call(code, fields, body);
+    if response.code != CONTROLLER_NOT_LEADER {
+        return response;
+    }
+    crate::common::until("a response of the leader", || {
+        let metadata = client.ok(1005, &[], b"");
+        assert!(metadata.get("peers").is_some_and(|peers| peers.matches(';').count() > 1), "{response:?}");
+        let leader = metadata.get("controllerLeaderAddress")?.parse().expect("an address");
+        let response = Client::try_connect(leader)?.call(code, fields, body);
+        (response.code != CONTROLLER_NOT_LEADER).then_some(response)
+    })
+}
+
+/// A [`call_leader`] that must succeed.
+pub fn ok_at_leader(client: &mut Client, code: i32, fields: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
+    let response = call_leader(client, code, fields, body);
+    assert_eq!(response.code, 0, "code {code} {fields:?}: {:?}", response.remark);
+    response
+}
+
+/// Whether exactly one broker id has been assigned in `group`.
+fn has_one_id(client: &mut Client, group: &str) -> bool {
+    ok_at_leader(client, 1012, &[("clusterName", "c"), ("brokerName", group)], b"").get("nextBrokerId") == Some("2")
 }
 
 /// Runs `uringmq admin` with `line` split at spaces. Returns its JSON output, or its standard error if it fails.
@@ -67,25 +97,25 @@ pub fn apply_id(client: &mut Client, group: &str, id: i64, address: &str) {
     let (id, code) = (id.to_string(), format!("{address};1"));
     let fields =
         [("clusterName", "c"), ("brokerName", group), ("appliedBrokerId", id.as_str()), ("registerCheckCode", &code)];
-    client.ok(1013, &fields, b"");
+    ok_at_leader(client, 1013, &fields, b"");
 }
 
 pub fn elect(client: &mut Client, group: &str, id: i64) -> i32 {
     let id = id.to_string();
     let fields = [("clusterName", "c"), ("brokerName", group), ("brokerId", id.as_str()), ("designateElect", "false")];
-    client.call(1002, &fields, b"").code
+    call_leader(client, 1002, &fields, b"").code
 }
 
 pub fn alter(client: &mut Client, group: &str, master: i64, epochs: (i32, i32), set: &[i64]) -> i32 {
     let (master, epoch) = (master.to_string(), epochs.0.to_string());
     let body = format!("{{\"syncStateSet\":{set:?},\"syncStateSetEpoch\":{}}}", epochs.1);
     let fields = [("brokerName", group), ("masterBrokerId", master.as_str()), ("masterEpoch", &epoch)];
-    client.call(1001, &fields, body.as_bytes()).code
+    call_leader(client, 1001, &fields, body.as_bytes()).code
 }
 
 /// The state of a broker group, according to `CONTROLLER_GET_SYNC_STATE_DATA`.
 pub fn state(client: &mut Client, group: &str) -> ReplicasInfo {
-    let answer = client.ok(1006, &[], format!("[\"{group}\"]").as_bytes());
+    let answer = ok_at_leader(client, 1006, &[], format!("[\"{group}\"]").as_bytes());
     let mut info: BrokerReplicasInfo = fastjson::from_slice(&answer.body).expect("a table");
     info.replicas_info_table.remove(group).unwrap_or_else(|| panic!("no group {group}"))
 }

@@ -1,9 +1,11 @@
 //! Three controllers: committed state survives any kill that leaves their files intact.
-use super::{alter, apply_id, await_leader, beat, elect, state, view};
+use super::{alter, apply_id, await_leader, beat, elect, has_one_id, ok_at_leader, state, view};
 use crate::common::{Client, Process, eventually, free_port, test_dir};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response::CONTROLLER_NOT_LEADER;
 
 const GROUP: &str = "broker-a";
 /// A heartbeat timeout that never expires during a test.
@@ -107,8 +109,9 @@ fn committed_state_survives_a_kill_of_the_leader_and_a_restart_of_all() {
     let (_, mut client) = three.leader();
     assert_eq!(view(&mut client, GROUP), decided, "the restarted controller has caught up");
 
-    drop(held);
+    // The controllers die first, because a leader would depose a master whose connection closes.
     (0..3).for_each(|n| three.all[n].kill());
+    drop(held);
     (0..3).for_each(|n| three.start_one(n));
     let (_, mut client) = three.leader();
     assert_eq!(view(&mut client, GROUP), decided, "after a kill of all");
@@ -253,10 +256,7 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
     let (leader, mut client) = three.leader();
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
     (2..=1200).for_each(|n| apply_id(&mut client, &format!("group-{n}"), 1, "127.0.0.1:1"));
-    let knows_all = |client: &mut Client| {
-        let next = |client: &mut Client, group| client.ok(1012, &[("clusterName", "c"), ("brokerName", group)], b"");
-        [GROUP, "group-1200"].into_iter().all(|group| next(client, group).get("nextBrokerId") == Some("2"))
-    };
+    let knows_all = |client: &mut Client| has_one_id(client, GROUP) && has_one_id(client, "group-1200");
     let wipe = |three: &mut Three, n: usize| {
         three.all[n].kill();
         std::fs::remove_dir_all(three.all[n].store()).unwrap();
@@ -288,8 +288,7 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
         assert_eq!(three.client(n).ok(1005, &[], b"").get("isLeader"), Some("false"));
     }
     three.start_one(keeper);
-    let next = three.leader().1.ok(1012, &[("clusterName", "c"), ("brokerName", "without-the-third")], b"");
-    assert_eq!(next.get("nextBrokerId"), Some("2"));
+    assert!(has_one_id(&mut three.leader().1, "without-the-third"));
     three.no_panic();
 }
 
@@ -312,9 +311,17 @@ fn the_first_election_takes_the_epoch_of_a_heartbeat_that_it_overtook() {
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
     let broker = [("clusterName", "c"), ("brokerName", GROUP), ("brokerId", "1")];
     let mut electing = three.client(leader);
-    electing.ask(1002, 0, &broker, b"");
-    // Wait for as many round trips to the followers as an election takes.
-    (0..3).for_each(|_| drop(state(&mut client, GROUP)));
+    let begun = Instant::now();
+    let opaque = electing.ask(1002, 0, &broker, b"");
+    // Wait for as many round trips to the followers as an election takes, but stay well within the 2 s for which the
+    // election waits for a heartbeat.
+    for _ in (0..3).take_while(|_| begun.elapsed() < Duration::from_millis(300)) {
+        client.call(1004, &broker, b"");
+    }
     client.ok(904, &[&broker[..], &[("brokerAddr", "127.0.0.1:1"), ("epoch", "7")]].concat(), b"");
-    assert_eq!(electing.receive().expect("a response").get("masterEpoch"), Some("8"));
+    let mut elected = electing.answer_to(opaque);
+    if elected.code == CONTROLLER_NOT_LEADER {
+        elected = ok_at_leader(&mut electing, 1002, &broker, b"");
+    }
+    assert_eq!(elected.get("masterEpoch"), Some("8"));
 }
