@@ -1,14 +1,25 @@
 //! Client requests for queue locks and other state that replicas share, and checks of a broker's log.
-use super::{Client, Process, Pull};
+use super::{Client, Process, Pull, Sent};
 use serde_json::{Value, json};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::record::{self, Found};
+use uringmq_runtime::locked_memory;
 
 /// Disables periodic metadata copies and saves, which would hide that a change is missing from the replicated state
 /// log.
 pub const LOG_ONLY: &str = "slaveTablesPeriodMs=600000\nflushConsumerOffsetInterval=600000\n\
                             flushDelayOffsetInterval=600000\ntransactionOpBatchInterval=600000";
 const ONE_WAY: i32 = 2;
+
+/// The settings of a replica with `count` shards. A broker's layout changes at 8 and at 16. All servers of a user share
+/// the locked-memory limit, so a replica of that size runs on epoll unless the limit is ample.
+pub fn shards(count: usize) -> String {
+    const SHARDS_OF_ALL_TESTS: usize = 128;
+    let fits = count < 8 || matches!(locked_memory::check(SHARDS_OF_ALL_TESTS), Ok(None));
+    let backend = if fits { "" } else { "ioBackend=epoll\n" };
+    format!("shards={count}\n{backend}")
+}
 
 /// A queue as one consumer group uses it.
 #[derive(Clone, Copy)]
@@ -108,4 +119,48 @@ pub fn count_in_log(broker: &Process, text: &str) -> usize {
     // A segment that is being prepared may be renamed meanwhile.
     let contents = segments.filter_map(|entry| std::fs::read(entry.expect("an entry").path()).ok());
     contents.map(|bytes| String::from_utf8_lossy(&bytes).matches(text).count()).sum()
+}
+
+/// The commit log offset of a stored message. The end of the log before the send is no substitute, because a broker
+/// appends records of its own at any time.
+pub fn log_offset(sent: &Sent) -> u64 {
+    u64::from_str_radix(&sent.msg_id[16..], 16).expect("an offset id")
+}
+
+/// A record of a commit log.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LogRecord {
+    pub start: u64,
+    pub end: u64,
+    pub topic: String,
+    pub body: Vec<u8>,
+}
+
+/// The intact records at the start of `bytes`, which are a part of a commit log.
+pub fn records_in(mut bytes: &[u8]) -> Vec<LogRecord> {
+    let mut records = Vec::new();
+    while let Ok(found) = record::parse(bytes, true) {
+        let length = match found {
+            Found::Blank { bytes } => bytes,
+            Found::Record(record) => {
+                let start = record.phy_offset as u64;
+                let end = start + record.bytes as u64;
+                records.push(LogRecord { start, end, topic: record.topic.to_owned(), body: record.body.to_vec() });
+                record.bytes
+            }
+        };
+        bytes = &bytes[length..];
+    }
+    records
+}
+
+/// All records of a stopped broker whose commit log starts at offset 0.
+pub fn log_records(broker: &Process) -> Vec<LogRecord> {
+    assert!(!broker.runs(), "the log of a running broker can grow at any time");
+    let mut log = Vec::new();
+    let segment_at = |offset: usize| std::fs::read(broker.store().join(format!("commitlog/{offset:020}"))).ok();
+    while let Some(segment) = segment_at(log.len()).filter(|segment| !segment.is_empty()) {
+        log.extend(segment);
+    }
+    records_in(&log)
 }

@@ -1,5 +1,6 @@
 //! A broker group under one controller, with each broker in its own process.
 use crate::common::{Client, Node, free_port, test_dir, until};
+use crate::controllers::{await_leader, ok_at_leader};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -97,12 +98,18 @@ impl Group {
         self.brokers.push(node);
     }
 
+    /// Starts the stopped controller, and waits until it leads.
+    pub fn start_controller(&mut self) {
+        self.servers[0].start();
+        await_leader(&[self.controller]);
+    }
+
     pub fn controller(&self) -> Client {
         Client::connect(self.controller)
     }
 
     fn info(&self) -> ReplicasInfo {
-        let answer = self.controller().ok(1006, &[], format!("[\"{NAME}\"]").as_bytes());
+        let answer = ok_at_leader(&mut self.controller(), 1006, &[], format!("[\"{NAME}\"]").as_bytes());
         let mut all: BrokerReplicasInfo = fastjson::from_slice(&answer.body).expect("a table");
         all.replicas_info_table.remove(NAME).unwrap_or_default()
     }
@@ -129,6 +136,15 @@ impl Group {
         let address = self.brokers[index].addr.to_string();
         let all = info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas);
         all.clone().find(|one| one.broker_address == address).map(|one| one.broker_id).expect("it is registered")
+    }
+
+    /// Waits until the controller has noticed that the broker with this id is down.
+    pub fn await_dead(&self, id: i64) {
+        until(&format!("the death of broker {id}"), || {
+            let info = self.info();
+            let mut all = info.in_sync_replicas.into_iter().chain(info.not_in_sync_replicas);
+            all.find(|one| one.broker_id == id && !one.alive)
+        });
     }
 
     /// Elects a broker as an operator would, as soon as the controller permits it.
@@ -177,8 +193,14 @@ impl Group {
     }
 
     /// The maximum offset of a broker's commit log.
-    pub fn written(&self, index: usize) -> u64 {
+    fn written(&self, index: usize) -> u64 {
         until("a broker that serves", || self.epoch_cache(index)).max_offset as u64
+    }
+
+    /// Waits until the log of `slave` is as long as that of `master` is now.
+    pub fn await_copy(&self, slave: usize, master: usize) {
+        let end = self.written(master);
+        until("the slave's copy of the log", || (self.written(slave) >= end).then_some(()));
     }
 
     /// Waits until all commit logs end at the same offset, and asserts that they are byte-identical. No client may send

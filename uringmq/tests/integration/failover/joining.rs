@@ -55,7 +55,7 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
     (0..2).for_each(|_| _ = client.sent(TOPIC, 0, "", &vec![7; 600_000]));
     group.add();
     for _ in 0..2 {
-        until("the last segment", || (group.written(1) == group.written(0)).then_some(()));
+        group.await_copy(1, 0);
         assert!(stays(|| group.set().len() == 1));
         until("the reason", || group.brokers[1].log().contains("stays out of the SyncStateSet").then_some(()));
         let (status, why) = Http::of(&group.brokers[1]).get("/readyz");
@@ -64,7 +64,7 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
         group.brokers[1].start();
     }
     client.sent(TOPIC, 0, "", &vec![7; 600_000]);
-    until("the next segment", || (group.written(1) == group.written(0)).then_some(()));
+    group.await_copy(1, 0);
     client.ok(25, &[], b"commitLogBytesMax=2097152");
     group.in_sync(&[1, 2]);
     until("readiness", || (Http::of(&group.brokers[1]).get("/readyz").0 == 200).then_some(()));

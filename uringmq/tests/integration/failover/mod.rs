@@ -10,7 +10,9 @@ mod replacing;
 mod resigning;
 pub mod state;
 mod unclean;
+mod unnoticed;
 
+use crate::common::state::{count_in_log, log_offset, log_records, records_in};
 use crate::common::{Client, Pull, props, stays, until};
 use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,12 +120,11 @@ pub fn kill_masters_under_load(group: &mut Group) {
 
 #[test]
 fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
-    let more = format!("{ALL_ACK}\nslaveTimeout=300\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
+    let more = format!("{ALL_ACK}\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
     let mut group = Group::start("failover-cut", 3, &more);
     group.in_sync(&[1, 2, 3]);
     let mut client = group.client_of_master();
     client.create_topic(TOPIC, QUEUES);
-    client.ok(25, &[], b"slaveTimeout=30000"); // these sends must not time out
     for n in 0..40 {
         client.sent(TOPIC, n % QUEUES, "", format!("before {n}").as_bytes());
     }
@@ -131,15 +132,18 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     let (old, _) = group.master();
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
     others.iter().for_each(|n| group.brokers[*n].kill());
+    let mut unconfirmed = Vec::new();
     for n in 0..8 {
-        let sent = client.send(TOPIC, n % QUEUES, "", format!("only here {n}").as_bytes());
+        let body = format!("only here {n}").into_bytes();
+        let sent = client.send(TOPIC, n % QUEUES, "", &body);
         assert_eq!(sent.code, FLUSH_SLAVE_TIMEOUT, "{sent:?}");
+        unconfirmed.push((log_offset(&sent), body));
     }
     for queue in 0..QUEUES {
         assert_eq!(served(&mut client, queue).len(), 10, "consumers see what all members have");
     }
-    let end = group.written(old);
     group.brokers[old].kill();
+    let mut tail = log_records(&group.brokers[old]);
     others.iter().for_each(|n| group.brokers[*n].launch());
     until("another master", || group.try_master().filter(|(new, _)| *new != old));
     let mut client = group.client_of_master();
@@ -152,9 +156,14 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     let kept: Vec<_> = std::fs::read_dir(group.brokers[old].store().join("cut")).expect("what was cut").collect();
     assert_eq!(kept.len(), 1);
     let kept = kept.into_iter().next().expect("one").expect("an entry").path();
-    let bytes = std::fs::read(&kept).expect("what was cut");
-    assert!(kept.to_string_lossy().ends_with(&format!("-{end:020}")), "{kept:?} up to {end}");
-    assert!((0..8).all(|n| contains(&bytes, format!("only here {n}").as_bytes())), "{} bytes", bytes.len());
+    let saved = records_in(&std::fs::read(&kept).expect("what was cut"));
+    let range = saved[0].start..saved[saved.len() - 1].end;
+    assert!(kept.ends_with(format!("{:020}-{:020}", range.start, range.end)), "{kept:?} has {range:?}");
+    // A write that was in flight at the kill may have added a record since the log was read.
+    tail.retain(|record| record.start >= range.start);
+    assert!(saved.starts_with(&tail), "{saved:?} of {tail:?}");
+    let messages = tail.into_iter().filter(|record| record.topic == TOPIC);
+    assert_eq!(Vec::from_iter(messages.map(|record| (record.start, record.body))), unconfirmed);
     for queue in 0..QUEUES {
         let served = served(&mut client, queue);
         assert!(served.iter().all(|body| !body.starts_with(b"only here")), "queue {queue}");
@@ -178,9 +187,10 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
 
     group.brokers[away].kill();
     client.ok(25, &[], b"slaveTimeout=300");
-    let offset = group.written(master).to_string();
-    assert_eq!(client.send(TOPIC, 0, &props(&[("KEYS", "open")]), b"unconfirmed").code, FLUSH_SLAVE_TIMEOUT);
-    until("the slave has it", || (group.written(slave) == group.written(master)).then_some(()));
+    let unconfirmed = client.send(TOPIC, 0, &props(&[("KEYS", "open")]), b"unconfirmed");
+    assert_eq!(unconfirmed.code, FLUSH_SLAVE_TIMEOUT);
+    let offset = log_offset(&unconfirmed).to_string();
+    group.await_copy(slave, master);
     group.brokers[slave].stop();
     group.brokers[slave].start();
     let shows_it = |group: &Group| {
@@ -206,11 +216,10 @@ fn master_loses_log_tail(group: &mut Group) -> (usize, i32) {
     let (old, epoch) = group.master();
     let topics = group.brokers[1 - old].store().join("config/topics.json");
     until("the other one has the topic", || std::fs::read_to_string(&topics).ok().filter(|text| text.contains(TOPIC)));
-    let kept = group.written(old);
-    client.sent(TOPIC, 0, "", b"lost by the master");
+    let lost = client.sent(TOPIC, 0, "", b"lost by the master");
     group.servers[0].kill();
     group.brokers[old].kill();
-    group.erase_log_tail(old, kept);
+    group.erase_log_tail(old, log_offset(&lost));
     (old, epoch)
 }
 
@@ -218,7 +227,7 @@ fn master_loses_log_tail(group: &mut Group) -> (usize, i32) {
 fn a_master_that_lost_its_log_tail_is_replaced_by_the_replica_that_has_it() {
     let mut group = Group::start("failover-lost-end", 2, ALL_ACK);
     let (old, epoch) = master_loses_log_tail(&mut group);
-    group.servers[0].start();
+    group.start_controller();
     group.brokers[old].start();
     let (new, now) = group.master();
     assert!(new != old && now > epoch, "{new} in epoch {now}");
@@ -235,7 +244,7 @@ fn a_master_that_lost_its_log_tail_can_be_elected_by_an_operator_in_a_new_epoch(
     let mut group = Group::start("failover-lost-alone", 2, &format!("{ALL_ACK}\nslaveTruncateBytesMax=10000"));
     let (old, epoch) = master_loses_log_tail(&mut group);
     group.brokers[1 - old].kill();
-    group.servers[0].start();
+    group.start_controller();
     group.brokers[old].launch();
     group.elect(old);
     let (new, now) = group.master();
@@ -262,7 +271,7 @@ fn a_master_serves_while_the_controller_is_away_and_stays_master() {
     for n in 0..40 {
         client.sent(TOPIC, n % QUEUES, "", format!("{n}").as_bytes());
     }
-    group.servers[0].start();
+    group.start_controller();
     group.in_sync(&[1, 2]);
     client.sent(TOPIC, 0, "", b"after");
     assert_eq!(group.master(), before);
@@ -273,10 +282,6 @@ fn a_master_serves_while_the_controller_is_away_and_stays_master() {
     let mut client = group.client_of_master();
     assert_eq!((0..QUEUES).map(|queue| served(&mut client, queue).len()).sum::<usize>(), 41);
     group.no_panic();
-}
-
-fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
-    bytes.windows(wanted.len()).any(|window| window == wanted)
 }
 
 #[test]
@@ -317,8 +322,8 @@ fn an_operator_elects_another_master_without_a_process_restart() {
     assert_eq!(total, 24);
     assert_eq!(client.query(TOPIC, "moved", &[]).1.len(), 20);
     let (master, _) = group.master();
-    let epochs = group.epochs(master);
-    assert_eq!(epochs, group.epochs(1 - master), "both know who wrote what");
+    // The last epoch ends with the log, which may grow between the two requests.
+    let epochs = until("the same epochs", || Some(group.epochs(master)).filter(|own| *own == group.epochs(1 - master)));
     assert!(
         epochs.len() >= 3 && epochs.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].2 == pair[1].1),
         "{epochs:?}"
@@ -349,12 +354,13 @@ fn the_sync_state_set_never_shrinks_below_its_minimum() {
     let mut group = Group::start("failover-minimum", 2, &more);
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
-    until("a message with two copies", || (client.send(TOPIC, 0, "", b"copied").code == 0).then_some(()));
-    let (end, mut sender) = (group.written(0), group.client_of_master());
+    // The master learns of the second member after the controller does.
+    until("a topic with two copies", || (client.try_create_topic(TOPIC, QUEUES).code == 0).then_some(()));
+    client.sent(TOPIC, 0, "", b"copied");
+    let mut sender = group.client_of_master();
     group.brokers[1].signal("STOP");
     let waiting = std::thread::spawn(move || sender.send(TOPIC, 0, "", b"waits for a second copy").code);
-    until("the master's copy", || (group.written(0) > end).then_some(()));
+    until("the master's copy", || (count_in_log(&group.brokers[0], "waits for a second copy") > 0).then_some(()));
     group.brokers[1].kill();
     let unwaited = props(&[("WAIT", "false")]);
     until("a refusal", || client.send(TOPIC, 1, &unwaited, b"x").remark.contains("minInSyncReplicas").then_some(()));
@@ -384,8 +390,7 @@ fn a_dead_member_leaves_the_sync_state_set_and_a_learner_never_joins() {
     group.brokers[1 - master].set(ALL_ACK, &format!("{ALL_ACK}\nasyncLearner=true"));
     group.brokers[1 - master].start();
     let began = Instant::now();
-    let end = group.written(master);
-    until("the learner has the log", || (group.written(1 - master) == end).then_some(()));
+    group.await_copy(1 - master, master);
     client.sent(TOPIC, 0, "", b"with a learner");
     assert_eq!(group.set(), alone, "after {:?}", began.elapsed());
     group.no_panic();

@@ -1,16 +1,15 @@
 //! A client that keeps its route and its connection is served, whichever role its broker has.
 use super::group::Group;
 use super::isolated::{OTHER_ADDRESS, is_isolated};
-use super::{ALL_ACK, TOPIC, served};
+use super::unnoticed::assert_unnoticed;
+use super::{ALL_ACK, TOPIC};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{GroupQueue, assert_success, bodies};
-use crate::common::{Client, Pop, Pull, json_frame, send_ext, until};
+use crate::common::{Pop, Pull, json_frame, send_ext, until};
 use crate::failover::state::tables::as_root;
 use crate::operating::{Http, PROM};
 use crate::security::{ACL, add_user, login};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response::{GO_AWAY, NO_PERMISSION, SYSTEM_BUSY};
 
@@ -98,71 +97,20 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     assert_eq!(slave.send(TOPIC, 0, "", b"x").code, SYSTEM_BUSY);
 }
 
-/// Sends numbered messages on one connection, eight at a time, and returns the acknowledged bodies. Sends may fail only
-/// just after a slow response, because brokers limit their waits and the machine may be overloaded.
-fn send_until(mut client: Client, queue: usize, is_over: &AtomicBool) -> Vec<Vec<u8>> {
-    let mut last_slow = None;
-    let (mut stored, queue) = (Vec::new(), queue.to_string());
-    for window in (0..1_000_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        let (begun, bodies) = (std::time::Instant::now(), (0..8).map(|n| (window * 8 + n).to_string().into_bytes()));
-        let ext = send_ext(TOPIC, &queue, "", "0");
-        let mut asked = Vec::from_iter(bodies.map(|body| (client.ask(SEND_MESSAGE_V2, 0, &ext, &body), body)));
-        for _ in 0..8 {
-            let response = client.receive().expect("the connection stays open");
-            if begun.elapsed().as_secs() >= 1 {
-                last_slow = Some(std::time::Instant::now());
-            }
-            let was_slow = last_slow.is_some_and(|at| at.elapsed().as_secs() < 10);
-            assert!(response.code == 0 || was_slow, "{response:?}");
-            asked.retain(|(opaque, _)| *opaque != response.opaque || response.code == 0);
-        }
-        stored.extend(asked.into_iter().map(|(_, body)| body));
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    stored
-}
-
-/// Each of `brokers` has a producer while `faults` runs. Every message must be stored once, and in order.
-fn assert_unnoticed(group: &mut Group, brokers: &[usize], faults: impl FnOnce(&mut Group) + Send) {
-    let is_over = &AtomicBool::new(false);
-    let clients = Vec::from_iter(brokers.iter().map(|index| (*index, group.brokers[*index].client())));
-    let sent = std::thread::scope(|scope| {
-        let producers = Vec::from_iter(clients.into_iter().map(|(queue, mut client)| {
-            client.bounds(TOPIC, 0);
-            scope.spawn(move || send_until(client, queue, is_over))
-        }));
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| faults(group)));
-        is_over.store(true, Ordering::Relaxed);
-        outcome.map(|()| Vec::from_iter(producers.into_iter().map(|producer| producer.join().unwrap()))).unwrap()
-    });
-    for (queue, sent) in brokers.iter().zip(sent) {
-        let (mut stored, acknowledged) =
-            (served(&mut group.client_of_master(), *queue as i32), BTreeSet::from_iter(&sent));
-        stored.retain(|body| acknowledged.contains(body));
-        assert!(!sent.is_empty() && stored == sent, "queue {queue}: {} of {}", stored.len(), sent.len());
-    }
-    group.no_panic();
-}
-
 #[test]
 fn elections_keep_connections_order_and_registrations() {
     let mut group = start("roles-elections", 3, "minInSyncReplicas=2");
     let mut consumer = group.brokers[1].client();
     consumer.heartbeat(READERS.group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
-    assert_unnoticed(&mut group, &[0, 1, 2], |group| {
-        let mut name_server = group.servers[1].client();
-        for next in [1, 2, 0, 1] {
-            group.elect(next);
-            until("a full SyncStateSet", || {
-                let route = name_server.ok(
-                    GET_ROUTEINFO_BY_TOPIC,
-                    &[("topic", TOPIC), ("acceptStandardJsonOnly", "true")],
-                    b"",
-                );
-                assert!(String::from_utf8_lossy(&route.body).contains("\"0\":"), "the route has no master");
-                (group.set().len() == 3).then_some(())
-            });
-        }
+    let mut name_server = group.servers[1].client();
+    assert_unnoticed(&mut group, &[0, 1, 2], [1, 2, 0, 1], |group, next| {
+        group.elect(next);
+        until("a full SyncStateSet", || {
+            let route =
+                name_server.ok(GET_ROUTEINFO_BY_TOPIC, &[("topic", TOPIC), ("acceptStandardJsonOnly", "true")], b"");
+            assert!(String::from_utf8_lossy(&route.body).contains("\"0\":"), "the route has no master");
+            (group.set().len() == 3).then_some(())
+        });
     });
     consumer.ok(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", READERS.group)], b"");
     assert_eq!(consumer.pull(&Pull::at(TOPIC, 0, 0).of("")).code, 0);
@@ -171,18 +119,19 @@ fn elections_keep_connections_order_and_registrations() {
 #[test]
 fn a_stopping_master_hands_over_and_a_stopping_slave_leaves_the_set() {
     let mut group = start("roles-stops", 3, "checkSyncStateSetPeriod=600000");
-    assert_unnoticed(&mut group, &[2], |group| {
-        assert!(group.brokers[1].stop().success());
-        group.in_sync(&[1, 3]);
-        assert!(group.brokers[0].stop().success());
-        assert!(group.brokers[0].log().contains("resigned as master"), "{}", group.brokers[0].log());
-        group.in_sync(&[3]);
+    assert_unnoticed(&mut group, &[2], [(1, vec![1, 3]), (0, vec![3])], |group, (index, remaining)| {
+        assert!(group.brokers[index].stop().success());
+        group.in_sync(&remaining);
     });
+    assert!(group.brokers[0].log().contains("resigned as master"), "{}", group.brokers[0].log());
 }
 
 #[test]
 fn a_master_hands_over_to_a_replica_that_has_joined_since_its_last_periodic_heartbeat() {
     let mut group = start("roles-joiner", 2, "brokerHeartbeatInterval=200000\ncontrollerHeartBeatTimeoutMills=600000");
+    until("the master's new SyncStateSet", || {
+        group.brokers[0].log().contains("added a caught-up replica").then_some(())
+    });
     assert!(group.brokers[0].stop().success());
     assert!(!group.brokers[0].log().contains("failed to resign"), "{}", group.brokers[0].log());
     group.in_sync(&[2]);

@@ -2,14 +2,16 @@
 use super::group::{Group, NAME};
 use super::isolated::{is_isolated, run};
 use super::{ALL_ACK, QUEUES, TOPIC, served};
-use crate::common::{Client, pause, test_dir, until};
-use crate::controllers::admin;
+use crate::common::{Client, test_dir, until};
 use crate::controllers::members::Controllers;
+use crate::controllers::{admin, state};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 const SCANS: &str = "scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500";
 /// Bounds the number of sends, so that the sender also stops in a failed test.
 const SENDS_MAX: usize = 100_000;
+const SEND_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends to the master during `work`, and every send must succeed. Returns the bodies, which are in queue 0.
 fn while_sending(mut master: Client, work: impl FnOnce()) -> Vec<Vec<u8>> {
@@ -26,7 +28,7 @@ fn while_sending(mut master: Client, work: impl FnOnce()) -> Vec<Vec<u8>> {
             let send = |n| {
                 let body = format!("message {n}").into_bytes();
                 master.sent(TOPIC, 0, "", &body);
-                pause();
+                std::thread::sleep(SEND_INTERVAL);
                 body
             };
             numbers.map(send).collect()
@@ -91,6 +93,7 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
         group.in_sync(&[1, 2, 3]);
         assert!(clean("2").unwrap_err().contains("is alive"));
         group.brokers[1].stop();
+        group.await_dead(2);
         until("the removal of replica 2", || clean("2").ok());
         group.in_sync(&[1, 3]);
     });
@@ -105,6 +108,8 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
     assert_eq!(client.committed("billing", TOPIC, 1), Some(5));
 
     group.brokers[2].kill();
+    group.await_dead(1);
+    group.await_dead(3);
     assert!(clean("3").unwrap_err().contains("no other replica of group is in the SyncStateSet"));
     assert!(clean(";").unwrap_err().contains("expected numbers"));
     clean("1").unwrap();
@@ -160,14 +165,16 @@ fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
     until("a failed lookup", || group.brokers[0].log().contains("keeping its last addresses").then_some(()));
     all.kill(first);
     let next = all.leader(&others);
-    let alive = || all.admin(next, &format!("getSyncStateSet -b {NAME}")).unwrap()[0]["alive"] == true;
-    until("a heartbeat at the next leader", || alive().then_some(()));
+    let await_heartbeat = |leader| {
+        let mut client = Client::connect(leader);
+        until(&format!("a heartbeat at {leader}"), || state(&mut client, NAME).in_sync_replicas[0].alive.then_some(()));
+    };
+    await_heartbeat(all.addrs[&next]);
 
     // If the broker had only one connection per host name, one of two successive leaders would miss its heartbeats.
     all.start(first, &[0, 1, 2]);
     all.leader(&[0, 1, 2]);
     all.kill(next);
     let last = all.leader(&Vec::from_iter((0..3).filter(|n| *n != next)));
-    let alive = || all.admin(last, &format!("getSyncStateSet -b {NAME}")).unwrap()[0]["alive"] == true;
-    until("a heartbeat at the third leader", || alive().then_some(()));
+    await_heartbeat(all.addrs[&last]);
 }

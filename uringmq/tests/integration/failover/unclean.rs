@@ -1,8 +1,9 @@
 //! A member that has lost the end of its log does not make the others lose theirs.
 use super::group::Group;
 use super::{ALL_ACK, TOPIC, served};
-use crate::common::state::count_in_log;
+use crate::common::state::{count_in_log, log_offset};
 use crate::common::{stays, until};
+use serde_json::Value;
 
 /// Kills the controller and all brokers, and erases an acknowledged message from the second broker's log. Then restarts
 /// only the controller and that broker.
@@ -12,19 +13,19 @@ fn short_member_starts_first(name: &str) -> Group {
     let mut client = group.client_of_master();
     client.create_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"kept");
-    let kept = group.written(0);
-    client.sent(TOPIC, 0, "", b"lost");
-    let confirmed = format!("\"confirmed\":{},", group.written(0));
+    let lost = log_offset(&client.sent(TOPIC, 0, "", b"lost"));
     for broker in &group.brokers {
-        for (file, part) in [("topics.json", TOPIC), ("replicaState.json", &confirmed)] {
-            let path = broker.store().join("config").join(file);
-            until(file, || std::fs::read_to_string(&path).ok().filter(|text| text.contains(part)));
-        }
+        let saved = |file: &str| std::fs::read_to_string(broker.store().join("config").join(file)).ok();
+        until("the saved topic", || saved("topics.json").filter(|text| text.contains(TOPIC)));
+        until("the saved confirm offset", || {
+            let state: Value = serde_json::from_str(&saved("replicaState.json")?).ok()?;
+            state["confirmed"].as_u64().filter(|confirmed| *confirmed > lost)
+        });
     }
     group.servers[0].kill();
     group.brokers.iter_mut().for_each(|broker| broker.kill());
-    group.erase_log_tail(1, kept);
-    group.servers[0].start();
+    group.erase_log_tail(1, lost);
+    group.start_controller();
     group.brokers[1].launch();
     group
 }
@@ -60,7 +61,8 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     let mut operator = group.brokers[2].client();
     operator.ask(25, 0, &[], b"slaveTruncateBytesMax=1000000");
     group.in_sync(&[2, 3]);
-    assert_eq!(group.written(2), group.written(1));
+    group.await_copy(2, 1);
+    assert_eq!(count_in_log(&group.brokers[2], "lost"), 0);
 
     // The new master's state snapshot is confirmed data too, so truncating it also needs permission.
     group.brokers[1].client().ok(25, &[], b"slaveTruncateBytesMax=1000000");

@@ -87,10 +87,9 @@ fn an_offset_reported_for_unsent_data_does_not_count_as_replicated() {
     assert_eq!(head[..8], 1_i64.to_be_bytes(), "it is fed from where it asked");
     // The replica stops reading, but reports the next message as soon as the master has stored it.
     let mut at_master = pair.master.client();
-    let before = master_log_end(&mut at_master);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"nobody has it");
-    let end = until("the message in the log", || Some(master_log_end(&mut at_master)).filter(|end| *end > before));
-    report(&mut slave, end).expect("sent");
+    until("the message in the log", || (at_master.bounds(TOPIC, 0).1 == 321).then_some(()));
+    report(&mut slave, master_log_end(&mut at_master)).expect("sent");
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
     until("the master's log line", || pair.master.log().contains("the commit logs have diverged").then_some(()));
 }
@@ -111,24 +110,30 @@ fn three_copies_need_two_replicas_not_two_connections() {
     };
     let mut first = connect(0);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"one has it");
-    confirm_next(&mut first);
+    confirm_through(&mut first, "one has it");
     let mut second = connect(master_log_end(&mut at_master));
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"two have it");
-    confirm_next(&mut first);
-    confirm_next(&mut second);
+    confirm_through(&mut first, "two have it");
+    confirm_through(&mut second, "two have it");
     assert_eq!(client.answer_to(opaque).code, 0);
 }
 
-/// Reads the next data frame, skipping heartbeats, and reports its end offset.
-fn confirm_next(slave: &mut TcpStream) {
-    let (mut at, mut bytes) = ([0; 8], [0; 4]);
-    while bytes == [0; 4] {
-        slave.read_exact(&mut at).and_then(|()| slave.read_exact(&mut bytes)).expect("a frame");
-    }
-    let bytes = u32::from_be_bytes(bytes);
-    slave.read_exact(&mut vec![0; bytes as usize]).expect("the log");
-    report(slave, i64::from_be_bytes(at) + i64::from(bytes)).expect("sent");
+/// Reads a frame, and returns its log offset and its data. A heartbeat has no data.
+fn next_frame(slave: &mut TcpStream) -> (i64, Vec<u8>) {
+    let mut at = [0; 8];
+    let mut bytes = [0; 4];
+    slave.read_exact(&mut at).and_then(|()| slave.read_exact(&mut bytes)).expect("a frame");
+    let mut data = vec![0; u32::from_be_bytes(bytes) as usize];
+    slave.read_exact(&mut data).expect("the log");
+    (i64::from_be_bytes(at), data)
+}
+
+/// Reads frames until one contains `body`, and reports the end offset of that frame.
+fn confirm_through(slave: &mut TcpStream, body: &str) {
+    let (at, data) =
+        until(body, || Some(next_frame(slave)).filter(|(_, data)| String::from_utf8_lossy(data).contains(body)));
+    report(slave, at + data.len() as i64).expect("sent");
 }
 
 /// `haHousekeepingInterval` must close only connections without reports, not those that merely have no new data.
@@ -140,16 +145,18 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
-    let end = master_log_end(&mut client);
+    let mut end = master_log_end(&mut client);
     let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
     // 110 heartbeats take nearly three times `haHousekeepingInterval`.
     for n in 0..110 {
         report(&mut slave, end).expect("an open connection");
-        let mut head = [0; 12];
-        slave.read_exact(&mut head).unwrap_or_else(|e| panic!("heartbeat {n}: {e}"));
-        let (at, bytes) = head.split_at(8);
-        assert_eq!((at, bytes), (&end.to_be_bytes()[..], &[0; 4][..]), "heartbeat {n}");
+        until("a heartbeat", || {
+            let (at, data) = next_frame(&mut slave);
+            assert_eq!(at, end, "heartbeat {n}");
+            end += data.len() as i64;
+            data.is_empty().then_some(())
+        });
     }
     assert!(is_closed(&mut slave), "it says nothing any more");
     until("the master's log line", || pair.master.log().contains("it reported nothing for 4s").then_some(()));

@@ -9,7 +9,9 @@ mod reaching;
 pub mod state;
 pub mod truncation;
 
+use crate::common::state::log_offset;
 use crate::common::{Client, Message, Node, Pair, Pull, eventually, until};
+use crate::tiering::log_range;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -57,9 +59,11 @@ pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
     all
 }
 
-/// Asserts that the master's and the slave's commit logs are identical in `from..end`. `from` must be the start of a
-/// segment.
+/// Waits until the slave's commit log reaches `end`, and asserts that it equals the master's in `from..end`. `from` must
+/// be the start of a segment.
 fn same_logs(pair: &Pair, from: u64, end: u64) {
+    let mut at_slave = pair.slave.client();
+    until("the slave's copy of the log", || (log_range(&mut at_slave).end >= end).then_some(()));
     let mut compared = 0;
     for start in (from..end).step_by(1 << 20) {
         let name = format!("commitlog/{start:020}");
@@ -219,8 +223,8 @@ fn an_empty_slave_begins_with_the_last_segment() {
     let mut offsets = Vec::new();
     for n in 0..900 {
         let body = format!("{n} {}", "x".repeat(3000));
-        client.sent(TOPIC, 0, &unwaited, body.as_bytes());
-        offsets.push(master_log_end(&mut client));
+        let sent = client.sent(TOPIC, 0, &unwaited, body.as_bytes());
+        offsets.push(log_offset(&sent));
     }
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step");
@@ -228,7 +232,7 @@ fn an_empty_slave_begins_with_the_last_segment() {
     let from = end - end % (1 << 20);
     assert_eq!(from, 2 << 20);
     same_logs(&pair, from, end);
-    let first = offsets.iter().position(|end| *end > from as i64).expect("it is behind the segment's start") as i64;
+    let first = offsets.iter().position(|offset| *offset >= from).expect("it is behind the segment's start") as i64;
     let check = |pair: &Pair| {
         let got = pulled(&pair.slave, 0, first, 901);
         assert_eq!(got.len() as i64, 901 - first);
@@ -449,7 +453,7 @@ fn repeats_no_old_timer(name: &str, mode: &str) {
         let text = String::from_utf8(client.ok(61, &[], b"").body).expect("JSON");
         text.split_once("\"count\":").map(|(_, rest)| rest.starts_with('2'))
     };
-    assert_eq!(waits(&mut slave), Some(true));
+    until("the slave's count of pending timers", || waits(&mut slave).filter(|two| *two));
     assert!(pair.master.stop().success());
     assert!(pair.slave.stop().success());
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
@@ -476,21 +480,18 @@ fn a_polling_slave_repeats_no_old_timer() {
 
 #[test]
 fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
-    let mut pair = Pair::new("replication-diverged", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
+    let mut pair = Pair::new("replication-diverged", "", WAITING);
     pair.master.start();
     pair.slave.start();
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
-    let mut sent = 0;
-    until("the slave in sync", || {
-        sent += 1;
-        (client.send(TOPIC, 0, "", b"of the first master").code == 0).then_some(())
-    });
-    let kept = pulled(&pair.slave, 0, 0, sent).len();
+    client.sent(TOPIC, 0, "", b"of the first master");
+    pulled(&pair.slave, 0, 0, 1);
 
     // The master loses its disk, so the slave is ahead of it.
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
+    pair.master.set("slaveTimeout=60000", "slaveTimeout=300");
     pair.master.start();
     until("the slave's log line", || {
         let says_so =
@@ -503,8 +504,8 @@ fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
     assert_eq!(client.send(TOPIC, 0, "", &[b'x'; 200_000]).code, FLUSH_SLAVE_TIMEOUT);
     let expected = "differs from the master's; no record in this log matches the master's";
     until("the slave's second log line", || pair.slave.log().contains(expected).then_some(()));
-    let still = pulled(&pair.slave, 0, 0, sent);
-    assert_eq!(still.len(), kept);
+    let still = pulled(&pair.slave, 0, 0, 1);
+    assert_eq!(still.len(), 1);
     assert!(still.iter().all(|message| message.body == b"of the first master"));
 }
 

@@ -2,10 +2,12 @@
 //! slaveTruncateBytesMax allows.
 use super::state::start_slave;
 use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, master_log_end, pulled, same_logs, until};
-use crate::common::{Client, Pair, Pull, props};
+use crate::common::state::{log_offset, log_records, records_in, shards};
+use crate::common::{Client, Node, Pair, Pull, props};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
 /// A truncation limit that exceeds all the data that these tests store.
@@ -47,7 +49,9 @@ pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
     assert_eq!(report["cut_at"].as_u64(), Some(at));
     let kept = std::fs::read(cut["kept"].as_str().expect("a file")).expect("it is there");
     assert_eq!(kept.len() as u64, bytes);
-    (at, bytes, number("records") - String::from_utf8_lossy(&kept).matches(STATE_LOG_TOPIC).count() as u64)
+    let records = records_in(&kept);
+    assert_eq!(records.len() as u64, number("records"));
+    (at, bytes, records.iter().filter(|record| record.topic != STATE_LOG_TOPIC).count() as u64)
 }
 
 /// Asserts that the slave is in sync: its log equals the master's from offset `from`, and it serves the same messages.
@@ -82,8 +86,8 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     client.create_topic(TOPIC, 2);
     send(&mut client, 30, "kept", 1000);
     assert_eq!(client.send(TOPIC, 0, "", b"the last that is kept").code, 0);
-    let kept_to = master_log_end(&mut client) as u64;
     assert!(pair.master.stop().success());
+    let kept_to = log_records(&pair.master).last().expect("a record").end;
     let copy = pair.master.dir.join("copy");
     copy_dir(&pair.master.store(), &copy);
     pair.master.start();
@@ -139,17 +143,17 @@ fn truncates_to_master(name: &str, mode: &str, offset: Option<i64>) {
 /// Both brokers accepted writes as masters, and their logs diverge for more than one segment.
 #[test]
 fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
-    let mut pair = Pair::new("truncation-diverged", CUT, WAITING);
+    let mut pair = Pair::new("truncation-diverged", &(shards(16) + CUT), &(shards(2) + WAITING));
     pair.master.start();
     start_slave(&mut pair);
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 2);
     send(&mut client, 700, "of both", 2000);
-    assert_eq!(client.send(TOPIC, 0, "", b"the last of both").code, 0);
-    let agreed = master_log_end(&mut client) as u64;
-    assert!(agreed > 1 << 20);
+    let last = client.sent(TOPIC, 0, "", b"the last of both");
     pair.master.kill();
     assert!(pair.slave.stop().success());
+    let agreed = log_records(&pair.slave).last().expect("a record").end;
+    assert!(agreed > log_offset(&last) && agreed > 1 << 20, "{agreed}");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.start();
     let mut other = pair.slave.client();
@@ -182,7 +186,9 @@ fn a_truncation_beyond_the_limit_waits_until_the_limit_is_raised() {
     until("the slave's log line", || pair.slave.log().contains(&expected).then_some(()));
     assert!(pair.slave.log().contains("slaveTruncateBytesMax=5000 does not allow"), "{}", pair.slave.log());
     assert_eq!(pulled(&pair.slave, 0, 0, 16 + 20).len(), 36, "it keeps what it has");
-    pair.slave.client().ok(25, &[], CUT.as_bytes());
+    // The slave may restart before it responds.
+    let mut operator = pair.slave.client();
+    operator.ask(25, 0, &[], CUT.as_bytes());
     assert_in_sync(&pair, 0);
     assert_eq!(reported_truncation(&pair).0, kept_to);
 }
@@ -206,13 +212,13 @@ fn a_truncation_that_a_kill_interrupts_is_completed_by_the_next_start() {
         }
         // The first slave process was running before the master returned, and may have logged the step already.
         let from = if step == steps[0] { 0 } else { before };
-        // Poll without sleeping, so that the kill follows the step immediately.
+        // Poll often, so that the kill follows the step immediately.
         let begun = std::time::Instant::now();
         let reached =
             |log: String| log[from..].contains(step) || log[before..].contains("broker is accepting requests");
         while !reached(pair.slave.log()) {
             assert!(begun.elapsed() < super::TIMEOUT, "{step}: not within {:?}", super::TIMEOUT);
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_micros(500));
         }
         pair.slave.kill();
     }
@@ -232,23 +238,25 @@ fn only_a_slave_performs_a_scheduled_truncation() {
     let mut client = pair.slave.client();
     client.create_topic(TOPIC, 2);
     send(&mut client, 20, "x", 100);
-    let all = pulled(&pair.slave, 0, 0, 10);
+    let cut = pulled(&pair.slave, 0, 0, 10)[7].phy_offset as u64;
     assert!(pair.slave.stop().success());
-    // The records of the two queues alternate, and are taken to be of equal size.
-    let (cut, bytes) = (all[7].phy_offset, (all[7].phy_offset - all[6].phy_offset) / 2);
-    let order = format!(
-        "{{\"last\":{},\"at\":{cut},\"end\":{},\"records\":6,\"first_crc\":null,\"why\":\"a test\",\"kept\":null}}",
-        cut - bytes,
-        cut + 6 * bytes
-    );
+    let order_for = |broker: &Node| {
+        let (kept, removed): (Vec<_>, Vec<_>) = log_records(broker).into_iter().partition(|record| record.start < cut);
+        let last = kept.last().expect("a record").start;
+        let end = removed.last().expect("a record").end;
+        json!({
+            "last": last, "at": cut, "end": end, "records": removed.len(),
+            "first_crc": null, "why": "a test", "kept": null
+        })
+    };
     let path = pair.slave.store().join("config/cutOrder.json");
-    std::fs::write(&path, &order).expect("the order");
+    std::fs::write(&path, order_for(&pair.slave).to_string()).expect("the order");
     pair.slave.start();
     assert!(pair.slave.log().contains("cancelled the scheduled commit log truncation: this broker is not a slave"));
     assert!(!path.exists());
     assert_eq!((pair.slave.client().bounds(TOPIC, 0), pair.slave.client().bounds(TOPIC, 1)), ((0, 10), (0, 10)));
     assert!(pair.slave.stop().success());
-    std::fs::write(&path, &order).expect("the order");
+    std::fs::write(&path, order_for(&pair.slave).to_string()).expect("the order");
     pair.slave.set(master, slave);
     pair.slave.start();
     assert!(!path.exists());

@@ -114,7 +114,7 @@ fn a_master_that_is_cut_off_from_the_controller_and_replaced_stops_acknowledging
         group.add();
     }
     let mut deposed = prepare(&group);
-    until("the slave's copy", || (group.written(1) == group.written(0)).then_some(()));
+    group.await_copy(1, 0);
     let (_, epoch) = group.master();
     relay.cut();
     let mut client = next_master(&group, epoch);

@@ -7,7 +7,7 @@ pub mod unconfirmed;
 
 use super::ALL_ACK;
 use super::group::Group;
-use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies};
+use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, shards};
 use crate::common::{Client, Pull, props, until};
 use crate::security::ACL;
 use deliveries::Deliveries;
@@ -134,7 +134,7 @@ fn a_replica_that_lost_its_log_does_not_replay_the_history() {
 #[test]
 fn commits_without_a_response_and_pending_resets_reach_the_next_master() {
     let _root = as_root();
-    let (mut group, mut client) = established("state-commits", "", "");
+    let (mut group, mut client) = established("state-commits", &shards(8), &shards(16));
     let pulling = GroupQueue { group: "test-group", ..READERS };
     READERS.commit_one_way(&mut client, 3);
     let opaque = pulling.ask_committing_pull(&mut client, 4, 0);
@@ -210,9 +210,15 @@ fn a_strict_lock_keeps_its_holder() {
 }
 
 /// Each round runs the workload and then injects its faults, waiting between them only until the running brokers are in
-/// sync.
-fn delivers_once(name: &str, brokers: usize, rounds: &[&[Fault]]) {
-    let (mut group, mut client) = start(name, brokers, deliveries::SETTINGS);
+/// sync. `layout` has each broker's number of shards.
+fn delivers_once(name: &str, layout: &[usize], rounds: &[&[Fault]]) {
+    let mut group = Group::start(name, 0, "");
+    for count in layout {
+        group.set_more(&settings(&(shards(*count) + deliveries::SETTINGS)));
+        group.add();
+    }
+    await_running_in_sync(&group);
+    let mut client = group.client_of_master();
     let mut deliveries = Deliveries::new(&mut client);
     for faults in rounds {
         deliveries.run(&mut client);
@@ -227,15 +233,19 @@ fn delivers_once(name: &str, brokers: usize, rounds: &[&[Fault]]) {
 
 #[test]
 fn planned_changes_repeat_no_delivery() {
-    delivers_once("state-once-planned", 2, &[&[elect_another], &[restart_master], &[elect_another, elect_another]]);
+    delivers_once(
+        "state-once-planned",
+        &[2, 2],
+        &[&[elect_another], &[restart_master], &[elect_another, elect_another]],
+    );
 }
 
 #[test]
 fn two_kills_in_quick_succession_repeat_and_lose_no_delivery() {
-    delivers_once("state-once-kills", 3, &[&[kill_master, kill_master]]);
+    delivers_once("state-once-kills", &[16, 8, 2], &[&[kill_master, kill_master]]);
 }
 
 #[test]
 fn a_kill_of_all_members_repeats_and_loses_no_delivery() {
-    delivers_once("state-once-all", 2, &[&[kill_all]]);
+    delivers_once("state-once-all", &[2, 2], &[&[kill_all]]);
 }

@@ -4,7 +4,7 @@ use super::deliveries::miscounted;
 use super::tables::{self, READERS, Stage, as_root, is_admitted};
 use super::{await_running_in_sync, elect_another, established, next_master, start};
 use crate::common::halves::{self, COMMIT, ROLLBACK};
-use crate::common::state::{GroupQueue, assert_not_replicated, bodies, count_in_log, queue_count};
+use crate::common::state::{GroupQueue, assert_not_replicated, bodies, count_in_log, queue_count, shards};
 use crate::common::{Client, Node, Pop, props, send_ext, until};
 use crate::failover::NEVER_SHRINKS;
 use crate::failover::group::Group;
@@ -40,9 +40,9 @@ fn stop(broker: &mut Node) {
     assert!(broker.stop().success());
 }
 
-fn truncation_undoes_changes(name: &str, end: fn(&mut Node)) {
+fn truncation_undoes_changes(name: &str, end: fn(&mut Node), master_shards: usize) {
     let _root = as_root();
-    let (mut group, mut client) = established(name, NEVER_SHRINKS, "");
+    let (mut group, mut client) = established(name, &(shards(master_shards) + NEVER_SHRINKS), &shards(2));
     stop_slave(&mut group, &mut client);
     tables::change(&mut client, assert_not_replicated);
     assert!(!READERS.lock(&mut client, "first"));
@@ -62,12 +62,12 @@ fn truncation_undoes_changes(name: &str, end: fn(&mut Node)) {
 
 #[test]
 fn truncation_undoes_the_changes_of_a_killed_master() {
-    truncation_undoes_changes("state-undone-kill", kill);
+    truncation_undoes_changes("state-undone-kill", kill, 8);
 }
 
 #[test]
 fn truncation_undoes_the_changes_of_a_stopped_master() {
-    truncation_undoes_changes("state-undone-stop", stop);
+    truncation_undoes_changes("state-undone-stop", stop, 2);
 }
 
 fn truncated_deliveries_are_made_once(name: &str, end: fn(&mut Node), of_slave: &str) {

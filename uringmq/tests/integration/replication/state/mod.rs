@@ -3,7 +3,7 @@ mod cost;
 
 use super::WAITING;
 use super::promotion::promote;
-use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, count_in_log, queue_count};
+use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, count_in_log, queue_count, shards};
 use crate::common::{Client, Pair, Pop, Pull, test_dir, until};
 use crate::failover::state::deliveries::{self, Deliveries};
 use crate::failover::state::holders::Holders;
@@ -35,7 +35,7 @@ fn established(name: &str, both: &str, of_master: &str) -> (Pair, Client) {
 #[test]
 fn a_slave_that_is_promoted_by_hand_has_all_state() {
     let _root = as_root();
-    let (mut pair, mut client) = established("state-promoted", deliveries::SETTINGS, "");
+    let (mut pair, mut client) = established("state-promoted", &(shards(16) + deliveries::SETTINGS), &shards(8));
     let mut deliveries = Deliveries::new(&mut client);
     deliveries.run(&mut client);
     let holders = Holders::take(&mut client, "Held");
