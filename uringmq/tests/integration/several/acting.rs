@@ -2,6 +2,7 @@
 //! cluster.
 use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until, wait_for_slave};
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
+use crate::common::state::queue_count;
 use crate::common::{Client, Message, Node, Pop, Pull, free_port, now_ms, props, test_dir};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -49,6 +50,8 @@ pub fn group(dir: &Path, escape: bool) -> Group {
     for node in [&leader, &other] {
         node.client().create_topic(DELAYED, QUEUES);
     }
+    // A slave copies the log before it has the tables.
+    until("the topic at the slave", || queue_count(&mut slave.client(), DELAYED));
     Group { names, leader, slave, other }
 }
 
@@ -175,7 +178,9 @@ fn timers_are_delivered_once_by_the_slave_or_by_the_master() {
     let mut group = group(&test_dir("several-timers"), true);
     let mut client = group.leader.client();
     client.create_topic("only-here", 1);
-    let mut due = BTreeMap::from([timer(&mut client, DELAYED, "before", now_ms() + 500)]);
+    // A relative delay cannot be in the past on arrival, so this message starts the master's timers.
+    let mut due = BTreeMap::from([("before".to_owned(), now_ms() + 500)]);
+    client.sent(DELAYED, 0, &props(&[("UNIQ_KEY", "before"), ("TIMER_DELAY_MS", "500")]), b"before");
     let past_ms = exactly(&group.leader, &["before"])["before"][0] + 11_000;
     until("the master's progress at the slave", || {
         let answer = group.slave.client().call(60, &[], b"");

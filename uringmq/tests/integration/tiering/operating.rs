@@ -10,18 +10,23 @@ fn status_verification_doctor_and_metrics_show_a_sound_tier() {
     await_snapshot(&mut client);
     assert!(eventually(|| admin(&server, "tier status").0));
     assert!(admin(&server, "tier status").1.contains("tier/DefaultCluster/broker-a"));
-    let report: Value = serde_json::from_str(&admin(&server, "tier verify --json").1).unwrap();
-    let files = ["pack", "snapshot"].iter().flat_map(|folder| objects(&server, folder)).count();
-    assert_eq!((&report[0]["checkedObjects"], &report[0]["badObjects"]), (&files.into(), &0.into()));
+    let metric = |name| Http::of(&server).metric(name, &[]);
+    // The figures agree only between uploads, and once replaced objects have been deleted.
+    until("a report that matches the files and the metrics", || {
+        let report: Value = serde_json::from_str(&admin(&server, "tier verify --json").1).unwrap();
+        assert_eq!(report[0]["badObjects"], 0, "{report}");
+        let files = ["pack", "snapshot"].iter().flat_map(|folder| objects(&server, folder)).count();
+        let bytes = metric("uringmq_tier_stored_bytes").expect("the stored bytes");
+        (report[0]["checkedObjects"] == files && report[0]["totalBytes"].as_f64() == Some(bytes)).then_some(())
+    });
     assert!(
         admin(&server, "doctor")
             .1
             .lines()
             .any(|line| line.starts_with("ok") && line.contains("tier/DefaultCluster/broker-a"))
     );
-    let metric = |name| Http::of(&server).metric(name, &[]);
-    assert_eq!([metric("uringmq_tier_up"), metric("uringmq_tier_lag_bytes")], [Some(1.0), Some(0.0)]);
-    assert_eq!(metric("uringmq_tier_stored_bytes"), report[0]["totalBytes"].as_f64());
+    assert_eq!(metric("uringmq_tier_up"), Some(1.0));
+    until("no lag", || metric("uringmq_tier_lag_bytes").filter(|bytes| *bytes == 0.0));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! A master and its slave share one tier.
 use super::*;
+use crate::common::state::queue_count;
 use crate::common::{Node, Pair, eventually, stays};
 
 fn pair(name: &str) -> Pair {
@@ -29,6 +30,7 @@ fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     assert!(eventually(
         || slave.bounds("Idle", 0) == (0, 50) && log_range(&mut slave).end == log_range(&mut master).end
     ));
+    until("the topic at the slave", || queue_count(&mut slave, "Idle"));
     assert_replays(&mut slave, &sent);
     await_upload(&mut master);
     assert_eq!((&status(&mut slave)["traffic"]["puts"], &status(&mut slave)["isWriter"]), (&0.into(), &false.into()));

@@ -59,6 +59,7 @@ fn a_consumer_misses_and_repeats_nothing_while_retention_overtakes_it() {
         let (pulled, log) = (client.pull(&Pull { count: 5, ..Pull::at("T", 0, next) }), log_range(&mut client));
         assert_eq!((pulled.code, pulled.min), (0, 0), "{}", pulled.remark);
         if pulled.messages[0].phy_offset as u64 > log.start + SEGMENT_BYTES && !sending.is_finished() {
+            std::thread::sleep(std::time::Duration::from_millis(10));
             continue;
         }
         for message in pulled.messages {
@@ -88,16 +89,17 @@ fn a_tiered_message_is_sent_back_retried_and_dead_lettered() {
 
 #[test]
 fn pops_read_the_history_and_retry_what_is_not_acknowledged() {
-    let (server, mut client) = start("pops", "");
+    let (server, clock, mut client) = start_with_clock("pops", "");
     send(&mut client, "T", 0..100);
     expire_log(&server);
-    let pop = Pop { invisible_ms: 5000, ..Pop::of("T", "g") };
+    let pop = Pop { invisible_ms: 100_000, ..Pop::of("T", "g") };
     let mut popped = client.pop_all(&pop, 100);
     assert_eq!(Vec::from_iter(popped.iter().map(|one| one.offset)), Vec::from_iter(0..100));
     popped.remove(7);
     client.batch_ack("g", &popped);
-    let again = client.pop_all(&pop, 1).remove(0);
-    assert_eq!((again.body().as_str(), again.message.reconsume_times), ("7", 1));
+    clock.set(100).unwrap();
+    let again = until("the retry", || Some(client.pop(&pop).messages).filter(|messages| !messages.is_empty()));
+    assert_eq!((again.len(), again[0].body().as_str(), again[0].message.reconsume_times), (1, "7", 1));
 }
 
 #[test]

@@ -66,12 +66,11 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     client.create_topic("Gone", 1);
     let committed = send_half(&mut client, "Done", 0, "p", "committed", &[]);
     end(&mut client, "p", &committed, COMMIT);
-    send_timer(&mut client, "Done", "early", now_ms() + 100);
+    client.sent("Done", 0, &props(&[("UNIQ_KEY", "early"), ("TIMER_DELAY_MS", "100")]), b"early");
     client.sent("Done", 0, &props(&[("DELAY", "1")]), b"soon");
     client.pull_all("Done", 0, 0, 3);
-    // The broker persists its timer progress and writes its op messages within seconds.
-    std::thread::sleep(std::time::Duration::from_secs(5));
-    until("a snapshot has that progress", || {
+    until("the op message", || (client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 > 0).then_some(()));
+    until("a snapshot with the progress of timers and delays", || {
         await_snapshot(&mut client);
         let copy = server.dir.join("copy");
         let _ = std::fs::remove_dir_all(&copy); // from the last attempt
@@ -162,10 +161,12 @@ fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_resto
     std::fs::write(server.store().join("restoring"), "").unwrap();
     assert!(server.refusal().contains("has not finished"));
     std::fs::remove_dir_all(server.store()).unwrap();
-    let (snapshot, aside) = (objects(&server, "snapshot").remove(0), server.dir.join("aside"));
-    std::fs::rename(&snapshot, &aside).unwrap();
+    // The kill may have left a replaced or uncommitted snapshot beside the current one.
+    let snapshots = server.dir.join("tier/DefaultCluster/broker-a/snapshot");
+    let aside = server.dir.join("aside");
+    std::fs::rename(&snapshots, &aside).unwrap();
     assert!(refusal(&server, &server.store()).contains("is missing"));
-    std::fs::rename(&aside, &snapshot).unwrap();
+    std::fs::rename(&aside, &snapshots).unwrap();
     assert!(try_restore(&server, &[]).status.success());
     server.start_stopped();
     assert_replays(&mut server.client(), &sent);
