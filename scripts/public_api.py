@@ -52,7 +52,9 @@ def record(api: Api, release: str) -> None:
     known: set[tuple[str, Fact]] = set()
     for _, path, facts in released():
         paths.add(path)
-        known |= {(name, api.translate(fact)) for name in (path, api.name_now(path)) for fact in facts}
+        known |= {(path, api.translate(fact)) for fact in facts}
+        # A renamed type's old path guards its members, but would not notice if the new name became an alias.
+        known |= {(api.name_now(path), api.translate(fact)) for fact in facts if not fact.is_lost_by_alias()}
     lines = [f"# Written by `scripts/public_api.py --record {release}`. Do not edit."]
     for path in sorted(api.reachable()):
         new = sorted(f"{INDENT}{fact}" for fact in api.facts[path] if (path, fact) not in known)

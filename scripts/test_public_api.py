@@ -38,6 +38,17 @@ BREAKING = {
     "private_field": ("pub struct S { pub a: u8 }", "pub struct S { pub a: u8, b: u8 }", "S literal: removed"),
     "public_field": ("pub struct S { pub a: u8 }", "pub struct S { pub a: u8, pub b: u8 }", "S literal: changed"),
     "constructor": ("pub struct S(pub u8);", "pub struct T(pub u8); pub type S = T;", "S literal: removed"),
+    "unit_constructor": ("pub struct S;", "pub struct T; pub type S = T;", "S literal: removed"),
+    "second_constructor": ("pub struct S(); pub use S as T;", "pub struct S(); pub type T = S;", "T type: removed"),
+    "enum_alias": ("pub enum E { A }", "pub enum F { A } pub type E = F;", "E enum: removed"),
+    "generic_alias": ("pub enum E<T> { A(T) }", "pub enum F<T> { A(T) } pub type E<T> = F<T>;", "E enum: removed"),
+    "second_path": ("pub enum E { A } pub use E as F;", "pub enum E { A } pub type F = E;", "F type: removed"),
+    "retargeted": ("pub enum E {} pub type F = E;", "pub enum E {} pub enum G {} pub type F = G;", "F alias: changed"),
+    "deref_field": (
+        "pub struct S { pub a: u8, b: u8 }",
+        "pub struct S(T); pub struct T { pub a: u8 }" + DEREF,
+        "S .a: removed",
+    ),
     "variant": ("pub enum E { A }", "pub enum E { A, B }", "E variants: changed"),
     "payload": ("pub enum E { A(u8) }", "pub enum E { A(i8) }", "E ::A: changed"),
     "derive": ("#[derive(Clone)] pub struct S;", "pub struct S;", "S impl Clone: removed"),
@@ -63,8 +74,11 @@ COMPATIBLE = {
         "pub struct S<A> { pub a: A } pub fn f(_: S<u8>) {}",
         "pub struct T<B> { pub a: B } pub type S<C> = T<C>; pub fn f(_: T<u8>) {}",
     ),
+    "renamed_enum": ("pub enum F { A }", "pub enum E { A } pub use E as F;"),
+    "always_alias": ("pub enum E { A } pub type F = E;", "pub enum E { A } pub type F = E;"),
+    "former_alias": ("pub enum F { A } pub type E = F;", "pub enum F { A } pub use F as E;"),
     "deref": (
-        "pub struct S { pub a: u8, b: u8 } impl S { pub fn f(&self) {} }",
+        "pub struct S { a: u8 } impl S { pub fn f(&self) {} }",
         "pub struct S(T); pub struct T { pub a: u8 } impl T { pub fn f(&self) {} }" + DEREF,
     ),
     "spelling": (
@@ -127,6 +141,11 @@ class PublicApi(unittest.TestCase):
         self.assertEqual(snapshot.splitlines()[1:], ["top::_::m::S", "  ::b = fn()"])
         self.assertIn("never changes", self.run_on("", "--record", "v2", status=2))
         self.assertEqual(self.faults(code.format("")), ["v1 top::_::m::S ::a: removed", "v2 top::_::m::S ::b: removed"])
+
+    def test_the_new_name_of_a_renamed_enum_cannot_become_an_alias(self) -> None:
+        self.run_on("pub enum Old { A }", "--record", "v1")
+        self.run_on("pub enum New { A } pub use New as Old;", "--record", "v2")
+        self.assertEqual(self.faults("pub enum Old { A } pub type New = Old;"), ["v2 top::New enum: removed"])
 
     def test_an_exception_needs_a_break_and_a_replacement(self):
         self.run_on("pub fn a() {} pub fn b() {} pub fn c() {}", "--record", "v1")

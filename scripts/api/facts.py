@@ -23,6 +23,10 @@ class Fact(NamedTuple):
     def __str__(self) -> str:
         return f"{self.aspect} = {self.value}" if self.value else self.aspect
 
+    def is_lost_by_alias(self) -> bool:
+        """A type alias can neither import an enum's variants nor construct a tuple struct or a unit struct."""
+        return self.aspect == "enum" or (self.aspect == "literal" and not self.value.startswith("{"))
+
     def implies(self, other: "Fact") -> bool:
         if self.aspect == other.aspect == "required":  # a trait's item may gain a default
             return set(self.value.split()) <= set(other.value.split())
@@ -130,11 +134,11 @@ def type_facts(workspace: Workspace, item: Item) -> Iterator[Fact]:
 
 class Api:
     def __init__(self, workspace: Workspace) -> None:
-        # A type's members are listed only under its name. Its other paths have one fact, `type = name`.
+        # A type's members are listed only under its name. Its other paths have one fact: `type = name`, or
+        # `alias = name` for a type alias that offers less than a re-export would.
         self.facts: dict[str, set[Fact]] = defaultdict(set)
         # For every path of a type, how signatures write that type.
         self.types = {name: name for name in workspace.names.values()}
-        self.aliases: set[str] = set()
         for item, name in workspace.names.items():
             self.facts[name].update(type_facts(workspace, item))
         for item in workspace.items.values():
@@ -148,11 +152,12 @@ class Api:
             elif item.kind == "type_alias":
                 scope = scope.entering(item.inner["generics"])
                 self.types[path] = scope.type(item.inner["type"]).removesuffix(scope.declared(item.inner["generics"]))
-                self.aliases.add(path)
+                if any(fact.is_lost_by_alias() for fact in self.facts.get(self.types[path], ())):
+                    self.facts[path].add(Fact("alias", self.types[path]))
             else:
                 self.facts[path].update(value_facts(scope, item.kind, item))
         for path, name in self.types.items():
-            if path != name:
+            if path != name and Fact("alias", name) not in self.facts[path]:
                 self.facts[path].add(Fact("type", name))
 
     def reachable(self) -> set[str]:
@@ -182,13 +187,14 @@ class Api:
         """All that holds for `path`, also through re-exports, aliases and `Deref`."""
         name = self.name_now(path)
         facts = self.facts.get(path, set()) | self.with_deref(name, ())
+        if Fact("alias", name) in facts:
+            return {fact for fact in facts if not fact.is_lost_by_alias()}
         if name in self.types:
-            facts.add(Fact("type", name))
-        if path in self.aliases:  # an alias is not a constructor of a tuple struct or a unit struct
-            return {fact for fact in facts if fact.aspect != "literal" or fact.value.startswith("{")}
+            facts |= {Fact("type", name), Fact("alias", name)}
         return facts
 
     def with_deref(self, name: str, outer: tuple[str, ...]) -> set[Fact]:
+        """Adds the methods of the `Deref` target. Its fields do not count: they cannot be moved or destructured."""
         own = self.facts.get(name, set())
         values = dict(own)
         target = PATH.match(values.get("impl ops::Deref", "").removeprefix("Target="))
@@ -198,5 +204,5 @@ class Api:
         return own | {
             fact
             for fact in self.with_deref(target[0], (*outer, name))
-            if fact.aspect not in values and (fact.aspect[0] == "." or any(one in fact.value for one in receivers))
+            if fact.aspect not in values and any(one in fact.value for one in receivers)
         }
