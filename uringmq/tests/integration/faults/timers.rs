@@ -425,11 +425,11 @@ fn a_delayed_message_without_a_topic_stops_no_level() {
 }
 
 #[test]
-fn a_timer_beyond_the_roll_window_is_enqueued_again() {
-    let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=8");
+fn a_timer_beyond_an_odd_roll_window_is_enqueued_again() {
+    let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=9");
     let mut client = server.client();
     client.create_topic("rolled", 1);
-    send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "11700")]);
+    send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "10700")]);
     send(&mut client, "rolled", "near", &[("TIMER_DELAY_MS", "2900")]);
     let delivered = wait_for(&mut client, "rolled", 2);
     assert_eq!(keys(&delivered), ["near", "far"]);
