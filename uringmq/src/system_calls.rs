@@ -1,4 +1,4 @@
-//! Intercepts two system calls that glommio makes. glommio makes them through libc's `syscall`, which this module
+//! Intercepts three system calls that glommio makes. glommio makes them through libc's `syscall`, which this module
 //! replaces in the binary. All other calls reach the kernel unchanged.
 //!
 //! - `membarrier` (private expedited): before an executor parks, glommio interrupts every core that runs a thread of
@@ -8,8 +8,13 @@
 //! - `io_uring_setup`: by default a ring signals each completion immediately by interrupting the busy core. If the
 //!   broker enables it, this module adds `IORING_SETUP_COOP_TASKRUN` (Linux 5.19), so that a lone shard processes
 //!   completions on its next kernel entry.
+//! - `io_uring_enter`, when it only waits: glommio goes to sleep with runnable tasks if its preemption timer fires
+//!   before it has run the first of them, as when the host stalls the thread. With no other event it never wakes. So a
+//!   thread that has been awake for that long gets `EINTR` once, which makes glommio look at its tasks again.
 use std::arch::asm;
+use std::cell::Cell;
 use std::sync::atomic::{Ordering, fence};
+use std::time::{Duration, Instant};
 use uringmq_broker::machine::COOPERATIVE_RINGS;
 
 const COOP_TASKRUN: u32 = 1 << 8;
@@ -18,6 +23,13 @@ const FLAGS_AT: usize = 8;
 const PRIVATE_EXPEDITED: libc::c_long = 1 << 3;
 /// Raw system call results from `-ERRNO_MAX` to -1 are negated error numbers.
 const ERRNO_MAX: libc::c_ulong = 4095;
+/// Half of glommio's preemption time.
+const AWAKE_MAX: Duration = Duration::from_millis(50);
+
+thread_local! {
+    /// When this thread last returned from a wait for a ring.
+    static WOKEN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
 
 /// Replaces libc's `syscall` function; see syscall(2).
 ///
@@ -52,6 +64,16 @@ pub unsafe extern "C" fn syscall(
             }
             *flags &= !COOP_TASKRUN; // Older kernels reject the flag, so retry without it.
         }
+    }
+    // The numbers of entries to submit and to await have 32 bits; the rest of their registers is arbitrary.
+    if number == libc::SYS_io_uring_enter && b as u32 == 0 && c as u32 > 0 {
+        let mut result = -libc::c_long::from(libc::EINTR);
+        if WOKEN.get().is_some_and(|woken| woken.elapsed() < AWAKE_MAX) {
+            // SAFETY: the caller guarantees that the arguments are valid for this system call.
+            result = unsafe { to_kernel(number, [a, b, c, d, e, f]) };
+        }
+        WOKEN.set(Some(Instant::now()));
+        return answer(result);
     }
     // SAFETY: the caller guarantees that the arguments are valid for this system call.
     answer(unsafe { to_kernel(number, [a, b, c, d, e, f]) })

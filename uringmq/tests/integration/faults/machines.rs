@@ -172,6 +172,21 @@ fn a_filesystem_without_fallocate_works() {
     assert_eq!(server.client().pull_all("T", 0, 0, 30).len(), 30);
 }
 
+/// Each executor stalls after it has armed its first preemption timer of 100 ms, when nothing else could wake it.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_server_starts_although_its_threads_stall() {
+    if !needs::io_uring() {
+        return;
+    }
+    let stall = "-e trace=io_uring_enter -e inject=io_uring_enter:delay_exit=120000:when=1..4";
+    let Some(through) = needs::wrapper(&format!("strace -D -f -q -o /dev/null {stall}")) else { return };
+    let mut server = Server::stopped("machines-stalls", "shards=2");
+    server.through = through;
+    server.start_stopped();
+    server.check_healthy("stalled threads");
+}
+
 #[test]
 fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
     if !needs::permitted(&["strace", "-D", "-o", "/dev/null", "true"]) {
