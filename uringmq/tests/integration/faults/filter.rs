@@ -143,11 +143,15 @@ fn sql_expressions_filter_by_properties_from_the_cache_and_from_disk() {
 /// `nextBeginOffset` must advance with every pull, so that a single match far into the queue is found.
 #[test]
 fn a_rare_match_is_found_by_following_the_offset() {
-    let server = SERVER.lease();
+    let mut server = Server::start("faults-filter-rare", "shards=2\nenablePropertyFilter=true");
     let mut client = server.client();
     client.create_topic("Rare", 1);
     client.send_many("Rare", 0, &props(&[("n", "1")]), 3000);
     client.sent("Rare", 0, &props(&[("n", "2")]), b"the one");
+    // A pull also ends where the queue's file does. Only a stop writes all entries at a known time.
+    assert!(server.stop().success());
+    server.start_stopped();
+    client = server.client();
     let (mut pull, mut rounds) = (Pull::at("Rare", 0, 0).sql("n = 2").now(), 0);
     let found = loop {
         let pulled = client.pull(&pull);
