@@ -80,8 +80,8 @@ impl PlainFile {
     }
 
     pub(super) async fn read_buffered(&self, at: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        let mut read = Vec::new();
         if !self.is_inline {
+            let mut read = Vec::new();
             // A copy from the page cache costs less than waking a thread.
             cached_reads::append(self.as_raw_fd(), &[(at, bytes)], &mut read);
             if read.len() == bytes {
@@ -90,7 +90,7 @@ impl PlainFile {
         }
         let file = self.file().clone();
         self.run(Priority::Normal, move || {
-            read.resize(bytes, 0);
+            let mut read = vec![0; bytes];
             let found = file.read_at(&mut read, at)?;
             read.truncate(found);
             Ok(read)
