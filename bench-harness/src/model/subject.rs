@@ -3,7 +3,7 @@
 use super::ops::{AckMode, Storage};
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
-use crate::support::process::{Server, shown};
+use crate::support::process::{Server, check_interrupt, shown};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -22,7 +22,8 @@ const START_OR_STOP_MAX: Duration = Duration::from_secs(180);
 /// The ring of `asyncFlushAck=MEMORY` must be on tmpfs.
 const SHARED_MEMORY: &str = "/dev/shm";
 
-/// The configuration that every subject needs. It enables features, and makes files small and waits short.
+/// The configuration that every subject needs. It enables features, and makes files small and waits short. Idle
+/// connections stay open, because the clients send heartbeats only with their operations.
 pub(crate) fn settings() -> String {
     let every_hour = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     format!(
@@ -32,7 +33,8 @@ pub(crate) fn settings() -> String {
          deleteWhen={every_hour}\ncleanResourceInterval=300\ncleanFileForciblyEnable=false\nmessageDelayLevel={}s\n\
          transactionTimeOut=1000\ntransactionCheckInterval=2000\ntransactionCheckMax=100000\n\
          defaultInvisibleTimeMills={INVISIBLE_MS}\nminInvisibleTimeMillsForRecv={INVISIBLE_MS}\n\
-         asyncFlushRingBytes={SEGMENT_BYTES}\ntieredStoreGroupCommitTimeout=1000\n",
+         asyncFlushRingBytes={SEGMENT_BYTES}\ntieredStoreGroupCommitTimeout=1000\n\
+         serverChannelMaxIdleTimeSeconds=86400\n",
         DELAY_LEVEL_MS / 1000
     )
 }
@@ -123,6 +125,7 @@ impl Subject for Standalone {
         fs::write(&path, self.conf_for(shards, storage)).map_err(BenchError::io("writing broker.conf"))?;
         let server = Server::start(&format!("{} standalone -c {}", shown(&self.binary), shown(&path)))?;
         while server.printed("uringmq ready").is_none() {
+            check_interrupt()?;
             if server.wait(Duration::from_millis(20)) {
                 return Err(server.failure("ended during its start"));
             }

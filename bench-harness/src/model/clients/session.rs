@@ -8,9 +8,12 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
 use uringmq_security::Transport;
+
+const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The shared tokio runtime. Its worker thread drives the connections between blocking calls.
 static RUNTIME: LazyLock<Runtime> =
@@ -43,18 +46,34 @@ pub(super) fn await_cache(
     Ok(())
 }
 
+/// Makes a call without effect in each period, because the gateway closes a connection after two minutes without one.
+async fn keep_alive(client: Client) -> io::Result<()> {
+    loop {
+        tokio::time::sleep(KEEP_ALIVE_PERIOD).await;
+        client.call::<StatusResponse>("QueryRoute", &QueryRouteRequest::default()).await?;
+    }
+}
+
 pub(super) struct Session {
+    keep_alive: JoinHandle<io::Result<()>>,
     client: Client,
     address: SocketAddr,
     telemetry: Option<Stream>,
     pub(super) checks: Vec<RecoverOrphanedTransactionCommand>,
 }
 
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.keep_alive.abort();
+    }
+}
+
 impl Session {
     pub(super) fn connect(address: SocketAddr, client_id: &str) -> Result<Self, BenchError> {
         let mut client = wait("connecting by gRPC", Client::connect(address, client_id, &Transport::default()))?;
         client.set(header::TIMEOUT, "60S").map_err(BenchError::io("setting the deadline"))?;
-        Ok(Session { client, address, telemetry: None, checks: Vec::new() })
+        let keep_alive = RUNTIME.spawn(keep_alive(client.clone()));
+        Ok(Session { keep_alive, client, address, telemetry: None, checks: Vec::new() })
     }
 
     pub(super) fn call<R: prost::Message + Default>(
