@@ -248,7 +248,7 @@ cluster_100() {
     | awk '{ print; fflush() } /^seed .* failovers$/ { n = $3 } END { if (n < 100) { print "FAILED: fewer than 100 failovers"; exit 1 } }'
 }
 
-# cluster_upgrade COMMIT: builds that release once, and upgrades a group of its brokers under load.
+# cluster_upgrade COMMIT LETTER: builds that release once, and upgrades a cluster from it under load.
 cluster_upgrade() {
   local old=$CACHE/uringmq-$1 tree=$LOGS/$1
   if [ ! -x "$old" ]; then
@@ -256,7 +256,7 @@ cluster_upgrade() {
       && (cd "$tree" && nice -n 5 cargo build --release --locked --quiet --target-dir target) \
       && cp "$tree/target/release/uringmq" "$old.part" && mv "$old.part" "$old" || return
   fi
-  cluster e 60 "$FAILOVERS" --upgrade-from "$old"
+  cluster "$2" 60 "$FAILOVERS" --upgrade-from "$old"
 }
 
 # fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
@@ -348,9 +348,11 @@ run_stage() {
     chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
     cluster) stage cluster cluster a 240 "$FAILOVERS,replace-controller,pause,partition" ;;
     cluster-clock) stage cluster-clock cluster b 85 clock,replace-controller,kill,pause,clock,replace-broker,partition ;;
-    cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller" ;;
+    cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
     cluster-100) stage cluster-100 cluster_100 ;;
-    cluster-upgrade) stage cluster-upgrade cluster_upgrade 42f71ec ;;
+    cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
+    cluster-upgrade) stage cluster-upgrade cluster_upgrade 79e0e642 e ;;
+    cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade 42f71ec f ;;
     availability) stage availability bench-harness/interop/run-availability ;;
     s3) stage s3 bench-harness/interop/run-tiering requests ;;
     tiering) stage tiering bench-harness/interop/run-tiering faults ;;
@@ -379,7 +381,7 @@ FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-100 cluster-upgrade)
+CLUSTERS=(cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
 
 LONG_PARTS=(rust clusters full epoll soaks alone)
 

@@ -17,7 +17,8 @@ needs_of() {
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
     kill* | chaos*) echo python3 ;;
-    cluster-upgrade) echo root ip tc git ;;
+    cluster-upgrade*) echo root ip tc git ;;
+    cluster-30 | cluster-power) echo root ip tc mkfs.ext4 ;;
     cluster*) echo root ip tc ;;
     deb) echo root ip dpkg-shlibdeps lintian systemd-analyze /usr/bin/python3 ;;
     readme*) echo "$clients ip namespaces" ;;
