@@ -35,6 +35,7 @@ mod workloads;
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, mix, now_ms};
+use crate::support::process::catch_interrupts;
 pub(crate) use args::ClusterArgs;
 use check::{Replica, Rules, check};
 use client::{Controls, Plan, TOPIC};
@@ -58,7 +59,7 @@ const TABLES_COPIED: Duration = Duration::from_secs(11);
 const SILENCE_MS: i64 = 4000;
 
 pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
-    wait::catch_signals();
+    catch_interrupts();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
     let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;

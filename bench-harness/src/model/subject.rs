@@ -39,6 +39,11 @@ pub(crate) fn settings() -> String {
     )
 }
 
+/// The URL of a tier in the absolute directory `dir`.
+pub(crate) fn file_url(dir: &Path) -> String {
+    format!("file://{}", dir.to_string_lossy().replace('%', "%25").replace('#', "%23").replace('?', "%3F"))
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Addresses {
     pub(crate) broker: SocketAddr,
@@ -107,8 +112,7 @@ impl Standalone {
     fn conf_for(&self, shards: u32, storage: Storage) -> String {
         let mut conf = format!("shards={shards}\n");
         if storage.has_tier {
-            let escaped = self.dir.to_string_lossy().replace('%', "%25").replace('#', "%23").replace('?', "%3F");
-            conf += &format!("tieredStoreUrl=file://{escaped}/tier\n");
+            conf += &format!("tieredStoreUrl={}\n", file_url(&self.dir.join("tier")));
         }
         conf += match storage.ack_mode {
             AckMode::Write => "",

@@ -1,6 +1,7 @@
 //! The brokers' settings that the seed draws: the number of shards, tiered storage and the acknowledgement mode.
 use super::nemesis::SeededRng;
 use super::nodes::BROKERS;
+use crate::model::subject::file_url;
 use std::path::Path;
 
 pub(super) const TIER_URL: &str = "tieredStoreUrl";
@@ -32,7 +33,7 @@ impl Layout {
         let has_tier = rng.pick(&[false, true]);
         let mut shared = vec![if choices.needs_sync_flush { SYNC_FLUSH } else { acknowledgement }.to_owned()];
         if let Some(dir) = choices.tier_dir.filter(|_| has_tier) {
-            shared.push(format!("{TIER_URL}=file://{}", dir.display()));
+            shared.push(format!("{TIER_URL}={}", file_url(dir)));
             shared.push("tieredStoreGroupCommitTimeout=1000".to_owned());
         }
         Layout(std::array::from_fn(|_| {

@@ -3,11 +3,10 @@ use super::history::{ClusterState, History};
 use super::nodes::BROKERS;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
-use std::sync::atomic::{AtomicBool, Ordering};
+use crate::support::process::check_interrupt;
 use std::thread;
 use std::time::{Duration, Instant};
 
-static STOPPED: AtomicBool = AtomicBool::new(false);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest wait for all brokers to be in sync and serving, at startup and after a fault.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -16,9 +15,7 @@ pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<bool, BenchError> {
     let deadline = Instant::now() + most;
     while !holds() {
-        if STOPPED.load(Ordering::Relaxed) {
-            return Err(BenchError::Process("stopped by a signal".to_owned()));
-        }
+        check_interrupt()?;
         if Instant::now() > deadline {
             return Ok(false);
         }
@@ -48,14 +45,4 @@ pub(super) fn recovered(history: &History) -> Result<(), BenchError> {
     // clients see with a delay.
     sleep(Duration::from_millis(300))?;
     require("the group to recover", || is_healthy(history.live()))
-}
-
-pub(super) fn catch_signals() {
-    extern "C" fn stop(_: libc::c_int) {
-        STOPPED.store(true, Ordering::Relaxed);
-    }
-    for signal in [libc::SIGINT, libc::SIGTERM] {
-        // SAFETY: the handler stores into an atomic and does nothing else.
-        unsafe { libc::signal(signal, stop as *const () as libc::sighandler_t) };
-    }
 }
