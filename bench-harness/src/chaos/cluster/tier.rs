@@ -1,5 +1,5 @@
 //! Checks the group's tier after the last fault.
-use super::wait;
+use super::{secrets, wait};
 use crate::model::clients::Link;
 use crate::support::error::BenchError;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use uringmq_proto::codes::request;
 pub(super) fn check(master: SocketAddr, end: u64) -> Result<(), BenchError> {
     let mut link = Link::connect_within(master, wait::RECOVERY_TIMEOUT)?;
     await_status(&mut link, "have the whole log", |status| status.log_end >= end && status.problem.is_none())?;
-    link.succeed(request::MANAGE_TIER, &[("action", "verify".into())], b"")?;
+    link.succeed(request::MANAGE_TIER, &secrets::operator().sign(&[("action", "verify".into())], b""), b"")?;
     let is_verified = |status: &TierStatus| status.verification.as_ref().is_some_and(|report| !report.is_running);
     let status = await_status(&mut link, "be verified", is_verified)?;
     let is_damaged = status.verification.iter().any(|report| !report.problems.is_empty());
@@ -35,7 +35,7 @@ fn await_status(link: &mut Link, what: &str, holds: impl Fn(&TierStatus) -> bool
 }
 
 fn status(link: &mut Link) -> Result<TierStatus, BenchError> {
-    let response = link.succeed(request::GET_TIER_STATUS, &[], b"")?;
+    let response = link.succeed(request::GET_TIER_STATUS, &secrets::operator().sign(&[], b""), b"")?;
     serde_json::from_slice(&response.body)
         .map_err(|error| BenchError::Answer { what: "reading the tier's status", why: error.to_string() })
 }
