@@ -34,7 +34,7 @@ pub(crate) fn settings() -> String {
          transactionTimeOut=1000\ntransactionCheckInterval=2000\ntransactionCheckMax=100000\n\
          defaultInvisibleTimeMills={INVISIBLE_MS}\nminInvisibleTimeMillsForRecv={INVISIBLE_MS}\n\
          asyncFlushRingBytes={SEGMENT_BYTES}\ntieredStoreGroupCommitTimeout=1000\n\
-         serverChannelMaxIdleTimeSeconds=86400\n",
+         serverChannelMaxIdleTimeSeconds=86400\nchannelExpiredTimeout=86400000\n",
         DELAY_LEVEL_MS / 1000
     )
 }

@@ -6,7 +6,11 @@ use crate::model::ops::{Group, Mode, QUEUES_MAX, Topic, Verdict};
 use crate::model::reference::{Delivery, Settlement, Source};
 use crate::model::subject::Addresses;
 use crate::support::error::BenchError;
+use std::time::Instant;
 use uringmq_gateway::api::*;
+
+/// Settings of this age are sent again, because the gateway forgets those of a client that sends no heartbeats.
+const SETTINGS_AGE_MAX_S: u64 = 60;
 
 pub(super) struct GrpcConsumer {
     session: Session,
@@ -15,6 +19,7 @@ pub(super) struct GrpcConsumer {
     mode: Mode,
     /// The topics in the settings last sent to the gateway, or `None` if the settings must be sent again.
     subscribed: Option<Vec<Topic>>,
+    subscribed_at: Instant,
 }
 
 fn everything() -> Option<FilterExpression> {
@@ -36,7 +41,14 @@ impl GrpcConsumer {
     pub(super) fn new(addresses: Addresses, group: Group, mode: Mode) -> Result<Self, BenchError> {
         let client_id = format!("{group}@{:x}", fastrand::u64(..));
         let session = Session::connect(addresses.grpc, &client_id)?;
-        Ok(GrpcConsumer { session, client_id, group: Resource::named(group.name()), mode, subscribed: None })
+        Ok(GrpcConsumer {
+            session,
+            client_id,
+            group: Resource::named(group.name()),
+            mode,
+            subscribed: None,
+            subscribed_at: Instant::now(),
+        })
     }
 
     fn client_type(&self) -> i32 {
@@ -122,9 +134,10 @@ impl Consumer for GrpcConsumer {
     }
 
     fn subscribe(&mut self, topics: &[Topic]) -> Result<(), BenchError> {
-        if self.subscribed.as_deref() != Some(topics) {
+        if self.subscribed.as_deref() != Some(topics) || self.subscribed_at.elapsed().as_secs() >= SETTINGS_AGE_MAX_S {
             self.send_settings(topics)?;
             self.subscribed = Some(topics.to_vec());
+            self.subscribed_at = Instant::now();
         }
         self.session
             .succeed("Heartbeat", &HeartbeatRequest { group: self.group.clone(), client_type: self.client_type() })
