@@ -1,6 +1,7 @@
 //! Operator-requested master elections. These call the controllers directly, because starting `uringmq admin` would
 //! give a joining replica time to catch up.
-use super::nodes::{BROKERS, GROUP_NAME, NodeId, Nodes};
+use super::layout::BROKERS;
+use super::nodes::{GROUP_NAME, NodeId, Nodes};
 use super::{replace, wait};
 use crate::model::clients::Link;
 use crate::support::error::BenchError;

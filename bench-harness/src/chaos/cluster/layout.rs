@@ -1,9 +1,9 @@
 //! The brokers' settings that the seed draws: the number of shards, tiered storage and the acknowledgement mode.
-use super::nemesis::SeededRng;
-use super::nodes::BROKERS;
+use super::rng::SeededRng;
 use crate::model::subject::file_url;
 use std::path::Path;
 
+pub(super) const BROKERS: usize = 3;
 pub(super) const TIER_URL: &str = "tieredStoreUrl";
 const SYNC_FLUSH: &str = "flushDiskType=SYNC_FLUSH";
 const ACKNOWLEDGEMENTS: [&str; 3] = ["asyncFlushAck=WRITE", "asyncFlushAck=MEMORY", SYNC_FLUSH];

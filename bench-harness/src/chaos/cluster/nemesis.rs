@@ -1,12 +1,13 @@
 //! Chooses faults from the seed: the kind, the target node and the duration.
 use super::disk::Disk;
 use super::history::{History, Impact};
+use super::layout::BROKERS;
 use super::net::{Cut, HOST};
-use super::nodes::{BROKERS, CLIENT_PORTS, CONTROLLERS, NodeId, Nodes, Role};
+use super::nodes::{CLIENT_PORTS, CONTROLLERS, NodeId, Nodes, Role};
 use super::restart::{self, Loss};
+use super::rng::SeededRng;
 use super::{clocks, elect, power, replace, upgrade};
 use crate::support::error::BenchError;
-use crate::support::peer::mix;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::fmt;
@@ -159,20 +160,6 @@ pub(super) struct Fault {
     pub(super) of_master: bool,
     /// How long the fault lasts. With `of_master`, this is counted from the new master's first acknowledgement.
     pub(super) hold: Duration,
-}
-
-/// A seeded pseudo-random number generator.
-pub(super) struct SeededRng(pub(super) u64);
-
-impl SeededRng {
-    pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.0 = mix(self.0);
-        self.0 % end.max(1)
-    }
-
-    pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len() as u64) as usize]
-    }
 }
 
 impl Fault {

@@ -1,7 +1,7 @@
 //! The cluster's nodes: three brokers of one group, three controllers and two NameServers. Each is a process in its own
 //! namespace.
 use super::disk::Disk;
-use super::layout::Layout;
+use super::layout::{BROKERS, Layout};
 use super::net::Net;
 use crate::Clock;
 use crate::support::error::BenchError;
@@ -16,7 +16,6 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 pub(super) const GROUP_NAME: &str = "chaos";
-pub(super) const BROKERS: usize = 3;
 pub(super) const CONTROLLERS: usize = 3;
 /// Number of addresses reserved for controllers. Replacements rotate through them, so that at times no address in the
 /// brokers' `controllerAddr` belongs to a member.

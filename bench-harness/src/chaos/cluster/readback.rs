@@ -2,7 +2,8 @@
 //! bytes.
 use super::check::{Queue, Replica};
 use super::client::{TOPIC, id_of};
-use super::nodes::{BROKERS, NodeId, Nodes, SEGMENT_BYTES};
+use super::layout::BROKERS;
+use super::nodes::{NodeId, Nodes, SEGMENT_BYTES};
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, PullRequest};

@@ -1,6 +1,7 @@
 //! Restarts that involve more than one node or more than one step.
 use super::history::History;
-use super::nodes::{BROKERS, NodeId, Nodes, Role};
+use super::layout::BROKERS;
+use super::nodes::{NodeId, Nodes, Role};
 use super::{damage, wait};
 use crate::support::error::BenchError;
 use std::time::Duration;

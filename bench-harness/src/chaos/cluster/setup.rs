@@ -2,9 +2,10 @@
 use super::args::ClusterArgs;
 use super::disk::{self, Disk};
 use super::layout::{Choices, Layout, TIER_URL};
-use super::nemesis::{Kind, SeededRng};
+use super::nemesis::Kind;
 use super::net::Net;
 use super::nodes::{NodeId, Nodes, OldRelease, Role, Setting, node_dir, remove};
+use super::rng::SeededRng;
 use super::{secrets, workloads};
 use crate::support::error::BenchError;
 use crate::support::login;

@@ -1,6 +1,7 @@
 //! Upgrades a cluster under load, by the steps of docs/upgrade.md.
 use super::history::{ClusterState, History};
-use super::nodes::{BROKERS, NodeId, Nodes, Role};
+use super::layout::BROKERS;
+use super::nodes::{NodeId, Nodes, Role};
 use super::{elect, wait};
 use crate::on_executor;
 use crate::support::error::BenchError;

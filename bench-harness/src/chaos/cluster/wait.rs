@@ -1,6 +1,6 @@
 //! Polling helpers for the main thread. Each wait has a timeout, and fails on SIGINT or SIGTERM.
 use super::history::{ClusterState, History};
-use super::nodes::BROKERS;
+use super::layout::BROKERS;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use crate::support::process::check_interrupt;

@@ -1,0 +1,15 @@
+//! A seeded pseudo-random number generator.
+use crate::support::peer::mix;
+
+pub(super) struct SeededRng(pub(super) u64);
+
+impl SeededRng {
+    pub(super) fn below(&mut self, end: u64) -> u64 {
+        self.0 = mix(self.0);
+        self.0 % end.max(1)
+    }
+
+    pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.below(from.len() as u64) as usize]
+    }
+}
