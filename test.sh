@@ -154,11 +154,11 @@ unit() {
 # It only computes, so it gives way to stages that have deadlines.
 campaign() { nice -n 5 cargo test --test integration --quiet -- --nocapture "campaign::${1:-}"; }
 
-# Random sequences of operations on real brokers, compared with a model of what each group is owed.
+# model JOBS FLAG...: random sequences of operations on real brokers, compared with a model of what each group is owed.
 model() {
-  local jobs=6
-  if rings_are_limited; then jobs=1; fi
-  "$(server_binary)" bench model --jobs "$jobs" "$@"
+  local limits=(--jobs "$1")
+  if rings_are_limited; then limits=(--jobs 1 --shards "1,2,4"); fi
+  "$(server_binary)" bench model "${limits[@]}" "${@:2}"
 }
 
 interop() { bench-harness/interop/run --target ours "$@"; }
@@ -305,9 +305,9 @@ run_stage() {
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
     campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
-    model) stage model model --seed 1 --sequences 24 ;;
-    model-short) stage model-short model --seed 1 --sequences 6 ;;
-    model-30) stage model-30 model --seconds 1800 ${SEED:+--seed "$SEED"} ;;
+    model) stage model model 6 --seed 1 --sequences 24 ;;
+    model-short) stage model-short model 6 --seed 1 --sequences 6 ;;
+    model-30) stage model-30 model 32 --seconds 1800 ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
     release) stage release cargo build --release --quiet ;;
     clients) stage clients clients ;;
@@ -364,7 +364,7 @@ run_stage() {
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability tiering differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability tiering model-30 differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -379,7 +379,7 @@ QUICK=(unit interop-short operations security-short grpc-short pairs-short store
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial dledger s3 chaos kill kill-sync)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(cluster-30 campaign-30 model-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
 
@@ -400,6 +400,8 @@ long_part() {
       # The clients of these two keep their timeouts of 3 s.
       run_stage availability
       run_stage tiering
+      # It keeps two cores busy.
+      run_stage model-30
       ;;
   esac
 }
