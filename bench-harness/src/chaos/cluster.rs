@@ -65,8 +65,9 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     catch_interrupts();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
+    let _claim = setup::claim(&args.dir)?;
     let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;
-    let history = Arc::new(History::create(&args.dir.join("history.jsonl"))?);
+    let history = Arc::new(History::create(&args.dir.join(setup::HISTORY))?);
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
     run.attempt(|run| run.faults(SeededRng(mix(seed))))?;
@@ -77,7 +78,7 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     if violations == 0 {
         return Ok(());
     }
-    let history = run.args.dir.join("history.jsonl");
+    let history = run.args.dir.join(setup::HISTORY);
     Err(BenchError::Wrong(format!("{violations} violations with seed {seed}; the history: {}", history.display())))
 }
 
@@ -133,7 +134,13 @@ impl Run {
 
     /// Waits until all brokers are in sync, creates the topic and the consumer group, and starts the load.
     fn begin(&mut self) -> Result<Workloads, BenchError> {
-        if !self.wait(RECOVERY_TIMEOUT, |live| live.in_sync == BROKERS && live.master.is_some())? {
+        let is_whole = |live: &ClusterState| live.in_sync == BROKERS && live.master.is_some();
+        let is_in_time = self.wait(RECOVERY_TIMEOUT, |live| is_whole(live) || !self.nodes.exited().is_empty())?;
+        if let Some(id) = self.nodes.exited().pop() {
+            let log = fs::read_to_string(self.nodes.dir(id).with_extension("log")).unwrap_or_default();
+            return Err(BenchError::Process(format!("{id} exited at its start:\n{}", log.trim_end())));
+        }
+        if !is_in_time {
             return Err(BenchError::Process(format!("brokers did not get in sync: {:?}", self.history.live())));
         }
         let (master, queues) = (self.history.live().master.unwrap_or_default(), self.args.queues);
@@ -190,8 +197,12 @@ impl Run {
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();
         let mut round = 0;
-        while Instant::now() < end && self.args.failovers.is_none_or(|wanted| self.history.live().failovers < wanted) {
+        while match self.args.failovers {
+            Some(wanted) => Instant::now() < end && self.history.live().failovers < wanted,
+            None => Instant::now() < end || round < kinds.len(),
+        } {
             self.serve(Duration::from_millis(1000 + rng.below(2000)))?;
+            wait::require("a master", || self.history.live().master.is_some())?;
             let Some(master) = self.history.live().master else { continue };
             // The first round targets the master, so that even a short run hits the master with every kind of fault.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
@@ -199,6 +210,9 @@ impl Run {
             fault.target = self.nodes.successor(fault.target);
             round += 1;
             self.inject(&fault)?;
+        }
+        for kind in kinds.iter().skip(round).filter(|kind| !kinds[..round].contains(kind)) {
+            println!("not tested, because the run ended first: {}", kind.word());
         }
         Ok(())
     }
@@ -265,7 +279,7 @@ impl Run {
         let replicas = readback::replicas(&self.nodes, self.args.queues)?;
         // The files are read last, because with `asyncFlushAck=MEMORY` they follow the end that a broker reports.
         self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
-        if self.nodes.setting().layout.has_tier() {
+        if self.nodes.setting().layout.has_tier(&self.args.set) {
             let live = self.history.live();
             let master = self.nodes.at(NodeId::broker(live.master.unwrap_or_default()));
             self.attempt(|_| tier::check(master, end))?;

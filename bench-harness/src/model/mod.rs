@@ -22,6 +22,7 @@ pub(crate) mod campaign;
 mod tests;
 
 use crate::support::error::BenchError;
+use crate::support::keys;
 use crate::support::process::catch_interrupts;
 use campaign::{Campaign, Plan, SubjectFactory};
 use clap::Args;
@@ -82,6 +83,7 @@ pub(crate) fn main(args: ModelArgs) -> Result<(), BenchError> {
     let binary = args.binary.map_or_else(std::env::current_exe, std::fs::canonicalize);
     let binary = &binary.map_err(BenchError::io("--binary"))?;
     let set = &args.set;
+    keys::check_known(binary, set)?;
     let dir = &args.dir.unwrap_or_else(std::env::temp_dir);
     let factory =
         |ports| -> SubjectFactory<'_> { Box::new(move || Ok(Box::new(Standalone::new(binary, dir, ports, set)?))) };

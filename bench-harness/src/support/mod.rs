@@ -3,6 +3,7 @@ pub(crate) mod clock;
 pub(crate) mod counters;
 pub(crate) mod error;
 pub(crate) mod hlog;
+pub(crate) mod keys;
 pub(crate) mod login;
 pub(crate) mod peer;
 pub(crate) mod plot;

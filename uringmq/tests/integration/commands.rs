@@ -277,3 +277,10 @@ fn a_bench_sweep_reports_every_combination() {
     assert_eq!(wrong.status.code(), Some(2), "{}", stdout(&wrong));
     assert!(stderr(&wrong).contains("shards"), "{}", stderr(&wrong));
 }
+
+#[test]
+fn a_fault_test_refuses_a_misspelled_setting() {
+    let output = run(&["bench", "model", "--sequences", "1", "--set", "shards=1", "--set", "flushDiskTyp=SYNC_FLUSH"]);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(stderr(&output).contains("flushDiskTyp is not a known key"), "{}", stderr(&output));
+}

@@ -15,7 +15,7 @@ pub(crate) struct ClusterArgs {
     /// Directory for configurations, stores, logs and the history; data from an earlier run is removed
     #[arg(long, value_name = "DIR")]
     pub(super) dir: PathBuf,
-    /// Seconds during which faults are injected
+    /// Seconds during which faults are injected; without --failovers, each of --nemesis is injected at least once
     #[arg(long, default_value_t = 60)]
     pub(super) seconds: u64,
     /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time

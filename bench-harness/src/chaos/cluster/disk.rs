@@ -92,8 +92,6 @@ impl Disk {
     /// Mounts the image again after [`Disk::power_off`], once no process uses it. Fails if the cut lost nothing.
     pub(super) fn power_on(&self) -> Result<(), BenchError> {
         unmount(&self.mount);
-        // `ip netns exec` gave the other nodes copies of the mount. Removing the mount point detaches those too.
-        fs::remove_dir(&self.mount).map_err(self.error())?;
         // Until the kernel has released the loop device, `mount` would reuse it and its dead filesystem.
         wait::require("the release of a loop device", || {
             let mut devices = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
@@ -186,9 +184,11 @@ impl Drop for Group {
     }
 }
 
-/// Lazily unmounts `mount`, if it is mounted.
+/// Lazily unmounts `mount`, if it is mounted. `ip netns exec` gives each node a copy of all mounts, and removing the
+/// mount point detaches those too.
 pub(super) fn unmount(mount: &Path) {
     let _ = Command::new("umount").args(["-l"]).arg(mount).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let _ = fs::remove_dir(mount); // Fails if it was no mount point, and has files.
 }
 
 #[cfg(test)]

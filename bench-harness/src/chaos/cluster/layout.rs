@@ -44,8 +44,10 @@ impl Layout {
         }))
     }
 
-    pub(super) fn has_tier(&self) -> bool {
-        self.0[0].iter().any(|line| key_of(line) == TIER_URL)
+    /// Whether the draw or the user's lines give the group a tier.
+    pub(super) fn has_tier(&self, set: &[String]) -> bool {
+        let last = self.0[0].iter().chain(set).rfind(|line| key_of(line) == TIER_URL);
+        last.is_some_and(|line| line.contains("://"))
     }
 }
 
@@ -67,7 +69,7 @@ mod tests {
         assert_eq!(lines_of_all_seeds(&choices).join(" "), expected);
         let draw = |seed| Layout::draw(SeededRng(seed), &choices);
         assert_eq!(draw(7), draw(7));
-        assert_eq!(BTreeSet::from_iter((0..20).map(|seed| draw(seed).has_tier())).len(), 2);
+        assert_eq!(BTreeSet::from_iter((0..20).map(|seed| draw(seed).has_tier(&[]))).len(), 2);
     }
 
     #[test]

@@ -8,30 +8,35 @@ use super::nodes::{NodeId, Nodes, OldRelease, Role, Setting, node_dir, remove};
 use super::rng::SeededRng;
 use super::{secrets, workloads};
 use crate::support::error::BenchError;
+use crate::support::keys::{check_known, has_key};
 use crate::support::login;
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+
+pub(super) const HISTORY: &str = "history.jsonl";
+const TIER_DIR: &str = "brokers-tier";
 
 /// Removes the data of an earlier run, and creates the nodes' network namespaces, disks and configuration files.
 pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, BenchError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(BenchError::Process("network namespaces need root".to_owned()));
     }
-    fs::create_dir_all(&args.dir).map_err(BenchError::io(args.dir.display().to_string()))?;
     let dir = absolute(&args.dir)?;
     let bin = match &args.bin {
         Some(bin) => absolute(bin)?,
         None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
     };
+    check_known(&bin, &args.set)?;
     let old = args.upgrade_from.as_deref().map(old_release).transpose()?;
     let hosts: Vec<u8> = NodeId::all_nodes().into_iter().map(NodeId::host).collect();
     let net = Net::make(&args.prefix, args.subnet.0, &hosts)?;
-    remove_nodes(&dir)?;
+    for id in NodeId::all_nodes() {
+        disk::unmount(&node_dir(&dir, id));
+    }
+    own_paths(&dir).iter().try_for_each(|path| remove(path))?;
     let disks = make_disks(args, &dir)?;
 
-    let tier_dir = dir.join("brokers-tier");
-    remove(&tier_dir)?;
+    let tier_dir = dir.join(TIER_DIR);
     fs::create_dir(&tier_dir).map_err(BenchError::io(tier_dir.display().to_string()))?;
     let oldest_bin = old.as_ref().map_or(&bin, |old| &old.bin);
     let choices = Choices {
@@ -69,26 +74,29 @@ fn old_release(bin: &Path) -> Result<OldRelease, BenchError> {
     Ok(OldRelease { bin, has_state_log, nodes })
 }
 
-/// Whether the broker of a binary has a configuration key.
-fn has_key(bin: &Path, key: &str) -> Result<bool, BenchError> {
-    let output = Command::new(bin).args(["broker", "-p"]).stdin(Stdio::null()).output();
-    let output = output.map_err(BenchError::io(format!("running {}", bin.display())))?;
-    if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr);
-        return Err(BenchError::Process(format!("{} broker -p: {}", bin.display(), why.trim())));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).contains(&format!("{key}=")))
+/// The files and directories that a run replaces.
+fn own_paths(dir: &Path) -> Vec<PathBuf> {
+    let of_node = |id| ["", "log", "conf", "img"].map(|extension| node_dir(dir, id).with_extension(extension));
+    NodeId::all_nodes().into_iter().flat_map(of_node).chain([dir.join(TIER_DIR)]).collect()
 }
 
-fn remove_nodes(dir: &Path) -> Result<(), BenchError> {
-    for id in NodeId::all_nodes() {
-        let place = node_dir(dir, id);
-        disk::unmount(&place);
-        for extension in ["", "log", "conf", "img"] {
-            remove(&place.with_extension(extension))?;
-        }
+/// Reserves `dir` for as long as the returned file is open. Only a directory with a history has data of an earlier run,
+/// so in any other a file with the name of a node is the user's.
+pub(super) fn claim(dir: &Path) -> Result<File, BenchError> {
+    let history = dir.join(HISTORY);
+    if let Some(taken) = own_paths(dir).iter().find(|path| path.exists() && !history.exists()) {
+        let why =
+            format!("--dir: {} is not from an earlier run; move it, or choose another directory", taken.display());
+        return Err(BenchError::Process(why));
     }
-    Ok(())
+    fs::create_dir_all(dir).map_err(BenchError::io(dir.display().to_string()))?;
+    let file = File::options().create(true).append(true).open(&history);
+    let file = file.map_err(BenchError::io(history.display().to_string()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(BenchError::Process(format!("--dir: another run uses {}", dir.display()))),
+        Err(TryLockError::Error(error)) => Err(BenchError::io(format!("locking {}", history.display()))(error)),
+    }
 }
 
 fn make_disks(args: &ClusterArgs, dir: &Path) -> Result<Vec<(NodeId, Disk)>, BenchError> {
@@ -104,4 +112,20 @@ fn make_disks(args: &ClusterArgs, dir: &Path) -> Result<Vec<(NodeId, Disk)>, Ben
         disks.push((id, disk));
     }
     Ok(disks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_a_users_store_or_another_run_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("broker-0")).unwrap();
+        let refusal = || claim(dir.path()).unwrap_err().to_string();
+        assert!(refusal().contains("broker-0 is not from an earlier run"), "{}", refusal());
+        fs::write(dir.path().join(HISTORY), "").unwrap();
+        let _running = claim(dir.path()).unwrap();
+        assert!(refusal().contains("another run uses"), "{}", refusal());
+    }
 }
