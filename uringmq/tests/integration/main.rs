@@ -3,6 +3,7 @@
 mod commands;
 mod common;
 mod compaction;
+mod consumers;
 mod controllers;
 mod differential;
 mod failover;

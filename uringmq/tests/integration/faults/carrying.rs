@@ -137,15 +137,15 @@ fn assert_metric(server: &Server, name: &str, kind: &str, want: f64) {
 #[test]
 fn a_timer_before_the_saved_read_time_survives_a_kill() {
     let (mut server, clock, _) = start("behind-saved", "timerFlushIntervalMs=3600000");
-    clock.set(7200).expect("set");
+    clock.elapse(7200).expect("set");
     assert!(server.stop().success());
     server.start_stopped();
-    clock.set(0).expect("set");
+    clock.elapse(0).expect("set");
     let mut client = server.client();
     send_timer(&mut client, "early", now_ms() + HOUR_MS);
     await_pending_timers(&mut client, TOPIC, 1);
     server.kill();
-    clock.set(7200).expect("set");
+    clock.elapse(7200).expect("set");
     server.start_stopped();
     assert_receives(&mut server.client(), TOPIC, ["early"]);
 }
@@ -164,9 +164,9 @@ fn timers_and_recalls_outlive_their_segments() {
     await_pending_timers(&mut client, TOPIC, 6);
     let mut client = kill_and_start(&mut server);
     assert_eq!(client.bounds(TOPIC, 0).1, 0);
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     assert_eq!(assert_receives(&mut client, TOPIC, ["a", "b", "c"]).prop("CARRIED_ORDER"), None);
-    clock.set(61 * 3600).expect("set");
+    clock.elapse(61 * 3600).expect("set");
     assert_receives(&mut client, TOPIC, ["a", "b", "c", "rolls"]);
     await_pending_timers(&mut client, TOPIC, 0);
     assert!(!server.log().contains("skipped timer"), "{}", server.log());
@@ -179,7 +179,7 @@ fn a_delayed_message_with_full_properties_outlives_its_segment() {
     expire_log(&mut client);
     expire_log(&mut client);
     assert_eq!(client.bounds(TOPIC, 0).1, 0);
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     assert_eq!(assert_receives(&mut client, TOPIC, ["full"]).prop("long"), Some(&*long));
 }
 
@@ -190,7 +190,7 @@ fn waiting_messages_outlive_the_reserved_time() {
     send_delayed(&mut client, "delayed");
     let half = send_half(&mut client, TOPIC, 0, "p", "half", &[]);
     fill(&mut client, 3 * MIB);
-    clock.set(25 * 3600).expect("set");
+    clock.elapse(25 * 3600).expect("set");
     until("the first segment is deleted", || {
         client.ok(329, &[], b"");
         (log_range(&mut client).start > 0).then_some(())
@@ -198,7 +198,7 @@ fn waiting_messages_outlive_the_reserved_time() {
     ["timer", "delay", "half"].into_iter().for_each(|kind| assert_metric(&server, CARRIED, kind, 1.0));
     end(&mut client, "p", &half, COMMIT);
     assert_receives(&mut client, TOPIC, ["half"]);
-    clock.set(40 * 3600).expect("set");
+    clock.elapse(40 * 3600).expect("set");
     assert_receives(&mut client, TOPIC, ["half", "delayed", "timer"]);
 }
 
@@ -207,20 +207,20 @@ fn delayed_messages_and_retries_keep_their_time_and_order() {
     let (mut server, clock, mut client) = start("levels", "shards=2\nmessageDelayLevel=1s 2h 1h");
     client.send_many(TOPIC, 0, &props(&[("DELAY", "2")]), 1500);
     fail_once(&mut client, "g", "retry");
-    clock.set(1800).expect("set");
+    clock.elapse(1800).expect("set");
     expire_log(&mut client);
     assert!(server.stop().success());
     server.start_stopped();
     let mut client = server.client();
     expire_log(&mut client);
     assert_eq!((client.bounds(TOPIC, 0).1, client.bounds("%RETRY%g", 0).1), (0, 0));
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     let retry = assert_receives(&mut client, "%RETRY%g", ["retry"]);
     assert_eq!((retry.reconsume_times, retry.prop("RETRY_TOPIC")), (1, Some("Failed")));
     // This message is not carried forward but stays in its delay level's queue. The same clock step makes it and the
     // carried messages due.
     send_delayed(&mut client, "1500");
-    clock.set(3 * 3600).expect("set");
+    clock.elapse(3 * 3600).expect("set");
     let first = assert_receives(&mut client, TOPIC, 0..=1500);
     assert_eq!(first.prop("DELAY"), Some("2"));
     assert!(!first.properties.contains("TIMER") && !first.properties.contains("CARRIED"), "{first:?}");
@@ -233,7 +233,7 @@ fn without_timers_a_delayed_message_keeps_its_segment() {
     fill(&mut client, 5 * MIB);
     assert!(eventually(|| server.log().contains("the oldest segment is kept") || log_range(&mut client).start > 0));
     assert_eq!(log_range(&mut client).start, 0);
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     assert_receives(&mut client, TOPIC, ["delayed"]);
     assert!(eventually(|| log_range(&mut client).start > 0));
 }
@@ -277,7 +277,7 @@ fn a_stop_or_kill_while_timers_are_copied_repeats_none() {
         client = kill_and_start(&mut server);
     }
     await_pending_timers(&mut client, TOPIC, 6000);
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     assert_receives(&mut client, TOPIC, 0..6000);
 }
 
@@ -286,7 +286,7 @@ fn timers_that_become_due_while_they_are_copied_are_delivered_once() {
     let (_server, clock, mut client) = start("due", "shards=2\ntimerStopDequeue=true");
     send_timers(&mut client, 5000, now_ms() + HOUR_MS);
     fill(&mut client, 14 * MIB);
-    clock.set(3600).expect("set");
+    clock.elapse(3600).expect("set");
     limit_log(&mut client, 12 * MIB);
     assert!(eventually(|| client.bounds(TIMER, 0).1 > 5000));
     set(&mut client, "timerStopDequeue=false");
@@ -300,7 +300,7 @@ fn a_clean_stop_within_a_slot_repeats_no_timer() {
     let slot_ms = (now_ms() + HOUR_MS) / 1000 * 1000;
     send_timer(&mut client, "first", slot_ms + 1);
     send_timer(&mut client, "last", slot_ms + 1000);
-    clock.set((slot_ms - now_ms()) / 1000 - 1).expect("set");
+    clock.elapse((slot_ms - now_ms()) / 1000 - 1).expect("set");
     assert!(eventually(|| client.bounds(TOPIC, 0).1 > 0));
     for _ in 0..2 {
         assert!(server.stop().success());
@@ -338,7 +338,7 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     assert_under_ceiling(&server);
     // Restart, so that the caches cannot serve records of deleted segments.
     let mut client = kill_and_start(&mut server);
-    clock.set(11 * 3600).expect("set");
+    clock.elapse(11 * 3600).expect("set");
     assert_receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
     assert_under_ceiling(&server);
 }
@@ -409,7 +409,7 @@ fn fail_over(name: &str, slave_expires: bool) {
     pair.master.kill();
     assert!(pair.slave.stop().success());
     let clock = Clock::make(&pair.slave.dir.join("clock")).expect("a clock");
-    clock.set(3700).expect("set");
+    clock.elapse(3700).expect("set");
     pair.slave.through = clock.command_prefix();
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.start();
@@ -454,7 +454,7 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
         join(&mut producer, "p");
         set(&mut client, "transactionTimeOut=1");
         assert_eq!(next_check(&mut producer).0.key, "half");
-        clock.set(62 * 3600).expect("set");
+        clock.elapse(62 * 3600).expect("set");
         assert_receives(&mut client, TOPIC, ["timer"]);
         assert_receives(&mut client, "%RETRY%g", ["retry"]);
     }

@@ -242,9 +242,9 @@ fn idle_lite_topics_expire_and_restart_at_offset_zero() {
         send(&mut client, LITES, 0);
         consume(&mut client, &["a0", "b0", "c0", "d0"]);
         send(&mut client, "a", 1);
-        clock.set(300).expect("set");
+        clock.elapse(300).expect("set");
         send(&mut client, "d", 1);
-        clock.set(660).expect("set");
+        clock.elapse(660).expect("set");
         wait_for_count(&mut client, "currentLmqNum", 2);
         send(&mut client, "a", 0);
         consume(&mut client, &["a0", "d1"]);
@@ -264,7 +264,7 @@ fn a_send_that_races_with_the_expiry_is_not_lost() {
         let (server, clock) = clock::start(&format!("lite-race-{shards}"), &settings);
         prepare(&server);
         for round in 0..20 {
-            clock.set(round * 660).expect("set");
+            clock.elapse(round * 660).expect("set");
             let mut client = server.client();
             let bodies = ["a", "b", "c", "d"].map(|lite| format!("{lite}{round}"));
             bodies.iter().for_each(|body| _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes()));
@@ -281,9 +281,9 @@ fn the_subscriptions_of_an_inactive_client_expire() {
     let mut client = prepare(&server);
     subscribe(&mut client, ME, "a");
     subscribe(&mut client, OTHER, "a,b");
-    clock.set(100).expect("set");
+    clock.elapse(100).expect("set");
     pop(&mut client, ME, "0");
-    clock.set(200).expect("set");
+    clock.elapse(200).expect("set");
     wait_for_count(&mut client, "liteSubscriptionCount", 1);
 }
 

@@ -271,7 +271,7 @@ fn delayed_messages_enter_light_queues_on_delivery() {
         server.kill();
         server.start_stopped();
         let mut client = server.client();
-        clock.set(600).expect("set");
+        clock.elapse(600).expect("set");
         wait_for_end(&mut client, "%LMQ%a", 2);
         assert_eq!(client.pull_all("%LMQ%a", 0, 1, 1)[0].body, b"late");
         server.check_healthy("delayed messages of light queues");

@@ -62,7 +62,7 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     let (acked, left): (Vec<Popped>, Vec<Popped>) =
         first.into_iter().partition(|popped| popped.message.queue_offset % 2 == 0);
     acked.iter().for_each(|popped| client.acked("g", popped));
-    clock.set(INVISIBLE_S).expect("set");
+    clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()));
     for popped in &second {
@@ -81,7 +81,7 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
         let topic = if number % 2 == 0 { popped.topic.clone() } else { "popped".to_owned() };
         client.acked("g", &Popped { topic, ..popped.clone() });
     }
-    clock.set(2 * INVISIBLE_S).expect("set");
+    clock.elapse(2 * INVISIBLE_S).expect("set");
     assert_nothing_is_revived(&mut client, &pop);
     assert_eq!(retried(&mut client, "g", "popped"), left.len() as i64 + 1);
     server.check_healthy(name);
@@ -261,10 +261,10 @@ fn the_invisible_time_of_one_message_is_changed() {
     let second = client.pop_all(&Pop { count: 1, ..pop }, 1);
     assert_eq!(second[0].body(), "m001");
     client.acked("g", &second[0]);
-    clock.set(INVISIBLE_S).expect("set");
+    clock.elapse(INVISIBLE_S).expect("set");
     assert_nothing_is_revived(&mut client, &pop);
     client.acked("g", &longer);
-    clock.set(2 * INVISIBLE_S).expect("set");
+    clock.elapse(2 * INVISIBLE_S).expect("set");
     assert_nothing_is_revived(&mut client, &pop);
     assert_eq!(retried(&mut client, "g", "changed"), 3);
     server.check_healthy("changed times");
@@ -280,11 +280,11 @@ fn one_request_acknowledges_many() {
     let (kept, acked): (Vec<Popped>, Vec<Popped>) =
         client.pop_all(&pop, 40).into_iter().partition(|popped| popped.body() == "m017");
     client.batch_ack("g", &acked);
-    clock.set(INVISIBLE_S).expect("set");
+    clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, 1);
     assert_eq!((bodies(&second), retried(&mut client, "g", "batched")), (bodies(&kept), 1));
     client.batch_ack("g", &second);
-    clock.set(2 * INVISIBLE_S).expect("set");
+    clock.elapse(2 * INVISIBLE_S).expect("set");
     assert_nothing_is_revived(&mut client, &pop);
     server.check_healthy("batch acknowledgements");
 }
@@ -335,13 +335,13 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     acked.iter().for_each(|popped| client.acked("g", popped));
     again(&mut server);
     let mut client = server.client();
-    clock.set(INVISIBLE_S).expect("set");
+    clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()), "each once");
     second.iter().for_each(|popped| client.acked("g", popped));
     again(&mut server);
     let mut client = server.client();
-    clock.set(2 * INVISIBLE_S).expect("set");
+    clock.elapse(2 * INVISIBLE_S).expect("set");
     client.sent("kept", 0, "", b"last");
     let last = client.pop_all(&Pop { invisible_ms: 1500, ..pop }, 1);
     again(&mut server);
@@ -399,7 +399,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     server.start_stopped();
     let mut client = server.client();
     assert_eq!(client.pop(&Pop { attempt: "two", ..pop }).code, 210, "the queue is still blocked");
-    clock.set(INVISIBLE_S).expect("set");
+    clock.elapse(INVISIBLE_S).expect("set");
     let answer = client.pop(&Pop { attempt: "two", ..pop }.held());
     assert_eq!(
         (bodies(&answer.messages), answer.counts.as_str()),

@@ -140,7 +140,7 @@ fn nothing_is_hidden(name: &str, before: &str, change: &str) {
         popped[1..].iter().for_each(|popped| client.acked("g", popped));
     }
     assert_eq!([client.bounds("Delayed", 0).1, client.bounds("Timed", 0).1], [0, 0], "not before their time");
-    clock.set(3610).expect("set");
+    clock.elapse(3610).expect("set");
     let retry = if server.settings.ends_with("V2=true") { "%RETRY%g+Plain" } else { "%RETRY%g_Plain" };
     for (topic, count) in [("Delayed", 1), ("Timed", 2), (retry, if is_renamed { 4 } else { 1 })] {
         wait_for_end(&mut client, topic, 0, count);
@@ -209,7 +209,7 @@ fn the_timer_precision_changes_once_no_timer_is_pending() {
         let mut client = server.client();
         client.sent("T", 0, &props(&[("TIMER_DELAY_MS", "50")]), b"x");
         wait_for_end(&mut client, "T", 0, round);
-        clock.set(60 * round).expect("set");
+        clock.elapse(60 * round).expect("set");
         client.sent("Later", 0, &props(&[("DELAY", "1")]), b"x");
         wait_for_end(&mut client, "Later", 0, round);
         assert!(server.stop().success());

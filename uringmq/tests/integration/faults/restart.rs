@@ -47,7 +47,7 @@ fn survives(clean: bool) {
 
     let mut client = server.client();
     assert_eq!(client.bounds("Kept", 0), (0, 100), "no delayed message is early");
-    clock.set(1800).expect("set");
+    clock.elapse(1800).expect("set");
     wait_for_end(&mut client, "Kept", 0, 103);
     for queue in 0..3 {
         let count = 100 + queue as usize;

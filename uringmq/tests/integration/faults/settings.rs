@@ -69,7 +69,7 @@ fn lowering_max_message_size_loses_no_stored_message() {
     let mut client = server.client();
     assert_eq!(client.send("Plain", 0, "", &body).code, 13, "the limit holds for new messages");
     halves::end(&mut client, "producers", &half, COMMIT);
-    clock.set(3610).expect("set");
+    clock.elapse(3610).expect("set");
     for topic in ["Plain", "Delayed", "Timed", "Half", "%RETRY%g_Plain"] {
         super::restart::wait_for_end(&mut client, topic, 0, 1);
         assert!(client.pull_all(topic, 0, 0, 1)[0].body == body, "{topic}");

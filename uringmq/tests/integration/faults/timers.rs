@@ -280,7 +280,7 @@ fn an_acknowledged_recall_holds_although_it_reaches_the_wheel_late() {
     await_pending_timers(&mut client, "recalled", 2);
     client.ok(25, &[], b"timerStopEnqueue=true");
     client.ok(370, &[("producerGroup", "p"), ("topic", "recalled"), ("recallHandle", &handle)], b"");
-    clock.set(101).expect("set");
+    clock.elapse(101).expect("set");
     // The timers are due. Give the broker time for a wrong delivery.
     std::thread::sleep(std::time::Duration::from_secs(2));
     client.ok(25, &[], b"timerStopEnqueue=false");
@@ -571,7 +571,7 @@ fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
     server.start_stopped();
     // A directory can be opened, but every read of it fails.
     std::fs::rename(&file, &aside).and_then(|()| std::fs::create_dir(&file)).unwrap();
-    clock.set(700).unwrap();
+    clock.elapse(700).unwrap();
     assert!(eventually(|| server.log().contains("failed to read the timer log")));
     // The outage lasts for many retries, and ends only after a shutdown.
     std::thread::sleep(std::time::Duration::from_secs(2));

@@ -60,7 +60,7 @@ fn verify(server: &mut Server) {
     halves::end(&mut client, "producers", &Half { offset, phy, key: "open".into() }, COMMIT);
     expect(&mut client, "Transactions", &["open"]);
 
-    clock.set(shift_s + HOUR_S + 10).expect("set");
+    clock.elapse(shift_s + HOUR_S + 10).expect("set");
     let mut client = server.client();
     for (topic, body) in
         [("Delayed", "delayed"), ("Timed", "timed"), ("Recreated", "new"), ("%RETRY%g_Popped", "abandoned")]

@@ -79,7 +79,7 @@ fn read_notes(server: &Process) -> Value {
 fn rewind_clock(server: &mut Process) -> (Clock, i64) {
     let shift_s = (read_notes(server)["writtenMs"].as_i64().expect("a time") - now_ms()) / 1000 + 1;
     let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    clock.set(shift_s).expect("set");
+    clock.elapse(shift_s).expect("set");
     server.through = clock.command_prefix();
     (clock, shift_s)
 }

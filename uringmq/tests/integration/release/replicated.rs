@@ -53,7 +53,7 @@ fn verify(slave: &mut Node) {
     assert_eq!(["second", "first"].map(|holder| READERS.lock(&mut client, holder)), [false, true]);
     assert!(client.pop(&ordered_pop("second")).messages.is_empty());
     tables::assert_at_master(slave, Stage::Changed);
-    clock.set(shift_s + HOUR_S + 10).expect("set");
+    clock.elapse(shift_s + HOUR_S + 10).expect("set");
     for topic in ["Timed", "Delayed"] {
         expect(&mut slave.client(), topic, &["delivered", "waiting"]);
     }

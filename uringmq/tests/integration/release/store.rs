@@ -140,7 +140,7 @@ fn verify(server: &mut Server) {
     // Advance the clock: every pending message must be delivered or checked.
     let mut producer = server.client();
     halves::join(&mut producer, PRODUCERS);
-    clock.set(shift_s + HOUR_S + 10).expect("set");
+    clock.elapse(shift_s + HOUR_S + 10).expect("set");
     let (abandoned, _) = halves::next_check(&mut producer);
     assert_eq!(abandoned.key, "abandoned");
     let mut client = server.client();

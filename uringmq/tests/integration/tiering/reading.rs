@@ -97,7 +97,7 @@ fn pops_read_the_history_and_retry_what_is_not_acknowledged() {
     assert_eq!(Vec::from_iter(popped.iter().map(|one| one.offset)), Vec::from_iter(0..100));
     popped.remove(7);
     client.batch_ack("g", &popped);
-    clock.set(100).unwrap();
+    clock.elapse(100).unwrap();
     let again = until("the retry", || Some(client.pop(&pop).messages).filter(|messages| !messages.is_empty()));
     assert_eq!((again.len(), again[0].body().as_str(), again[0].message.reconsume_times), (1, "7", 1));
 }
@@ -107,7 +107,7 @@ fn queries_by_time_key_and_id_reach_into_the_tier() {
     let (server, clock, mut client) = start_with_clock("queries", "");
     let mut sent = Vec::new();
     for part in 0..4 {
-        clock.set(part * 5 * 3600).unwrap();
+        clock.elapse(part * 5 * 3600).unwrap();
         sent.extend(send(&mut client, "T", part * 20..part * 20 + 20));
         if part < 3 {
             expire_log(&server);
@@ -161,7 +161,7 @@ fn topics_expire_separately_and_the_bucket_shrinks() {
     let bytes =
         || objects(&server, "pack").iter().filter_map(|pack| pack.metadata().ok()).map(|of| of.len()).sum::<u64>();
     let before = bytes();
-    clock.set(25 * 3600).unwrap();
+    clock.elapse(25 * 3600).unwrap();
     assert!(eventually(|| client.bounds("Day", 0) == (2000, 2000) && bytes() < before / 10), "{} of {before}", bytes());
     let moved = client.pull(&Pull::at("Day", 0, 0));
     assert_eq!((moved.code, moved.next), (21, 2000));

@@ -89,7 +89,7 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     lose_and_restore(&mut server);
     let (mut client, mut producer) = (server.client(), server.client());
     join(&mut producer, "p");
-    clock.set(3700).unwrap();
+    clock.elapse(3700).unwrap();
     let (half, message) = next_check(&mut producer);
     assert_eq!(message.prop("REAL_TOPIC"), Some("T"));
     end(&mut producer, "p", &half, COMMIT);
@@ -113,7 +113,7 @@ fn popped_messages_that_were_not_acknowledged_return() {
     }
     await_snapshot(&mut client);
     lose_and_restore(&mut server);
-    clock.set(1100).unwrap();
+    clock.elapse(1100).unwrap();
     let mut client = server.client();
     let mut again = Vec::new();
     until("both return", || {
@@ -186,7 +186,7 @@ fn tier_format_1_is_restored_and_read() {
         client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
         let _ = (send(&mut client, "T", 0..30), send(&mut client, "C", 0..10));
         expire_log(&server);
-        clock.set(5 * 3600).unwrap();
+        clock.elapse(5 * 3600).unwrap();
         assert!(eventually(|| !objects(&server, "summary").is_empty()));
         send(&mut client, "T", 30..40);
         client.ok(200, &[], br#"{"groupName":"g"}"#);
@@ -199,7 +199,7 @@ fn tier_format_1_is_restored_and_read() {
     server.kill();
     std::fs::remove_dir_all(server.dir.join("tier")).unwrap();
     tar(&server.dir, &["-xzf", FIXTURE]);
-    clock.set(7 * 3600).unwrap();
+    clock.elapse(7 * 3600).unwrap();
     lose_and_restore(&mut server);
     let mut client = server.client();
     let replayed = client.pull_all("T", 0, 0, 40);

@@ -26,7 +26,7 @@ fn short_pops_use_no_timer_and_can_be_acknowledged_before_and_after_a_kill() {
     let mut client = kill(&mut server);
     client.acked("g", &popped[3]);
     assert!(drain(&mut client, "T", "g").is_empty());
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left", "shortened"]);
     assert!(drain(&mut kill(&mut server), "T", "g").is_empty());
 }
@@ -45,6 +45,6 @@ fn checkpoints_of_short_pops_outlive_their_segments() {
     let mut client = restart(&mut server);
     client.acked("g", &popped[3]);
     assert_eq!(client.bounds("T", 0), (4, 4));
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left"]);
 }

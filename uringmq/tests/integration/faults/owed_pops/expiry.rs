@@ -25,7 +25,7 @@ fn messages_in_flight_and_waiting_retries_outlive_their_segments() {
     popped[..2].iter().for_each(|popped| client.acked("g", popped));
     client.change_invisible("g", &popped[3], LONG_MS / 2);
     let mut client = kill(&mut server);
-    clock.set(2 * LATER_S).unwrap();
+    clock.elapse(2 * LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left", "renewed", "retry"]);
 }
 

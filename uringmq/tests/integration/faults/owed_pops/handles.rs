@@ -19,7 +19,7 @@ fn acknowledgements_outlast_renewals(name: &str, between: fn(&mut Server) -> Cli
     client.acked("g", &first[1]);
     client.batch_ack("g", &first[2..3]);
     let mut client = between(&mut server);
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left"]);
     assert_eq!([renewed, try_change(&mut client, &first[3], 1, &[]).code], [response::NO_MESSAGE; 2]);
 }
@@ -90,7 +90,7 @@ fn an_ordered_acknowledgement_after_a_kill_skips_no_earlier_message() {
     let batch = take(&mut client, &ordered("a"), 2);
     let mut client = kill(&mut server);
     client.acked("g", &batch[1]);
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     fill(&mut client, "T", &["2"]);
     assert_eq!(take(&mut client, &ordered("b"), 1)[0].body(), "0");
 }

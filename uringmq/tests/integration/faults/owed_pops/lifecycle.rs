@@ -28,7 +28,7 @@ fn pops_of_a_deleted_topic_do_not_touch_the_recreated_one() {
     let renewed = try_change(&mut client, &old[0], 1, &[]).code;
     client.acked("g", &old[2]);
     let mut client = kill(&mut server);
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["new 2"]);
     assert_eq!(renewed, response::NO_MESSAGE);
 }
@@ -63,7 +63,7 @@ fn ends_retries(name: &str, end: fn(&mut Client)) {
     try_change(&mut client, &first[0], 1, &[]);
     let mut client = kill(&mut server);
     fill(&mut client, "T", &["new"]);
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["new"]);
     assert_eq!(drain(&mut client, "T", "other").len(), 4);
 }
@@ -109,7 +109,7 @@ fn a_message_of_a_removed_queue_can_be_acknowledged() {
     client.create_topic("T", 1);
     client.acked("g", &popped[0]);
     client.batch_ack("g", &popped[1..2]);
-    clock.set(LATER_S).unwrap();
+    clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left"]);
 }
 

@@ -167,11 +167,11 @@ fn revive_for_absent_groups(key: &Key) {
     for group in ["before", "after"] {
         client.ok(207, &[("groupName", group)], b"");
     }
-    clock.set(900).expect("the clock is set");
+    clock.elapse(900).expect("the clock is set");
     // The single revive queue is processed in order, so the checkpoint of "before" is handled before that of "present".
     assert!(eventually(|| end_of(&mut client, "%RETRY%present_Probed") == 1));
     assert!(!topic_exists(&mut client, "%RETRY%before_Probed"));
     key.set(&mut client, "false");
-    clock.set(2000).expect("the clock is set");
+    clock.elapse(2000).expect("the clock is set");
     assert!(eventually(|| end_of(&mut client, "%RETRY%after_Probed") == 1));
 }

@@ -42,7 +42,7 @@ fn roll_window(key: &Key) {
         await_pending_timers(client, TOPIC, 0);
         assert_eq!(send_in(client, 600_000), 0);
         await_pending_timers(client, TOPIC, 1);
-        clock.set((offset + 1) * 700).expect("the clock is set");
+        clock.elapse((offset + 1) * 700).expect("the clock is set");
         wait_for_end(client, TOPIC, 0, offset + 1);
         client.pull_all(TOPIC, 0, offset, 1)[0].prop("TIMER_ROLL_TIMES").is_some()
     };

@@ -97,7 +97,7 @@ fn subscription_check_interval(key: &Key) {
 fn min_ttl(key: &Key) {
     let (_server, mut client, clock) = start_with_clock(key, "minLiteTTl=3600000\nliteTtlCheckInterval=20");
     send(&mut client, "a", 0);
-    clock.set(EXPIRED_S).expect("set");
+    clock.elapse(EXPIRED_S).expect("set");
     assert!(stays(|| light_queues(&mut client) == 1));
     key.set(&mut client, "0");
     assert!(eventually(|| light_queues(&mut client) == 0), "the lite topic outlives the lowered minimum");
@@ -106,12 +106,12 @@ fn min_ttl(key: &Key) {
 fn ttl_check_interval(key: &Key) {
     let (_server, mut client, clock) = start_with_clock(key, "minLiteTTl=0\nliteTtlCheckInterval=20");
     send(&mut client, "old", 0);
-    clock.set(EXPIRED_S).expect("set");
+    clock.elapse(EXPIRED_S).expect("set");
     assert!(eventually(|| light_queues(&mut client) == 0));
     key.set(&mut client, "86400000");
     assert!(goes_idle(|n| {
         send(&mut client, &format!("new{n}"), 0);
-        clock.set((n + 1) * EXPIRED_S).expect("set");
+        clock.elapse((n + 1) * EXPIRED_S).expect("set");
         stays(|| light_queues(&mut client) == 1)
     }));
 }

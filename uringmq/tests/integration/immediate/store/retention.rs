@@ -212,7 +212,7 @@ fn full_warning_hours(key: &Key) {
     // The early refusal shows that retention has taken its first sample of disk use.
     assert!(eventually(|| broker.client.send(TOPIC, 0, "", b"x").code == SERVICE_NOT_AVAILABLE));
     std::fs::write(broker.root.with_file_name("growth"), vec![1; 8 << 20]).expect("free space");
-    clock.set(600).expect("set");
+    clock.elapse(600).expect("set");
     assert!(eventually(|| (0.0..24.0).contains(&broker.statistic("diskFullInHours"))));
     assert!(stays(|| !broker.server.log().contains(WARNING)));
     key.set(&mut broker.client, "24");

@@ -15,7 +15,7 @@ fn reserved_time(key: &Key) {
     let (server, clock, mut client) = start_with_clock(&key.dir(), "");
     let sent = send(&mut client, "T", 0..5);
     expire_log(&server);
-    clock.set(10 * 3600).unwrap();
+    clock.elapse(10 * 3600).unwrap();
     assert!(stays(|| client.bounds("T", 0).0 == 0));
     assert_replays(&mut client, &sent);
     key.set(&mut client, "9");

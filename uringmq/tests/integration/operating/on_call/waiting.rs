@@ -55,7 +55,7 @@ fn a_recalled_timer_is_not_delivered() {
         drop(client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "600")]), id.as_bytes()))
     });
     admin(server.namesrv, "waiting recall -t T -i recalled");
-    clock.set(600).expect("set");
+    clock.elapse(600).expect("set");
     assert!(eventually(|| client.bounds("T", 0).1 > 0) && stays(|| client.bounds("T", 0).1 == 1));
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].body, b"kept");
 }

@@ -1,0 +1,1 @@
+//! Members of one group that come, go and disagree.

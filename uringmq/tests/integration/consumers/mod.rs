@@ -1,0 +1,7 @@
+//! Nothing reaches a consumer early, and nothing is starved, stranded or silently skipped.
+mod members;
+mod popping;
+mod receiving;
+mod restarts;
+mod store_times;
+mod waiting;

@@ -1,0 +1,1 @@
+//! Pops are fair, keep their times, and count only real attempts.

@@ -1,0 +1,1 @@
+//! gRPC clients through lost responses, crashes and restarts.

@@ -1,0 +1,1 @@
+//! What a lone broker keeps over a restart.

@@ -1,0 +1,1 @@
+//! Store times and retention through clock steps.

@@ -1,0 +1,1 @@
+//! Messages that wait in the log: their copies, and their times.
