@@ -6,7 +6,7 @@ mod consuming;
 mod guards;
 mod messages;
 mod port;
-mod relay;
+pub mod relay;
 mod renewal;
 mod telemetry;
 mod wire;
@@ -20,29 +20,29 @@ use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
 use uringmq_security::Transport;
 
-const ON: &str = "grpcPort=0\nshards=2\nminInvisibleTimeMillsForRecv=0\n";
+pub const ON: &str = "grpcPort=0\nshards=2\nminInvisibleTimeMillsForRecv=0\n";
 
 static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
 
-fn wait<T>(work: impl Future<Output = T>) -> T {
+pub fn wait<T>(work: impl Future<Output = T>) -> T {
     RUNTIME.block_on(async { tokio::time::timeout(std::time::Duration::from_secs(90), work).await.expect("in time") })
 }
 
 /// The gRPC address that the server logged at its most recent start.
-fn port_of(server: &Process) -> SocketAddr {
+pub fn port_of(server: &Process) -> SocketAddr {
     let find =
         || server.log().lines().rev().find_map(|line| line.split_once("gRPC port is open addr=")?.1.parse().ok());
     assert!(eventually(|| find().is_some()), "{}", server.log());
     find().unwrap()
 }
 
-fn unique() -> String {
+pub fn unique() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     format!("01{:032X}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
+pub fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
     let mut system = SystemProperties { message_id: unique(), ..Default::default() };
     change(&mut system);
     Message {
@@ -53,16 +53,16 @@ fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemProperties)) 
     }
 }
 
-fn system(message: &Message) -> &SystemProperties {
+pub fn system(message: &Message) -> &SystemProperties {
     message.system_properties.as_ref().unwrap()
 }
 
-fn body(message: &Message) -> &str {
+pub fn body(message: &Message) -> &str {
     std::str::from_utf8(&message.body).unwrap()
 }
 
 /// A simple consumer's receive request, without long polling.
-fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Resource::named(group),
         message_queue: Some(MessageQueue { topic: Resource::named(topic), ..Default::default() }),
@@ -74,28 +74,28 @@ fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
 }
 
 /// A push consumer's receive request, with automatic renewal and without long polling.
-fn ask_renewed(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub fn ask_renewed(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest { auto_renew: true, ..ask(group, topic) }
 }
 
-fn half(text: &str) -> Message {
+pub fn half(text: &str) -> Message {
     message("t", text, |s| s.set_message_type(MessageType::Transaction))
 }
 
-fn in_order(text: &str) -> Message {
+pub fn in_order(text: &str) -> Message {
     message("t", text, |s| s.message_group = Some("order-7".into()))
 }
 
-fn create_group(server: &Server, config: serde_json::Value) {
+pub fn create_group(server: &Server, config: serde_json::Value) {
     server.client().ok(200, &[], config.to_string().as_bytes());
 }
 
-fn publishing(topic: &str) -> Settings {
+pub fn publishing(topic: &str) -> Settings {
     let topics = Vec::from_iter(Resource::named(topic));
     Settings { pub_sub: Some(PubSub::Publishing(Publishing { topics, ..Default::default() })), ..Default::default() }
 }
 
-fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
+pub fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
     let subscriptions = vec![SubscriptionEntry { topic: Resource::named(topic), expression: None }];
     let subscription = Subscription { group: Resource::named(group), subscriptions, ..Default::default() };
     Settings { client_type: Some(kind.into()), pub_sub: Some(PubSub::Subscription(subscription)), ..Default::default() }
@@ -103,54 +103,54 @@ fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
 
 /// A blocking client.
 #[derive(Clone)]
-struct Grpc(Client);
+pub struct Grpc(pub Client);
 
 impl Grpc {
-    fn connect(server: &Process) -> Self {
+    pub fn connect(server: &Process) -> Self {
         Grpc::through(port_of(server), &Transport::default())
     }
 
-    fn through(port: SocketAddr, transport: &Transport) -> Self {
+    pub fn through(port: SocketAddr, transport: &Transport) -> Self {
         Grpc(wait(Client::connect(port, &unique(), transport)).unwrap())
     }
 
     #[track_caller]
-    fn call<R: prost::Message + Default>(&self, method: &str, request: &impl prost::Message) -> R {
+    pub fn call<R: prost::Message + Default>(&self, method: &str, request: &impl prost::Message) -> R {
         wait(self.0.call(method, request)).unwrap()
     }
 
     /// Calls a method and returns the status of its first response message.
     #[track_caller]
-    fn status(&self, method: &str, request: &impl prost::Message) -> Status {
+    pub fn status(&self, method: &str, request: &impl prost::Message) -> Status {
         let first = wait(async { self.0.start(method, request).await?.next::<StatusResponse>().await });
         first.unwrap().unwrap().status.unwrap()
     }
 
-    fn route(&self, topic: &str) -> QueryRouteResponse {
+    pub fn route(&self, topic: &str) -> QueryRouteResponse {
         self.call("QueryRoute", &QueryRouteRequest { topic: Resource::named(topic), endpoints: None })
     }
 
-    fn await_route(&self, topic: &str, queues: usize) {
+    pub fn await_route(&self, topic: &str, queues: usize) {
         assert!(eventually(|| self.route(topic).message_queues.len() == queues), "{:?}", self.route(topic));
     }
 
-    fn try_send(&self, message: &Message) -> std::io::Result<SendMessageResponse> {
+    pub fn try_send(&self, message: &Message) -> std::io::Result<SendMessageResponse> {
         wait(self.0.call("SendMessage", &SendMessageRequest { messages: vec![message.clone()] }))
     }
 
     #[track_caller]
-    fn send(&self, message: &Message) -> SendResultEntry {
+    pub fn send(&self, message: &Message) -> SendResultEntry {
         let mut response = self.try_send(message).unwrap();
         assert!(response.status.as_ref().unwrap().is_ok(), "{response:?}");
         response.entries.remove(0)
     }
 
-    fn try_receive(&self, request: &ReceiveMessageRequest) -> (Status, Vec<Message>) {
+    pub fn try_receive(&self, request: &ReceiveMessageRequest) -> (Status, Vec<Message>) {
         wait(async { read_delivery(self.0.start("ReceiveMessage", request).await.unwrap()).await })
     }
 
     #[track_caller]
-    fn receive(&self, request: &ReceiveMessageRequest) -> Vec<Message> {
+    pub fn receive(&self, request: &ReceiveMessageRequest) -> Vec<Message> {
         let (status, messages) = self.try_receive(request);
         assert_eq!(status.code(), if messages.is_empty() { Code::MessageNotFound } else { Code::Ok }, "{status:?}");
         messages
@@ -158,7 +158,7 @@ impl Grpc {
 
     /// Receives until `count` messages have arrived, and asserts that there are no extra ones.
     #[track_caller]
-    fn receive_all(&self, request: &ReceiveMessageRequest, count: usize) -> Vec<Message> {
+    pub fn receive_all(&self, request: &ReceiveMessageRequest, count: usize) -> Vec<Message> {
         let (request, mut all) =
             (ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_ms(500)), ..request.clone() }, Vec::new());
         let has_all = eventually(|| {
@@ -169,7 +169,7 @@ impl Grpc {
         all
     }
 
-    fn ack(&self, group: &str, message: &Message) -> Code {
+    pub fn ack(&self, group: &str, message: &Message) -> Code {
         let SystemProperties { message_id, receipt_handle, lite_topic, .. } = system(message).clone();
         let entries = vec![AckMessageEntry { message_id, receipt_handle: receipt_handle.unwrap(), lite_topic }];
         self.status(
@@ -179,7 +179,7 @@ impl Grpc {
         .code()
     }
 
-    fn change(&self, group: &str, message: &Message, invisible_ms: i64) -> ChangeInvisibleDurationResponse {
+    pub fn change(&self, group: &str, message: &Message, invisible_ms: i64) -> ChangeInvisibleDurationResponse {
         let request = ChangeInvisibleDurationRequest {
             group: Resource::named(group),
             topic: message.topic.clone(),
@@ -190,7 +190,7 @@ impl Grpc {
         self.call("ChangeInvisibleDuration", &request)
     }
 
-    fn forward(&self, group: &str, message: &Message) -> Status {
+    pub fn forward(&self, group: &str, message: &Message) -> Status {
         let request = ForwardMessageToDeadLetterQueueRequest {
             group: Resource::named(group),
             topic: message.topic.clone(),
@@ -200,7 +200,7 @@ impl Grpc {
         self.status("ForwardMessageToDeadLetterQueue", &request)
     }
 
-    fn assignments(&self, group: &str, topic: &str) -> Vec<MessageQueue> {
+    pub fn assignments(&self, group: &str, topic: &str) -> Vec<MessageQueue> {
         let request =
             QueryAssignmentRequest { topic: Resource::named(topic), group: Resource::named(group), endpoints: None };
         let response: QueryAssignmentResponse = self.call("QueryAssignment", &request);
@@ -208,14 +208,14 @@ impl Grpc {
     }
 
     /// The same client on a new connection.
-    fn again_at(&self, port: SocketAddr) -> Self {
+    pub fn again_at(&self, port: SocketAddr) -> Self {
         let mut other = Grpc::through(port, &Transport::default());
         other.0.metadata = self.0.metadata.clone();
         other
     }
 
     /// Opens a telemetry stream and sends `settings`. Returns the stream and the server's first command.
-    fn telemetry(&self, settings: Settings) -> (Stream, TelemetryCommand) {
+    pub fn telemetry(&self, settings: Settings) -> (Stream, TelemetryCommand) {
         let mut stream = wait(self.0.open("Telemetry")).unwrap();
         stream
             .send(&TelemetryCommand { status: None, command: Some(Command::Settings(Box::new(settings))) }, false)
@@ -226,7 +226,7 @@ impl Grpc {
 }
 
 /// Reads a `ReceiveMessage` stream, and asserts its order: the status, the messages, and the delivery timestamp.
-async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
+pub async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
     let mut contents = Vec::new();
     while let Some(ReceiveMessageResponse { content }) = stream.next().await.unwrap() {
         contents.push(content.unwrap());
@@ -242,7 +242,7 @@ async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
 
 /// Starts a server with two-queue topics, each given as `name` or `name:TYPE`. Group `g` receives once from each, which
 /// fixes its start offsets.
-fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
+pub fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
     let server = Server::start(name, &format!("{ON}{more}"));
     let grpc = Grpc::connect(&server);
     for topic in topics {
