@@ -206,6 +206,11 @@ impl<I: Io> Appender<I> {
         self.store_timestamp_ms = self.store_timestamp_ms.max(ms);
     }
 
+    /// Sets the store timestamp of the next records, even if it is earlier than that of the last.
+    pub fn set_store_timestamp(&mut self, ms: i64) {
+        self.store_timestamp_ms = ms;
+    }
+
     /// Whether `bytes` more record bytes fit in the current batch. Always true for an empty batch.
     pub fn fits(&self, bytes: usize) -> bool {
         let placed = self.placed();
@@ -247,7 +252,7 @@ impl<I: Io> Appender<I> {
     }
 
     /// Adds records to the current batch like `place_counted`, but without reading the clock. Their store time is the
-    /// highest value passed to [`Appender::set_store_timestamp_min`] so far.
+    /// value that [`Appender::set_store_timestamp`] and [`Appender::set_store_timestamp_min`] have left.
     pub fn place_stamped(
         &mut self,
         (key, count): (QueueKey, u64),

@@ -77,6 +77,11 @@ pub trait Host: Send + Sync + 'static {
     /// The retention of each of `topics`.
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>>>;
 
+    /// A store time below which every record is older than `age_ms`. After a clock step, it differs from the default.
+    fn cutoff_ms(&self, now_ms: i64, age_ms: i64) -> i64 {
+        now_ms - age_ms
+    }
+
     fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot>>;
 
     /// An intact copy of the damaged record at this commit log offset, if a replica has one.

@@ -1,4 +1,5 @@
 //! Utilities shared by all layers: errors, response codes, queue placement and machine information.
+pub(crate) mod clock;
 pub mod descriptors;
 pub(crate) mod disk_watch;
 pub mod error;

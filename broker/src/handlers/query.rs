@@ -227,11 +227,14 @@ async fn find(
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let Some(index) = shard.index.as_ref().filter(|_| most > 0 && !key.is_empty()) else { return Ok(Vec::new()) };
     let hash = kind.hash(topic, key);
+    // The index assumes that store times ascend.
+    let setback_ms = shard.clock.setback_ms();
+    let (from_ms, to_ms) = (begin_ms.saturating_sub(INDEX_STEP_MS + setback_ms), end_ms.saturating_add(setback_ms));
     // The index can return false matches (coarse times, hash collisions, repeated keys), so widen the query until there
     // are enough results or no more candidates.
     let mut candidates = most.saturating_mul(2);
     loop {
-        let mut offsets = index.query(hash, candidates, begin_ms.saturating_sub(INDEX_STEP_MS), end_ms).await?;
+        let mut offsets = index.query(hash, candidates, from_ms, to_ms).await?;
         let all = offsets.len() < candidates;
         let (mut found, mut count, mut kept_bytes) = (VecDeque::new(), 0, 0);
         offsets.sort_by(|a, b| b.cmp(a));

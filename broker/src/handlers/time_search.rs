@@ -1,7 +1,7 @@
 //! Finds the offset in a queue that corresponds to a store time.
 use crate::base::error::{BrokerError, tier_failed};
 use crate::shard::Shard;
-use crate::shard::queue_info::{entry_from, store_time_at};
+use crate::shard::queue_info::{entry_from, steady_time_at, store_time_at};
 use crate::shard::queues::Queue;
 use uringmq_proto::headers::HeaderError;
 use uringmq_proto::types::QueueKey;
@@ -31,7 +31,8 @@ impl Boundary {
     }
 }
 
-/// Searches a queue of this shard by store time; see [`search`].
+/// Searches a queue of this shard by store time; see [`search`]. It compares steady times, which ascend even where the
+/// clock was set back.
 pub async fn offset_by_time(
     shard: &Shard,
     queue: &Queue,
@@ -39,8 +40,8 @@ pub async fn offset_by_time(
     boundary: Boundary,
 ) -> Result<u64, StoreError> {
     let (local_min, max) = (queue.local_min(), queue.cq.max().0);
-    let time_at = async |offset| store_time_at(shard, queue, offset).await;
-    let mut found = search(local_min, max, timestamp_ms, boundary, time_at).await?;
+    let time_at = async |offset| steady_time_at(shard, queue, offset).await;
+    let mut found = search(local_min, max, shard.clock.steady_of_date(timestamp_ms), boundary, time_at).await?;
     if found == local_min {
         found = tiered_offset(shard, queue, local_min, timestamp_ms, boundary).await?.unwrap_or(found);
     }

@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 mod append_messages;
 pub mod appends;
 pub mod clients;
+pub(crate) mod clock_file;
 mod cold_pace;
 pub mod committed;
 pub mod components;
@@ -37,6 +38,7 @@ mod visibility;
 pub use crate::compat::in_shard::*;
 pub use traffic::Counters;
 
+use crate::base::clock::Clock;
 use crate::base::lease::MasterLease;
 use crate::base::placement::{self, ShardId};
 use crate::base::reply;
@@ -140,6 +142,8 @@ pub struct Shard {
     pub groups: RefCell<Arc<GroupTable>>,
     pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
     pub marks: Arc<Marks>,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) clock_file: clock_file::ClockFile,
     /// The lease that a master in controller mode needs to acknowledge writes. `None` on other brokers.
     pub(crate) lease: Option<Arc<MasterLease>>,
     /// Whether metadata and consumer offsets are replicated as records in the commit log (the state log).
@@ -181,8 +185,22 @@ impl Shard {
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
     }
+    /// Wall time, for dates that users give or see. It can step either way, so it measures no duration.
     pub fn now_ms(&self) -> i64 {
         self.io.now_ms()
+    }
+    /// [Steady time](crate::base::clock), for durations and deadlines.
+    pub(crate) fn steady_ms(&self) -> i64 {
+        self.clock.steady_ms()
+    }
+    /// The steady time of a past reading of the wall clock, such as a store time, that is in the record at `phy`. For a
+    /// reading that is in no record, pass `u64::MAX`.
+    pub(crate) fn steady_of(&self, reading_ms: i64, phy: PhyOffset) -> i64 {
+        self.clock.steady_of(reading_ms, phy)
+    }
+    /// Wall time minus steady time. It changes only when the wall clock steps.
+    pub(crate) fn skew_ms(&self) -> i64 {
+        self.clock.skew_ms()
     }
     pub fn owner(&self, key: QueueKey) -> ShardId {
         placement::owner(key, self.shards)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
 use uringmq_proto::record;
-use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{timeout, yield_if_needed};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
@@ -82,13 +82,22 @@ pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Res
 /// Store time (ms) of the message at one offset of a queue, or of the next one where compaction has removed it; `None`
 /// when it has expired, or is damaged.
 pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
+    Ok(stored_at(shard, queue, offset).await?.map(|(store_ms, _)| store_ms))
+}
+
+/// Like [`store_time_at`], in steady time.
+pub(crate) async fn steady_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
+    Ok(stored_at(shard, queue, offset).await?.map(|(store_ms, phy)| shard.steady_of(store_ms, phy)))
+}
+
+async fn stored_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<(i64, PhyOffset)>, StoreError> {
     let Some(entry) = entry_from(shard, queue, offset).await? else { return Ok(None) };
     if entry.phy < shard.readable_from() || entry.is_hole() {
         return Ok(None);
     }
     let mut bytes = Vec::new();
     match shard.read_message(entry.phy, entry.bytes, &mut bytes).await {
-        Ok(()) => Ok(record::store_timestamp_ms(&bytes)),
+        Ok(()) => Ok(record::store_timestamp_ms(&bytes).map(|store_ms| (store_ms, entry.phy))),
         Err(StoreError::OutOfRange(_)) => Ok(None),
         Err(StoreError::Corrupt { at, what }) => {
             warn!(topic = %queue.topic.name, queue = queue.key.queue, offset, %at, what, "cannot read the store time of a damaged record");

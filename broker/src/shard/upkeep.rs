@@ -8,7 +8,7 @@ use crate::shard::Shard;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::error;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
@@ -17,48 +17,48 @@ use uringmq_store::derived::{self};
 pub(crate) const TICK_MS: u64 = 50;
 /// The tick interval of an idle shard.
 const IDLE_TICK_MS: i64 = 2000;
-const FLUSH_MS: i64 = 1000;
+const FLUSH_PERIOD: Duration = Duration::from_secs(1);
 /// About one page of a consume queue file. A queue with fewer unflushed entries waits for the checkpoint, which flushes
-/// all queues, or for [`FLUSH_ALL_MS`]. Flushing thousands of queues with a few entries each would cost more than
+/// all queues, or for [`FLUSH_ALL_PERIOD`]. Flushing thousands of queues with a few entries each would cost more than
 /// storing their messages.
 const FLUSH_ENTRIES: u64 = 200;
 /// All queues are flushed after this long without a checkpoint.
-const FLUSH_ALL_MS: i64 = 60_000;
+const FLUSH_ALL_PERIOD: Duration = Duration::from_secs(60);
 /// A queue that is idle for this long releases its file descriptors and memory.
-const IDLE_RELEASE_MS: i64 = 10_000;
+const IDLE_RELEASE: Duration = Duration::from_secs(10);
 
 /// Runs the shard's periodic work until the broker stops.
 pub async fn tick(shard: Rc<Shard>) {
     let seen = Cell::new((PhyOffset(0), PhyOffset(0)));
     let (mut checkpointed, mut reads) = (0, 0);
-    let (mut flushed_ms, mut flushed_all_ms, mut rested_ms) = (shard.now_ms(), shard.now_ms(), shard.now_ms());
+    let [mut flushed, mut flushed_all, mut rested] = [Instant::now(); 3];
     while !shard.gate.is_closed() {
         await_tick(&shard).await;
         shard.take_quiet_hints();
-        let now = shard.now_ms();
-        shard.check_held(now);
+        let now = Instant::now();
+        shard.check_held(shard.steady_ms());
         shard.events.ticked(&shard);
         let behind = (shard.dispatch.at(), shard.marks.readable());
         if behind.0 < behind.1 && seen.replace(behind).0 == behind.0 {
             shard.start_catch_up();
         }
-        if now - flushed_ms >= FLUSH_MS || shard.queues_need_flush() {
-            flushed_ms = now;
+        if now - flushed >= FLUSH_PERIOD || shard.queues_need_flush() {
+            flushed = now;
             let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
             if std::mem::replace(&mut checkpointed, covered) != covered {
-                flushed_all_ms = now;
+                flushed_all = now;
             }
-            let all = now - flushed_all_ms >= FLUSH_ALL_MS;
+            let all = now - flushed_all >= FLUSH_ALL_PERIOD;
             if all {
-                flushed_all_ms = now;
+                flushed_all = now;
             }
             shard.release_after(flush(&shard, if all { 1 } else { FLUSH_ENTRIES })).await;
         }
-        if now - rested_ms >= IDLE_RELEASE_MS {
-            rested_ms = now;
+        if now - rested >= IDLE_RELEASE {
+            rested = now;
             shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
             reads = shard.reader.release_if_idle(reads);
-            shard.events.rested(&shard, now);
+            shard.events.rested(&shard, shard.steady_ms());
         }
     }
 }
@@ -73,7 +73,7 @@ async fn await_tick(shard: &Shard) {
         };
         let due = async {
             let left_ms =
-                shard.queues.next_due_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.now_ms()));
+                shard.queues.next_due_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.steady_ms()));
             sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
             false
         };

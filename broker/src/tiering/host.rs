@@ -1,6 +1,7 @@
 //! Implements the [`Host`] trait, through which tiered storage queries the broker. The calls come from the tier's own
 //! threads, and access the broker's state through tasks on shard 0.
 use super::{retention, snapshot};
+use crate::base::clock::Clock;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::base::reply;
 use crate::control::Control;
@@ -15,7 +16,10 @@ use std::time::Duration;
 use uringmq_proto::types::PhyOffset;
 use uringmq_tier::{Host, Progress, Retention, Snapshot, TierError};
 
-pub(super) struct ShardZero(pub flume::Sender<Msg>);
+pub(super) struct ShardZero {
+    pub inbox: flume::Sender<Msg>,
+    pub clock: Arc<Clock>,
+}
 
 impl ShardZero {
     async fn run<T: Send + 'static, Fut: Future<Output = T> + 'static>(
@@ -28,7 +32,7 @@ impl ShardZero {
                 answer.send(job(shard).await);
             }
         });
-        self.0.send_async(task).await.map_err(|_| TierError::Stopping)?;
+        self.inbox.send_async(task).await.map_err(|_| TierError::Stopping)?;
         answered.receive().await.ok_or(TierError::Stopping)
     }
 }
@@ -69,6 +73,10 @@ impl Host for ShardZero {
 
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>, TierError>> {
         self.run(move |shard| retentions(shard, topics)).boxed()
+    }
+
+    fn cutoff_ms(&self, _now_ms: i64, age_ms: i64) -> i64 {
+        self.clock.cutoff_ms(age_ms)
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot, TierError>> {

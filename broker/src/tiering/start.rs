@@ -121,6 +121,6 @@ pub(crate) fn start(shard: &Rc<Shard>, shard_zero: flume::Sender<Msg>) {
     let address = shard.config().broker_addr(shard.store_host.port());
     tier.start(
         if shard.is_slave() { Role::Slave } else { Role::Master { epoch, address } },
-        Arc::new(ShardZero(shard_zero)),
+        Arc::new(ShardZero { inbox: shard_zero, clock: shard.clock.clone() }),
     );
 }

@@ -1,19 +1,19 @@
 //! Writes the checkpoint, and trims the consume queues and the index after retention deletes segments. Runs on shard 0.
 use crate::ConsumeQueue;
 use crate::base::placement;
-use crate::shard::Shard;
 use crate::shard::upkeep::{TICK_MS, files_max};
+use crate::shard::{Shard, clock_file};
 use crate::writer::Writer;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::{debug, error, info};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::derived::{self, Synced};
 
-/// A checkpoint is due after this many dispatched bytes (or one segment, if that is less), or after `CHECKPOINT_MS`.
+/// A checkpoint is due after this many dispatched bytes (or one segment, if that is less), or after `CHECKPOINT_PERIOD`.
 /// Checkpoints are spaced out because each rewrites most pages of the index's hash slots. Replaying this much log at
 /// startup takes about 0.25 s.
 const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
@@ -22,7 +22,7 @@ const CHECKPOINT_BYTES: u64 = 256 * 1024 * 1024;
 /// consume queue, because writing and syncing one queue file costs as much as a dozen sends.
 const CHECKPOINT_QUEUE_BYTES: u64 = 64 * 1024;
 
-const CHECKPOINT_MS: i64 = 10_000;
+const CHECKPOINT_PERIOD: Duration = Duration::from_secs(10);
 
 /// Syncs this shard's consume queues, and returns the commit log position that they cover. The shard that has the key
 /// index also syncs its entries, and returns the index's end timestamp (ms) for the checkpoint.
@@ -41,12 +41,13 @@ async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreEr
 
 /// Writes a checkpoint whenever enough data or time has accumulated, and trims queues after retention. Runs on shard 0.
 pub async fn checkpoint_periodically(shard: Rc<Shard>) {
-    let mut done = (shard.dispatch.at(), shard.now_ms());
+    let mut done = (shard.dispatch.at(), Instant::now());
     let mut trimmed = shard.marks.min();
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
+        clock_file::save(&shard).await;
         shard.take_quiet_hints();
-        let (at, now) = (shard.dispatch.at(), shard.now_ms());
+        let (at, now) = (shard.dispatch.at(), Instant::now());
         let min = shard.marks.min();
         if min > trimmed {
             trimmed = min;
@@ -54,7 +55,7 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
         }
         let grown = at.0.saturating_sub(done.0.0);
         let is_urgent = shard.run_on(placement::indexer(shard.shards), flush_index).await == Some(true);
-        if at == done.0 || !(is_urgent || now - done.1 >= CHECKPOINT_MS || is_due_by_size(&shard, grown).await) {
+        if at == done.0 || !(is_urgent || now - done.1 >= CHECKPOINT_PERIOD || is_due_by_size(&shard, grown).await) {
             continue;
         }
         done = (at, now);
@@ -112,6 +113,7 @@ async fn write_next_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if all.len() < shard.shards as usize {
         return Ok(()); // a shard has already stopped, and its queues may not be synced
     }
+    clock_file::save(shard).await;
     let synced_log = shard.run_on(shard.writer_shard, |s| async move { super::sync(&s).await }).await;
     let Some(durable) = synced_log else { return Ok(()) };
     let advance = move |indexer: Rc<Shard>| async move {

@@ -154,7 +154,7 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);
                 let hours = i64::from(shard.config().file_reserved_hours) + TOMBSTONE_HOURS;
-                match compacted.compact(shard.now_ms() - hours * 3_600_000).await {
+                match compacted.compact(shard.clock.cutoff_ms(hours * 3_600_000)).await {
                     Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
                     Err(_) if compacted.is_destroyed() => break,
                     Err(e) => {

@@ -224,7 +224,7 @@ impl PendingBatch {
 
     fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
         assert!(!shard.is_slave(), "only the master adds to a slave's log");
-        log.set_store_timestamp_min(shard.now_ms());
+        log.set_store_timestamp(shard.clock.store_ms());
         self.placed.reserve(group.runs.len());
         let index = self.groups.len() as u32;
         self.groups.push(group);
@@ -262,6 +262,9 @@ impl PendingBatch {
                 }
                 Err(e) => self.refused.push((from, run.token, e)),
             }
+        }
+        if let Some(&last) = self.placed.last() {
+            shard.clock.stamped_to(self.end_of(last));
         }
     }
 

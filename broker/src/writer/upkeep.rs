@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
+use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::io::Space;
@@ -147,13 +148,12 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
     let (keeper, policy) = (&writer(shard).keeper, config.retention_policy());
     keeper.set_space_limits(policy.space_limits());
     let space = disks.measure(shard, &config.log_dirs(), &policy).await?;
-    let closed = keeper.closed_segments().await?;
-    let now_ms = shard.now_ms();
+    let closed = closed_segments(shard).await?;
     let situation = Situation {
         closed: &closed,
         segment_bytes: config.segment_bytes,
-        now_ms,
-        local_hour: local_hour(now_ms),
+        now_ms: shard.steady_ms(),
+        local_hour: local_hour(shard.now_ms()),
         space,
         no_space: writer(shard).no_space.take(),
         manual,
@@ -166,6 +166,16 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
     let forced = decision.forced && removed > 0;
     publish_space(shard, &policy, space, decision.over && !forced, decision.early);
     Ok(forced && decision.over)
+}
+
+/// The start of each closed segment and the steady time of its last write, oldest first. Call on the writer's shard.
+pub(crate) async fn closed_segments(shard: &Rc<Shard>) -> Result<Vec<(PhyOffset, i64)>, StoreError> {
+    let mut closed = writer(shard).keeper.closed_segments().await?;
+    let segment_bytes = shard.config().segment_bytes;
+    for (start, modified_ms) in &mut closed {
+        *modified_ms = shard.clock.steady_of_file(*modified_ms, *start + segment_bytes);
+    }
+    Ok(closed)
 }
 
 /// Publishes whether all writes (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any

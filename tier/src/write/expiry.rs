@@ -16,11 +16,12 @@ pub(crate) async fn expiry_of(
     cache: &Arc<Cache>,
     state: &State,
     (name, retention): (Arc<str>, Retention),
-    now_ms: i64,
+    cutoff_for_age: impl FnOnce(i64) -> i64,
 ) -> Result<Option<Change>> {
     let topic = &state.topics[&name];
     let hours = if let Retention::Hours(hours) = retention { hours } else { topic.hours };
-    let (spans, cutoff_ms) = (state.spans_after(topic.expired_to), now_ms - i64::from(hours) * 3_600_000);
+    let spans = state.spans_after(topic.expired_to);
+    let cutoff_ms = cutoff_for_age(i64::from(hours) * 3_600_000);
     let mut expiry = Expiry { topic: name, hours, to: topic.expired_to, mins: Vec::new() };
     if let Some(span) = spans[..spans.partition_point(|span| span.last_ms <= cutoff_ms)].last() {
         expiry.to = span.log_end;

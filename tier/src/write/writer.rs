@@ -383,7 +383,9 @@ impl Writer {
         let topics =
             Vec::from_iter(state.topics.iter().filter(|(_, topic)| topic.has_history()).map(|(name, _)| name.clone()));
         for topic in topics.clone().into_iter().zip(self.host.retentions(topics).await?) {
-            match expiry::expiry_of(&self.replica.cache, &state, topic, now_ms).await {
+            match expiry::expiry_of(&self.replica.cache, &state, topic, |age_ms| self.host.cutoff_ms(now_ms, age_ms))
+                .await
+            {
                 // Skipping the topic only delays its expiry, because a later span's summary covers these offsets too.
                 Err(error) if error.is_loss() => {
                     warn!(%error, "failed to read a summary in the tier; messages will expire late")

@@ -1,11 +1,13 @@
 //! Recovers the store before the shards start.
 use super::executor;
 use crate::Io;
+use crate::base::clock::Timeline;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
 use crate::replication::healing::fresh_start;
 use crate::server::error::OpenError;
+use crate::shard::clock_file;
 use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_store::commit_log::replay::replay;
@@ -18,7 +20,7 @@ pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
     cpu: usize,
-) -> Result<(Opened, TimerFiles), OpenError> {
+) -> Result<(Opened, TimerFiles, Option<Timeline>), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
     fresh_start::carry_out(&config)?;
     // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
@@ -47,7 +49,7 @@ pub(super) fn open_store(
                 min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
                 scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
             );
-            Ok((opened, timers))
+            Ok((opened, timers, clock_file::load(&io, &store.root).await?))
         })
         .map_err(OpenError::SpawnExecutor)?
         .join()

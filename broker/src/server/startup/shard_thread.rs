@@ -19,7 +19,7 @@ use crate::shard::memory::Memory;
 use crate::shard::mesh::Mesh;
 use crate::shard::queues::Tiering;
 use crate::shard::stages::Stages;
-use crate::shard::{self, Shard};
+use crate::shard::{self, Shard, clock_file};
 use crate::writer::copy::Copier;
 use crate::writer::{self, Writer, compaction, held, upkeep};
 use crate::{Index, Io, Log, LogReader};
@@ -74,7 +74,6 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
         let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
         let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await?;
-        appender.set_store_timestamp_min(opened.last_store_timestamp_ms);
         if config.uses_ring() {
             let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
             appender.attach_ring(ring.map_err(OpenError::Ring)?);
@@ -130,6 +129,8 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         groups: RefCell::default(),
         generations,
         marks: parts.marks.clone(),
+        clock: parts.clock.clone(),
+        clock_file: Default::default(),
         lease: parts.replicas.as_ref().filter(|_| config.role != BrokerRole::Slave).map(|(of, _)| of.lease.clone()),
         has_state_log: false.into(),
         is_draining: false.into(),
@@ -235,6 +236,7 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         shard.gate.closed().await;
         return;
     };
+    clock_file::save(&shard).await;
     let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, embedded) {
         (Ok(addr), Some((embedded, host))) => {
             embedded::start_embedded_service(&shard, embedded, host).await.map(|()| addr)

@@ -43,7 +43,7 @@ impl Disks {
             return Err(StoreError::File { op: "statfs", path: dirs.first().to_owned(), source });
         };
         let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes);
-        self.rate.sample(shard.now_ms(), writable().map(used).sum());
+        self.rate.sample(shard.steady_ms(), writable().map(used).sum());
         let limit = writable().map(|space| policy.full_at(space).max(used(space))).sum();
         let hours = self.rate.hours_to(limit).map_or(u64::MAX, |hours| hours as u64);
         shard.marks.disk_hours_left.store(hours, Ordering::Relaxed);
