@@ -23,6 +23,7 @@ pub mod pulls;
 pub mod queue_info;
 pub mod queues;
 pub(crate) mod records;
+pub(crate) mod rosters;
 pub(crate) mod slow;
 pub(crate) mod sparse_reads;
 pub mod stages;
@@ -140,6 +141,7 @@ pub struct Shard {
     /// The queue mappings of static topics.
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
+    pub(crate) rosters: rosters::Rosters,
     pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
     pub marks: Arc<Marks>,
     pub(crate) clock: Arc<Clock>,

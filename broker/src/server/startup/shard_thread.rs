@@ -127,6 +127,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         topics: RefCell::default(),
         mappings: RefCell::default(),
         groups: RefCell::default(),
+        rosters: Default::default(),
         generations,
         marks: parts.marks.clone(),
         clock: parts.clock.clone(),
