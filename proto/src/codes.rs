@@ -186,6 +186,7 @@ pub mod request {
         DRAIN_BROKER = 31006, // UringMQ only
         GET_TIER_STATUS = 31007, // UringMQ only
         MANAGE_TIER = 31008, // UringMQ only
+        END_POPS = 31009, // UringMQ only
         CONTROLLER_GET_MEMBERS = 31010, // UringMQ only
         CONTROLLER_CHANGE_MEMBERS = 31011, // UringMQ only
         GET_MISSING_BROKERS = 31020, // UringMQ only

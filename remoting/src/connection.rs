@@ -87,6 +87,7 @@ pub struct Conn {
     is_greeted: Cell<bool>,
     /// Requests that were read and await a response.
     unanswered: Cell<usize>,
+    is_leaving: Cell<bool>,
     limits: Limits,
     shared: Rc<Shared>,
     calls: Waiters,
@@ -599,6 +600,7 @@ fn register(
         is_servers_own: Cell::new(false),
         is_greeted: Cell::new(false),
         unanswered: Cell::new(0),
+        is_leaving: Cell::new(false),
         limits: limits.clone(),
         shared: conns.shared().clone(),
         calls: Waiters::default(),

@@ -13,6 +13,16 @@ impl Conn {
         self.input.bytes() == 0 && self.unsent_bytes() == 0 && self.unanswered.get() == unanswered
     }
 
+    /// Records that the peer will close the connection once it has its responses.
+    pub fn set_leaving(&self) {
+        self.is_leaving.set(true);
+    }
+
+    /// Whether [`Conn::set_leaving`] was called.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.get()
+    }
+
     /// Duplicates the socket's file descriptor. The duplicate keeps the socket open, unless the connection is closed,
     /// which shuts the socket down.
     pub fn duplicate(&self) -> Option<OwnedFd> {
