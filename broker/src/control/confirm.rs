@@ -1,11 +1,13 @@
-//! Lets a request that changes metadata or offsets wait for the replicas, as a send does. Such changes are replicated
-//! as records in the commit log (the state log), which `replication/state_log` writes.
+//! Lets a request that changes metadata or offsets wait for the commit log and the replicas, as a send does. Such changes
+//! become records in the commit log (the state log), which `replication/state_log` writes.
 use crate::base::error::{BrokerError, stopping};
+use crate::config::FlushDiskType;
 use crate::control::Control;
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
 use crate::shard::appends::Receipt;
 use crate::writer::replicated::{Unreplicated, await_replicated};
+use crate::writer::sync_log;
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::rc::Rc;
@@ -70,6 +72,20 @@ impl LogQueue {
     }
 }
 
+/// Each shard's copy of [`is_replicated`].
+#[derive(Default)]
+pub(crate) struct Replicated(Cell<bool>);
+
+/// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose slaves
+/// all poll its tables, as Apache's do.
+pub(crate) fn is_replicated(shard: &Shard) -> bool {
+    shard.private::<Replicated>().0.get()
+}
+
+pub(crate) async fn set_replicated(shard: &Rc<Shard>, is_replicated: bool) {
+    shard.run_on_all(move |each| async move { each.private::<Replicated>().0.set(is_replicated) }).await;
+}
+
 fn not_replicated(why: impl Display) -> BrokerError {
     let remark = format!("applied on this broker, but not replicated, so a failover may undo it: {why}");
     BrokerError::refused(code::FLUSH_SLAVE_TIMEOUT, remark)
@@ -78,10 +94,10 @@ fn not_replicated(why: impl Display) -> BrokerError {
 /// Returns the client's error for a deletion that took effect in memory but could not be saved. A master that
 /// replicates its state reports "applied, but not replicated".
 pub(crate) fn unsaved(shard: &Shard, error: BrokerError) -> BrokerError {
-    if shard.logs_state() { not_replicated(error) } else { error }
+    if shard.logs_state() && is_replicated(shard) { not_replicated(error) } else { error }
 }
 
-/// Whether a state change must await [`confirm`]: this master replicates its state, or its lease has expired and it may
+/// Whether a state change must await [`confirm`]: this master logs its state, or its lease has expired and it may
 /// have been replaced. Otherwise `confirm` succeeds immediately.
 pub(crate) fn is_needed(shard: &Shard) -> bool {
     shard.logs_state() || !shard.holds_lease()
@@ -99,6 +115,14 @@ pub(crate) async fn confirm(shard: &Rc<Shard>) -> Result<(), BrokerError> {
 async fn flush_and_wait(shard: Rc<Shard>) -> Result<(), Unreplicated> {
     let queue = &shard.get::<Control>().log_queue;
     queue.flush().await;
+    if queue.is_running.get() && !is_replicated(&shard) {
+        // If the log has no space, the change still holds: the logger retries, and the tables have their files.
+        let is_sync = shard.config.borrow().flush_disk_type == FlushDiskType::SyncFlush;
+        if is_sync && shard.marks.durable().0 < queue.logged_to.get() {
+            sync_log(&shard).await.map_err(|_| Unreplicated::NotWritten)?;
+        }
+        return Ok(());
+    }
     if queue.is_failing.get() || !queue.is_running.get() {
         return Err(Unreplicated::NotWritten);
     }
@@ -108,5 +132,5 @@ async fn flush_and_wait(shard: Rc<Shard>) -> Result<(), Unreplicated> {
 /// As [`confirm`], for a change that was appended as its own commit log record with `wait_durable` set. That append
 /// already waited for the replicas, so only its result is checked.
 pub(crate) fn check_receipt(shard: &Shard, receipt: Receipt) -> Result<(), BrokerError> {
-    if receipt.replicated || !shard.logs_state() { Ok(()) } else { Err(not_replicated(Unreplicated::Timeout)) }
+    if receipt.replicated || !is_replicated(shard) { Ok(()) } else { Err(not_replicated(Unreplicated::Timeout)) }
 }

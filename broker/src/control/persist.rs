@@ -161,7 +161,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     // Light queues may have been enabled or disabled since the last save, so read both offset files.
     let other_name = if name == OFFSETS_FILE { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE };
     let stored = match own {
-        None => table_file::load(&shard.io, &config, other_name, parse).await?.unwrap_or_default(),
+        None => table_file::load(&shard.io, &config, other_name, parse_own).await?.unwrap_or_default(),
         Some(own) => newer(own, table_file::load_if_readable(&shard.io, &config, other_name, parse).await?),
     };
     file.table.note(shard, name).await;
@@ -312,8 +312,8 @@ pub(crate) async fn with_offsets_table<T: Send + 'static>(
 }
 
 /// Persists a group's initial offset on a queue of this shard. Losing a later offset only repeats messages, but losing
-/// the initial offset restarts the group at the queue's end. For a large table, this schedules an early save and does
-/// not wait.
+/// the initial offset restarts the group at the queue's end. With `replicateState=false` and a large table, this
+/// schedules an early save and does not wait.
 pub(crate) async fn save_start(shard: &Rc<Shard>) {
     if shard.logs_state() {
         // No file save is needed: after the flush, the offset is in the commit log ahead of every later message.
@@ -331,7 +331,7 @@ pub(crate) async fn save_start(shard: &Rc<Shard>) {
     shard.run_on(0, save).await;
 }
 
-async fn save_or_warn(shard: &Rc<Shard>) {
+pub(crate) async fn save_or_warn(shard: &Rc<Shard>) {
     if let Err(e) = save_offsets(shard).await {
         warn!(error = %e, "failed to save consumer offsets; retrying");
     }

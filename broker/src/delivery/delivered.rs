@@ -5,7 +5,6 @@
 //! newest deliveries are in no list yet, but each delivered message holds the offset of the waiting record that it was
 //! copied from. So wherever the new master's commit log ends, nothing is repeated or skipped.
 use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 use slab::Slab;
@@ -134,14 +133,10 @@ pub(crate) fn half_finished(shard: &Shard, first_offset: u64) {
     list(shard, |finished| &mut finished.halves, first_offset);
 }
 
-/// If the state log is in use, embeds the commit log offset of the waiting record `source` in its delivered `copy`. A
-/// new master can then tell that `source` was already delivered.
-pub(super) fn with_source_offset<'a>(shard: &Shard, source: &Record<'_>, copy: NewMessage<'a>) -> NewMessage<'a> {
-    if shard.logs_state() {
-        NewMessage { prepared_transaction_offset: SOURCE_BIT | source.phy_offset, ..copy }
-    } else {
-        copy
-    }
+/// The value by which a delivered copy names the waiting record `source`, if the state log is in use. A new master can
+/// then tell that `source` was already delivered.
+pub(super) fn link_to(shard: &Shard, source: &Record<'_>) -> i64 {
+    if shard.logs_state() { SOURCE_BIT | source.phy_offset } else { 0 }
 }
 
 pub(crate) fn source_of(copy: &Record<'_>) -> Option<u64> {

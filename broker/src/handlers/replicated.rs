@@ -2,7 +2,7 @@
 //! that a successful change survives a failover as a message with `SEND_OK` does.
 use crate::base::error::BrokerError;
 use crate::control::{Control, confirm};
-use crate::replication::state_log::StateLog;
+use crate::replication::state_log::{self, StateLog};
 use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::codes::response as code;
@@ -38,5 +38,7 @@ pub(super) async fn settle(shard: &Rc<Shard>, response: Response) -> Result<Resp
         return Ok(response.with("replicated", false));
     }
     shard.get::<Control>().log_queue.wants_record.set(true);
-    confirm::confirm(shard).await.map(|()| response)
+    let confirmed = confirm::confirm(shard).await;
+    state_log::make_durable(shard).await;
+    confirmed.map(|()| response)
 }

@@ -1,4 +1,5 @@
 //! Dispatches a shard's input: messages from other shards, and events from its own data path.
+use crate::control::persist;
 use crate::delivery::pop::{Pop, park};
 use crate::delivery::{lite, timer};
 use crate::handlers::send;
@@ -12,6 +13,7 @@ use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
 use crate::shard::upkeep::TICK_MS;
 use crate::writer::Writer;
+use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +101,10 @@ impl ShardEvents for Events {
             .mesh
             .push(0, Msg::task(move |shard| async move { drop(done.send(healing::record(&shard, at, bytes).await)) }));
         outcome
+    }
+
+    fn start_committed(&self, shard: Rc<Shard>) -> BoxedLocal<()> {
+        Box::pin(async move { persist::save_start(&shard).await })
     }
 
     fn reset_taken(&self, shard: &Shard, key: QueueKey, group: &Arc<str>) {

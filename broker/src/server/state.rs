@@ -2,6 +2,7 @@
 #![expect(deprecated, reason = "only this module names the fields")]
 use crate::access::Access;
 use crate::control::Control;
+use crate::control::confirm::Replicated;
 use crate::delivery::delay::Delay;
 use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::Escape;
@@ -28,6 +29,7 @@ pub struct ShardState {
     access: Access,
     delivered: Delivered,
     state_log: StateLog,
+    replicated: Replicated,
     healing: Healing,
     forwarding: Forwarding,
     #[deprecated(note = "use `shard.try_get::<Writer>()`")]
@@ -70,6 +72,7 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
         access,
         delivered: Delivered::default(),
         state_log: StateLog::default(),
+        replicated: Replicated::default(),
         healing: Healing::default(),
         forwarding,
         writer: roles.writer,
@@ -89,7 +92,7 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
 
 impl ComponentSet for ShardState {
     fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
-        let all: [&dyn Any; 4] = [&self.forwarding, &self.delivered, &self.state_log, &self.healing];
+        let all: [&dyn Any; 5] = [&self.forwarding, &self.delivered, &self.state_log, &self.replicated, &self.healing];
         all.into_iter().find(|component| Any::type_id(*component) == wanted)
     }
 

@@ -2,6 +2,8 @@
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
+use futures_lite::future::BoxedLocal;
+use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
@@ -28,6 +30,11 @@ pub trait ShardEvents {
     /// A read has found a damaged record. The channel delivers an intact copy from another replica, or `None`.
     fn record_damaged(&self, _shard: &Shard, _at: PhyOffset, _bytes: u32) -> Repairing {
         flume::bounded(0).1
+    }
+
+    /// A pull has committed its group's first offset on a queue. The future ends when that offset survives a kill.
+    fn start_committed(&self, _shard: Rc<Shard>) -> BoxedLocal<()> {
+        Box::pin(async {})
     }
 
     /// A pull has consumed the pending offset reset of its group.

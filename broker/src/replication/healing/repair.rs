@@ -2,7 +2,7 @@
 use super::mend::{RepairResult, Window};
 use super::{Healing, copies};
 use crate::base::off_shard::run_off_shard;
-use crate::control::Control;
+use crate::control::{Control, confirm};
 use crate::replication::calls;
 use crate::replication::controller::Replicas;
 use crate::shard::Shard;
@@ -113,7 +113,7 @@ fn report(shard: &Shard, findings: &RepairResult) {
 /// Repairs and returns a record that a read found damaged. `None` means that the reader should skip it.
 pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
     let healing = Healing::of(shard);
-    if !healing.is_running.get() || (!shard.has_state_log.get() && copies::peers(shard).await.is_empty()) {
+    if !healing.is_running.get() || (!confirm::is_replicated(shard) && copies::peers(shard).await.is_empty()) {
         return Ok(None);
     }
     let outcome = window(shard, at.0, (bytes as usize).clamp(ALIGN, WINDOW_BYTES)).await?;

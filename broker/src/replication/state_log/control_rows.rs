@@ -5,6 +5,13 @@ use crate::control::Control;
 use crate::shard::Shard;
 use std::sync::Arc;
 
+pub(super) fn track_changes(control: &Control) {
+    control.topics.borrow_mut().unlogged.track([]);
+    control.groups.borrow_mut().unlogged.track([]);
+    control.modes.borrow_mut().unlogged.track([]);
+    control.locks.borrow_mut().unlogged.track([]);
+}
+
 pub(super) fn track_all(control: &Control) {
     control.topics.borrow_mut().track_all();
     control.groups.borrow_mut().track_all();

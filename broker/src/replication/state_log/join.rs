@@ -1,8 +1,8 @@
 //! Both sides of `FOLLOW_STATE_LOG`, by which a slave learns that its master logs state, and asks for a snapshot.
 use super::position::{self, Position};
-use super::{StateLog, logger, reader};
+use super::{StateLog, reader};
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{Control, slave_commits};
+use crate::control::{Control, confirm, slave_commits};
 use crate::delivery::timer::{self, Timers};
 use crate::replication::calls::{self, CopyError, SyncError};
 use crate::replication::{forward, qualify};
@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// then applies them anyway.
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
-/// Handles `FOLLOW_STATE_LOG` on the master. The first request turns the state log on.
+/// Handles `FOLLOW_STATE_LOG` on the master. From the first request on, changes wait for the replicas.
 pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Response, BrokerError> {
     let (state, queue) = (StateLog::of(shard), &shard.get::<Control>().log_queue);
     if !shard.config().replicate_state {
@@ -45,14 +45,13 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
     // earlier such record at a time when it could not fetch them.
     queue.users_changed.update(|changed| changed || shard.config().security.authentication);
-    let is_first = !queue.is_running.get();
+    let is_first = std::mem::take(&mut state.position.borrow_mut().is_alone);
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
-        logger::write_snapshot(shard).await;
-    } else {
-        queue.flush().await;
+        queue.wants_snapshot.set(true);
     }
-    // Save the position first: once a slave relies on the state log, a restarted master must keep writing it.
-    let is_saved = position::is_saved(shard) || position::save(shard).await.is_ok();
+    confirm::set_replicated(shard, true).await;
+    queue.flush().await;
+    let is_saved = position::is_saved_as_followed(shard) || position::save(shard).await.is_ok();
     let next = state.position.borrow().next.filter(|_| is_saved && queue.is_running.get() && !queue.is_failing.get());
     let next = next.ok_or(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into()))?;
     Ok(Response::ok().with(SNAPSHOT, state.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
@@ -128,6 +127,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         let _turn = state.reader.lock.take().await;
         state.reader.seek(Some(snapshot));
         position::set_in_use(shard, true).await;
+        confirm::set_replicated(shard, true).await;
         let mut position = state.position.borrow_mut();
         (position.next, position.needs_snapshot) = (Some(snapshot), true);
     }
@@ -172,6 +172,7 @@ async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let _turn = reader.lock.take().await;
     reader.seek(None);
     position::set_in_use(shard, false).await;
+    confirm::set_replicated(shard, false).await;
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
     Ok(position::amend(shard, |position| *position = Position::default()).await?)
 }

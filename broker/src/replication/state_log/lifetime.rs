@@ -1,13 +1,14 @@
 //! The state log's steps in a broker's start and shutdown.
 use super::position::{self, Position};
-use super::{StateLog, control_rows, deletion, entry, logger, progress, reader};
+use super::{StateLog, control_rows, deletion, edits, entry, logger, progress, queue_rows, reader};
 use crate::base::error::stopping;
-use crate::control::{Control, confirm, generations};
+use crate::control::{Control, confirm, generations, persist};
 use crate::delivery::delay::Delay;
 use crate::delivery::delivered::Delivered;
 use crate::replication::outdated;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
+use crate::writer::sync_log;
 use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -20,11 +21,11 @@ use uringmq_store::open::Opened;
 /// How long a stopping master waits for its slaves to get the last changes.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
-/// Replays the state log over the loaded metadata. If this broker starts as master after a promotion or a crash,
-/// returns the store time (ms) of the last state log record, since changes after that time may be lost. Otherwise
-/// returns `None`.
+/// Replays the state log over the loaded metadata. If a master has replayed it after a promotion or a crash, returns
+/// the time (ms) of the last record, since changes after that time may be lost. Otherwise returns `None`.
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
-    let (state, (stored, locks)) = (StateLog::of(shard), position::load(shard).await?);
+    let state = StateLog::of(shard);
+    let (mut stored, locks) = position::load(shard).await?;
     let end = match entry::queue(shard) {
         Some(key) => shard
             .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 })
@@ -34,7 +35,19 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     };
     state.opened_end.set(opened.end.0);
     Delivered::of(shard).next_list.set(end);
-    // Skip the replay if the state log was not in use, or if this is a slave with no state log records. Such a slave
+    let foreign_tables = edits::foreign_tables(shard).await?;
+    let is_first_use = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
+    let starts_at_end = is_first_use || edits::were_replaced(&stored, &foreign_tables, opened.clean.then_some(end));
+    if starts_at_end {
+        stored = Position {
+            next: Some(end),
+            logged_ms: shard.now_ms(),
+            is_master: true,
+            is_alone: is_first_use || stored.is_alone,
+            ..Position::default()
+        };
+    }
+    // Skip the replay if the state log is not in use, or if this is a slave with no state log records. Such a slave
     // requests a snapshot later, instead of replaying the master's whole history over its newer tables.
     let Some(next) = stored.next.filter(|_| end > 0 || !shard.is_slave()) else {
         let unused =
@@ -46,6 +59,8 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     let resumed = Position {
         next: Some(next.min(end)),
         is_master: was_master && !shard.is_slave(),
+        is_alone: stored.is_alone && !shard.is_slave(),
+        foreign_tables: Some(foreign_tables),
         needs_snapshot: stored.needs_snapshot || has_own_changes,
         has_own_changes,
         progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
@@ -53,6 +68,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     };
     amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
     position::set_in_use(shard, true).await;
+    confirm::set_replicated(shard, !resumed.is_alone).await;
     control_rows::apply_locks(shard, locks);
     state.reader.seek(resumed.next);
     let replayed = reader::catch_up(shard).await;
@@ -61,8 +77,11 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     }
     replayed?;
     state.reader.seek(None);
+    control_rows::track_changes(shard.get::<Control>());
+    queue_rows::track_changes(shard).await;
     take_over(shard, !was_master).await?;
-    Ok((!was_master || !opened.clean).then(|| state.position.borrow().logged_ms))
+    let was_interrupted = !was_master || !opened.clean;
+    Ok((was_interrupted && !starts_at_end).then(|| state.position.borrow().logged_ms))
 }
 
 /// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
@@ -97,7 +116,7 @@ async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Writes a master's startup snapshot. Call it once the writer knows the queues' end offsets, and before any client is
+/// Makes a master log its changes. Call it once the writer knows the queues' end offsets, and before any client is
 /// served.
 pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if !shard.logs_state() {
@@ -105,12 +124,20 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
     // Lock renewals are not logged, so every known lock gets a full expiry time.
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
-    logger::write_snapshot(shard).await;
+    let Position { is_alone, deleting, .. } = StateLog::of(shard).position.borrow().clone();
+    // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
+    shard.get::<Control>().log_queue.wants_snapshot.set(!is_alone || !deleting.is_empty());
+    logger::start(shard).await;
     let lead = |position: &mut Position| {
         position.is_master = true;
         position.deleting.clear();
     };
-    amend_unless_full(shard, lead).await
+    amend_unless_full(shard, lead).await?;
+    if !persist::offsets_follow_state_log(shard) {
+        // The next start replays the log only if the offsets file has the mark.
+        persist::save_or_warn(shard).await;
+    }
+    Ok(())
 }
 
 /// Starts the periodic save and, on a slave, the reader. Call it once the delivery services have started.
@@ -141,6 +168,15 @@ pub(crate) async fn save(shard: &Rc<Shard>) {
     };
     if let Err(error) = saved.await {
         warn!(%error, "failed to save the position in the state log");
+    }
+}
+
+/// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an
+/// earlier value of a row, but lost the latest in a power cut or had no space for it. Call it after `confirm`.
+pub(crate) async fn make_durable(shard: &Rc<Shard>) {
+    let is_failing = shard.get::<Control>().log_queue.is_failing.get();
+    if shard.logs_state() && (is_failing || sync_log(shard).await.is_err()) {
+        save(shard).await;
     }
 }
 

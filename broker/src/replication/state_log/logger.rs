@@ -1,6 +1,6 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
 use super::entry::{Entry, Lines, Progress};
-use super::{StateLog, control_rows, position, progress, queue_rows};
+use super::{StateLog, control_rows, progress, queue_rows};
 use crate::base::error::stopping;
 use crate::base::off_shard::run_off_shard;
 use crate::base::quiet::SharedLogLimiter;
@@ -20,25 +20,18 @@ use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
 
-/// How long offset commits are coalesced when no response waits for their replication.
+/// How long offset commits are coalesced when no response waits for them.
 const COALESCE: Duration = Duration::from_millis(80);
 /// How often to check for new progress of delayed messages, timers and transactions.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Writes a snapshot, and logs all changes from then on.
-pub(super) async fn write_snapshot(shard: &Rc<Shard>) {
+/// Starts the task, and waits until it has logged the changes so far.
+pub(super) async fn start(shard: &Rc<Shard>) {
     let queue = &shard.get::<Control>().log_queue;
-    let turn = StateLog::of(shard).enabling.take().await;
-    if !queue.is_running.get() && !shard.stopping.is_closed() {
-        control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into()).await;
-        queue.is_running.set(true);
-        position::set_in_use(shard, true).await;
-        shard.run_on_all(|owner| async move { drop(spawn_local(watch_offsets(owner)).detach()) }).await;
-        spawn_local(run(shard.clone())).detach();
-    } else {
-        queue.wants_snapshot.set(true);
-    }
-    drop(turn);
+    control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into()).await;
+    queue.is_running.set(true);
+    shard.run_on_all(|owner| async move { drop(spawn_local(watch_offsets(owner)).detach()) }).await;
+    spawn_local(run(shard.clone())).detach();
     queue.flush().await;
 }
 
@@ -61,8 +54,8 @@ struct Round {
 
 async fn run(shard: Rc<Shard>) {
     let (queue, failures) = (&shard.get::<Control>().log_queue, SharedLogLimiter::default());
-    let (mut round, mut last_progress) = (Round::default(), None);
-    queue.wants_snapshot.set(true);
+    let mut round = Round::default();
+    let mut last_progress = StateLog::of(&shard).position.borrow().progress.clone();
     while queue.is_running.get() {
         let ticket = queue.wanted.get();
         let written = async {
@@ -90,7 +83,10 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<
     let (control, mut lines) = (shard.get::<Control>(), Lines::default());
     let queue = &control.log_queue;
     let (events, is_snapshot) = (queue.events.take(), queue.wants_snapshot.take());
-    let (names_users, wants_record) = (queue.users_changed.take() || is_snapshot, queue.wants_record.take());
+    // Records without rows matter only to slaves.
+    let is_followed = !StateLog::of(shard).position.borrow().is_alone;
+    let names_users = (queue.users_changed.take() || is_snapshot) && is_followed;
+    let wants_record = queue.wants_record.take() && is_followed;
     let generations = shard.generations.borrow().clone();
     for event in events {
         match event {

@@ -1,8 +1,10 @@
-//! Replicates all state other than messages, as records of a system topic in the commit log. Runs on shard 0.
+//! Keeps all state other than messages over a restart or a failover, as records of a system topic in the commit log.
+//! Runs on shard 0.
 //!
 //! A master changes its tables first, and then logs the new values of the changed rows. Values are absolute, so
 //! applying records again to newer tables ends in the same state. A snapshot is a run of records with every row. A
-//! master writes one at each start, which covers what it had saved but not logged, and one for each slave that asks.
+//! master writes one for each slave that asks. Once it has had a slave, it also writes one at each start, which covers
+//! what it had saved but not logged.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 mod entry;
@@ -14,6 +16,8 @@ mod control_rows;
 mod progress;
 
 mod position;
+
+mod edits;
 
 mod deletion;
 
@@ -29,11 +33,10 @@ mod lifetime;
 
 pub(crate) use deletion::with_intent;
 pub(crate) use entry::names_users;
-pub(crate) use lifetime::{begin, close, hand_over, recover, save, start};
+pub(crate) use lifetime::{begin, close, hand_over, make_durable, recover, save, start};
 
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
-use uringmq_store::turn::AsyncLock;
 
 #[derive(Default)]
 pub(crate) struct StateLog {
@@ -46,8 +49,6 @@ pub(crate) struct StateLog {
     has_services: Cell<bool>,
     /// The queue offset of this master's newest snapshot.
     last_snapshot: Cell<u64>,
-    /// An async lock, held while a master turns the state log on.
-    enabling: AsyncLock,
     /// Set when a client request changes this slave's metadata. The slave then requests a snapshot to restore the
     /// master's values.
     has_local_change: Cell<bool>,

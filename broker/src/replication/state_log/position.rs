@@ -12,13 +12,16 @@ use crate::shard::Shard;
 use crate::writer::sync_log;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
 
 const FILE: &str = "stateLog.json";
+
+/// The CRC-32 of each table file that another program wrote, by file name.
+pub(super) type ForeignTables = BTreeMap<String, u32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,6 +31,9 @@ pub(super) struct Position {
     /// The store time of the last record before `next`.
     pub logged_ms: i64,
     pub is_master: bool,
+    /// No slave has followed this master's state log yet.
+    #[serde(default)]
+    pub is_alone: bool,
     /// Whether this broker needs a full snapshot from its master, because their metadata may differ.
     pub needs_snapshot: bool,
     /// The metadata may have changes that are not in the log, because this broker was the master or its log was
@@ -37,6 +43,8 @@ pub(super) struct Position {
     /// because it is still in progress or its record was truncated. Used to finish or undo the deletion.
     pub deleting: BTreeSet<Arc<str>>,
     pub progress: Option<Progress>,
+    /// As found at the last start. `None` in the file of a release that did not record them.
+    pub foreign_tables: Option<ForeignTables>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -57,9 +65,12 @@ pub(super) struct PositionFile {
 /// changed the metadata.
 pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
-    let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    StateLog::of(shard).file.saved.replace(stored.clone());
+    let mut stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     let counts = shard.config().replicate_state && persist::offsets_follow_state_log(shard);
+    if !counts {
+        stored.locks = Arc::default();
+    }
+    StateLog::of(shard).file.saved.replace(stored.clone());
     Ok(if counts { (stored.position, stored.locks.to_vec()) } else { Default::default() })
 }
 
@@ -107,7 +118,7 @@ async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Tells every shard whether metadata is replicated through the state log.
+/// Tells every shard whether metadata is kept in the state log.
 pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     if shard.has_state_log.get() != is_used {
         shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
@@ -115,7 +126,8 @@ pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     }
 }
 
-/// Whether a replay position is saved on disk, so that the broker keeps using the state log after a restart.
-pub(super) fn is_saved(shard: &Shard) -> bool {
-    StateLog::of(shard).file.saved.borrow().position.next.is_some()
+/// Whether the file says that a slave follows this master, so that it waits for its slaves after a restart too.
+pub(super) fn is_saved_as_followed(shard: &Shard) -> bool {
+    let saved = &StateLog::of(shard).file.saved.borrow().position;
+    saved.next.is_some() && !saved.is_alone
 }

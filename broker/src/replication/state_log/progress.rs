@@ -26,7 +26,9 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
         let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
         last.delays == delays && check(last.timers) == check(timers) && listed_to < last.listed_to + SCAN_BYTES
     };
-    if records.is_empty() && halves.is_empty() && last.is_some_and(is_known) {
+    // An unused store stays empty, so that it can still become a slave's or be restored from the tier.
+    let is_unused = listed_to == 0 && lines.is_empty();
+    if records.is_empty() && halves.is_empty() && last.map_or(is_unused, is_known) {
         return None;
     }
     lines.push_rows(records.into_iter(), |records| Entry::Finished(Finished { records, halves: Vec::new() })).await;

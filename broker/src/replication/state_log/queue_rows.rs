@@ -11,6 +11,14 @@ use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::consume_queue::QueueType;
 
+pub(super) async fn track_changes(shard: &Rc<Shard>) {
+    let track = |owner: Rc<Shard>| async move {
+        owner.offsets.track_changes();
+        owner.get::<Pop>().orders.unlogged.borrow_mut().track([]);
+    };
+    shard.run_on_all(track).await;
+}
+
 pub(super) async fn track_all(shard: &Rc<Shard>) {
     let track = |owner: Rc<Shard>| async move {
         owner.offsets.track_all();

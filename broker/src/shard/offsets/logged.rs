@@ -10,6 +10,10 @@ use uringmq_proto::types::{QueueKey, TopicId};
 pub(crate) struct LoggedOffset(i64, bool);
 
 impl Offsets {
+    pub(crate) fn track_changes(&self) {
+        self.tables.borrow_mut().unlogged.track([]);
+    }
+
     pub(crate) fn track_all(&self) {
         let Tables { unlogged, progress, .. } = &mut *self.tables.borrow_mut();
         unlogged.track(progress.iter().filter(|(_, row)| row.committed >= 0).map(|(key, _)| *key));

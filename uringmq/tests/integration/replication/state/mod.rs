@@ -90,9 +90,34 @@ fn clients_cannot_use_or_remove_the_state_topic() {
 }
 
 #[test]
-fn a_broker_that_never_had_a_replica_writes_no_state_record() {
+fn a_lone_master_keeps_its_tables_over_a_kill_and_logs_no_password() {
     let _root = as_root();
-    let mut pair = Pair::new("state-alone", &format!("{ACL}{}", deliveries::SETTINGS), "");
+    let mut pair = Pair::new("state-killed", &format!("{ACL}{LOG_ONLY}"), "");
+    pair.master.start();
+    tables::establish(&mut pair.master.client());
+    tables::change(&mut pair.master.client(), assert_success);
+    pair.master.kill();
+    pair.master.start();
+    tables::assert_at_master(&pair.master, Stage::Changed);
+    tables::assert_no_password_in_log(&pair.master);
+}
+
+#[test]
+fn changes_wait_for_replicas_once_a_slave_has_followed_the_state_log() {
+    let mut pair = Pair::new("state-followed", "", &format!("{WAITING}\nslaveTimeout=100"));
+    pair.master.start();
+    assert_success("before the first slave", pair.master.client().try_create_topic("Early", 1));
+    start_slave(&mut pair);
+    pair.slave.kill();
+    pair.master.kill();
+    pair.master.start();
+    assert_not_replicated("after it", pair.master.client().try_create_topic("Late", 1));
+}
+
+#[test]
+fn a_broker_with_replicate_state_off_writes_no_state_record() {
+    let _root = as_root();
+    let mut pair = Pair::new("state-alone", &format!("{ACL}{}", deliveries::SETTINGS), "replicateState=false");
     pair.master.start();
     let mut client = pair.master.client();
     tables::establish(&mut client);
