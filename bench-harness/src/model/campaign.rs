@@ -1,5 +1,5 @@
 //! Runs many operation sequences in parallel, shrinks those that fail, and prints the results.
-use super::ops::{Sequence, shard_count};
+use super::ops::{SHARDS, Sequence, shard_count};
 use super::reference::Symptom;
 use super::run::{self, Failure, Options, Outcome};
 use super::subject::Subject;
@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     sequences: Option<u32>,
     /// The numbers of shards from which each start draws one
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = shard_count)]
-    #[arg(default_values_t = generate::SHARDS.to_vec())]
+    #[arg(default_values_t = SHARDS.to_vec())]
     shards: Vec<u32>,
     /// Run this sequence, as a failure printed it, and show every step
     #[arg(long, value_name = "SEQUENCE", conflicts_with_all = ["seed", "seconds", "sequences", "shards"])]

@@ -1,13 +1,13 @@
-//! Generates an operation sequence from a seed. Each seed enables a random subset of the topics, consumer modes, send
-//! kinds and disruptions. The enabled features then interact often, and a bug in one feature does not hide bugs in the
-//! others.
+//! Generates an operation sequence from a seed. Each seed enables a random subset of the topics, consumer modes, filters,
+//! send kinds and disruptions. The enabled features then interact often, and a bug in one feature does not hide bugs in
+//! the others.
 use super::ops::*;
 use fastrand::Rng;
 
 /// Steps per sequence. Each step is one operation, or a few that belong together.
 const STEPS: usize = 30;
-/// The default numbers of shards. The broker's layout changes at 8 and at 16.
-pub(super) const SHARDS: &[u32] = &[1, 2, 4, 8, 16];
+/// Errors of the broker's clock in seconds: more than a short invisible time, and as much as a long one.
+const CLOCK_ERRORS_S: &[i64] = &[-3600, -5, 0, 5, 3600];
 
 type Step = fn(&mut Generator);
 
@@ -19,6 +19,10 @@ const DISTURBANCES: &[Step] = &[
     |g| g.push(|g| Op::Restart(pick(&mut g.rng, &g.shards))),
     |g| g.push(|g| Op::Kill(pick(&mut g.rng, &g.shards))),
     |g| g.push(|g| Op::Wait(pick(&mut g.rng, &[300, 1000, 3000]))),
+    |g| g.push(|g| Op::Clock(pick(&mut g.rng, CLOCK_ERRORS_S))),
+    Generator::lose_response,
+    Generator::work_on_backlog,
+    Generator::keep_failing,
     Generator::change_mode,
     Generator::recreate_topic,
     Generator::recreate_group,
@@ -32,6 +36,7 @@ struct Generator {
     /// The groups, each with a topic that it reads.
     pairs: Vec<(Group, Topic)>,
     modes: Vec<Mode>,
+    filters: Vec<Filter>,
     kinds: Vec<SendKind>,
     verdicts: Vec<Verdict>,
     ops: Vec<Op>,
@@ -59,9 +64,11 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
         pairs: match rng.u32(..8) {
             0 => vec![(Group::Readers, Topic::Chat)],
             1 | 2 => vec![(Group::Shop, Topic::EuOrders), (Group::ShopEu, Topic::Orders)],
+            3 | 4 => vec![(Group::Shop, Topic::EuOrders), (Group::Shop, Topic::Orders)],
             _ => subset(&mut rng, pairs.filter(|(group, topic)| group.can_read(*topic)), 3),
         },
         modes: subset(&mut rng, Mode::ALL.iter().copied().filter(|mode| *mode != Mode::Lite), 3),
+        filters: if rng.u32(..3) == 0 { subset(&mut rng, Filter::ALL.iter().copied(), 3) } else { vec![Filter::All] },
         kinds: [subset(&mut rng, SendKind::ALL.iter().copied(), 3), vec![SendKind::Plain]].concat(),
         verdicts: [subset(&mut rng, Verdict::ALL.iter().copied(), 4), vec![Verdict::Ack]].concat(),
         rng: rng.fork(),
@@ -69,10 +76,11 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
         ops: Vec::new(),
         postponed: Vec::new(),
     };
-    let disturbances = subset(&mut rng, DISTURBANCES.iter().copied(), 7);
+    let disturbances = subset(&mut rng, DISTURBANCES.iter().copied(), 10);
+    let has_members = rng.bool();
     for (group, topic) in g.pairs.clone() {
         g.push(|g| Op::Topic(topic, g.queues()));
-        g.push(|g| Op::Group(group, g.mode(group)));
+        g.push(|g| g.put_group(group));
     }
     // In some sequences the topics have a history before a group first reads them.
     let without_consumers = pick(&mut rng, &[0, 0, STEPS / 3]);
@@ -81,6 +89,9 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
             0 => pick(&mut rng, &disturbances)(&mut g),
             _ if step < without_consumers => g.send(),
             _ => pick(&mut rng, TRAFFIC)(&mut g),
+        }
+        if has_members && rng.u32(..4) == 0 {
+            g.change_members();
         }
         g.ops.extend(g.postponed.extract_if(.., |_| rng.bool()));
     }
@@ -117,8 +128,39 @@ impl Generator {
         self.rng.u32(1..=QUEUES_MAX)
     }
 
-    fn mode(&mut self, group: Group) -> Mode {
-        if group.can_have(Mode::Lite) { Mode::Lite } else { pick(&mut self.rng, &self.modes) }
+    fn batch(&mut self) -> u32 {
+        pick(&mut self.rng, &[1, 3, BATCH_MAX])
+    }
+
+    fn filter(&mut self, group: Group) -> Filter {
+        let filter = pick(&mut self.rng, &self.filters);
+        if group.can_use(filter) { filter } else { Filter::All }
+    }
+
+    fn put_group(&mut self, group: Group) -> Op {
+        let mode = if group.can_have(Mode::Lite) { Mode::Lite } else { pick(&mut self.rng, &self.modes) };
+        Op::Group(group, mode, self.filter(group))
+    }
+
+    /// The group's members after the operations so far.
+    fn members(&self, group: Group) -> Vec<MemberId> {
+        let mut members = Vec::new();
+        for op in &self.ops {
+            match *op {
+                Op::Group(changed, ..) if changed == group => members = vec![MemberId::first(group)],
+                Op::Join(member, _) if member.group == group => members.push(member),
+                Op::Exit(member, _) => members.retain(|other| *other != member),
+                _ => {}
+            }
+        }
+        members
+    }
+
+    /// A member, and a topic that it reads.
+    fn reader(&mut self) -> (MemberId, Topic) {
+        let (group, topic) = self.pair();
+        let members = self.members(group);
+        (pick(&mut self.rng, &members), topic)
     }
 
     fn send(&mut self) {
@@ -126,22 +168,63 @@ impl Generator {
         self.push(|g| Op::Send { topic: g.topic(), kind, count, queue: g.rng.u32(..QUEUES_MAX) });
         match kind {
             SendKind::Half | SendKind::GrpcHalf => {
-                (0..count.min(2)).for_each(|_| self.postpone(|g| Op::Decide(pick(&mut g.rng, Decision::ALL))))
+                (0..count.min(2)).for_each(|_| self.postpone(|g| Op::Decide(pick(&mut g.rng, Decision::ALL))));
+                self.postponed.extend(self.rng.bool().then_some(Op::DecideAgain));
             }
             SendKind::Timer | SendKind::GrpcTimer if self.rng.bool() => self.postponed.push(Op::Recall),
             _ => {}
         }
     }
 
+    fn settle_later(&mut self, member: MemberId) {
+        self.postpone(|g| Op::Settle(member, subset(&mut g.rng, g.verdicts.iter().copied(), 3)));
+    }
+
     fn consume(&mut self) {
-        let (group, topic) = self.pair();
-        self.push(|g| Op::Receive(group, topic, pick(&mut g.rng, &[1, 3, BATCH_MAX]), pick(&mut g.rng, Hold::ALL)));
-        self.postpone(|g| Op::Settle(group, subset(&mut g.rng, g.verdicts.iter().copied(), 3)));
+        let (member, topic) = self.reader();
+        self.push(|g| Op::Receive(member, topic, g.batch(), pick(&mut g.rng, Hold::ALL)));
+        self.settle_later(member);
+    }
+
+    fn lose_response(&mut self) {
+        let (member, topic) = self.reader();
+        self.push(|g| Op::Lose(member, topic, g.batch()));
+        self.settle_later(member);
+    }
+
+    /// Gives all topics of a member more messages than it then takes, so that the broker must choose between queues.
+    fn work_on_backlog(&mut self) {
+        let (member, _) = self.reader();
+        for &(_, topic) in self.pairs.iter().filter(|(group, _)| *group == member.group) {
+            self.ops.push(Op::Send { topic, kind: SendKind::Plain, count: BATCH_MAX, queue: 0 });
+            self.ops.push(Op::Receive(member, topic, 1, Hold::Short));
+        }
+        self.ops.push(Op::Work(member, BATCH_MAX / 2));
+    }
+
+    /// Fails messages and waits for their retries, so that some use up their attempts.
+    fn keep_failing(&mut self) {
+        let (member, topic) = self.reader();
+        for _ in 0..self.rng.u32(1..=3) {
+            self.ops.push(Op::Receive(member, topic, BATCH_MAX, Hold::Short));
+            self.ops.push(Op::Settle(member, vec![Verdict::Fail]));
+            self.ops.push(Op::Wait(1100));
+        }
+    }
+
+    fn change_members(&mut self) {
+        let member = MemberId { group: self.group(), index: self.rng.u32(..MEMBERS_MAX) };
+        let members = self.members(member.group);
+        if !members.contains(&member) {
+            self.push(|g| Op::Join(member, g.filter(member.group)));
+        } else if members.len() > 1 {
+            self.push(|g| Op::Exit(member, pick(&mut g.rng, Exit::ALL)));
+        }
     }
 
     fn change_mode(&mut self) {
         let group = self.group();
-        self.push(|g| Op::Group(group, g.mode(group)));
+        self.push(|g| g.put_group(group));
     }
 
     fn recreate_topic(&mut self) {
@@ -153,7 +236,7 @@ impl Generator {
     fn recreate_group(&mut self) {
         let group = self.group();
         self.push(|g| Op::DeleteGroup(group, pick(&mut g.rng, Offsets::ALL)));
-        self.postpone(|g| Op::Group(group, g.mode(group)));
+        self.postpone(|g| g.put_group(group));
     }
 
     fn reset(&mut self) {
@@ -181,7 +264,8 @@ mod tests {
     #[test]
     fn the_seeds_of_the_short_run_use_every_feature() {
         let text = String::from_iter((1..=24).map(|seed| format!("{};", sequence(seed, SHARDS))));
-        let ops = "delete-topic,delete-group,decide,recall,drain,reset,lag,expire,restart,kill";
+        let ops = "delete-topic,delete-group,decide,recall,drain,reset,lag,expire,restart,kill,\
+                   join,leave,crash,lose,work,clock,decide-again,a||b";
         let wanted = (ops.split(',').map(str::to_owned))
             .chain(Mode::ALL.iter().map(|mode| format!(" {mode};")))
             .chain(SendKind::ALL.iter().map(|kind| format!(" {kind} queue")))

@@ -2,6 +2,8 @@
 //! receives with a reference model.
 //!
 //! The modules are layers, listed from the lowest.
+mod time;
+
 pub(crate) mod ops;
 
 mod generate;

@@ -7,6 +7,11 @@ use std::str::FromStr;
 pub(super) const QUEUES_MAX: u32 = 4;
 /// Maximum number of messages in one send or receive.
 pub(super) const BATCH_MAX: u32 = 32;
+pub(super) const MEMBERS_MAX: u32 = 3;
+/// The default numbers of shards. The broker's layout changes at 8 and at 16.
+pub(crate) const SHARDS: &[u32] = &[1, 2, 4, 8, 16];
+/// A larger error could expire segments, or keep those that a run has aged.
+const CLOCK_ERROR_S_MAX: i64 = 86_400;
 
 macro_rules! words {
     ($($(#[$about:meta])* $name:ident { $($(#[$note:meta])* $variant:ident = $word:literal,)* })*) => {$(
@@ -15,7 +20,7 @@ macro_rules! words {
         pub(crate) enum $name { $($(#[$note])* $variant,)* }
 
         impl $name {
-            pub(super) const ALL: &[Self] = &[$(Self::$variant),*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant),*];
 
             pub(super) fn name(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
@@ -64,7 +69,20 @@ words! {
         /// A gRPC push consumer, for which the gateway renews the invisible time.
         GrpcPush = "grpc-push",
         GrpcFifo = "grpc-fifo",
+        GrpcFifoPush = "grpc-fifo-push",
         Lite = "lite",
+    }
+    /// The tag expression with which a member subscribes to all of its topics.
+    Filter {
+        All = "*",
+        A = "a",
+        B = "b",
+        AOrB = "a||b",
+    }
+    Exit {
+        Leave = "leave",
+        /// The member's connection closes without a last request.
+        Crash = "crash",
     }
     SendKind {
         Plain = "plain",
@@ -124,6 +142,11 @@ impl Group {
     pub(super) fn can_have(self, mode: Mode) -> bool {
         (self == Group::Readers) == (mode == Mode::Lite)
     }
+
+    /// Lite consumers have no filters.
+    pub(super) fn can_use(self, filter: Filter) -> bool {
+        self != Group::Readers || filter == Filter::All
+    }
 }
 
 impl SendKind {
@@ -134,7 +157,64 @@ impl SendKind {
 
 impl Mode {
     pub(super) fn is_ordered(self) -> bool {
-        matches!(self, Mode::OrderedPop | Mode::GrpcFifo | Mode::Lite)
+        matches!(self, Mode::OrderedPop | Mode::GrpcFifo | Mode::GrpcFifoPush | Mode::Lite)
+    }
+
+    pub(super) fn is_push(self) -> bool {
+        matches!(self, Mode::GrpcPush | Mode::GrpcFifoPush)
+    }
+
+    /// Whether the client sends the same attempt id again after a lost response.
+    pub(super) fn repeats_attempt_id(self) -> bool {
+        self.is_push() || self == Mode::OrderedPop
+    }
+}
+
+impl Filter {
+    pub(super) fn accepts(self, tag: &str) -> bool {
+        self == Filter::All || self.name().split("||").any(|wanted| wanted == tag)
+    }
+}
+
+impl AckMode {
+    /// The line of a broker's configuration that selects this mode.
+    pub(crate) fn setting(self) -> &'static str {
+        match self {
+            AckMode::Write => "asyncFlushAck=WRITE",
+            AckMode::Memory => "asyncFlushAck=MEMORY",
+            AckMode::Sync => "flushDiskType=SYNC_FLUSH",
+        }
+    }
+}
+
+/// Names a member of a group: `shop` is the first, and `shop/1` the second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MemberId {
+    pub(super) group: Group,
+    pub(super) index: u32,
+}
+
+impl MemberId {
+    pub(super) fn first(group: Group) -> Self {
+        MemberId { group, index: 0 }
+    }
+}
+
+impl Display for MemberId {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.index {
+            0 => write!(f, "{}", self.group),
+            index => write!(f, "{}/{index}", self.group),
+        }
+    }
+}
+
+impl FromStr for MemberId {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        let (group, index) = word.split_once('/').unwrap_or((word, "0"));
+        Ok(MemberId { group: group.parse()?, index: number("the member", index, 0..=MEMBERS_MAX - 1)? })
     }
 }
 
@@ -143,9 +223,12 @@ pub(super) enum Op {
     /// Creates the topic with this number of queues, or resizes it.
     Topic(Topic, u32),
     DeleteTopic(Topic),
-    /// Creates the group, or replaces its consumer by one of this mode.
-    Group(Group, Mode),
+    /// Creates the group, or replaces its members by one of this mode.
+    Group(Group, Mode, Filter),
     DeleteGroup(Group, Offsets),
+    Join(MemberId, Filter),
+    /// Ends a member, which abandons its messages. The last member of a group stays.
+    Exit(MemberId, Exit),
     /// Sends to the queues round-robin, beginning with `queue`. A batch goes to that queue alone.
     Send {
         topic: Topic,
@@ -155,12 +238,18 @@ pub(super) enum Op {
     },
     /// Decides the oldest open transaction.
     Decide(Decision),
+    /// Sends the last decision again, as after a lost response.
+    DecideAgain,
     /// Recalls the newest timer message.
     Recall,
     /// Receives up to this many messages, and holds them without acknowledging.
-    Receive(Group, Topic, u32, Hold),
-    /// Acknowledges or otherwise settles every message that the group holds, cycling through the verdicts.
-    Settle(Group, Vec<Verdict>),
+    Receive(MemberId, Topic, u32, Hold),
+    /// A receive whose response is lost, followed by the client's next receive.
+    Lose(MemberId, Topic, u32),
+    /// Receives and acknowledges one message from each of the group's topics in turn, this many times.
+    Work(MemberId, u32),
+    /// Acknowledges or otherwise settles every message that the member holds, cycling through the verdicts.
+    Settle(MemberId, Vec<Verdict>),
     /// Receives and acknowledges every outstanding message that the group can read.
     Drain(Group),
     Reset(Group, Topic, ResetTo),
@@ -173,6 +262,8 @@ pub(super) enum Op {
     /// Stops the broker gracefully, and restarts it with this number of shards.
     Restart(u32),
     Kill(u32),
+    /// Steps the broker's wall clock, so that it is wrong by this many seconds.
+    Clock(i64),
     /// Sleeps for this many milliseconds.
     Wait(u32),
 }
@@ -182,14 +273,20 @@ impl Display for Op {
         match self {
             Op::Topic(topic, queues) => write!(f, "topic {topic} {queues}"),
             Op::DeleteTopic(topic) => write!(f, "delete-topic {topic}"),
-            Op::Group(group, mode) => write!(f, "group {group} {mode}"),
+            Op::Group(group, mode, Filter::All) => write!(f, "group {group} {mode}"),
+            Op::Group(group, mode, filter) => write!(f, "group {group} {mode} {filter}"),
+            Op::Join(member, filter) => write!(f, "join {member} {filter}"),
+            Op::Exit(member, exit) => write!(f, "{exit} {member}"),
             Op::DeleteGroup(group, offsets) => write!(f, "delete-group {group} {offsets}"),
             Op::Send { topic, kind, count, queue } => write!(f, "send {topic} {count} {kind} queue {queue}"),
             Op::Decide(decision) => write!(f, "decide {decision}"),
+            Op::DecideAgain => write!(f, "decide-again"),
             Op::Recall => write!(f, "recall"),
-            Op::Receive(group, topic, most, hold) => write!(f, "receive {group} {topic} {most} {hold}"),
-            Op::Settle(group, verdicts) => {
-                write!(f, "settle {group} {}", Vec::from_iter(verdicts.iter().map(|one| one.name())).join(","))
+            Op::Receive(member, topic, most, hold) => write!(f, "receive {member} {topic} {most} {hold}"),
+            Op::Lose(member, topic, most) => write!(f, "lose {member} {topic} {most}"),
+            Op::Work(member, rounds) => write!(f, "work {member} {rounds}"),
+            Op::Settle(member, verdicts) => {
+                write!(f, "settle {member} {}", Vec::from_iter(verdicts.iter().map(|one| one.name())).join(","))
             }
             Op::Drain(group) => write!(f, "drain {group}"),
             Op::Reset(group, topic, to) => write!(f, "reset {group} {topic} {to}"),
@@ -198,12 +295,13 @@ impl Display for Op {
             Op::Expire => write!(f, "expire"),
             Op::Restart(shards) => write!(f, "restart {shards}"),
             Op::Kill(shards) => write!(f, "kill {shards}"),
+            Op::Clock(error_s) => write!(f, "clock {error_s}"),
             Op::Wait(ms) => write!(f, "wait {ms}"),
         }
     }
 }
 
-fn number(what: &str, word: &str, range: RangeInclusive<u32>) -> Result<u32, String> {
+fn number<T: FromStr + PartialOrd + Display>(what: &str, word: &str, range: RangeInclusive<T>) -> Result<T, String> {
     let found = word.parse().ok().filter(|number| range.contains(number));
     found.ok_or_else(|| format!("{what} is '{word}', not {} to {}", range.start(), range.end()))
 }
@@ -222,7 +320,10 @@ impl FromStr for Op {
                 Op::Topic(topic.parse()?, number("the number of queues", queues, 1..=QUEUES_MAX)?)
             }
             ["delete-topic", topic] => Op::DeleteTopic(topic.parse()?),
-            ["group", group, mode] => Op::Group(group.parse()?, mode.parse()?),
+            ["group", group, mode] => Op::Group(group.parse()?, mode.parse()?, Filter::All),
+            ["group", group, mode, filter] => Op::Group(group.parse()?, mode.parse()?, filter.parse()?),
+            ["join", member, filter] => Op::Join(member.parse()?, filter.parse()?),
+            [exit @ ("leave" | "crash"), member] => Op::Exit(member.parse()?, exit.parse()?),
             ["delete-group", group, offsets] => Op::DeleteGroup(group.parse()?, offsets.parse()?),
             ["send", topic, count, kind, "queue", queue] => Op::Send {
                 topic: topic.parse()?,
@@ -231,12 +332,15 @@ impl FromStr for Op {
                 queue: number("the queue", queue, 0..=QUEUES_MAX - 1)?,
             },
             ["decide", decision] => Op::Decide(decision.parse()?),
+            ["decide-again"] => Op::DecideAgain,
             ["recall"] => Op::Recall,
-            ["receive", group, topic, most, hold] => {
-                Op::Receive(group.parse()?, topic.parse()?, messages(most)?, hold.parse()?)
+            ["receive", member, topic, most, hold] => {
+                Op::Receive(member.parse()?, topic.parse()?, messages(most)?, hold.parse()?)
             }
-            ["settle", group, verdicts] => {
-                Op::Settle(group.parse()?, verdicts.split(',').map(str::parse).collect::<Result<_, _>>()?)
+            ["lose", member, topic, most] => Op::Lose(member.parse()?, topic.parse()?, messages(most)?),
+            ["work", member, rounds] => Op::Work(member.parse()?, messages(rounds)?),
+            ["settle", member, verdicts] => {
+                Op::Settle(member.parse()?, verdicts.split(',').map(str::parse).collect::<Result<_, _>>()?)
             }
             ["drain", group] => Op::Drain(group.parse()?),
             ["reset", group, topic, to] => Op::Reset(group.parse()?, topic.parse()?, to.parse()?),
@@ -245,6 +349,7 @@ impl FromStr for Op {
             ["expire"] => Op::Expire,
             ["restart", shards] => Op::Restart(shard_count(shards)?),
             ["kill", shards] => Op::Kill(shard_count(shards)?),
+            ["clock", error_s] => Op::Clock(number("the error in s", error_s, -CLOCK_ERROR_S_MAX..=CLOCK_ERROR_S_MAX)?),
             ["wait", ms] => Op::Wait(number("the time in ms", ms, 0..=60_000)?),
             _ => return Err("unknown operation, or wrong number of words".to_owned()),
         })
@@ -312,11 +417,21 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_a_group_alone_means_its_first_member_without_a_filter() {
+        let short = "start 1; group shop pop; receive shop orders 1 short; settle shop ack";
+        let long = "start 1; group shop pop *; receive shop/0 orders 1 short; settle shop/0 ack";
+        assert_eq!(short.parse::<Sequence>(), long.parse());
+        assert_eq!(long.parse::<Sequence>().unwrap().to_string(), short);
+    }
+
+    #[test]
     fn a_bad_sequence_is_refused_with_its_step_and_the_limit() {
         for (text, error) in [
             ("roll", "a sequence begins with 'start SHARDS'"),
             ("start 1; topic orders 5", "in 'topic orders 5': the number of queues is '5', not 1 to 4"),
             ("start 1 s3", "'s3' is not one of write-ack, memory-ack, sync-flush, tier"),
+            ("start 1; crash shop/3", "in 'crash shop/3': the member is '3', not 0 to 2"),
+            ("start 1; clock -90000", "in 'clock -90000': the error in s is '-90000', not -86400 to 86400"),
             ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers"),
             ("start 1; settle shop", "in 'settle shop': unknown operation, or wrong number of words"),
         ] {

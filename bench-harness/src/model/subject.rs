@@ -1,6 +1,7 @@
 //! The system under test. Clients and sequences know only the trait, so a replicated group can take the place of the
 //! single broker: its `stop` ends the master, and its `start` returns the addresses of the next one.
-use super::ops::{AckMode, Storage};
+use super::ops::Storage;
+use crate::support::clock::Clock;
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
 use crate::support::process::{Server, check_interrupt, shown};
@@ -9,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::{Duration, SystemTime};
 
 pub(crate) const BROKER_NAME: &str = "broker-a";
@@ -59,6 +61,11 @@ pub(crate) trait Subject {
     fn age_segments(&self, below: u64) -> io::Result<()>;
     /// Returns the server's last output if it has exited unexpectedly.
     fn crash(&self) -> Option<String>;
+    /// Tries to give the broker a wall clock that can be stepped. Call it before the first start.
+    fn install_clock(&mut self) {}
+    fn clock(&self) -> Option<&Clock> {
+        None
+    }
 }
 
 /// `uringmq standalone` on loopback ports, in directories that are removed with this value.
@@ -68,7 +75,13 @@ pub(super) struct Standalone {
     ring_dir: PathBuf,
     addresses: Addresses,
     conf: String,
+    clock: Option<Clock>,
     server: Option<Server>,
+}
+
+fn report_missing_clock(why: &str) {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| println!("this run makes no clock steps: {why}"));
 }
 
 /// The ports of one server. They are reused across sequences, because `free_port` never releases a port.
@@ -102,7 +115,8 @@ impl Standalone {
         let create = |dir: &Path| fs::create_dir(dir).map_err(BenchError::io(format!("creating {}", dir.display())));
         create(&dir)?;
         let addresses = Addresses { broker, grpc };
-        let subject = Standalone { binary: binary.to_owned(), dir, ring_dir, addresses, conf, server: None };
+        let subject =
+            Standalone { binary: binary.to_owned(), dir, ring_dir, addresses, conf, clock: None, server: None };
         create(&subject.ring_dir)?;
         create(&subject.dir.join("tier"))?;
         Ok(subject)
@@ -110,15 +124,10 @@ impl Standalone {
 
     /// The sequence's settings come first, so that `--set` overrides them.
     fn conf_for(&self, shards: u32, storage: Storage) -> String {
-        let mut conf = format!("shards={shards}\n");
+        let mut conf = format!("shards={shards}\n{}\n", storage.ack_mode.setting());
         if storage.has_tier {
             conf += &format!("tieredStoreUrl={}\n", file_url(&self.dir.join("tier")));
         }
-        conf += match storage.ack_mode {
-            AckMode::Write => "",
-            AckMode::Memory => "asyncFlushAck=MEMORY\n",
-            AckMode::Sync => "flushDiskType=SYNC_FLUSH\n",
-        };
         conf + &self.conf
     }
 }
@@ -127,7 +136,9 @@ impl Subject for Standalone {
     fn start(&mut self, shards: u32, storage: Storage) -> Result<Addresses, BenchError> {
         let path = self.dir.join("broker.conf");
         fs::write(&path, self.conf_for(shards, storage)).map_err(BenchError::io("writing broker.conf"))?;
-        let server = Server::start(&format!("{} standalone -c {}", shown(&self.binary), shown(&path)))?;
+        let prefix = self.clock.iter().flat_map(Clock::command_prefix);
+        let prefix = String::from_iter(prefix.map(|word| shown(Path::new(&word)) + " "));
+        let server = Server::start(&format!("{prefix}{} standalone -c {}", shown(&self.binary), shown(&path)))?;
         while server.printed("uringmq ready").is_none() {
             check_interrupt()?;
             if server.wait(Duration::from_millis(20)) {
@@ -136,6 +147,9 @@ impl Subject for Standalone {
             if server.started.elapsed() > START_OR_STOP_MAX {
                 return Err(server.failure(&format!("was not ready within {START_OR_STOP_MAX:?}")));
             }
+        }
+        if self.clock.take_if(|clock| matches!(clock.read_last(), Ok(0))).is_some() {
+            report_missing_clock("the broker did not load the library that shifts its clock");
         }
         self.server = Some(server);
         Ok(self.addresses)
@@ -165,6 +179,17 @@ impl Subject for Standalone {
     fn crash(&self) -> Option<String> {
         let ended = self.server.as_ref().filter(|server| server.wait(Duration::from_millis(500)));
         ended.map(|server| server.failure("ended").to_string())
+    }
+
+    fn install_clock(&mut self) {
+        match Clock::make(&self.dir.join("clock")) {
+            Ok(clock) => self.clock = Some(clock),
+            Err(error) => report_missing_clock(&format!("they need a C compiler, and {error}")),
+        }
+    }
+
+    fn clock(&self) -> Option<&Clock> {
+        self.clock.as_ref()
     }
 }
 

@@ -1,9 +1,14 @@
 //! The trait and helpers shared by all kinds of consumers.
-use crate::model::ops::{Topic, Verdict};
+use super::link::Link;
+use crate::model::ops::{Filter, Group, Mode, Topic, Verdict};
 use crate::model::reference::{Delivery, Position, Settlement, Source};
 use crate::model::subject::{Addresses, INVISIBLE_MS};
+use crate::model::time::steady_ms;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
+use serde_json::json;
+use uringmq_proto::codes::request;
+use uringmq_proto::names;
 use uringmq_proto::receipt::{self, Receipt};
 
 /// How long a pop waits for messages.
@@ -11,12 +16,49 @@ pub(super) const POLL_MS: i64 = 10;
 /// The first delay of the default retry policy.
 const RETRY_MS: i64 = 1000;
 
+/// What a consumer tells the broker about itself, from its start to its end.
+pub(crate) struct Profile {
+    pub(super) group: Group,
+    pub(super) mode: Mode,
+    pub(super) filter: Filter,
+    pub(super) client_id: String,
+    /// The version of the subscriptions, which is the time of the client's start.
+    pub(super) version: i64,
+}
+
+impl Profile {
+    pub(crate) fn new(group: Group, mode: Mode, filter: Filter) -> Self {
+        Profile { group, mode, filter, client_id: format!("{group}@{:x}", fastrand::u64(..)), version: now_ms() }
+    }
+
+    /// Sends the heartbeat of a remoting consumer.
+    pub(super) fn join(&self, link: &mut Link, topics: &[Topic]) -> Result<(), BenchError> {
+        let subscription = |topic: &str, filter: Filter| json!({"topic": topic, "subString": filter.name(), "subVersion": self.version});
+        let mut subscriptions = Vec::from_iter(topics.iter().map(|topic| subscription(topic.name(), self.filter)));
+        let group = self.group.name();
+        let is_pull = self.mode == Mode::Pull;
+        subscriptions.extend(is_pull.then(|| subscription(&names::retry_topic(group), Filter::All)));
+        let consume_type = if is_pull { "CONSUME_PASSIVELY" } else { "CONSUME_POP" };
+        let consumer = json!({"groupName": group, "consumeType": consume_type, "subscriptionDataSet": subscriptions});
+        let heartbeat = json!({"clientID": self.client_id, "consumerDataSet": [consumer]});
+        link.succeed(request::HEART_BEAT, &[], heartbeat.to_string().as_bytes()).map(drop)
+    }
+
+    pub(super) fn leave(&self, link: &mut Link) -> Result<(), BenchError> {
+        let ext = [("clientID", self.client_id.as_str().into()), ("consumerGroup", self.group.name().into())];
+        link.succeed(request::UNREGISTER_CLIENT, &ext, b"").map(drop)
+    }
+}
+
 pub(crate) struct Receive {
     pub(crate) topic: Topic,
     /// The topic's number of readable queues, as in its route.
     pub(crate) queues: u32,
     pub(crate) most: u32,
     pub(crate) invisible_ms: i64,
+    pub(crate) attempt_id: String,
+    /// What the group's other members hold. A pull consumer leaves those queues to them.
+    pub(crate) held_by_others: Vec<Delivery>,
 }
 
 /// A received message, with the data needed to acknowledge or retry it.
@@ -34,6 +76,10 @@ pub(crate) trait Consumer {
     /// Sends a heartbeat with these subscriptions.
     fn subscribe(&mut self, topics: &[Topic]) -> Result<(), BenchError>;
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError>;
+    /// Undoes the effect of a received message on the client, as if the response had not arrived.
+    fn lose(&mut self, _: &Handle) -> Result<(), BenchError> {
+        Ok(())
+    }
     fn settle(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Settlement, BenchError>;
     /// Drops the client's cached state for a topic that was deleted or whose offsets were reset.
     fn forget(&mut self, _: Topic) {}
@@ -52,9 +98,9 @@ pub(super) fn timed(
     delay_ms: i64,
     request: impl FnOnce() -> Result<Option<String>, BenchError>,
 ) -> Result<Settlement, BenchError> {
-    let again_ms = now_ms() + delay_ms;
+    let again_ms = steady_ms() + delay_ms;
     let refusal = request()?;
-    Ok(Settlement { verdict, again_ms, responded_ms: now_ms(), refusal })
+    Ok(Settlement { verdict, again_ms, responded_ms: steady_ms(), refusal })
 }
 
 pub(super) fn parse_receipt(text: &str) -> Result<Receipt<'_>, BenchError> {
@@ -66,7 +112,7 @@ pub(super) fn source_of(receipt: &Receipt<'_>) -> Source {
     if receipt.source == receipt::Source::Topic { Source::Queue(position) } else { Source::Retry }
 }
 
-/// Returns a random `attemptId` for an ordered pop.
-pub(super) fn attempt_id() -> String {
+/// Returns a random `attemptId`.
+pub(crate) fn attempt_id() -> String {
     format!("{:x}", fastrand::u128(..))
 }

@@ -2,7 +2,7 @@
 use super::consumer::*;
 use super::session::{Session, await_cache, check};
 use super::{id_in, lite_topic};
-use crate::model::ops::{Group, Mode, QUEUES_MAX, Topic, Verdict};
+use crate::model::ops::{Filter, Mode, QUEUES_MAX, Topic, Verdict};
 use crate::model::reference::{Delivery, Settlement, Source};
 use crate::model::subject::Addresses;
 use crate::support::error::BenchError;
@@ -17,13 +17,14 @@ pub(super) struct GrpcConsumer {
     client_id: String,
     group: Option<Resource>,
     mode: Mode,
+    filter: Filter,
     /// The topics in the settings last sent to the gateway, or `None` if the settings must be sent again.
     subscribed: Option<Vec<Topic>>,
     subscribed_at: Instant,
 }
 
-fn everything() -> Option<FilterExpression> {
-    Some(FilterExpression { kind: FilterType::Tag.into(), expression: "*".to_owned() })
+fn expression_of(filter: Filter) -> Option<FilterExpression> {
+    Some(FilterExpression { kind: FilterType::Tag.into(), expression: filter.to_string() })
 }
 
 fn handle_of(message: Message, topic: Topic) -> Result<Handle, BenchError> {
@@ -38,14 +39,15 @@ fn handle_of(message: Message, topic: Topic) -> Result<Handle, BenchError> {
 }
 
 impl GrpcConsumer {
-    pub(super) fn new(addresses: Addresses, group: Group, mode: Mode) -> Result<Self, BenchError> {
-        let client_id = format!("{group}@{:x}", fastrand::u64(..));
+    pub(super) fn new(addresses: Addresses, profile: Profile) -> Result<Self, BenchError> {
+        let Profile { group, mode, filter, client_id, .. } = profile;
         let session = Session::connect(addresses.grpc, &client_id)?;
         Ok(GrpcConsumer {
             session,
             client_id,
             group: Resource::named(group.name()),
             mode,
+            filter,
             subscribed: None,
             subscribed_at: Instant::now(),
         })
@@ -53,7 +55,7 @@ impl GrpcConsumer {
 
     fn client_type(&self) -> i32 {
         i32::from(match self.mode {
-            Mode::GrpcPush => ClientType::PushConsumer,
+            mode if mode.is_push() => ClientType::PushConsumer,
             Mode::Lite => ClientType::LiteSimpleConsumer,
             _ => ClientType::SimpleConsumer,
         })
@@ -61,8 +63,10 @@ impl GrpcConsumer {
 
     fn send_settings(&mut self, topics: &[Topic]) -> Result<(), BenchError> {
         topics.iter().try_for_each(|topic| self.session.await_route(*topic, None))?;
-        let entry =
-            |topic: &Topic| SubscriptionEntry { topic: Resource::named(topic.name()), expression: everything() };
+        let entry = |topic: &Topic| SubscriptionEntry {
+            topic: Resource::named(topic.name()),
+            expression: expression_of(self.filter),
+        };
         let (group, subscriptions) = (self.group.clone(), topics.iter().map(entry).collect());
         let pub_sub = Some(PubSub::Subscription(Subscription { group, subscriptions, ..Default::default() }));
         let settings = Settings { client_type: Some(self.client_type()), pub_sub, ..Default::default() };
@@ -144,16 +148,16 @@ impl Consumer for GrpcConsumer {
     }
 
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError> {
-        let (topic, auto_renew) = (Resource::named(receive.topic.name()), self.mode == Mode::GrpcPush);
+        let (topic, auto_renew) = (Resource::named(receive.topic.name()), self.mode.is_push());
         let request = ReceiveMessageRequest {
             group: self.group.clone(),
             message_queue: Some(MessageQueue { topic, id: -1, ..Default::default() }),
-            filter_expression: everything(),
+            filter_expression: expression_of(self.filter),
             batch_size: receive.most as i32,
             invisible_duration: (!auto_renew).then(|| Duration::of_ms(receive.invisible_ms)),
             auto_renew,
             long_polling_timeout: Some(Duration::of_ms(POLL_MS)),
-            attempt_id: Some(attempt_id()),
+            attempt_id: Some(receive.attempt_id.clone()),
         };
         let mut handles = Vec::new();
         for content in self.session.receive(&request)? {
@@ -169,9 +173,9 @@ impl Consumer for GrpcConsumer {
     }
 
     fn settle(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Settlement, BenchError> {
-        let verdict = match (self.mode, verdict) {
-            (Mode::GrpcPush, Verdict::Ignore) => Verdict::Fail,
-            (Mode::GrpcPush, Verdict::Extend) => Verdict::Ack,
+        let verdict = match verdict {
+            Verdict::Ignore if self.mode.is_push() => Verdict::Fail,
+            Verdict::Extend if self.mode.is_push() => Verdict::Ack,
             _ => verdict,
         };
         timed(verdict, new_invisible_ms(verdict), || match self.request(handle, verdict) {

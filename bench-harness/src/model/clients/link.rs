@@ -1,9 +1,6 @@
 //! A blocking remoting connection that also collects the broker's transaction check requests.
 use super::{invalid, timed_out};
-use crate::model::ops::Group;
 use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
-use serde_json::json;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -96,21 +93,6 @@ impl Link {
     pub(crate) fn succeed(&mut self, code: i32, ext: &Fields<'_>, body: &[u8]) -> Result<OwnedCommand, BenchError> {
         let response = self.call(code, ext, body)?;
         refusal(&response).map_or(Ok(response), |why| Err(BenchError::Process(format!("request {code}: {why}"))))
-    }
-
-    /// Sends a consumer heartbeat that subscribes `group` to `topics`.
-    pub(super) fn join(&mut self, group: Group, consume_type: &str, topics: &[&str]) -> Result<(), BenchError> {
-        let subscription = |topic| json!({"topic": topic, "subString": "*", "subVersion": now_ms()});
-        let subscriptions = Vec::from_iter(topics.iter().map(subscription));
-        let consumer =
-            json!({"groupName": group.name(), "consumeType": consume_type, "subscriptionDataSet": subscriptions});
-        let heartbeat = json!({"clientID": group.name(), "consumerDataSet": [consumer]});
-        self.succeed(request::HEART_BEAT, &[], heartbeat.to_string().as_bytes()).map(drop)
-    }
-
-    pub(super) fn leave(&mut self, group: Group) -> Result<(), BenchError> {
-        let ext = [("clientID", group.name().into()), ("consumerGroup", group.name().into())];
-        self.succeed(request::UNREGISTER_CLIENT, &ext, b"").map(drop)
     }
 }
 

@@ -11,23 +11,23 @@ mod session;
 mod transactions;
 
 pub(super) use admin::{Admin, Queue};
-pub(super) use consumer::{Consumer, Handle, Receive};
+pub(super) use consumer::{Consumer, Handle, Profile, Receive, attempt_id};
 pub(crate) use link::{Fields, Link, field, records, refusal};
 pub(crate) use pop::receipt_of;
 pub(super) use producer::{Outgoing, Producer};
 
-use super::ops::{Group, Mode};
+use super::ops::Mode;
 use super::reference::Id;
 use super::subject::Addresses;
 use crate::support::error::BenchError;
 use std::io::{self, ErrorKind};
 
-pub(super) fn consumer(addresses: Addresses, group: Group, mode: Mode) -> Result<Box<dyn Consumer>, BenchError> {
-    Ok(match mode {
-        Mode::Pull => Box::new(pull::PullConsumer::new(addresses, group)?),
-        Mode::Pop | Mode::OrderedPop => Box::new(pop::PopConsumer::new(addresses, group, mode)?),
-        Mode::Grpc | Mode::GrpcPush | Mode::GrpcFifo | Mode::Lite => {
-            Box::new(grpc::GrpcConsumer::new(addresses, group, mode)?)
+pub(super) fn consumer(addresses: Addresses, profile: Profile) -> Result<Box<dyn Consumer>, BenchError> {
+    Ok(match profile.mode {
+        Mode::Pull => Box::new(pull::PullConsumer::new(addresses, profile)?),
+        Mode::Pop | Mode::OrderedPop => Box::new(pop::PopConsumer::new(addresses, profile)?),
+        Mode::Grpc | Mode::GrpcPush | Mode::GrpcFifo | Mode::GrpcFifoPush | Mode::Lite => {
+            Box::new(grpc::GrpcConsumer::new(addresses, profile)?)
         }
     })
 }

@@ -2,7 +2,7 @@
 use super::consumer::*;
 use super::link::{Link, field, records, refusal};
 use super::{id_in, invalid};
-use crate::model::ops::{Group, Mode, Topic, Verdict};
+use crate::model::ops::{Topic, Verdict};
 use crate::model::reference::{Delivery, Settlement};
 use crate::model::subject::{Addresses, BROKER_NAME};
 use crate::support::error::BenchError;
@@ -16,8 +16,7 @@ use uringmq_proto::record::Record;
 
 pub(super) struct PopConsumer {
     link: Link,
-    group: Group,
-    is_ordered: bool,
+    profile: Profile,
 }
 
 /// Builds a receipt handle from the response to `POP_MESSAGE` or `CHANGE_MESSAGE_INVISIBLETIME`.
@@ -68,12 +67,12 @@ fn handle_of(popped: &OwnedCommand, record: &Record<'_>, topic: Topic) -> Result
 }
 
 impl PopConsumer {
-    pub(super) fn new(addresses: Addresses, group: Group, mode: Mode) -> Result<Self, BenchError> {
-        Ok(PopConsumer { link: Link::connect(addresses.broker)?, group, is_ordered: mode.is_ordered() })
+    pub(super) fn new(addresses: Addresses, profile: Profile) -> Result<Self, BenchError> {
+        Ok(PopConsumer { link: Link::connect(addresses.broker)?, profile })
     }
 
     fn request(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Option<String>, BenchError> {
-        let (consumer_group, extra_info) = (self.group.name(), &handle.receipt.clone());
+        let (consumer_group, extra_info) = (self.profile.group.name(), &handle.receipt.clone());
         let Receipt { source, queue_id, queue_offset: offset, .. } = parse_receipt(extra_info)?;
         let topic = &match source {
             Source::Topic => handle.delivery.topic.to_string(),
@@ -99,13 +98,13 @@ impl Consumer for PopConsumer {
     }
 
     fn subscribe(&mut self, topics: &[Topic]) -> Result<(), BenchError> {
-        self.link.join(self.group, "CONSUME_POP", &Vec::from_iter(topics.iter().map(|topic| topic.name())))
+        self.profile.join(&mut self.link, topics)
     }
 
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError> {
-        let attempt_id = self.is_ordered.then(attempt_id);
+        let is_ordered = self.profile.mode.is_ordered();
         let header = PopMessage {
-            consumer_group: self.group.name(),
+            consumer_group: self.profile.group.name(),
             topic: receive.topic.name(),
             queue_id: -1,
             max_msg_nums: receive.most as i32,
@@ -116,9 +115,9 @@ impl Consumer for PopConsumer {
             born_ms: 0,
             init_mode: 1,
             exp_type: Some("TAG"),
-            exp: Some("*"),
-            order: self.is_ordered,
-            attempt_id: attempt_id.as_deref(),
+            exp: Some(self.profile.filter.name()),
+            order: is_ordered,
+            attempt_id: is_ordered.then_some(&receive.attempt_id),
         };
         let popped = self.link.call(request::POP_MESSAGE, &header.ext(), b"")?;
         if !matches!(popped.code, response::SUCCESS | response::POLLING_TIMEOUT) {
@@ -136,6 +135,6 @@ impl Consumer for PopConsumer {
     }
 
     fn leave(&mut self) -> Result<(), BenchError> {
-        self.link.leave(self.group)
+        self.profile.leave(&mut self.link)
     }
 }

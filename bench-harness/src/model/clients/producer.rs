@@ -4,7 +4,7 @@ use super::session::{Session, check};
 use super::transactions::{Transaction, Transactions};
 use super::{invalid, lite_topic, unique_key};
 use crate::model::ops::{Decision, SendKind, Topic};
-use crate::model::reference::Id;
+use crate::model::reference::{Id, tag_of};
 use crate::model::subject::{Addresses, SEGMENT_BYTES};
 use crate::support::error::BenchError;
 use crate::support::peer::{GROUP, Half, now_ms};
@@ -22,8 +22,8 @@ pub(crate) struct Outgoing {
     pub(crate) topic: Topic,
     pub(crate) queue: u32,
     pub(crate) kind: SendKind,
-    /// The delivery time of a timer message, in Unix milliseconds.
-    pub(crate) due_ms: i64,
+    /// The delivery time of a timer message, in Unix milliseconds on the broker's clock.
+    pub(crate) date_ms: i64,
 }
 
 impl Outgoing {
@@ -35,8 +35,9 @@ impl Outgoing {
         let mut text = String::new();
         push_property(&mut text, prop::UNIQ_KEY, &unique_key(self.id));
         push_property(&mut text, prop::WAIT, "true");
+        push_property(&mut text, prop::TAGS, tag_of(self.id));
         match self.kind {
-            SendKind::Timer => push_property(&mut text, prop::TIMER_DELIVER_MS, &self.due_ms.to_string()),
+            SendKind::Timer => push_property(&mut text, prop::TIMER_DELIVER_MS, &self.date_ms.to_string()),
             SendKind::DelayLevel => push_property(&mut text, prop::DELAY, "1"),
             SendKind::Half => Half::mark(&mut text),
             _ => {}
@@ -124,10 +125,11 @@ impl Producer {
         let system_properties = Some(api::SystemProperties {
             message_type: message_type.into(),
             message_id: unique_key(message.id),
+            tag: Some(tag_of(message.id).to_owned()),
             body_encoding: api::Encoding::Identity.into(),
             born_timestamp: Some(api::Timestamp::of_ms(now_ms())),
             message_group: (message.kind == SendKind::GrpcFifo).then(|| message.queue.to_string()),
-            delivery_timestamp: (message.kind == SendKind::GrpcTimer).then(|| api::Timestamp::of_ms(message.due_ms)),
+            delivery_timestamp: (message.kind == SendKind::GrpcTimer).then(|| api::Timestamp::of_ms(message.date_ms)),
             lite_topic: message.lite_topic(),
             ..Default::default()
         });
@@ -157,6 +159,10 @@ impl Producer {
     /// Applies `decision` to the oldest open transaction, if any, and returns its message id.
     pub(crate) fn decide(&mut self, decision: Decision) -> Result<Option<Id>, BenchError> {
         self.transactions.decide(&mut self.link, &self.session, decision)
+    }
+
+    pub(crate) fn decide_again(&mut self) -> Result<(), BenchError> {
+        self.transactions.decide_again(&mut self.link, &self.session)
     }
 
     /// Sends heartbeats, and responds to the transaction checks that have arrived.

@@ -1,11 +1,11 @@
 //! Imitates a Java push consumer in pull mode with `CONSUME_FROM_LAST_OFFSET`, but commits at once instead of every 5
 //! s. Whenever it holds no message of a queue, it resumes from the broker's offset, as the queue's next owner would
 //! after a rebalance.
-use super::consumer::{Consumer, Handle, Receive, timed};
+use super::consumer::{Consumer, Handle, Profile, Receive, timed};
 use super::link::{Link, field, records, refusal};
 use super::producer::send_header;
 use super::{id_in, invalid};
-use crate::model::ops::{Group, Topic, Verdict};
+use crate::model::ops::{Topic, Verdict};
 use crate::model::reference::{Delivery, Position, RETRIES_MAX, Settlement, Source};
 use crate::model::subject::{Addresses, DELAY_LEVEL_MS};
 use crate::support::error::BenchError;
@@ -27,15 +27,15 @@ struct Progress {
 
 pub(super) struct PullConsumer {
     link: Link,
-    group: Group,
+    profile: Profile,
     retry_topic: String,
     queues: BTreeMap<(String, i32), Progress>,
 }
 
 impl PullConsumer {
-    pub(super) fn new(addresses: Addresses, group: Group) -> Result<Self, BenchError> {
-        let (link, retry_topic) = (Link::connect(addresses.broker)?, names::retry_topic(group.name()));
-        Ok(PullConsumer { link, group, retry_topic, queues: BTreeMap::new() })
+    pub(super) fn new(addresses: Addresses, profile: Profile) -> Result<Self, BenchError> {
+        let (link, retry_topic) = (Link::connect(addresses.broker)?, names::retry_topic(profile.group.name()));
+        Ok(PullConsumer { link, profile, retry_topic, queues: BTreeMap::new() })
     }
 
     fn progress(&mut self, topic: &str, queue_id: i32) -> &mut Progress {
@@ -43,8 +43,12 @@ impl PullConsumer {
     }
 
     fn start(&mut self, topic: &str, queue_id: i32) -> Result<i64, BenchError> {
-        let header =
-            QueryConsumerOffset { consumer_group: self.group.name(), topic, queue_id, set_zero_if_not_found: None };
+        let header = QueryConsumerOffset {
+            consumer_group: self.profile.group.name(),
+            topic,
+            queue_id,
+            set_zero_if_not_found: None,
+        };
         let stored = self.link.call(request::QUERY_CONSUMER_OFFSET, &header.ext(), b"")?;
         match stored.code {
             response::QUERY_NOT_FOUND if topic == self.retry_topic => Ok(0),
@@ -59,7 +63,7 @@ impl PullConsumer {
     fn commit(&mut self, topic: &str, queue_id: i32) -> Result<(), BenchError> {
         let progress = self.progress(topic, queue_id);
         let commit_offset = progress.held.first().copied().unwrap_or(progress.next);
-        let header = UpdateConsumerOffset { consumer_group: self.group.name(), topic, queue_id, commit_offset };
+        let header = UpdateConsumerOffset { consumer_group: self.profile.group.name(), topic, queue_id, commit_offset };
         self.link.succeed(request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"").map(drop)
     }
 
@@ -72,7 +76,14 @@ impl PullConsumer {
         let (offset, mut handles) = (self.progress(topic, queue_id).next, Vec::new());
         if most > 0 {
             let ask = PullRequest { queue: queue_id as u32, offset, max_msgs: most, hold: false };
-            let header = PullMessage { consumer_group: self.group.name(), ..ask.header(topic) };
+            // Without a subscription in the request, the broker applies that of the heartbeat.
+            let header = PullMessage {
+                consumer_group: self.profile.group.name(),
+                sys_flag: 0,
+                subscription: None,
+                sub_version: self.profile.version,
+                ..ask.header(topic)
+            };
             let pulled = self.link.call(request::PULL_MESSAGE, &header.ext(), b"")?;
             let next = field(&pulled, "nextBeginOffset").map_err(|_| BenchError::refused("a pull", &pulled))?;
             self.progress(topic, queue_id).next = next;
@@ -103,7 +114,7 @@ impl PullConsumer {
         let max_reconsume_times = Some(RETRIES_MAX as i32);
         let header = ConsumerSendMsgBack {
             offset: record.phy_offset,
-            group: self.group.name(),
+            group: self.profile.group.name(),
             delay_level: if is_final { -1 } else { 0 },
             origin_msg_id: property(record.properties, prop::UNIQ_KEY),
             origin_topic: Some(topic.name()),
@@ -129,16 +140,24 @@ impl Consumer for PullConsumer {
     }
 
     fn subscribe(&mut self, topics: &[Topic]) -> Result<(), BenchError> {
-        let topics = Vec::from_iter(topics.iter().map(|topic| topic.name()).chain([self.retry_topic.as_str()]));
-        self.link.join(self.group, "CONSUME_PASSIVELY", &topics)
+        self.profile.join(&mut self.link, topics)
     }
 
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError> {
-        let mut all = self.pull(&self.retry_topic.clone(), 0, receive.most)?;
-        for queue in 0..receive.queues {
+        let is_free = |queue| receive.held_by_others.iter().all(|held| held.queue() != queue);
+        let mut all = if is_free(None) { self.pull(&self.retry_topic.clone(), 0, receive.most)? } else { Vec::new() };
+        for queue in (0..receive.queues).filter(|queue| is_free(Some((receive.topic, *queue)))) {
             all.extend(self.pull(receive.topic.name(), queue as i32, receive.most.saturating_sub(all.len() as u32))?);
         }
         Ok(all)
+    }
+
+    fn lose(&mut self, handle: &Handle) -> Result<(), BenchError> {
+        let record = &records(&handle.record)?[0];
+        let progress = self.progress(record.topic, record.queue_id);
+        progress.held.remove(&record.queue_offset);
+        progress.next = progress.next.min(record.queue_offset);
+        Ok(())
     }
 
     fn settle(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Settlement, BenchError> {
@@ -161,6 +180,6 @@ impl Consumer for PullConsumer {
     }
 
     fn leave(&mut self) -> Result<(), BenchError> {
-        self.link.leave(self.group)
+        self.profile.leave(&mut self.link)
     }
 }

@@ -14,6 +14,7 @@ use uringmq_proto::headers::transaction::EndTransaction;
 use uringmq_proto::message::sys_flag;
 
 /// Identifies a half message in the request that ends its transaction.
+#[derive(Clone)]
 pub(super) enum Transaction {
     Remoting { queue_offset: i64, log_offset: i64 },
     Grpc { topic: Option<Resource>, transaction_id: String },
@@ -25,6 +26,7 @@ pub(super) struct Transactions {
     /// The topics to which half messages were sent over gRPC.
     pub(super) published: BTreeSet<Topic>,
     decided: BTreeMap<Id, Decision>,
+    last_ended: Option<(Id, Transaction)>,
 }
 
 impl Transactions {
@@ -37,9 +39,15 @@ impl Transactions {
         let Some((id, transaction)) = self.open.pop_front() else { return Ok(None) };
         self.decided.insert(id, decision);
         if decision != Decision::CommitOnCheck {
+            self.last_ended = Some((id, transaction.clone()));
             self.end(link, session, id, transaction, false)?;
         }
         Ok(Some(id))
+    }
+
+    pub(super) fn decide_again(&self, link: &mut Link, session: &Session) -> Result<(), BenchError> {
+        let Some((id, transaction)) = self.last_ended.clone() else { return Ok(()) };
+        self.end(link, session, id, transaction, false)
     }
 
     /// Reports a transaction's outcome to the broker. Like a real producer, this does not retry, and relies on the

@@ -1,5 +1,7 @@
 //! The consumer side of the reference model: the deliveries that one group still expects.
+use super::attempts::Attempts;
 use super::events::*;
+use super::fairness::Fairness;
 use super::log::Log;
 use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,15 @@ impl PendingDelivery {
     fn is_retry(&self) -> bool {
         self.delivery.source == Source::Retry
     }
+
+    fn may_be_due(&self, now_ms: i64) -> bool {
+        self.not_before_ms <= now_ms + CLOCK_SLACK_MS
+    }
+
+    fn release(&mut self) {
+        self.lease = None;
+        self.not_before_ms = 0;
+    }
 }
 
 fn offset_in(delivery: &Delivery, topic: Topic, queue: u32) -> Option<u64> {
@@ -41,11 +52,10 @@ pub(crate) struct GroupState {
     /// The topics that the group has begun to consume.
     topics: BTreeSet<Topic>,
     expected: Vec<PendingDelivery>,
-    /// Every delivery so far. The index is the serial of its lease.
-    history: Vec<Delivery>,
-    /// The deliveries that the next kill may cause to be repeated. A kill copies them to `repeatable`, the set of
-    /// allowed duplicates.
-    exposed: BTreeSet<Delivery>,
+    attempts: Attempts,
+    pub(super) fairness: Fairness,
+    has_had_several_members: bool,
+    /// The retries that may come twice, because a kill may have interrupted their revival or renewal.
     repeatable: BTreeSet<Delivery>,
     has_pulled: bool,
     /// For each message, how many more dead letters must and may appear.
@@ -59,8 +69,9 @@ impl GroupState {
             mode: None,
             topics: BTreeSet::new(),
             expected: Vec::new(),
-            history: Vec::new(),
-            exposed: BTreeSet::new(),
+            attempts: Attempts::default(),
+            fairness: Fairness::default(),
+            has_had_several_members: false,
             repeatable: BTreeSet::new(),
             has_pulled: false,
             dead_letters: BTreeMap::new(),
@@ -73,7 +84,7 @@ impl GroupState {
     }
 
     pub(crate) fn deliveries(&self) -> usize {
-        self.history.len()
+        self.attempts.total()
     }
 
     fn fault<T>(&self, symptom: Symptom, details: String) -> Result<T, Fault> {
@@ -85,23 +96,53 @@ impl GroupState {
     }
 
     fn forbid_repeats(&mut self, selects: impl Fn(&Delivery) -> bool) {
-        self.exposed.retain(|delivery| !selects(delivery));
         self.repeatable.retain(|delivery| !selects(delivery));
     }
 
     /// Ends the leases on messages still in their original queue, making them deliverable at once. Retries are
     /// unaffected.
     fn release_queues(&mut self) {
-        for entry in self.expected.iter_mut().filter(|entry| !entry.is_retry()) {
-            (entry.lease, entry.not_before_ms) = (None, 0);
+        self.expected.iter_mut().filter(|entry| !entry.is_retry()).for_each(PendingDelivery::release);
+    }
+
+    pub(crate) fn member_joined(&mut self) {
+        self.has_had_several_members = true;
+        self.fairness.restart();
+    }
+
+    /// Records that the holder of a lease is gone. A pulled message goes to the queue's next owner, and the gateway
+    /// releases that of a push consumer. Any other stays invisible.
+    pub(crate) fn abandoned(&mut self, lease: &Lease) {
+        if self.mode.is_some_and(|mode| mode == Mode::Pull || mode.is_push()) {
+            self.release(lease);
         }
+    }
+
+    /// Records that the response with this lease was lost. It may come again at once if the client repeats its request.
+    pub(crate) fn lost(&mut self, lease: &Lease) {
+        if self.mode.is_some_and(|mode| mode == Mode::Pull || mode.repeats_attempt_id()) {
+            self.release(lease);
+        }
+    }
+
+    /// Records that the receive after a lost lease has ended. If that was in time, the gateway knows that a push
+    /// consumer has not made the attempt.
+    pub(crate) fn repeated(&mut self, lost: &Lease, responded_ms: i64) {
+        if self.mode.is_some_and(Mode::is_push) && !lost.may_have_ended(responded_ms) {
+            self.attempts.discount(lost.serial);
+        }
+    }
+
+    fn release(&mut self, lease: &Lease) {
+        self.expected.iter_mut().filter(|entry| entry.lease == Some(lease.serial)).for_each(PendingDelivery::release);
     }
 
     pub(crate) fn set_mode(&mut self, mode: Mode) {
         if self.mode.is_some_and(Mode::is_ordered) && !mode.is_ordered() {
-            self.expected.iter_mut().for_each(|entry| (entry.lease, entry.not_before_ms) = (None, 0));
+            self.expected.iter_mut().for_each(PendingDelivery::release);
         }
         self.release_queues();
+        self.fairness.restart();
         self.mode = Some(mode);
         if mode == Mode::Pull {
             self.has_pulled = true;
@@ -155,18 +196,17 @@ impl GroupState {
     }
 
     pub(super) fn topic_deleted(&mut self, topic: Topic, now_ms: i64) {
-        let has_left = |entry: &PendingDelivery| entry.may_be_pulled && entry.not_before_ms <= now_ms + CLOCK_SLACK_MS;
+        let has_left = |entry: &PendingDelivery| entry.may_be_pulled && entry.may_be_due(now_ms);
         self.expected.retain(|entry| entry.delivery.topic != topic || has_left(entry));
         self.make_optional(|entry| entry.delivery.topic == topic);
         let has_pulled = self.has_pulled;
-        self.forbid_repeats(|delivery| delivery.topic == topic && !(has_pulled && delivery.source == Source::Retry));
+        self.forbid_repeats(|delivery| delivery.topic == topic && !has_pulled);
     }
 
     /// Records an offset reset: the group must receive the queue again from `to`. A pending retry of one of those
     /// messages becomes optional, since it may merge with the redelivery.
     pub(crate) fn reset(&mut self, log: &Log, topic: Topic, to: Position) {
         self.expected.retain(|entry| offset_in(&entry.delivery, topic, to.queue).is_none());
-        self.forbid_repeats(|delivery| offset_in(delivery, topic, to.queue).is_some());
         for offset in to.offset..log.bounds(topic, to.queue).end {
             let delivery = log.at(topic, Position { offset, ..to });
             self.make_optional(|entry| entry.is_retry() && entry.delivery.id == delivery.id);
@@ -194,39 +234,71 @@ impl GroupState {
         };
         self.expected.retain(|entry| !is_gone(entry));
         if !log.has_tier {
-            self.make_optional(|entry| entry.may_be_pulled && entry.not_before_ms <= closed_ms + CLOCK_SLACK_MS);
+            self.make_optional(|entry| entry.may_be_pulled && entry.may_be_due(closed_ms));
         }
     }
 
-    pub(super) fn killed(&mut self) {
-        self.repeatable.extend(&self.exposed);
-        if self.mode.is_some_and(Mode::is_ordered) {
-            self.expected.iter_mut().for_each(|entry| (entry.lease, entry.not_before_ms) = (None, 0));
-        }
+    pub(super) fn killed(&mut self, now_ms: i64) {
+        let is_renewed = self.mode == Some(Mode::GrpcPush);
+        let moving = self.expected.iter().filter(|entry| entry.is_retry() && (is_renewed || entry.may_be_due(now_ms)));
+        self.repeatable.extend(moving.map(|entry| entry.delivery));
     }
 
-    /// Checks and records the messages of one response, and returns their leases. The messages are invisible at least
-    /// until `until_ms`.
-    pub(crate) fn received(
-        &mut self,
-        log: &Log,
-        batch: &[Delivery],
-        until_ms: Option<i64>,
-        now_ms: i64,
-    ) -> Result<Vec<Lease>, Fault> {
-        let (first_serial, mut leases) = (self.history.len(), Vec::new());
+    /// Checks and records the messages of one response, and returns their leases.
+    pub(crate) fn received(&mut self, log: &Log, received: &Received<'_>) -> Result<Vec<Lease>, Fault> {
+        self.apply_filter(received)?;
+        let leases = self.grant_leases(log, received)?;
+        self.check_fairness(log, received)?;
+        Ok(leases)
+    }
+
+    /// Members share their offsets, so a receive may skip for the whole group what its own filter rejects. The filter
+    /// of a member that does not receive has no effect. A pull does not filter retries.
+    fn apply_filter(&mut self, received: &Received<'_>) -> Result<(), Fault> {
+        let &Received { topic, filter, batch, responded_ms, .. } = received;
+        let filters_retries = self.mode != Some(Mode::Pull);
+        let is_rejected = |delivery: &Delivery| {
+            let is_filtered = delivery.topic == topic && (filters_retries || delivery.source != Source::Retry);
+            is_filtered && !filter.accepts(tag_of(delivery.id))
+        };
+        if let Some(delivery) = batch.iter().find(|delivery| is_rejected(delivery)) {
+            let details = format!("received {delivery} with tag {} at a member on {filter}", tag_of(delivery.id));
+            return self.fault(Symptom::Misdelivered, details);
+        }
+        self.make_optional(|entry| is_rejected(&entry.delivery) && entry.may_be_due(responded_ms));
+        Ok(())
+    }
+
+    fn check_fairness(&mut self, log: &Log, received: &Received<'_>) -> Result<(), Fault> {
+        // A pull names its queue, and a lite topic may be waiting for another member.
+        if self.mode == Some(Mode::Pull) || (self.mode == Some(Mode::Lite) && self.has_had_several_members) {
+            return Ok(());
+        }
+        let topic = received.topic;
+        let waiting =
+            Vec::from_iter(self.expected.iter().filter(|entry| entry.is_required).map(|entry| entry.delivery));
+        let Some((queue, count)) = self.fairness.served(topic, log.readable_queues(topic), received.batch, &waiting)
+        else {
+            return Ok(());
+        };
+        self.fault(Symptom::Starved, format!("was served {count} times from {topic}, but never from its queue {queue}"))
+    }
+
+    fn grant_leases(&mut self, log: &Log, received: &Received<'_>) -> Result<Vec<Lease>, Fault> {
+        let &Received { batch, until_ms, responded_ms, .. } = received;
+        let (first_serial, mut leases) = (self.attempts.total(), Vec::new());
         let (is_pull, is_ordered) = (self.mode == Some(Mode::Pull), self.mode.is_some_and(Mode::is_ordered));
-        for &delivery in batch {
-            let mut entry = self.take_expected(log, delivery, now_ms)?;
+        for (nth, &delivery) in batch.iter().enumerate() {
+            let mut entry = self.take_expected(log, delivery, responded_ms)?;
             self.check_order(delivery, if is_ordered { first_serial } else { 0 })?;
-            let lease = Lease { serial: self.history.len(), delivery, until_ms };
+            let lease = Lease { serial: first_serial + nth, delivery, until_ms };
             (entry.lease, entry.not_before_ms) = (Some(lease.serial), until_ms.unwrap_or(0));
             entry.may_be_pulled = is_pull && entry.is_retry();
             if !is_pull && !is_ordered {
                 entry.delivery.source = Source::Retry;
             }
-            self.exposed.extend([delivery, entry.delivery]);
-            self.history.push(delivery);
+            self.fairness.blocking.extend(is_ordered.then_some(delivery));
+            self.attempts.record(delivery, if is_ordered { &batch[..nth] } else { &[] });
             self.expected.push(entry);
             leases.push(lease);
         }
@@ -243,20 +315,16 @@ impl GroupState {
         };
         let owed =
             || self.expected.iter().enumerate().filter(|(_, entry)| entry.delivery == delivery && !is_pulled(entry));
-        let due = owed().filter(|(_, entry)| entry.not_before_ms <= now_ms + CLOCK_SLACK_MS);
+        let due = owed().filter(|(_, entry)| entry.may_be_due(now_ms));
         match due.min_by_key(|(_, entry)| (!entry.is_required, entry.not_before_ms)) {
             Some((index, _)) => Ok(self.expected.remove(index)),
             None if self.repeatable.contains(&delivery) => Ok(PendingDelivery::new(delivery, false)),
             None if topic != delivery.topic => wrong(Symptom::Misdelivered, &format!("which was sent to {topic}")),
             None if log.is_deleted(delivery.id) => wrong(Symptom::Resurrected, "which was deleted with its topic"),
             None if owed().next().is_some() => wrong(Symptom::Early, "which should still be invisible"),
-            None if self.attempts(delivery.id) > 0 => wrong(Symptom::Repeated, "which it is no longer owed"),
+            None if self.attempts.was_delivered(delivery.id) => wrong(Symptom::Repeated, "which it is no longer owed"),
             None => wrong(Symptom::Misdelivered, "which it is not owed"),
         }
-    }
-
-    fn attempts(&self, id: Id) -> usize {
-        self.history.iter().filter(|delivery| delivery.id == id).count()
     }
 
     /// Checks that no earlier message of the queue was passed over: each one still required must have a lease with a
@@ -277,7 +345,7 @@ impl GroupState {
 
     pub(crate) fn settled(&mut self, log: &Log, lease: &mut Lease, settlement: &Settlement) -> Result<(), Fault> {
         let (&Settlement { verdict, again_ms, responded_ms, .. }, id) = (settlement, lease.delivery.id);
-        let is_late = lease.until_ms.is_some_and(|until_ms| until_ms <= responded_ms + CLOCK_SLACK_MS);
+        let is_late = lease.may_have_ended(responded_ms);
         let index = self.expected.iter().position(|entry| entry.lease == Some(lease.serial)).filter(|_| !is_late);
         let is_binding = index.is_some_and(|index| self.expected[index].is_required);
         if verdict == Verdict::DeadLetter {
@@ -289,14 +357,16 @@ impl GroupState {
                 return self.fault(Symptom::Refused, format!("could not {verdict} {}: {why}", lease.delivery));
             }
             (Some(_), ..) | (_, Verdict::Ignore, _) => {}
-            (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => drop(self.expected.remove(index)),
+            (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => {
+                self.expected.remove(index);
+                self.fairness.blocking.remove(&lease.delivery);
+            }
             // A request with a stale handle may acknowledge a later delivery of the same message, or have no effect.
             (_, Verdict::Ack | Verdict::DeadLetter, None) => self.make_optional(|entry| entry.delivery.id == id),
             _ if lease.until_ms.is_none() => {
                 self.expected.retain(|entry| entry.lease != Some(lease.serial));
                 let retry =
                     PendingDelivery::new(Delivery { source: Source::Retry, ..lease.delivery }, !log.is_deleted(id));
-                self.exposed.insert(retry.delivery);
                 self.expected.push(PendingDelivery { not_before_ms: again_ms, may_be_pulled: true, ..retry });
             }
             (_, _, Some(index)) => (self.expected[index].not_before_ms, lease.until_ms) = (again_ms, Some(again_ms)),
@@ -315,9 +385,12 @@ impl GroupState {
             (*must, *may) = (must.saturating_sub(1), *may - 1);
             return Ok(());
         }
+        if let Some(objection) = self.attempts.objection(id) {
+            return self.fault(Symptom::DeadLetters, format!("has a dead letter of message {id}, {objection}"));
+        }
         let mut open = self.expected.iter().map(|entry| &entry.delivery).chain(&self.repeatable);
-        if self.attempts(id) <= RETRIES_MAX as usize || !open.any(|delivery| delivery.id == id) {
-            return self.fault(Symptom::DeadLetters, format!("has a dead letter of message {id} without a cause"));
+        if !open.any(|delivery| delivery.id == id) {
+            return self.fault(Symptom::DeadLetters, format!("has a dead letter of message {id}, which was settled"));
         }
         self.make_optional(|entry| entry.delivery.id == id);
         Ok(())

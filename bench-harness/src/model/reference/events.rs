@@ -1,9 +1,14 @@
-//! The types for client observations and for the violations that the model finds. Times are Unix milliseconds.
-use crate::model::ops::{Topic, Verdict};
+//! The types for client observations and for the violations that the model finds. Times are milliseconds on the
+//! observer's clock, not the broker's.
+use crate::model::ops::{Filter, Topic, Verdict};
 use std::fmt::{self, Display, Formatter};
 
 /// The number of a message, which is also its body.
 pub(crate) type Id = usize;
+
+pub(crate) fn tag_of(id: Id) -> &'static str {
+    ["a", "b", "c"][id % 3]
+}
 
 /// A message is dead-lettered when it fails again after this many retries.
 pub(crate) const RETRIES_MAX: u32 = 2;
@@ -36,6 +41,26 @@ pub(crate) struct Delivery {
     pub(crate) source: Source,
 }
 
+impl Delivery {
+    /// The topic and the queue id, or `None` for a retry.
+    pub(crate) fn queue(&self) -> Option<(Topic, u32)> {
+        match self.source {
+            Source::Queue(position) => Some((self.topic, position.queue)),
+            Source::Retry => None,
+        }
+    }
+}
+
+/// One receive of a member, and its response.
+pub(crate) struct Received<'a> {
+    pub(crate) topic: Topic,
+    pub(crate) filter: Filter,
+    pub(crate) batch: &'a [Delivery],
+    /// The earliest end of the invisible time. A pull has none.
+    pub(crate) until_ms: Option<i64>,
+    pub(crate) responded_ms: i64,
+}
+
 /// A delivery that a consumer holds, and may acknowledge, retry or extend.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lease {
@@ -43,6 +68,12 @@ pub(crate) struct Lease {
     pub(crate) delivery: Delivery,
     /// The earliest end of the invisible time. A pulled message has none.
     pub(crate) until_ms: Option<i64>,
+}
+
+impl Lease {
+    pub(super) fn may_have_ended(&self, now_ms: i64) -> bool {
+        self.until_ms.is_some_and(|until_ms| until_ms <= now_ms + CLOCK_SLACK_MS)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +94,7 @@ pub(crate) enum Symptom {
     WronglyStored,
     NotDelivered,
     Skipped,
+    Starved,
     Misdelivered,
     Resurrected,
     Repeated,

@@ -25,7 +25,8 @@ struct Message {
     promise: Promise,
     is_stored: bool,
     is_deleted: bool,
-    may_repeat: bool,
+    /// For a timer, the error of the broker's clock when its date was chosen.
+    dated_at_error_s: Option<i64>,
 }
 
 #[derive(Default)]
@@ -41,6 +42,8 @@ pub(crate) struct Log {
     /// Records below this log offset have expired from the disk.
     pub(super) start: u64,
     pub(super) has_tier: bool,
+    /// How far the broker's wall clock is ahead.
+    clock_error_s: i64,
 }
 
 impl Log {
@@ -95,7 +98,14 @@ impl Log {
     }
 
     pub(crate) fn send(&mut self, topic: Topic, queue: Option<u32>, promise: Promise) -> Id {
-        self.messages.push(Message { topic, queue, promise, is_stored: false, is_deleted: false, may_repeat: false });
+        self.messages.push(Message {
+            topic,
+            queue,
+            promise,
+            is_stored: false,
+            is_deleted: false,
+            dated_at_error_s: None,
+        });
         self.messages.len() - 1
     }
 
@@ -110,14 +120,37 @@ impl Log {
         };
     }
 
-    /// Records a kill, after which timer, delayed and committed messages that were already due may be stored again.
-    pub(super) fn killed(&mut self, now_ms: i64) {
-        for message in &mut self.messages {
-            message.may_repeat |= match message.promise {
-                Promise::Due(due_ms) => due_ms <= now_ms + CLOCK_SLACK_MS,
-                promise => promise == Promise::Either,
-            };
+    /// Records that the message waits for a date on the broker's wall clock, and not for a duration.
+    pub(crate) fn dated(&mut self, id: Id) {
+        self.messages[id].dated_at_error_s = Some(self.clock_error_s);
+    }
+
+    pub(crate) fn clock_error_s(&self) -> i64 {
+        self.clock_error_s
+    }
+
+    /// Records a step of the broker's wall clock. It moves the timers that were not due yet, and nothing else.
+    pub(crate) fn clock_stepped(&mut self, error_s: i64, now_ms: i64) {
+        let step_ms = (error_s - self.clock_error_s) * 1000;
+        self.clock_error_s = error_s;
+        for message in self.messages.iter_mut().filter(|message| message.dated_at_error_s.is_some()) {
+            if let Promise::Due(due_ms) = &mut message.promise
+                && now_ms + CLOCK_SLACK_MS < *due_ms
+            {
+                *due_ms -= step_ms;
+            }
         }
+    }
+
+    /// Whether the message is a timer whose date has moved away, because the clock was set back.
+    fn is_postponed(&self, message: &Message) -> bool {
+        !message.is_stored && message.dated_at_error_s > Some(self.clock_error_s)
+    }
+
+    /// If any timers are postponed, the least error of the clock with which none is.
+    pub(crate) fn error_for_postponed_s(&self) -> Option<i64> {
+        let postponed = self.messages.iter().filter(|message| self.is_postponed(message));
+        postponed.filter_map(|message| message.dated_at_error_s).max()
     }
 
     pub(super) fn append(&mut self, topic: Topic, queue: u32, entry: Entry, now_ms: i64) -> Result<Delivery, Fault> {
@@ -130,7 +163,7 @@ impl Log {
         };
         match message.promise {
             _ if message.is_deleted => wrong(Symptom::Resurrected, "it was sent before the topic was deleted"),
-            _ if message.is_stored && !message.may_repeat => wrong(Symptom::WronglyStored, "it was stored before"),
+            _ if message.is_stored => wrong(Symptom::WronglyStored, "it was stored before"),
             Promise::Withheld(why) => wrong(Symptom::WronglyStored, why),
             Promise::Due(due_ms) if now_ms + CLOCK_SLACK_MS < due_ms => wrong(Symptom::Early, "it is not due"),
             _ => {
@@ -146,6 +179,7 @@ impl Log {
         for (id, message) in self.messages.iter().enumerate() {
             let symptom = match message.promise {
                 promise if message.is_stored || message.is_deleted || !selects(id, promise) => continue,
+                _ if self.is_postponed(message) => continue,
                 Promise::Visible => Symptom::NotVisible,
                 Promise::Due(_) => Symptom::NotStored,
                 Promise::Either | Promise::Withheld(_) => continue,

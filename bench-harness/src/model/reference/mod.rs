@@ -1,7 +1,9 @@
 //! The reference model. It does no I/O and reads no clock: it is given what clients did and saw, and fails on the first
 //! observation that a correct broker could not have caused.
 mod account;
+mod attempts;
 mod events;
+mod fairness;
 mod log;
 #[cfg(test)]
 mod tests;
@@ -57,7 +59,11 @@ impl Model {
     }
 
     pub(super) fn killed(&mut self, now_ms: i64) {
-        self.log.killed(now_ms);
-        self.accounts.iter_mut().for_each(GroupState::killed);
+        self.accounts.iter_mut().for_each(|account| account.killed(now_ms));
+    }
+
+    /// Records a start of the broker or a change of a topic, after which pops may begin at any queue.
+    pub(super) fn rotation_restarted(&mut self) {
+        self.accounts.iter_mut().for_each(|account| account.fairness.restart());
     }
 }

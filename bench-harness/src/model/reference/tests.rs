@@ -1,7 +1,7 @@
 //! Tests the reference model with invalid histories and their valid counterparts.
 use super::Symptom::*;
 use super::*;
-use crate::model::ops::{Mode, Offsets, Verdict};
+use crate::model::ops::{Filter, Mode, Offsets, Verdict};
 
 const TOPIC: Topic = Topic::Orders;
 const GROUP: Group = Group::Shop;
@@ -11,6 +11,8 @@ const HOLD_MS: i64 = 10_000;
 struct History {
     model: Model,
     mode: Mode,
+    /// The filter of the member that receives next.
+    filter: Filter,
     now_ms: i64,
     leases: Vec<Lease>,
 }
@@ -29,7 +31,7 @@ fn symptom<T>(result: Result<T, Fault>) -> Option<Symptom> {
 
 impl History {
     fn new(mode: Mode, messages: usize) -> Self {
-        let mut h = History { model: Model::new(), mode, now_ms: 1, leases: Vec::new() };
+        let mut h = History { model: Model::new(), mode, filter: Filter::All, now_ms: 1, leases: Vec::new() };
         h.model.log.put_topic(TOPIC, 1);
         h.model.update(GROUP, |account, log| (account.set_mode(mode), account.subscribe(log, TOPIC)));
         for _ in 0..messages {
@@ -61,7 +63,8 @@ impl History {
 
     fn receive(&mut self, batch: &[Delivery]) -> Option<Symptom> {
         let until_ms = (self.mode != Mode::Pull).then_some(self.now_ms + HOLD_MS);
-        let leases = self.model.update(GROUP, |account, log| account.received(log, batch, until_ms, self.now_ms));
+        let received = Received { topic: TOPIC, filter: self.filter, batch, until_ms, responded_ms: self.now_ms };
+        let leases = self.model.update(GROUP, |account, log| account.received(log, &received));
         symptom(leases.map(|leases| self.leases.extend(leases)))
     }
 
@@ -75,8 +78,8 @@ impl History {
         self.model.update(GROUP, |account, log| account.reset(log, TOPIC, Position { queue: 0, offset }));
     }
 
-    fn dead_letter(&mut self) -> Option<Symptom> {
-        symptom(self.model.update(GROUP, |account, _| account.dead_lettered(0)))
+    fn dead_letter(&mut self, id: Id) -> Option<Symptom> {
+        symptom(self.model.update(GROUP, |account, _| account.dead_lettered(id)))
     }
 
     fn missing(&self) -> Option<Symptom> {
@@ -119,13 +122,14 @@ fn recalled_rolled_back_and_deleted_messages_must_not_appear() {
 }
 
 #[test]
-fn no_mode_may_skip_a_message_or_repeat_one_without_a_kill() {
+fn no_mode_may_skip_a_message_or_repeat_one_even_after_a_kill() {
     for &mode in Mode::ALL {
         assert_eq!(History::new(mode, 2).receive(&[first(1)]), Some(Skipped), "{mode}");
         let mut h = History::after(mode, Verdict::Ack);
         assert_eq!([h.later().receive(&[first(0)]), h.receive(&[retry(0)])], [Some(Repeated); 2], "{mode}");
         h.model.killed(h.now_ms);
-        assert_eq!([h.missing(), h.receive(&[first(0)])], [None; 2], "{mode}");
+        assert_eq!([h.receive(&[first(0)]), h.receive(&[retry(0)])], [Some(Repeated); 2], "{mode}");
+        assert_eq!(h.missing(), None, "{mode}");
     }
 }
 
@@ -154,7 +158,9 @@ fn a_failed_message_returns_after_its_delay_even_if_its_segment_expires() {
 fn a_retry_stays_with_its_group_and_topic() {
     let mut h = History::after(Mode::Pop, Verdict::Fail);
     assert_eq!(h.later().receive(&[Delivery { topic: Topic::EuOrders, ..retry(0) }]), Some(Misdelivered));
-    let other = h.model.update(Group::ShopEu, |account, log| account.received(log, &[retry(0)], None, h.now_ms));
+    let received =
+        Received { topic: TOPIC, filter: Filter::All, batch: &[retry(0)], until_ms: None, responded_ms: h.now_ms };
+    let other = h.model.update(Group::ShopEu, |account, log| account.received(log, &received));
     assert_eq!(symptom(other), Some(Misdelivered));
 }
 
@@ -190,10 +196,10 @@ fn only_a_late_acknowledgement_may_fail() {
 
 #[test]
 fn a_dead_letter_needs_a_cause_and_appears_once() {
-    assert_eq!(History::after(Mode::Grpc, Verdict::Fail).dead_letter(), Some(DeadLetters));
+    assert_eq!(History::after(Mode::Grpc, Verdict::Fail).dead_letter(0), Some(DeadLetters));
     let mut h = History::after(Mode::Grpc, Verdict::DeadLetter);
-    assert_eq!([h.missing(), h.dead_letter()], [Some(DeadLetters), None]);
-    assert_eq!([h.missing(), h.dead_letter()], [None, Some(DeadLetters)]);
+    assert_eq!([h.missing(), h.dead_letter(0)], [Some(DeadLetters), None]);
+    assert_eq!([h.missing(), h.dead_letter(0)], [None, Some(DeadLetters)]);
 }
 
 #[test]
@@ -226,4 +232,155 @@ fn a_retry_stays_owed_when_its_group_is_ordered_for_a_while_and_then_pulls() {
     }
     assert_eq!([h.missing(), h.later().receive(&[retry(0)])], [Some(NotDelivered), None]);
     assert_eq!(h.receive(&[retry(0)]), Some(Repeated));
+}
+
+#[test]
+fn a_kill_neither_frees_an_ordered_queue_nor_stores_a_timer_again() {
+    let mut h = History::after(Mode::GrpcFifo, Verdict::Ignore);
+    let timer = h.send(Promise::Due(0));
+    assert_eq!(h.store(timer), None);
+    h.model.killed(h.now_ms);
+    assert_eq!([h.receive(&[first(0)]), h.store(timer)], [Some(Early), Some(WronglyStored)]);
+}
+
+#[test]
+fn a_kill_may_double_only_a_retry_that_was_due_or_being_renewed() {
+    for (mode, kill_ms, expected) in
+        [(Mode::Pop, 1, Some(Repeated)), (Mode::Pop, HOLD_MS, None), (Mode::GrpcPush, 1, None)]
+    {
+        let mut h = History::after(mode, Verdict::Ignore);
+        h.model.killed(kill_ms);
+        assert_eq!([h.later().receive(&[retry(0)]), h.settle(1, Verdict::Ack, None)], [None; 2]);
+        assert_eq!(h.receive(&[retry(0)]), expected, "{mode}, killed at {kill_ms}");
+    }
+}
+
+#[test]
+fn a_step_forward_ends_a_timer_for_good_but_no_delay_or_invisible_time() {
+    let mut h = History::after(Mode::Pop, Verdict::Ignore);
+    let [timer, delayed] = [Promise::Due(HOLD_MS); 2].map(|promise| h.send(promise));
+    h.model.log.dated(timer);
+    h.model.log.clock_stepped(3600, h.now_ms);
+    assert_eq!([h.store(delayed), h.receive(&[retry(0)])], [Some(Early); 2]);
+    h.model.log.clock_stepped(0, h.now_ms);
+    assert_eq!(h.store(timer), None);
+}
+
+#[test]
+fn a_step_back_postpones_a_timer_but_no_delay() {
+    let mut h = History::new(Mode::Pull, 0);
+    let unstored = |h: &History| symptom(h.model.log.check_stored(|_, _| true));
+    let [delayed, timer] = [Promise::Due(HOLD_MS); 2].map(|promise| h.send(promise));
+    h.model.log.dated(timer);
+    h.model.log.clock_stepped(-3600, h.now_ms);
+    assert_eq!([unstored(h.later()), h.store(delayed)], [Some(NotStored), None]);
+    assert_eq!([unstored(&h), h.store(timer)], [None, Some(Early)]);
+    assert_eq!(h.model.log.error_for_postponed_s(), Some(0));
+    h.model.log.clock_stepped(0, h.now_ms);
+    assert_eq!([unstored(&h), h.store(timer)], [Some(NotStored), None]);
+}
+
+#[test]
+fn a_member_gets_what_its_own_filter_accepts() {
+    let outcome = |filter, batch: &[Delivery]| History { filter, ..History::new(Mode::Pull, 4) }.receive(batch);
+    assert_eq!(outcome(Filter::A, &[first(0), first(3)]), None);
+    assert_eq!(outcome(Filter::AOrB, &[first(0), first(3)]), Some(Skipped));
+    assert_eq!(outcome(Filter::A, &[first(0), first(1)]), Some(Misdelivered));
+}
+
+#[test]
+fn another_members_filter_may_skip_a_retry_only_in_a_pop_and_when_it_is_due() {
+    for (mode, when_due) in [(Mode::Pop, None), (Mode::Pull, Some(NotDelivered))] {
+        let mut h = History { filter: Filter::B, ..History::after(mode, Verdict::Fail) };
+        assert_eq!([h.receive(&[]), h.missing()], [None, Some(NotDelivered)], "{mode}");
+        assert_eq!([h.later().receive(&[]), h.missing()], [None, when_due], "{mode}");
+    }
+}
+
+#[test]
+fn an_abandoned_or_lost_message_stays_owed_and_returns_early_only_if_the_broker_can_know() {
+    for (mode, again, expected) in [
+        (Mode::Pull, first(0), [None, None]),
+        (Mode::GrpcPush, retry(0), [None, None]),
+        (Mode::OrderedPop, first(0), [Some(Early), None]),
+        (Mode::Grpc, retry(0), [Some(Early), Some(Early)]),
+    ] {
+        let outcomes = [GroupState::abandoned, GroupState::lost].map(|event| {
+            let mut h = History::after(mode, Verdict::Ignore);
+            h.model.update(GROUP, |account, _| event(account, &h.leases[0]));
+            assert_eq!(h.missing(), Some(NotDelivered), "{mode}");
+            h.receive(&[again])
+        });
+        assert_eq!(outcomes, expected, "{mode}");
+    }
+}
+
+/// A history in which a batch of two messages has used up its attempts.
+fn exhausted(mode: Mode) -> History {
+    let mut h = History::new(mode, 2);
+    for attempt in 0..=RETRIES_MAX {
+        let batch = [0, 1].map(if attempt == 0 || mode.is_ordered() { first } else { retry });
+        assert_eq!(h.later().receive(&batch), None);
+    }
+    h
+}
+
+#[test]
+fn only_the_first_message_of_an_ordered_batch_may_die() {
+    for (mode, second) in [(Mode::Grpc, None), (Mode::GrpcFifo, Some(DeadLetters))] {
+        let mut h = exhausted(mode);
+        assert_eq!([h.dead_letter(0), h.dead_letter(1)], [None, second], "{mode}");
+    }
+}
+
+#[test]
+fn a_lost_response_is_no_attempt_if_a_push_consumer_repeats_its_receive_in_time() {
+    for (mode, after_ms, expected) in
+        [(Mode::GrpcPush, 0, Some(DeadLetters)), (Mode::GrpcPush, HOLD_MS, None), (Mode::Grpc, 0, None)]
+    {
+        let mut h = exhausted(mode);
+        h.model.update(GROUP, |account, _| account.repeated(h.leases.last().unwrap(), h.now_ms + after_ms));
+        assert_eq!(h.dead_letter(1), expected, "{mode}, after {after_ms} ms");
+    }
+}
+
+/// Serves 20 messages from queue 0, while queue 1 has two. Returns the number of the receive that starves queue 1.
+/// `event` happens before the fourth, and gets the first message of queue 1.
+fn starved_at(mode: Mode, event: fn(&mut History, Delivery)) -> Option<usize> {
+    let mut h = History::new(mode, 20);
+    h.model.log.put_topic(TOPIC, 2);
+    for _ in 0..2 {
+        let id = h.model.log.send(TOPIC, Some(1), Promise::Visible);
+        h.model.stored(TOPIC, 1, Entry { id, log_offset: id as u64 }, h.now_ms).unwrap();
+    }
+    let waiting = h.model.log.at(TOPIC, Position { queue: 1, offset: 0 });
+    for id in 0..20 {
+        if id == 3 {
+            event(&mut h, waiting);
+        }
+        if let Some(symptom) = h.receive(&[first(id)]) {
+            assert_eq!(symptom, Starved);
+            return Some(id + 1);
+        }
+        assert_eq!(h.settle(h.leases.len() - 1, Verdict::Ack, None), None);
+    }
+    None
+}
+
+#[test]
+fn a_queue_starves_when_pops_pass_it_over_for_three_rotations() {
+    assert_eq!(starved_at(Mode::Pop, |_, _| {}), Some(7));
+    assert_eq!(starved_at(Mode::Pop, |h, _| assert_eq!(h.later().receive(&[]), None)), Some(7));
+    assert_eq!(starved_at(Mode::Pop, |h, waiting| assert_eq!(h.receive(&[waiting]), None)), Some(10));
+    assert_eq!(starved_at(Mode::Pop, |h, _| h.model.rotation_restarted()), Some(10));
+}
+
+#[test]
+fn a_queue_that_the_broker_cannot_choose_does_not_starve() {
+    assert_eq!(starved_at(Mode::Pull, |_, _| {}), None);
+    assert_eq!(starved_at(Mode::Lite, |h, _| h.model.update(GROUP, |account, _| account.member_joined())), None);
+    assert_eq!(starved_at(Mode::OrderedPop, |h, waiting| assert_eq!(h.receive(&[waiting]), None)), None);
+    let acknowledge =
+        |h: &mut History, waiting| assert_eq!([h.receive(&[waiting]), h.settle(3, Verdict::Ack, None)], [None; 2]);
+    assert_eq!(starved_at(Mode::OrderedPop, acknowledge), Some(10));
 }

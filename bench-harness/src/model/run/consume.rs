@@ -1,124 +1,118 @@
-//! The operations of a group and its consumer.
+//! The operations that receive and settle messages, and those on a group's offsets.
 use super::{Run, Stop};
-use crate::model::clients::{self, Consumer, Handle, Queue, Receive};
-use crate::model::ops::{BATCH_MAX, Group, Hold, Mode, Offsets, QUEUES_MAX, ResetTo, Topic, Verdict};
-use crate::model::reference::{Fault, Lease, Position, Source, Symptom};
-use crate::model::subject::{Addresses, INVISIBLE_MS};
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use crate::model::clients::{Handle, Queue, Receive, attempt_id};
+use crate::model::ops::{BATCH_MAX, Filter, Group, Hold, MemberId, Mode, QUEUES_MAX, ResetTo, Topic, Verdict};
+use crate::model::reference::{Fault, Lease, Position, Received, Symptom};
+use crate::model::subject::INVISIBLE_MS;
+use crate::model::time::steady_ms;
 
 /// An invisible time that outlasts the sequence.
 const LONG_HOLD_MS: i64 = 3_600_000;
-/// The long invisible time of ordered consumers. It is kept small because, after a kill, an ordered queue may stay
-/// blocked for this long even though its batch was acknowledged.
-const LONG_ORDERED_HOLD_MS: i64 = 6000;
 /// Maximum number of receives from one topic in one pass of a drain.
 const RECEIVES_MAX: usize = 16;
 
-/// The only consumer of a group.
-pub(super) struct Member {
-    consumer: Box<dyn Consumer>,
-    mode: Mode,
-    held: Vec<(Lease, Handle)>,
-}
-
-impl Member {
-    pub(super) fn holds_messages(&self) -> bool {
-        !self.held.is_empty()
-    }
-
-    pub(super) fn reconnect(&mut self, addresses: Addresses) -> Result<(), BenchError> {
-        self.consumer.reconnect(addresses)
-    }
-
-    /// Handles a topic deletion or an offset reset. A pull consumer drops the messages that it holds from the topic's
-    /// queues; other consumers keep their stale handles.
-    pub(super) fn forget(&mut self, topic: Topic) {
-        self.consumer.forget(topic);
-        if self.mode == Mode::Pull {
-            self.held.retain(|(lease, _)| lease.delivery.topic != topic || lease.delivery.source == Source::Retry);
-        }
-    }
-}
-
 impl Run<'_> {
-    fn member(&mut self, group: Group) -> &mut Member {
-        self.members.get_mut(&group).expect("operations on a missing group are skipped")
+    pub(super) fn outlasts_run(&self, lease: &Lease) -> bool {
+        lease.until_ms > Some(self.horizon_ms)
     }
 
-    /// Keeps the consumer subscribed to the group's topics, and to `more`.
-    fn heartbeat(&mut self, group: Group, more: Option<Topic>) -> Result<(), BenchError> {
-        let mut topics = self.topics_of(group);
-        topics.extend(more.filter(|topic| !topics.contains(topic)));
-        self.member(group).consumer.subscribe(&topics)
-    }
-
-    pub(super) fn put_group(&mut self, group: Group, mode: Mode) -> Result<(), Stop> {
-        if self.members.contains_key(&group) {
-            self.settle(group, &[Verdict::Fail])?;
-            self.member(group).consumer.leave()?;
+    fn request_for(&self, id: MemberId, topic: Topic, most: u32, hold: Hold) -> Receive {
+        let is_long = hold == Hold::Long && !self.members[&id].mode.is_push();
+        let others = self.members.iter().filter(|(other, _)| other.group == id.group && **other != id);
+        Receive {
+            topic,
+            queues: self.model.log.readable_queues(topic),
+            most,
+            invisible_ms: if is_long { LONG_HOLD_MS } else { INVISIBLE_MS },
+            attempt_id: attempt_id(),
+            held_by_others: others.flat_map(|(_, other)| &other.held).map(|(lease, _)| lease.delivery).collect(),
         }
-        self.admin.put_group(group, mode)?;
-        self.model.update(group, |account, _| account.set_mode(mode));
-        let consumer = clients::consumer(self.addresses, group, mode)?;
-        self.members.insert(group, Member { consumer, mode, held: Vec::new() });
-        Ok(())
     }
 
-    pub(super) fn delete_group(&mut self, group: Group, offsets: Offsets) -> Result<(), Stop> {
-        self.member(group).consumer.leave()?;
-        self.members.remove(&group);
-        self.admin.delete_group(group, offsets)?;
-        self.model.update(group, |account, log| account.delete(log, offsets));
-        Ok(())
-    }
-
-    /// Receives up to `most` messages, checks them against the model, and returns their number.
-    pub(super) fn receive(&mut self, group: Group, topic: Topic, most: u32, hold: Hold) -> Result<usize, Stop> {
-        self.heartbeat(group, Some(topic))?;
-        let (mode, queues) = (self.member(group).mode, self.model.log.readable_queues(topic));
-        let invisible_ms = match hold {
-            Hold::Long if mode.is_ordered() => LONG_ORDERED_HOLD_MS,
-            Hold::Long if mode != Mode::GrpcPush => LONG_HOLD_MS,
-            _ => INVISIBLE_MS,
-        };
-        let until_ms = (mode != Mode::Pull).then(|| now_ms() + invisible_ms);
-        let handles = self.member(group).consumer.receive(&Receive { topic, queues, most, invisible_ms })?;
-        let (responded_ms, batch) = (now_ms(), Vec::from_iter(handles.iter().map(|handle| handle.delivery)));
-        if !batch.is_empty() || !self.topics_of(group).contains(&topic) {
+    /// Makes one receive, and checks its response against the model.
+    fn fetch(&mut self, id: MemberId, request: &Receive) -> Result<Vec<(Lease, Handle)>, Stop> {
+        let &Receive { topic, invisible_ms, .. } = request;
+        self.heartbeat(id, Some(topic))?;
+        let member = self.member(id);
+        let filter = member.filter;
+        let until_ms = (member.mode != Mode::Pull).then(|| steady_ms() + invisible_ms);
+        let handles = member.consumer.receive(request)?;
+        let responded_ms = steady_ms();
+        let batch = &Vec::from_iter(handles.iter().map(|handle| handle.delivery));
+        // The model must know every message that this receive has returned or may have skipped.
+        if !batch.is_empty() || filter != Filter::All || !self.topics_of(id.group).contains(&topic) {
             self.audit(topic)?;
         }
-        self.audit_dead_letters(group)?;
-        batch.iter().for_each(|delivery| self.trace(format_args!("  {group} receives {delivery}")));
-        let leases = self.model.update(group, |account, log| {
+        self.audit_dead_letters(id.group)?;
+        batch.iter().for_each(|delivery| self.trace(format_args!("  {id} receives {delivery}")));
+        let leases = self.model.update(id.group, |account, log| {
             account.subscribe(log, topic);
-            account.received(log, &batch, until_ms, responded_ms)
+            account.received(log, &Received { topic, filter, batch, until_ms, responded_ms })
         })?;
-        self.member(group).held.extend(leases.into_iter().zip(handles));
         if !batch.is_empty() && invisible_ms < LONG_HOLD_MS {
             self.horizon_ms = self.horizon_ms.max(until_ms.unwrap_or(0));
         }
-        Ok(batch.len())
+        Ok(leases.into_iter().zip(handles).collect())
     }
 
-    pub(super) fn settle(&mut self, group: Group, verdicts: &[Verdict]) -> Result<(), Stop> {
-        let held = std::mem::take(&mut self.member(group).held);
+    /// Receives and holds up to `most` messages, and returns their number.
+    pub(super) fn receive(&mut self, id: MemberId, topic: Topic, most: u32, hold: Hold) -> Result<usize, Stop> {
+        let fetched = self.fetch(id, &self.request_for(id, topic, most, hold))?;
+        let count = fetched.len();
+        self.member(id).held.extend(fetched);
+        Ok(count)
+    }
+
+    /// Only the model sees the first response. The client receives again, as it would after its timeout.
+    pub(super) fn lose(&mut self, id: MemberId, topic: Topic, most: u32) -> Result<(), Stop> {
+        let mut request = self.request_for(id, topic, most, Hold::Short);
+        let lost = self.fetch(id, &request)?;
+        self.trace("  the response is lost");
+        for (lease, handle) in &lost {
+            self.member(id).consumer.lose(handle)?;
+            self.model.update(id.group, |account, _| account.lost(lease));
+        }
+        if !self.member(id).mode.repeats_attempt_id() {
+            request.attempt_id = attempt_id();
+        }
+        let fetched = self.fetch(id, &request)?;
+        self.member(id).held.extend(fetched);
+        for (lease, _) in &lost {
+            self.model.update(id.group, |account, _| account.repeated(lease, steady_ms()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn work(&mut self, id: MemberId, rounds: u32) -> Result<(), Stop> {
+        for topic in self.topics_of(id.group).repeat(rounds as usize) {
+            self.receive(id, topic, 1, Hold::Short)?;
+            self.settle(id, &[Verdict::Ack])?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn settle_all(&mut self, group: Group, verdict: Verdict) -> Result<(), Stop> {
+        self.members_of(group).into_iter().try_for_each(|id| self.settle(id, &[verdict]))
+    }
+
+    pub(super) fn settle(&mut self, id: MemberId, verdicts: &[Verdict]) -> Result<(), Stop> {
+        let held = std::mem::take(&mut self.member(id).held);
         if !held.is_empty() {
-            self.heartbeat(group, None)?;
+            self.heartbeat(id, None)?;
         }
         for ((mut lease, mut handle), verdict) in held.into_iter().zip(verdicts.iter().cycle()) {
-            let settlement = self.member(group).consumer.settle(&mut handle, *verdict)?;
+            let settlement = self.member(id).consumer.settle(&mut handle, *verdict)?;
             let response = settlement.refusal.as_deref().unwrap_or("done");
-            self.trace(format_args!("  {group}: {} {}: {response}", settlement.verdict, lease.delivery));
-            self.model.update(group, |account, log| account.settled(log, &mut lease, &settlement))?;
+            self.trace(format_args!("  {id}: {} {}: {response}", settlement.verdict, lease.delivery));
+            self.model.update(id.group, |account, log| account.settled(log, &mut lease, &settlement))?;
             if matches!(settlement.verdict, Verdict::Fail | Verdict::Extend) {
                 self.horizon_ms = self.horizon_ms.max(settlement.again_ms);
             }
             // An ignored message with a long invisible time would not be redelivered during the run, so keep it for a
             // later verdict.
-            let is_kept = settlement.verdict == Verdict::Ignore && lease.until_ms > Some(self.horizon_ms);
+            let is_kept = settlement.verdict == Verdict::Ignore && self.outlasts_run(&lease);
             if is_kept || settlement.verdict == Verdict::Extend {
-                self.member(group).held.push((lease, handle));
+                self.member(id).held.push((lease, handle));
             }
         }
         Ok(())
@@ -127,20 +121,25 @@ impl Run<'_> {
     /// Receives and acknowledges all currently available messages. The inner result is an error if the model expects
     /// more.
     pub(super) fn drain(&mut self, group: Group) -> Result<Result<(), Fault>, Stop> {
-        self.settle(group, &[Verdict::Ack])?;
-        for topic in self.topics_of(group) {
-            for _ in 0..RECEIVES_MAX {
-                if self.receive(group, topic, BATCH_MAX, Hold::Short)? == 0 {
-                    break;
-                }
-                self.settle(group, &[Verdict::Ack])?;
-            }
+        self.settle_all(group, Verdict::Ack)?;
+        for id in self.members_of(group) {
+            self.topics_of(group).into_iter().try_for_each(|topic| self.drain_topic(id, topic))?;
         }
         Ok(self.model.account(group).check_drained(&self.model.log))
     }
 
+    fn drain_topic(&mut self, id: MemberId, topic: Topic) -> Result<(), Stop> {
+        for _ in 0..RECEIVES_MAX {
+            if self.receive(id, topic, BATCH_MAX, Hold::Short)? == 0 {
+                break;
+            }
+            self.settle(id, &[Verdict::Ack])?;
+        }
+        Ok(())
+    }
+
     pub(super) fn compare_lag(&mut self, group: Group, is_drained: bool) -> Result<Result<(), Fault>, Stop> {
-        self.heartbeat(group, None)?;
+        self.members_of(group).into_iter().try_for_each(|id| self.heartbeat(id, None))?;
         self.topics_of(group).into_iter().try_for_each(|topic| self.audit(topic))?;
         Ok(self.model.account(group).check_lag(self.admin.lag(group)?, is_drained))
     }
@@ -176,7 +175,7 @@ impl Run<'_> {
             }
             positions.push(Position { queue, offset });
         }
-        self.member(group).forget(topic);
+        self.members_of(group).into_iter().for_each(|id| self.member(id).forget(topic));
         self.model.update(group, |account, log| {
             positions.into_iter().for_each(|position| account.reset(log, topic, position));
             if to == ResetTo::End {

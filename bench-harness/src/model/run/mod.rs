@@ -1,15 +1,16 @@
 //! Runs one sequence: performs each operation with the clients, and reports to the model what they saw.
 mod consume;
+mod members;
 mod store;
 
 use super::clients::{Admin, Producer, is_timeout};
-use super::ops::{Decision, Group, Op, QUEUES_MAX, Sequence, Storage, Topic};
+use super::ops::{Decision, Group, MemberId, Op, QUEUES_MAX, Sequence, Storage, Topic};
 use super::reference::{Fault, Model, Symptom};
 use super::subject::{Addresses, Subject};
+use super::time::steady_ms;
 use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
 use crate::support::process::check_interrupt;
-use consume::Member;
+use members::Member;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::thread::sleep;
@@ -67,7 +68,7 @@ struct Run<'a> {
     addresses: Addresses,
     admin: Admin,
     producer: Producer,
-    members: BTreeMap<Group, Member>,
+    members: BTreeMap<MemberId, Member>,
     /// How far the dead-letter queue of each group has been read.
     dead_letters: BTreeMap<Group, u64>,
     /// The new segment's start offset and the time of the last `Op::Roll`. Cleared by `Op::Expire`.
@@ -80,6 +81,9 @@ struct Run<'a> {
 /// violations are part of the outcome.
 pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Options) -> Result<Outcome, BenchError> {
     check_interrupt()?;
+    if sequence.ops.iter().any(|op| matches!(op, Op::Clock(_))) {
+        subject.install_clock();
+    }
     let addresses = subject.start(sequence.shards, sequence.storage)?;
     let mut run = Run {
         subject,
@@ -133,17 +137,25 @@ impl Run<'_> {
 
     fn applies(&self, op: &Op) -> bool {
         let has_topic = |topic| self.model.log.readable_queues(topic) > 0;
-        let has_group = |group| self.members.contains_key(&group);
+        let has_group = |group| !self.members_of(group).is_empty();
+        let has_member = |id| self.members.contains_key(&id);
         match *op {
             Op::DeleteTopic(topic) | Op::Send { topic, .. } => has_topic(topic),
-            Op::Group(group, mode) => group.can_have(mode),
+            Op::Group(group, mode, filter) => group.can_have(mode) && group.can_use(filter),
             Op::DeleteGroup(group, _) => has_group(group),
-            Op::Receive(group, topic, ..) => has_group(group) && has_topic(topic) && group.can_read(topic),
-            Op::Settle(group, _) => self.members.get(&group).is_some_and(Member::holds_messages),
+            Op::Join(id, filter) => has_group(id.group) && !has_member(id) && id.group.can_use(filter),
+            Op::Exit(id, _) => has_member(id) && self.members_of(id.group).len() > 1,
+            Op::Receive(id, topic, ..) | Op::Lose(id, topic, _) => {
+                has_member(id) && has_topic(topic) && id.group.can_read(topic)
+            }
+            Op::Work(id, _) => has_member(id),
+            Op::Settle(id, _) => self.members.get(&id).is_some_and(Member::holds_messages),
             Op::Drain(group) | Op::Lag(group) => has_group(group) && !self.topics_of(group).is_empty(),
             Op::Reset(group, topic, _) => has_group(group) && self.topics_of(group).contains(&topic),
             Op::Expire => self.rolled.is_some(),
-            Op::Topic(..) | Op::Decide(_) | Op::Recall | Op::Roll | Op::Restart(_) | Op::Kill(_) | Op::Wait(_) => true,
+            Op::Clock(_) => self.subject.clock().is_some(),
+            Op::Decide(_) | Op::DecideAgain | Op::Recall => true,
+            Op::Topic(..) | Op::Roll | Op::Restart(_) | Op::Kill(_) | Op::Wait(_) => true,
         }
     }
 
@@ -158,24 +170,30 @@ impl Run<'_> {
         match *op {
             Op::Topic(topic, queues) => {
                 self.model.log.put_topic(topic, queues);
+                self.model.rotation_restarted();
                 self.admin.put_topic(topic, self.model.log.readable_queues(topic))?;
             }
             Op::DeleteTopic(topic) => {
                 self.admin.delete_topic(topic)?;
-                self.model.topic_deleted(topic, now_ms());
+                self.model.topic_deleted(topic, steady_ms());
                 self.members.values_mut().for_each(|member| member.forget(topic));
             }
-            Op::Group(group, mode) => self.put_group(group, mode)?,
+            Op::Group(group, mode, filter) => self.put_group(group, mode, filter)?,
+            Op::Join(id, filter) => self.join(id, filter)?,
+            Op::Exit(id, exit) => self.exit(id, exit)?,
             Op::DeleteGroup(group, offsets) => self.delete_group(group, offsets)?,
             Op::Send { topic, kind, count, queue } => self.send(topic, kind, count, queue)?,
             Op::Decide(decision) => drop(self.decide(decision)?),
-            Op::Recall => self.producer.recall()?.into_iter().for_each(|id| self.model.log.recalled(id, now_ms())),
-            Op::Receive(group, topic, most, hold) => drop(self.receive(group, topic, most, hold)?),
-            Op::Settle(group, ref verdicts) => self.settle(group, verdicts)?,
+            Op::DecideAgain => self.producer.decide_again()?,
+            Op::Recall => self.producer.recall()?.into_iter().for_each(|id| self.model.log.recalled(id, steady_ms())),
+            Op::Receive(id, topic, most, hold) => drop(self.receive(id, topic, most, hold)?),
+            Op::Lose(id, topic, most) => self.lose(id, topic, most)?,
+            Op::Work(id, rounds) => self.work(id, rounds)?,
+            Op::Settle(id, ref verdicts) => self.settle(id, verdicts)?,
             Op::Drain(group) => self.eventually(|run| run.drain(group))?,
             Op::Reset(group, topic, to) => self.reset(group, topic, to)?,
             Op::Lag(group) => self.eventually(|run| run.compare_lag(group, false))?,
-            Op::Roll => self.rolled = Some((self.producer.roll()?, now_ms())),
+            Op::Roll => self.rolled = Some((self.producer.roll()?, steady_ms())),
             Op::Expire => self.expire()?,
             Op::Restart(shards) => {
                 self.subject.stop().map_err(crashed)?;
@@ -183,15 +201,24 @@ impl Run<'_> {
             }
             Op::Kill(shards) => {
                 self.subject.kill();
-                self.model.killed(now_ms());
+                self.model.killed(steady_ms());
                 self.start(shards)?;
             }
+            Op::Clock(error_s) => self.step_clock(error_s)?,
             Op::Wait(ms) => sleep(Duration::from_millis(ms.into())),
         }
         Ok(())
     }
 
+    fn step_clock(&mut self, error_s: i64) -> Result<(), BenchError> {
+        let clock = self.subject.clock().expect("steps without a clock are skipped");
+        clock.set(error_s).map_err(BenchError::io("stepping the clock"))?;
+        self.model.log.clock_stepped(error_s, steady_ms());
+        Ok(())
+    }
+
     fn start(&mut self, shards: u32) -> Result<(), Stop> {
+        self.model.rotation_restarted();
         self.addresses = self.subject.start(shards, self.storage).map_err(crashed)?;
         self.admin = Admin::connect(self.addresses)?;
         self.producer.reconnect(self.addresses)?;
@@ -202,7 +229,7 @@ impl Run<'_> {
     /// Repeats `check` until its inner result is `Ok`. The timeout is counted in completed polls rather than elapsed
     /// time, so it grows with the machine's load.
     fn eventually(&mut self, mut check: impl FnMut(&mut Self) -> Result<Result<(), Fault>, Stop>) -> Result<(), Stop> {
-        let until_due = Duration::from_millis((self.horizon_ms - now_ms()).max(0) as u64);
+        let until_due = Duration::from_millis((self.horizon_ms - steady_ms()).max(0) as u64);
         for _ in 0..(until_due + self.options.patience).div_duration_f64(ROUND) as u64 {
             if check(self)?.is_ok() {
                 return Ok(());
@@ -233,7 +260,11 @@ impl Run<'_> {
             Ok(state)
         };
         self.eventually(check)?;
-        sleep(Duration::from_millis((self.horizon_ms + AFTERMATH_MS - now_ms()).max(0) as u64));
+        // Only now, because this step would also end the waits that a step back has wrongly lengthened.
+        if let Some(error_s) = self.model.log.error_for_postponed_s() {
+            self.perform(&Op::Clock(error_s))?;
+        }
+        sleep(Duration::from_millis((self.horizon_ms + AFTERMATH_MS - steady_ms()).max(0) as u64));
         self.eventually(check)
     }
 }

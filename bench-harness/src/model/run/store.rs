@@ -4,6 +4,7 @@ use crate::model::clients::{Outgoing, Queue};
 use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic};
 use crate::model::reference::{Fault, Promise, Symptom};
 use crate::model::subject::DELAY_LEVEL_MS;
+use crate::model::time::steady_ms;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 
@@ -20,19 +21,23 @@ impl Run<'_> {
         }
         for nth in 0..count {
             let queue = (first_queue + if kind == SendKind::Batch { 0 } else { nth }) % queues;
+            let timer_ms = TIMERS_MS[nth as usize % TIMERS_MS.len()];
             let promise = match kind {
-                SendKind::Timer | SendKind::GrpcTimer => {
-                    Promise::Due(now_ms() + TIMERS_MS[nth as usize % TIMERS_MS.len()])
-                }
-                SendKind::DelayLevel => Promise::Due(now_ms() + DELAY_LEVEL_MS),
+                SendKind::Timer | SendKind::GrpcTimer => Promise::Due(steady_ms() + timer_ms),
+                SendKind::DelayLevel => Promise::Due(steady_ms() + DELAY_LEVEL_MS),
                 SendKind::OneWay => Promise::Due(0),
                 SendKind::Half | SendKind::GrpcHalf => Promise::Withheld("its transaction is open"),
                 SendKind::Plain | SendKind::Batch | SendKind::Grpc | SendKind::GrpcFifo => Promise::Visible,
             };
             let id = self.model.log.send(topic, (!kind.is_grpc() || topic == Topic::Chat).then_some(queue), promise);
-            let due_ms = if let Promise::Due(due_ms) = promise { due_ms } else { 0 };
-            self.horizon_ms = self.horizon_ms.max(due_ms);
-            messages.push(Outgoing { id, topic, queue, kind, due_ms });
+            if matches!(kind, SendKind::Timer | SendKind::GrpcTimer) {
+                self.model.log.dated(id);
+            }
+            if let Promise::Due(due_ms) = promise {
+                self.horizon_ms = self.horizon_ms.max(due_ms);
+            }
+            let date_ms = now_ms() + self.model.log.clock_error_s() * 1000 + timer_ms;
+            messages.push(Outgoing { id, topic, queue, kind, date_ms });
         }
         self.producer.send(&messages)?;
         if kind == SendKind::OneWay {
@@ -65,7 +70,7 @@ impl Run<'_> {
             for offset in known..end {
                 let entry = self.admin.entry(&queue, offset)?;
                 self.trace(format_args!("  message {} is in {topic}, queue {id}, offset {offset}", entry.id));
-                self.model.stored(topic, id, entry, now_ms())?;
+                self.model.stored(topic, id, entry, steady_ms())?;
             }
         }
         Ok(())

@@ -1,0 +1,40 @@
+//! Finds queues that starve while a group's pops serve others. It counts responses, so a slow machine does not matter.
+use super::events::Delivery;
+use crate::model::ops::{MEMBERS_MAX, Topic};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Fairness {
+    /// For each queue that could have been served, how many responses in a row have served only others.
+    passed_over: BTreeMap<(Topic, u32), u32>,
+    /// Ordered deliveries without a timely acknowledgement. Each may block its queue.
+    pub(super) blocking: BTreeSet<Delivery>,
+}
+
+impl Fairness {
+    pub(super) fn restart(&mut self) {
+        self.passed_over.clear();
+    }
+
+    /// Records a response from a topic with `queues` queues, after which `waiting` is still owed. Returns a queue that
+    /// starves, and how often it was passed over. Each member may have a rotation of its own.
+    pub(super) fn served(
+        &mut self,
+        topic: Topic,
+        queues: u32,
+        batch: &[Delivery],
+        waiting: &[Delivery],
+    ) -> Option<(u32, u32)> {
+        let has_chosen = batch.iter().any(|delivery| delivery.queue().is_some());
+        for queue in 0..queues {
+            let is_here = |delivery: &Delivery| delivery.queue() == Some((topic, queue));
+            let is_ready = waiting.iter().any(is_here) && !self.blocking.iter().any(is_here);
+            let count = self.passed_over.entry((topic, queue)).or_default();
+            *count = if is_ready && !batch.iter().any(is_here) { *count + u32::from(has_chosen) } else { 0 };
+            if *count > MEMBERS_MAX * queues {
+                return Some((queue, *count));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,103 @@
+//! Groups, and the members that join and leave them.
+use super::{Run, Stop};
+use crate::model::clients::{self, Consumer, Handle, Profile};
+use crate::model::ops::{Exit, Filter, Group, MemberId, Mode, Offsets, Topic, Verdict};
+use crate::model::reference::{Lease, Source};
+use crate::model::subject::Addresses;
+use crate::support::error::BenchError;
+
+pub(super) struct Member {
+    pub(super) consumer: Box<dyn Consumer>,
+    pub(super) mode: Mode,
+    pub(super) filter: Filter,
+    pub(super) held: Vec<(Lease, Handle)>,
+}
+
+impl Member {
+    pub(super) fn holds_messages(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub(super) fn reconnect(&mut self, addresses: Addresses) -> Result<(), BenchError> {
+        self.consumer.reconnect(addresses)
+    }
+
+    /// Handles a topic deletion or an offset reset. A pull consumer drops the messages that it holds from the topic's
+    /// queues; other consumers keep their stale handles.
+    pub(super) fn forget(&mut self, topic: Topic) {
+        self.consumer.forget(topic);
+        if self.mode == Mode::Pull {
+            self.held.retain(|(lease, _)| lease.delivery.topic != topic || lease.delivery.source == Source::Retry);
+        }
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn member(&mut self, id: MemberId) -> &mut Member {
+        self.members.get_mut(&id).expect("operations on a missing member are skipped")
+    }
+
+    pub(super) fn members_of(&self, group: Group) -> Vec<MemberId> {
+        self.members.keys().copied().filter(|id| id.group == group).collect()
+    }
+
+    /// Keeps the member subscribed to its group's topics, and to `more`.
+    pub(super) fn heartbeat(&mut self, id: MemberId, more: Option<Topic>) -> Result<(), BenchError> {
+        let mut topics = self.topics_of(id.group);
+        topics.extend(more.filter(|topic| !topics.contains(topic)));
+        self.member(id).consumer.subscribe(&topics)
+    }
+
+    fn connect(&mut self, id: MemberId, mode: Mode, filter: Filter) -> Result<(), BenchError> {
+        let consumer = clients::consumer(self.addresses, Profile::new(id.group, mode, filter))?;
+        self.members.insert(id, Member { consumer, mode, filter, held: Vec::new() });
+        Ok(())
+    }
+
+    fn dismiss_all(&mut self, group: Group) -> Result<(), BenchError> {
+        for id in self.members_of(group) {
+            self.member(id).consumer.leave()?;
+            self.members.remove(&id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn put_group(&mut self, group: Group, mode: Mode, filter: Filter) -> Result<(), Stop> {
+        self.settle_all(group, Verdict::Fail)?;
+        self.dismiss_all(group)?;
+        self.admin.put_group(group, mode)?;
+        self.model.update(group, |account, _| account.set_mode(mode));
+        Ok(self.connect(MemberId::first(group), mode, filter)?)
+    }
+
+    pub(super) fn delete_group(&mut self, group: Group, offsets: Offsets) -> Result<(), Stop> {
+        self.dismiss_all(group)?;
+        self.admin.delete_group(group, offsets)?;
+        self.model.update(group, |account, log| account.delete(log, offsets));
+        Ok(())
+    }
+
+    pub(super) fn join(&mut self, id: MemberId, filter: Filter) -> Result<(), Stop> {
+        let other = self.members_of(id.group)[0];
+        self.connect(id, self.members[&other].mode, filter)?;
+        self.model.update(id.group, |account, _| account.member_joined());
+        if !self.topics_of(id.group).is_empty() {
+            self.heartbeat(id, None)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn exit(&mut self, id: MemberId, exit: Exit) -> Result<(), Stop> {
+        // A long invisible time is shortened first, so that the message returns during the run.
+        if self.members[&id].held.iter().any(|(lease, _)| self.outlasts_run(lease)) {
+            self.settle(id, &[Verdict::Extend])?;
+        }
+        if exit == Exit::Leave {
+            self.member(id).consumer.leave()?;
+        }
+        for (lease, _) in self.members.remove(&id).into_iter().flat_map(|member| member.held) {
+            self.model.update(id.group, |account, _| account.abandoned(&lease));
+        }
+        Ok(())
+    }
+}
