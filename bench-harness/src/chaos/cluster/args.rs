@@ -1,6 +1,7 @@
 //! The flags of `bench cluster`.
 use super::nemesis::Kind;
 use super::operation::Workload;
+use crate::model::ops::SHARDS;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -29,8 +30,9 @@ pub(crate) struct ClusterArgs {
     #[arg(long)]
     pub(super) seed: Option<u64>,
     /// Numbers of shards, from which the seed draws one for each broker
-    #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16", value_parser = clap::value_parser!(u16).range(1..=1024))]
-    pub(super) shards: Vec<u16>,
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(default_values_t = SHARDS.to_vec())]
+    pub(super) shards: Vec<u32>,
     /// Set allAckInSyncStateSet=false; lost messages are counted but are not violations. Implies --messages-only
     #[arg(long = "async")]
     pub(super) asynchronous: bool,

@@ -1,16 +1,15 @@
 //! The brokers' settings that the seed draws: the number of shards, tiered storage and the acknowledgement mode.
 use super::rng::SeededRng;
+use crate::model::ops::AckMode;
 use crate::model::subject::file_url;
 use std::path::Path;
 
 pub(super) const BROKERS: usize = 3;
 pub(super) const TIER_URL: &str = "tieredStoreUrl";
-const SYNC_FLUSH: &str = "flushDiskType=SYNC_FLUSH";
-const ACKNOWLEDGEMENTS: [&str; 3] = ["asyncFlushAck=WRITE", "asyncFlushAck=MEMORY", SYNC_FLUSH];
 
 /// What a run allows the seed to draw.
 pub(super) struct Choices<'a> {
-    pub(super) shards: &'a [u16],
+    pub(super) shards: &'a [u32],
     /// The directory for a tier, or `None` if a binary of the run has no tiered storage.
     pub(super) tier_dir: Option<&'a Path>,
     pub(super) needs_sync_flush: bool,
@@ -29,9 +28,10 @@ fn key_of(line: &str) -> &str {
 impl Layout {
     /// Each broker gets a number of shards of its own, as the machines of a group can differ.
     pub(super) fn draw(mut rng: SeededRng, choices: &Choices<'_>) -> Layout {
-        let acknowledgement = rng.pick(&ACKNOWLEDGEMENTS);
+        let drawn = rng.pick(AckMode::ALL);
+        let ack_mode = if choices.needs_sync_flush { AckMode::Sync } else { drawn };
         let has_tier = rng.pick(&[false, true]);
-        let mut shared = vec![if choices.needs_sync_flush { SYNC_FLUSH } else { acknowledgement }.to_owned()];
+        let mut shared = vec![ack_mode.setting().to_owned()];
         if let Some(dir) = choices.tier_dir.filter(|_| has_tier) {
             shared.push(format!("{TIER_URL}={}", file_url(dir)));
             shared.push("tieredStoreGroupCommitTimeout=1000".to_owned());
@@ -75,6 +75,6 @@ mod tests {
     #[test]
     fn what_a_run_fixes_is_not_drawn() {
         let choices = Choices { shards: &[8], tier_dir: None, needs_sync_flush: true, set: &["shards = 3".to_owned()] };
-        assert_eq!(lines_of_all_seeds(&choices), [SYNC_FLUSH]);
+        assert_eq!(lines_of_all_seeds(&choices), ["flushDiskType=SYNC_FLUSH"]);
     }
 }
