@@ -37,6 +37,12 @@ impl Disk {
     /// Creates an image of `mib` MiB next to `mount` and mounts it there, replacing any earlier mount. `mount` must be a
     /// canonical path.
     pub(super) fn make(mount: &Path, mib: u32) -> Result<Disk, BenchError> {
+        let disk = Disk::format(mount, mib)?;
+        disk.attach()?;
+        Ok(disk)
+    }
+
+    fn format(mount: &Path, mib: u32) -> Result<Disk, BenchError> {
         unmount(mount);
         let image = mount.with_extension("img");
         let file = File::create(&image).map_err(BenchError::io(image.display().to_string()))?;
@@ -44,9 +50,7 @@ impl Disk {
         let mut mkfs = Command::new("mkfs.ext4");
         mkfs.args(["-q", "-F", "-m", "0"]).arg(&image);
         succeed(mkfs, true)?;
-        let disk = Disk { mount: mount.to_owned(), image, group: None };
-        disk.attach()?;
-        Ok(disk)
+        Ok(Disk { mount: mount.to_owned(), image, group: None })
     }
 
     fn attach(&self) -> Result<(), BenchError> {
@@ -205,7 +209,11 @@ mod tests {
         } else if File::open("/dev/loop-control").is_err() {
             skip(Lack::Machine, "there are no loop devices");
         } else {
-            return Some(Disk::make(&dir.canonicalize().unwrap().join("disk"), 32).unwrap());
+            let disk = Disk::format(&dir.canonicalize().unwrap().join("disk"), 32).unwrap();
+            match disk.attach() {
+                Ok(()) => return Some(disk),
+                Err(error) => skip(Lack::Rights, &format!("this root may not mount an image: {error}")),
+            }
         }
         None
     }
