@@ -1,26 +1,199 @@
-//! Stores messages that the broker itself produces, and resolves the real topic and queue of a message whose delivery
-//! was deferred.
-use crate::delivery::light_queues;
+//! Stores messages that the broker itself produces. Every message that is stored again, because it is due, committed,
+//! retried or in an expiring segment, is a [`NewCopy`].
+mod edits;
+
+pub(crate) use edits::Edits;
+
+use crate::base::error::stopping;
+use crate::base::placement::{self, ShardId};
+use crate::delivery::light_queues::{self, LightKeys};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage, Receipt};
+use crate::shard::appends::{Gathered, NewMessage, Receipt, reserved_bytes};
+use std::rc::Rc;
 use std::sync::Arc;
+use tracing::warn;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
+use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, PROPERTIES_BYTES_MAX, RECORD_BYTES_MIN, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
-/// Properties that the broker adds for information only. The copy of a waiting message gives them up if it has no other
-/// room for the properties that its delivery needs.
-pub(super) const INFORMATIONAL: &[&str] = &[
-    prop::MSG_REGION,
-    prop::TRACE_ON,
-    prop::CLUSTER,
-    prop::TRANSACTION_ID,
-    prop::TIMER_ENQUEUE_MS,
-    prop::TIMER_DEQUEUE_MS,
-];
+/// The smallest batch of due messages that shard 0 hands to another shard for encoding. Encoding fewer messages takes
+/// less time than waking that shard.
+const SHARED_BATCH_MIN: usize = 16;
+
+/// The record to copy. The copy gets its flags, born time, born host and reconsume count.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// A record that waits in the given system topic. It belongs to its `REAL_TOPIC`.
+    Waiting(Record<'a>, &'static str),
+    /// A record that belongs to the topic in which it is stored.
+    Queued(Record<'a>),
+}
+
+pub(crate) enum To {
+    /// The topic and queue that the source belongs to.
+    Real,
+    /// A queue of the system topic in which the copy waits.
+    Wait(&'static str, u32),
+    /// The first queue of a retry or dead-letter topic.
+    Topic(Arc<Topic>),
+}
+
+pub(crate) enum NotStored {
+    /// Nobody can receive the message any more, for the given reason. Only then may the caller drop the source.
+    Obsolete(&'static str),
+    /// The caller must keep the source, and try again.
+    Later(StoreError),
+}
+
+const DELETED: NotStored = NotStored::Obsolete("its topic or group was deleted");
+
+impl From<StoreError> for NotStored {
+    fn from(error: StoreError) -> Self {
+        NotStored::Later(error)
+    }
+}
+
+/// Turns [`NotStored::Obsolete`] into `None`.
+pub(crate) fn unless_obsolete<T>(outcome: Result<T, NotStored>) -> Result<Option<T>, StoreError> {
+    match outcome {
+        Ok(copy) => Ok(Some(copy)),
+        Err(NotStored::Obsolete(_)) => Ok(None),
+        Err(NotStored::Later(error)) => Err(error),
+    }
+}
+
+/// A copy that fits into a record, of a message whose owner exists. Do not await before gathering or storing it: a
+/// topic that is deleted and recreated meanwhile would receive the old message.
+pub(crate) struct NewCopy<'a> {
+    shard: &'a Shard,
+    source: Record<'a>,
+    topic: Arc<Topic>,
+    queue: u32,
+    lights: LightKeys,
+    properties: String,
+    link: i64,
+    wait_durable: bool,
+}
+
+impl<'a> NewCopy<'a> {
+    /// Prepares a copy. [`encoder`] chooses the shard for a waiting source.
+    pub fn new(shard: &'a Shard, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+        let (source, real) = match source {
+            Source::Waiting(record, waits_in) => (record, Some(live_destination(shard, &record, waits_in)?)),
+            Source::Queued(record) if is_deleted(shard, record.topic, &record) => return Err(DELETED),
+            Source::Queued(record) => (record, None),
+        };
+        if !matches!(to, To::Wait(..)) {
+            edits.keep_if_they_fit(&[prop::REAL_TOPIC, prop::REAL_QID]);
+        }
+        let (topic, queue) = match to {
+            To::Real => real.expect("only a waiting message has a real topic"),
+            To::Wait(name, queue) => (shard.topic(name).ok_or_else(stopping)?, queue),
+            To::Topic(topic) => (topic, 0),
+        };
+        let mut lights = light_queues::keys_for(shard, &topic, source.properties)?;
+        let max = properties_room(shard, &source, &topic);
+        let offsets = if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
+        let properties = edits.apply_within(source.properties, max.saturating_sub(offsets));
+        if properties.len() > max {
+            return Err(StoreError::TooLarge { bytes: properties.len(), max }.into());
+        }
+        // A send makes sure of this room, unless light queues were disabled at that time.
+        if properties.len() + offsets > max {
+            warn!(topic = %topic.name, "no room for light queue offsets; the message goes only to its topic");
+            lights.clear();
+        }
+        Ok(NewCopy { shard, source, topic, queue, lights, properties, link: 0, wait_durable: false })
+    }
+
+    /// Sets the prepared transaction offset, by which a copy names its source.
+    pub fn linked(self, link: i64) -> Self {
+        NewCopy { link, ..self }
+    }
+
+    /// Sets whether the result waits for a sync and for the replicas, as a send does.
+    pub fn durable(self, wait_durable: bool) -> Self {
+        NewCopy { wait_durable, ..self }
+    }
+
+    pub fn properties(&self) -> &str {
+        &self.properties
+    }
+
+    /// As [`gather`]. No error is final.
+    pub fn gather(&self) -> Result<Gathered, StoreError> {
+        let message = NewMessage {
+            prepared_transaction_offset: self.link,
+            wait_durable: self.wait_durable,
+            ..NewMessage::copy_of(&self.source, &self.topic, self.queue, &self.properties)
+        };
+        self.shard.gather_in(&message, &self.lights)
+    }
+
+    /// As [`store`]. No error is final.
+    pub async fn store(&self) -> Result<Receipt, StoreError> {
+        let gathered = self.gather()?;
+        self.shard.push_appends();
+        gathered.stored().await
+    }
+}
+
+/// The most bytes of properties with which a copy fits into a record, and the record into a segment. `maxMessageSize`
+/// applies only to sends.
+fn properties_room(shard: &Shard, source: &Record<'_>, topic: &Topic) -> usize {
+    let ipv6_hosts = [source.born_host, shard.store_host].iter().filter(|host| host.is_ipv6()).count();
+    let topic_bytes = topic.name.len() + usize::from(topic.name.len() > names::PLAIN_TOPIC_BYTES_MAX);
+    let others = BLANK_BYTES_MIN + RECORD_BYTES_MIN + 12 * ipv6_hosts + topic_bytes + source.body.len();
+    (shard.config.borrow().segment_bytes as usize).saturating_sub(others).min(PROPERTIES_BYTES_MAX)
+}
+
+pub(crate) fn parse(stored: &[u8]) -> Result<Record<'_>, NotStored> {
+    match record::parse(stored, false) {
+        Ok(Found::Record(record)) => Ok(record),
+        _ => Err(NotStored::Obsolete("record is missing or corrupt")),
+    }
+}
+
+/// Chooses the shard that encodes the copies of these waiting records.
+///
+/// Only shard 0 creates light queues. It also deletes topics, so only there does a copy that `waits_again` reach the
+/// log before a concurrent deletion. If shard 0 owns no queues, it hands other large batches on, to stay free for the
+/// other delay levels and for enqueuing timers.
+pub(crate) fn encoder<'a>(
+    shard: &Shard,
+    mut batch: impl ExactSizeIterator<Item = &'a [u8]>,
+    waits_again: bool,
+) -> ShardId {
+    let serving = placement::serving(shard.shards);
+    let stays = batch.len() < SHARED_BATCH_MIN || serving.contains(&shard.id);
+    if waits_again || batch.any(|stored| light_queues::are_named_in(shard, stored)) {
+        return 0;
+    }
+    if stays { shard.id } else { fastrand::u16(serving) }
+}
+
+/// Stores a `copy` of each item, in order, on the shard `encoder`. Returns the items with their outcomes.
+pub(super) async fn store_batch<T: Send + 'static>(
+    shard: &Rc<Shard>,
+    encoder: ShardId,
+    items: Vec<T>,
+    copy: for<'a> fn(&'a Shard, &'a T) -> Result<NewCopy<'a>, NotStored>,
+) -> Result<Vec<(T, Result<Receipt, NotStored>)>, StoreError> {
+    let stored = shard.run_on(encoder, move |encoder| async move {
+        let gathered: Vec<Result<_, NotStored>> =
+            items.iter().map(|item| Ok(copy(&encoder, item)?.gather()?)).collect();
+        encoder.push_appends();
+        let mut outcomes = Vec::with_capacity(items.len());
+        for (item, copy) in items.into_iter().zip(gathered) {
+            outcomes.push((item, async { Ok(copy?.stored().await?) }.await));
+        }
+        outcomes
+    });
+    stored.await.ok_or_else(stopping)
+}
 
 /// Returns the real topic and queue of a message that waits in the system topic `waits_in`, or the reason why it can
 /// never be delivered. The properties can stay unchanged: a leftover `DELAY` does not delay the message again, because
@@ -41,21 +214,20 @@ pub fn destination(
 
 /// Returns `queue` if the topic still has it, and otherwise maps it to a readable queue. The topic may have shrunk
 /// while the message waited.
-pub(crate) fn readable_queue(topic: &Topic, queue: u32) -> u32 {
+fn readable_queue(topic: &Topic, queue: u32) -> u32 {
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums).max(1) as u32;
     if queue < queues { queue } else { queue % topic.config.read_queue_nums.max(1) as u32 }
 }
 
-/// Like [`destination`], but also rejects an [orphan](is_orphan): a record whose destination was deleted while it
-/// waited. Call this whenever a waiting record is copied, and do not await before appending the copy. The topic could
-/// be deleted and recreated during the await, and the new topic would then receive the old message.
-pub(crate) fn live_destination(
-    shard: &Shard,
-    record: &Record<'_>,
-    waits_in: &str,
-) -> Result<(Arc<Topic>, u32), &'static str> {
-    let found = destination(record, waits_in, |name| shard.topic(name))?;
-    if is_orphan(shard, record) { Err("its topic or group was deleted") } else { Ok(found) }
+/// Like [`destination`], but also rejects an [orphan](is_orphan).
+fn live_destination(shard: &Shard, record: &Record<'_>, waits_in: &str) -> Result<(Arc<Topic>, u32), NotStored> {
+    let found = destination(record, waits_in, |name| shard.topic(name)).map_err(NotStored::Obsolete)?;
+    if is_orphan(shard, record) { Err(DELETED) } else { Ok(found) }
+}
+
+/// Whether `topic` was deleted after the record was stored.
+pub(crate) fn is_deleted(shard: &Shard, topic: &str, record: &Record<'_>) -> bool {
+    (record.phy_offset as u64) < shard.generations.borrow().topic(topic).phy
 }
 
 /// Whether the destination topic or group of a waiting record was deleted after the record was stored.
@@ -99,15 +271,4 @@ pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreErr
 /// must call `push_appends` before awaiting the result.
 pub fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
     shard.gather_in(m, &light_queues::keys_of(shard, m)?)
-}
-
-/// Like [`gather`], for the copy of a waiting message. If its properties exceed their limit, counting the light queue
-/// offsets that the writer will add, it is stored without the [`INFORMATIONAL`] ones.
-pub(crate) fn gather_fitted(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
-    match gather(shard, m) {
-        Err(StoreError::TooLarge { .. }) => {
-            gather(shard, &NewMessage { properties: &message::without(m.properties, INFORMATIONAL), ..*m })
-        }
-        gathered => gathered,
-    }
 }

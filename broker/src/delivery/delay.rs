@@ -17,14 +17,12 @@ use crate::base::placement::ShardId;
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::is_stopping;
 use crate::control::table_file::{self, TableFile};
-use crate::delivery::append::{self, live_destination, real_topic};
+use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To, real_topic};
 use crate::delivery::delivered::{self, Delivered, Delivery};
-use crate::delivery::due_copies::{self, CopyError};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage};
 use crate::shard::components::{Component, Slot};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
@@ -35,7 +33,7 @@ use thiserror::Error;
 use tracing::{error, info, warn};
 use uringmq_proto::body::offset::DelayOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
-use uringmq_proto::message::{self, prop};
+use uringmq_proto::message::prop;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::{Timer, spawn_local};
@@ -446,24 +444,21 @@ impl Level {
         let (mut failed, mut due) = (None, Vec::with_capacity(pending.len()));
         for (index, read) in pending.into_iter().zip(reads) {
             match read {
-                Ok(stored) => due.push((index, stored)),
+                Ok(stored) => due.push((index, stored.unwrap_or_default())),
                 Err(e) => failed = failed.or(Some(e)),
             }
         }
-        let encoder =
-            due_copies::encoder(&self.shard, due.iter().map(|(_, stored)| stored.as_deref().unwrap_or_default()));
+        let encoder = append::encoder(&self.shard, due.iter().map(|(_, stored)| stored.as_slice()), false);
         let copies =
-            match due_copies::store(&self.shard, encoder, due, |shard, (_, stored)| gather(shard, stored.as_deref()))
-                .await
-            {
+            match append::store_batch(&self.shard, encoder, due, |shard, (_, stored)| due_copy(shard, stored)).await {
                 Ok(copies) => copies,
                 Err(e) => return Some(e.into()),
             };
         for ((index, _), copy) in copies {
             match copy {
                 Ok(_) => self.shard.get::<Delay>().delivered.update(|count| count + 1),
-                Err(CopyError::Never(why)) => self.skipped(first + index as u64, &batch[index], why),
-                Err(CopyError::NotNow(e)) => {
+                Err(NotStored::Obsolete(why)) => self.skipped(first + index as u64, &batch[index], why),
+                Err(NotStored::Later(e)) => {
                     failed = failed.or(Some(e));
                     continue;
                 }
@@ -507,37 +502,28 @@ impl Level {
     }
 }
 
-/// Adds a copy of a delayed record, addressed to its real topic, to the append group. Runs on any shard.
-fn gather(shard: &Shard, stored: Option<&[u8]>) -> Result<Gathered, CopyError> {
-    let record = due_copies::parse(stored.ok_or(CopyError::Never("record is missing or corrupt"))?)?;
-    let (topic, queue) = live_destination(shard, &record, names::SCHEDULE_TOPIC).map_err(CopyError::Never)?;
-    // The original record's CRC property would not match the copy.
-    let without_crc =
-        record.properties.contains(prop::CRC32).then(|| message::without(record.properties, &[prop::CRC32]));
-    let properties = without_crc.as_deref().unwrap_or(record.properties);
-    Ok(append::gather_fitted(
-        shard,
-        &delivered::with_source_offset(shard, &record, NewMessage::copy_of(&record, &topic, queue, properties)),
-    )?)
+fn due_copy<'a>(shard: &'a Shard, stored: &'a [u8]) -> Result<NewCopy<'a>, NotStored> {
+    let record = append::parse(stored)?;
+    let copy = NewCopy::new(shard, Source::Waiting(record, names::SCHEDULE_TOPIC), To::Real, Edits::removing(&[]))?;
+    Ok(copy.linked(delivered::link_to(shard, &record)))
 }
 
 /// Returns the properties and the schedule topic's queue id with which a message for `topic` and `queue` is delayed by
 /// `level` (clamped to `1..=top`). Existing delay and destination properties are replaced.
 pub fn divert(properties: &str, level: i32, top: usize, topic: &str, queue: u32) -> (String, u32) {
+    let mut edits = Edits::removing(&[]);
+    let level_queue = set_level(&mut edits, level, top);
+    edits.set(prop::REAL_TOPIC, topic);
+    edits.set(prop::REAL_QID, &queue.to_string());
+    (edits.apply(properties), level_queue)
+}
+
+/// Delays a copy by `level`, clamped to `1..=top`. Returns its queue id in the schedule topic.
+pub(crate) fn set_level(edits: &mut Edits, level: i32, top: usize) -> u32 {
     let level = level.clamp(1, top.max(1) as i32);
-    let replaced = [
-        prop::DELAY,
-        prop::REAL_TOPIC,
-        prop::REAL_QID,
-        prop::TIMER_DELAY_SEC,
-        prop::TIMER_DELAY_MS,
-        prop::TIMER_DELIVER_MS,
-    ];
-    let mut text = message::without(properties, &replaced);
-    message::push_property(&mut text, prop::DELAY, &level.to_string());
-    message::push_property(&mut text, prop::REAL_TOPIC, topic);
-    message::push_property(&mut text, prop::REAL_QID, &queue.to_string());
-    (text, level as u32 - 1)
+    edits.remove(&[prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DELIVER_MS]);
+    edits.set(prop::DELAY, &level.to_string());
+    level as u32 - 1
 }
 
 /// Logs how many delayed messages were delivered and skipped. Called once at shutdown.
@@ -570,6 +556,7 @@ mod tests {
     use crate::metadata::snapshot::Topic;
     use std::sync::Arc;
     use uringmq_proto::body::topic::TopicConfig;
+    use uringmq_proto::message;
     use uringmq_proto::record::{self, Found};
     use uringmq_proto::types::{PhyOffset, TopicId};
 

@@ -88,12 +88,16 @@ pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
 /// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
 /// Also fails if a queue is missing and this is not shard 0, which alone can create it.
 pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
+    keys_for(shard, m.topic, m.properties)
+}
+
+pub(super) fn keys_for(shard: &Shard, topic: &Topic, properties: &str) -> Result<LightKeys, StoreError> {
     let config = shard.config();
     if !config.light_queues() {
         return Ok(LightKeys::new());
     }
-    let lights = message::property(m.properties, prop::INNER_MULTI_DISPATCH);
-    let Some(lights) = wanted(&config, &m.topic.name, lights).filter(|lights| check(lights).is_ok()) else {
+    let lights = message::property(properties, prop::INNER_MULTI_DISPATCH);
+    let Some(lights) = wanted(&config, &topic.name, lights).filter(|lights| check(lights).is_ok()) else {
         return Ok(LightKeys::new());
     };
     if let Some(known) = keys(shard, &shard.topics.borrow(), lights) {
@@ -105,7 +109,7 @@ pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreErro
         return Err(refused("create a light queue during a deletion"));
     }
     if let Err(e) = control::create_light_queues(shard, lights.split(',')) {
-        warn!(error = %e, topic = %m.topic.name, lights, "failed to create light queues; the message is not added to any of them");
+        warn!(error = %e, topic = %topic.name, lights, "failed to create light queues; the message is not added to any of them");
     }
     Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default())
 }

@@ -14,8 +14,6 @@ pub(crate) mod system_queue;
 
 pub(crate) mod delivered;
 
-mod due_copies;
-
 pub mod transaction;
 
 pub mod timer;

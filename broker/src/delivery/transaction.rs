@@ -27,7 +27,7 @@ pub use policy::immunity_ms;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::control;
-use crate::delivery::append;
+use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::{self, Item};
 use crate::delivery::system_queue::{self, Step};
@@ -64,6 +64,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The property in which a copied half message keeps the original's store time. The born time is no substitute, because
 /// it comes from the client's clock.
 pub(crate) const FIRST_STORE_MS: &str = "TRAN_FIRST_STORE_MS";
+/// The properties that the checks add to a half message.
+pub(crate) const OF_CHECKS: &[&str] =
+    &[prop::TRAN_PREPARED_QUEUE_OFFSET, prop::TRANSACTION_CHECK_TIMES, FIRST_STORE_MS];
 /// The check scan waits at a half message without a connected producer instead of requeuing it on every pass. Ended
 /// transactions behind it stay in memory meanwhile, so the scan moves on once there are more than this many.
 const SETTLED_BEHIND_MAX: usize = 65_536;
@@ -449,46 +452,40 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
 /// Appends a copy of a half message to the half queue, with its check count increased by `more`. Returns the copy's
 /// receipt and properties, or `None` if the message had to be discarded.
 async fn requeue(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Option<(Receipt, String)>, StoreError> {
-    let first = first_offset(half);
     let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) + more;
-    let mut properties = with_checks(half.properties, checks);
-    message::push_property(&mut properties, prop::TRAN_PREPARED_QUEUE_OFFSET, &first.to_string());
-    let first_ms = first_store_ms(half).to_string();
-    message::push_property(&mut properties, FIRST_STORE_MS, &first_ms);
-    if properties.len() > record::PROPERTIES_BYTES_MAX {
-        properties = message::without(&properties, &[append::INFORMATIONAL, &[FIRST_STORE_MS]].concat());
-        append::push_if_it_fits(&mut properties, FIRST_STORE_MS, &first_ms);
-    }
-    let too_long = (properties.len() > record::PROPERTIES_BYTES_MAX).then_some("its properties are too long to copy");
-    if let Some(why) = append::live_destination(shard, half, names::TRANS_HALF_TOPIC).err().or(too_long) {
-        return discard(shard, half, why).await.map(|()| None);
-    }
-    let receipt = store_half(shard, half, &properties).await?;
-    shard.get::<HalfMessages>().halves.borrow_mut().moved(half.queue_offset as u64, receipt.queue_offset.0);
-    Ok(Some((receipt, properties)))
-}
-
-/// Returns a half message's properties with the check count set to `checks`, and without the properties that are
-/// specific to one copy.
-fn with_checks(properties: &str, checks: u64) -> String {
-    let replaced = [prop::TRANSACTION_CHECK_TIMES, prop::TRAN_PREPARED_QUEUE_OFFSET, FIRST_STORE_MS, prop::CRC32];
-    let mut text = message::without(properties, &replaced);
+    let mut edits = Edits::removing(OF_CHECKS);
     if checks > 0 {
-        message::push_property(&mut text, prop::TRANSACTION_CHECK_TIMES, &checks.to_string());
+        edits.set(prop::TRANSACTION_CHECK_TIMES, &checks.to_string());
     }
-    text
+    edits.set(prop::TRAN_PREPARED_QUEUE_OFFSET, &first_offset(half).to_string());
+    edits.set_if_it_fits(FIRST_STORE_MS, &first_store_ms(half).to_string());
+    let source = Source::Waiting(unflagged(half), names::TRANS_HALF_TOPIC);
+    let why = match NewCopy::new(shard, source, To::Wait(names::TRANS_HALF_TOPIC, 0), edits) {
+        Ok(copy) => {
+            let receipt = copy.store().await?;
+            shard.get::<HalfMessages>().halves.borrow_mut().moved(half.queue_offset as u64, receipt.queue_offset.0);
+            return Ok(Some((receipt, copy.properties().to_owned())));
+        }
+        Err(NotStored::Obsolete(why)) => why,
+        // Waiting would stop all checks. A discarded message is kept, and its producer can still commit it.
+        Err(NotStored::Later(StoreError::TooLarge { .. })) => "its properties are too long to copy",
+        Err(NotStored::Later(e)) => return Err(e),
+    };
+    discard(shard, half, why).await.map(|()| None)
 }
 
-async fn store_half(shard: &Rc<Shard>, half: &Record<'_>, properties: &str) -> Result<Receipt, StoreError> {
-    let (topic, ..) = queue_of(shard, names::TRANS_HALF_TOPIC)?;
-    let copy = copy_of(half, &topic, 0, properties);
-    append::store(shard, copy).await
+/// Clears the transaction flags. Only its topic marks a copy as a half message.
+fn unflagged<'a>(half: &Record<'a>) -> Record<'a> {
+    Record { sys_flag: half.sys_flag & !sys_flag::TRANSACTION_MASK, ..*half }
 }
 
-/// Builds a copy of a half message with its transaction flags cleared. Only its topic marks a copy as a half message.
-fn copy_of<'a>(half: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> NewMessage<'a> {
-    let sys_flag = half.sys_flag & !sys_flag::TRANSACTION_MASK;
-    NewMessage { sys_flag, ..NewMessage::copy_of(half, topic, queue, properties) }
+/// Copies a half message to the system topic `to`, even if it names no valid destination.
+async fn transfer(shard: &Shard, half: &Record<'_>, to: &'static str, edits: Edits) -> Result<(), StoreError> {
+    let copy = NewCopy::new(shard, Source::Queued(unflagged(half)), To::Wait(to, 0), edits);
+    if let Some(copy) = append::unless_obsolete(copy)? {
+        copy.store().await?;
+    }
+    Ok(())
 }
 
 /// Moves a half message to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it and [`resume`] its checks.
@@ -496,22 +493,20 @@ async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), 
     let (offset, phy) = (half.queue_offset, half.phy_offset);
     warn!(offset, phy, properties = half.properties, why, "discarding half message");
     shard.get::<HalfMessages>().passed.borrow_mut().discard(first_offset(half));
-    let topic = match control::ensure_saved_topic(shard, names::TRANS_CHECK_MAX_TIME_TOPIC).await {
-        Ok(topic) => topic,
-        Err(e) => {
-            error!(error = %e, "failed to create the topic for discarded half messages");
-            return Err(stopping());
-        }
-    };
-    let properties = message::without(half.properties, &[prop::CRC32]);
-    append::store(shard, copy_of(half, &topic, 0, &properties)).await?;
+    if let Err(e) = control::ensure_saved_topic(shard, names::TRANS_CHECK_MAX_TIME_TOPIC).await {
+        error!(error = %e, "failed to create the topic for discarded half messages");
+        return Err(stopping());
+    }
+    let mut edits = Edits::removing(&[]);
+    edits.keep_if_they_fit(OF_CHECKS);
+    transfer(shard, half, names::TRANS_CHECK_MAX_TIME_TOPIC, edits).await?;
     shard.get::<HalfMessages>().discarded.set(shard.get::<HalfMessages>().discarded.get() + 1);
     Ok(())
 }
 
 /// Puts a discarded half message back into the half queue, with its check count reset.
 pub async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreError> {
-    store_half(shard, half, &with_checks(half.properties, 0)).await.map(drop)
+    transfer(shard, half, names::TRANS_HALF_TOPIC, Edits::removing(OF_CHECKS)).await
 }
 
 /// The half queue offset before which no transaction is open.

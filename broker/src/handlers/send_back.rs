@@ -4,13 +4,13 @@ use crate::access::Sender;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_receipt;
+use crate::delivery::append::{self, Edits, NewCopy, Source, To};
+use crate::delivery::delay;
 use crate::delivery::pop::{retry, source};
-use crate::delivery::{append, delay};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, query};
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
 use crate::shard::clients::Origin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -126,20 +126,21 @@ fn first_topic<'r>(record: &Record<'r>) -> &'r str {
     property(prop::RETRY_TOPIC).or_else(popped).unwrap_or(record.topic)
 }
 
-/// Returns the properties for a message's retry or dead-letter copy. Adds the original topic and message id, which
+/// Returns the edits for a message's retry or dead-letter copy. Adds the original topic and message id, which
 /// later retries preserve.
-fn properties_of(record: &Record<'_>) -> String {
-    let mut text = message::without(record.properties, &[prop::WAIT, prop::DELAY, prop::CRC32]);
-    if message::property(&text, prop::RETRY_TOPIC).is_none() {
-        message::push_property(&mut text, prop::RETRY_TOPIC, first_topic(record));
+fn edits_for(record: &Record<'_>) -> Edits {
+    let mut edits = Edits::removing(&[prop::DELAY]);
+    if message::property(record.properties, prop::RETRY_TOPIC).is_none() {
+        edits.set(prop::RETRY_TOPIC, first_topic(record));
     }
-    if message::property(&text, prop::ORIGIN_MESSAGE_ID).is_none() {
+    if message::property(record.properties, prop::ORIGIN_MESSAGE_ID).is_none() {
         let mut id = String::new();
         message::write_offset_id(&mut id, record.store_host, record.phy_offset as u64);
-        message::push_property(&mut text, prop::ORIGIN_MESSAGE_ID, &id);
+        edits.set(prop::ORIGIN_MESSAGE_ID, &id);
     }
-    message::push_property(&mut text, prop::WAIT, "false");
-    text
+    edits.set(prop::WAIT, "false");
+    edits.keep_if_they_fit(&[prop::RETRY_TOPIC, prop::ORIGIN_MESSAGE_ID, prop::WAIT]);
+    edits
 }
 
 impl SendBack {
@@ -162,27 +163,26 @@ impl SendBack {
         };
         let stored = bytes.as_deref().unwrap_or_default();
         self.sender.check(shard, |judge| judge.record(Some(&self.group.name), stored, Actions::SUB))?;
-        if (self.phy as u64) < shard.generations.borrow().topic(record.topic).phy {
-            return Ok(()); // the message's topic was deleted
-        }
-        let text = properties_of(&record);
-        match decide_retry(record.reconsume_times, self.level, self.limit) {
+        let mut edits = edits_for(&record);
+        let to = match decide_retry(record.reconsume_times, self.level, self.limit) {
+            // Do not create a dead-letter topic for an obsolete message.
+            RetryDecision::Dead if append::is_deleted(shard, record.topic, &record) => return Ok(()),
             RetryDecision::Dead => {
-                let topic = retry::dead_letter_topic(shard, &self.group.name).await?;
-                let mut text = text;
-                message::push_property(&mut text, prop::DELAY, "0");
-                put(shard, &record, &topic, 0, &text).await?;
+                edits.set_if_it_fits(prop::DELAY, "0");
+                To::Topic(retry::dead_letter_topic(shard, &self.group.name).await?)
             }
             RetryDecision::Retry(level) => {
-                let schedule = shard
-                    .topic(names::SCHEDULE_TOPIC)
-                    .ok_or_else(|| BrokerError::NoTopic(names::SCHEDULE_TOPIC.to_owned()))?;
-                let top = shard.appends.delay_levels_ms().len();
-                let queue = pick_queue(self.group.config.retry_queue_nums);
-                let (text, level_queue) = delay::divert(&text, level, top, &self.retry_topic.name, queue);
-                put(shard, &record, &schedule, level_queue, &text).await?;
+                let level_queue = delay::set_level(&mut edits, level, shard.appends.delay_levels_ms().len());
+                edits.set(prop::REAL_TOPIC, &self.retry_topic.name);
+                edits.set(prop::REAL_QID, &pick_queue(self.group.config.retry_queue_nums).to_string());
+                To::Wait(names::SCHEDULE_TOPIC, level_queue)
             }
-        }
+        };
+        let refused = |e: StoreError| BrokerError::refused(code::SYSTEM_ERROR, put_status(&e));
+        let source = Source::Queued(Record { reconsume_times: record.reconsume_times.saturating_add(1), ..record });
+        let copy = append::unless_obsolete(NewCopy::new(shard, source, to, edits)).map_err(refused)?;
+        let Some(copy) = copy else { return Ok(()) };
+        check_receipt(shard, copy.durable(shard.logs_state()).store().await.map_err(refused)?)?;
         // Repeated failures are counted under the original topic, not the retry topic.
         if let Some(topic) = shard.topic(first_topic(&record)) {
             shard.count_sent_back(topic.id, &self.group.name, stored.len());
@@ -194,25 +194,6 @@ impl SendBack {
 /// Picks a random queue of the retry topic.
 fn pick_queue(queues: i32) -> u32 {
     fastrand::u32(..queues.max(1) as u32)
-}
-
-async fn put(
-    shard: &Rc<Shard>,
-    record: &Record<'_>,
-    topic: &Arc<Topic>,
-    queue: u32,
-    properties: &str,
-) -> Result<(), BrokerError> {
-    let reconsume_times = record.reconsume_times.saturating_add(1);
-    let copy = NewMessage {
-        reconsume_times,
-        wait_durable: shard.logs_state(),
-        ..NewMessage::copy_of(record, topic, queue, properties)
-    };
-    match append::store(shard, copy).await {
-        Ok(receipt) => check_receipt(shard, receipt),
-        Err(e) => Err(BrokerError::refused(code::SYSTEM_ERROR, put_status(&e))),
-    }
 }
 
 /// Returns Apache's `PutMessageStatus` name for a store error. Consumers log it and then resend the message themselves.
@@ -287,7 +268,7 @@ mod tests {
             record::encode(&mut bytes, &new(properties)).expect("a small record");
             record::patch(&mut bytes, 7, 1000, 5);
             match record::parse(&bytes, true) {
-                Ok(Found::Record(record)) => properties_of(&record),
+                Ok(Found::Record(record)) => edits_for(&record).apply(properties),
                 other => panic!("{other:?}"),
             }
         };

@@ -3,15 +3,15 @@ use crate::access::Sender;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::control::confirm::confirm;
+use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
+use crate::delivery::delay;
 use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::transaction;
 use crate::delivery::transaction::ending::Ending;
 use crate::delivery::transaction::halves::Claim;
-use crate::delivery::{append, delay, light_queues};
 use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
 use std::rc::Rc;
 use tracing::{debug, warn};
 use uringmq_proto::body::topic::TopicFilterType;
@@ -177,61 +177,55 @@ fn check(
     Ok(())
 }
 
-/// Stores the committed message. Delayed and light queue messages are stored by shard 0, because only that shard
-/// creates light queues, counts timers, and can order a delayed copy before the deletion of its topic.
+/// Stores the committed message, on a shard that may encode it.
 async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Result<(), BrokerError> {
     let is_delayed =
         message::property(half.properties, prop::DELAY).is_some() || TimerProperties::of(half.properties).is_timer();
-    if !is_delayed && !light_queues::are_named_in(shard, stored) {
+    let encoder = append::encoder(shard, std::iter::once(stored), is_delayed);
+    if encoder == shard.id {
         return store_committed(shard, half).await;
     }
     let (stored, _charge) = (stored.to_vec(), shard.appends.memory.pool().charge(stored.len()));
     let store = move |first| async move {
         store_committed(&first, &transaction::half_in(&stored).expect("the caller has parsed it")).await
     };
-    Box::pin(shard.run_on(0, store)).await.ok_or_else(stopping)?
+    Box::pin(shard.run_on(encoder, store)).await.ok_or_else(stopping)?
 }
 
 /// Appends the committed copy of a half message to its real topic, or to the schedule or timer topic if it is delayed.
 async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), BrokerError> {
-    let property = |name| message::property(half.properties, name);
-    let real_topic = property(prop::REAL_TOPIC).ok_or_else(|| failed("the half message has no REAL_TOPIC"))?;
-    let queue = property(prop::REAL_QID).and_then(|queue| queue.parse::<u32>().ok());
-    let queue = queue.filter(|queue| *queue <= i32::MAX as u32);
-    let queue = queue.ok_or_else(|| failed("the half message's REAL_QID is not a valid queue id"))?;
-    let mut topic = shard.topic(real_topic).ok_or_else(|| BrokerError::NoTopic(real_topic.to_owned()))?;
-    refuse_orphan(shard, half)?;
-    let mut place = append::readable_queue(&topic, queue);
-    let multi_tags = topic.config.topic_filter_type == TopicFilterType::MultiTag;
-    let mut text = message::without(
-        half.properties,
-        &[prop::REAL_TOPIC, prop::REAL_QID, transaction::FIRST_STORE_MS, prop::CRC32],
-    );
+    let topic = shard.topic(real_topic(half)).ok_or_else(|| BrokerError::NoTopic(real_topic(half).to_owned()))?;
+    let mut edits = Edits::removing(&[transaction::FIRST_STORE_MS]);
+    edits.keep_if_they_fit(transaction::OF_CHECKS);
     let levels = shard.appends.delay_levels_ms().len();
-    let level: i32 = property(prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
-    if level > 0 && levels > 0 {
-        topic =
-            shard.topic(names::SCHEDULE_TOPIC).ok_or_else(|| BrokerError::NoTopic(names::SCHEDULE_TOPIC.to_owned()))?;
-        text = message::without(&text, &[prop::TRAN_MSG]);
-        (text, place) = delay::divert(&text, level, levels, real_topic, queue);
+    let level: i32 = message::property(half.properties, prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
+    let to = if level > 0 && levels > 0 {
+        edits.remove(&[prop::TRAN_MSG]);
+        To::Wait(names::SCHEDULE_TOPIC, delay::set_level(&mut edits, level, levels))
     } else if let TimerDecision::Waits { out_ms } =
-        TimerProperties::of(&text).decide_without_limits(&shard.config(), shard.now_ms())?
+        TimerProperties::of(half.properties).decide_without_limits(&shard.config(), shard.now_ms())?
     {
-        put::check_congestion(shard, &text)?;
-        let timer_topic = shard.topic(names::WHEEL_TIMER_TOPIC);
-        topic = timer_topic.ok_or_else(|| BrokerError::NoTopic(names::WHEEL_TIMER_TOPIC.to_owned()))?;
-        text = message::without(&text, &[prop::TRAN_MSG]);
-        put::push_times(&mut text, out_ms, real_topic, queue);
-        place = 0;
-    }
-    let kept = half.sys_flag & !sys_flag::TRANSACTION_MASK;
-    let committed = NewMessage {
-        sys_flag: kept | sys_flag::TRANSACTION_COMMIT | if multi_tags { sys_flag::MULTI_TAGS } else { 0 },
-        prepared_transaction_offset: half.phy_offset,
-        wait_durable: true,
-        ..NewMessage::copy_of(half, &topic, place, &text)
+        put::check_congestion(shard, half.properties)?;
+        edits.remove(&[prop::TRAN_MSG]);
+        edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
+        To::Wait(names::WHEEL_TIMER_TOPIC, 0)
+    } else {
+        edits.remove(&[prop::REAL_TOPIC, prop::REAL_QID]);
+        To::Real
     };
-    let gathered = append::gather_fitted(shard, &committed)?;
+    let mut flags = half.sys_flag & !sys_flag::TRANSACTION_MASK | sys_flag::TRANSACTION_COMMIT;
+    if topic.config.topic_filter_type == TopicFilterType::MultiTag {
+        flags |= sys_flag::MULTI_TAGS;
+    }
+    let source = Source::Waiting(Record { sys_flag: flags, ..*half }, names::TRANS_HALF_TOPIC);
+    let gathered = match NewCopy::new(shard, source, to, edits) {
+        Ok(copy) => copy.linked(half.phy_offset).durable(true).gather()?,
+        Err(NotStored::Later(e)) => return Err(e.into()),
+        Err(NotStored::Obsolete(why)) => {
+            refuse_orphan(shard, half)?;
+            return Err(failed(format!("the half message cannot be committed: {why}")));
+        }
+    };
     shard.push_appends_together().await;
     gathered.stored().await?;
     Ok(())

@@ -2,18 +2,14 @@
 //! wait behind later messages. Each message therefore becomes a timer message with the same due time, and the level's
 //! offset moves past it.
 use super::{Delay, queue_of};
-use crate::delivery::append::live_destination;
+use crate::delivery::append::unless_obsolete;
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
 use crate::delivery::timer::carry::{Hold, gather_delayed};
 use crate::shard::Shard;
-use crate::shard::appends::Gathered;
 use std::rc::Rc;
-use uringmq_proto::names;
-use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
 
 pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     let delay = shard.get::<Delay>();
@@ -53,7 +49,7 @@ async fn copy_level(
         shard.push_appends();
         let mut copies = Vec::with_capacity(entries.len());
         for (entry, bytes) in entries.iter().zip(&records) {
-            copies.push(gather(shard, entry, bytes));
+            copies.push(unless_obsolete(gather_delayed(shard, bytes, entry.tags_code.max(1))));
             if matches!(copies.last(), Some(Err(_))) {
                 break;
             }
@@ -70,14 +66,4 @@ async fn copy_level(
         }
     }
     Ok(())
-}
-
-/// Adds a delayed message to the append group as a timer message. Returns `None` if it can never be delivered.
-fn gather(shard: &Shard, entry: &Entry, bytes: &[u8]) -> Result<Option<Gathered>, StoreError> {
-    match record::parse(bytes, false) {
-        Ok(Found::Record(record)) if live_destination(shard, &record, names::SCHEDULE_TOPIC).is_ok() => {
-            gather_delayed(shard, &record, entry.tags_code.max(1)).map(Some)
-        }
-        _ => Ok(None),
-    }
 }

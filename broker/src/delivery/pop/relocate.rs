@@ -1,13 +1,12 @@
 //! Moves a group's unread retries: stores a copy of each, then advances the group's offset. Runs on the owner of the
 //! source queue. A crash between the two steps duplicates the messages.
 use crate::base::error::BrokerError;
-use crate::delivery::append;
+use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::{Busy, Pop, retry};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::addresses::is_address;
-use crate::shard::appends::NewMessage;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
@@ -51,7 +50,10 @@ pub(super) async fn step(
     let acked = owner.get::<Pop>().orders.acked_ahead(key, group);
     // The group's offset can be reset, or the queue deleted, during any await. The move must then stop.
     let is_undisturbed = || owner.queues.get(key).is_some() && owner.offsets.get(key, group) == committed;
-    let (mut next, mut read, mut copies) = (from, 0, Vec::new());
+    let mut next = from;
+    let mut read = 0;
+    let mut records = Vec::new();
+    let mut destinations = Vec::new();
     for entry in &entries {
         if read >= BYTES_ENOUGH {
             break;
@@ -63,19 +65,20 @@ pub(super) async fn step(
         let Some(bytes) = owner.stored_message(entry.phy, entry.bytes).await? else { continue };
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
         read += bytes.len();
-        if let Some((topic, properties)) = destination(owner, &record, group, how).await? {
-            copies.push((bytes, topic, properties));
+        if let Some((topic, edits)) = destination(owner, &record, group, how).await? {
+            records.push(bytes);
+            destinations.push((topic, edits));
         }
     }
     if next == from || !is_undisturbed() {
         return Ok(false);
     }
-    let mut gathered = Vec::with_capacity(copies.len());
-    for (bytes, topic, properties) in &copies {
-        let Ok(Found::Record(record)) = record::parse(bytes, false) else { continue };
-        let copy = NewMessage { wait_durable: true, ..NewMessage::copy_of(&record, topic, 0, properties) };
-        gathered.push((bytes.len(), append::gather(owner, &copy)));
+    let mut copies = Vec::with_capacity(records.len());
+    for (bytes, (topic, edits)) in records.iter().zip(destinations) {
+        let copy = append::parse(bytes).and_then(|it| NewCopy::new(owner, Source::Queued(it), To::Topic(topic), edits));
+        copies.extend(append::unless_obsolete(copy)?.map(|copy| (bytes.len(), copy.durable(true))));
     }
+    let gathered = Vec::from_iter(copies.into_iter().map(|(bytes, copy)| (bytes, copy.gather())));
     owner.push_appends();
     for (bytes, copy) in gathered {
         copy?.stored().await?;
@@ -87,13 +90,13 @@ pub(super) async fn step(
     Ok(true)
 }
 
-/// Returns the topic and properties for the copy of a retry, or `None` if the group should not receive the message.
+/// Returns the topic and edits for the copy of a retry, or `None` if the group should not receive the message.
 async fn destination(
     owner: &Rc<Shard>,
     record: &Record<'_>,
     group: &str,
     how: Move,
-) -> Result<Option<(Arc<Topic>, String)>, BrokerError> {
+) -> Result<Option<(Arc<Topic>, Edits)>, BrokerError> {
     let stored_in = match how {
         Move::ToPop => message::property(record.properties, prop::RETRY_TOPIC),
         Move::ToPull | Move::Forward(_) => retry::is_for(owner, record, group).then_some(record.topic),
@@ -101,7 +104,7 @@ async fn destination(
     let Some(first) = stored_in.map(|topic| names::retried_topic(group, topic).unwrap_or(topic)) else {
         return Ok(None);
     };
-    if how == Move::ToPop && (record.phy_offset as u64) < owner.generations.borrow().topic(first).phy {
+    if how == Move::ToPop && append::is_deleted(owner, first, record) {
         return Ok(None);
     }
     if first.starts_with(names::RETRY_PREFIX) || owner.topic(first).is_none() {
@@ -110,17 +113,18 @@ async fn destination(
         }
         return Ok(None);
     }
-    let mut properties = message::without(record.properties, &[prop::ORIGIN_GROUP, prop::CRC32]);
+    let mut edits = Edits::removing(&[prop::ORIGIN_GROUP]);
     if !matches!(how, Move::Forward(_)) {
-        properties = message::without(&properties, &[prop::RETRY_TOPIC]);
+        edits.remove(&[prop::RETRY_TOPIC]);
     }
     let topic = if how == Move::ToPull {
-        append::push_if_it_fits(&mut properties, prop::RETRY_TOPIC, first);
+        edits.set_if_it_fits(prop::RETRY_TOPIC, first);
         let name = names::retry_topic(group);
         owner.topic(&name).ok_or(BrokerError::NoTopic(name))?
     } else {
-        append::push_if_it_fits(&mut properties, prop::ORIGIN_GROUP, group);
+        edits.set_if_it_fits(prop::ORIGIN_GROUP, group);
         retry::topic(owner, first, group).await?
     };
-    Ok(Some((topic, properties)))
+    edits.keep_if_they_fit(&[prop::FIRST_POP_TIME, prop::ORIGIN_MESSAGE_ID]);
+    Ok(Some((topic, edits)))
 }

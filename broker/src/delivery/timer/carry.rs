@@ -1,19 +1,18 @@
 //! Copies pending timers and recalls out of an expiring segment: stores them again in the timer topic, with the same
 //! key and delivery time. Also turns the delayed messages of such a segment into timers.
 use super::carried::{self, LEVEL, ORDER};
-use super::fire::rolled_text;
+use super::fire::rolled_edits;
 use super::follow::{master_delivered, times_of};
 use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
-use crate::base::error::stopping;
-use crate::delivery::append::{self, live_destination};
+use crate::delivery::append::{self, Edits, NewCopy, NotStored, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage, Receipt};
+use crate::shard::appends::{Gathered, Receipt};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::names::WHEEL_TIMER_TOPIC;
+use uringmq_proto::names::{SCHEDULE_TOPIC, WHEEL_TIMER_TOPIC};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 use uringmq_store::timer_log::Unit;
@@ -148,18 +147,15 @@ impl<'r> Source<'r> {
         if !self.unit.deletes() && stops::was_done(shard, record, self.unit.slot_ms(), self.due_ms) {
             return Ok(None);
         }
-        if let Err(why) = live_destination(shard, record, WHEEL_TIMER_TOPIC) {
+        let mut edits = rolled_edits(record, shard.get::<Timers>().store().wheel.precision_ms());
+        edits.set_if_it_fits(ORDER, &carried::order_of(record).to_string());
+        let source = append::Source::Waiting(*record, WHEEL_TIMER_TOPIC);
+        let copy = NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
+        if let Err(NotStored::Obsolete(why)) = &copy {
             log_skip(shard, self.unit.phy, why);
-            return Ok(None);
         }
-        let mut text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
-        if message::property(&text, ORDER).is_none() {
-            append::push_if_it_fits(&mut text, ORDER, &record.phy_offset.to_string());
-        }
-        let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
-        let prepared_transaction_offset = carried::encode_source(self.unit.phy);
-        let copy = NewMessage { prepared_transaction_offset, ..NewMessage::copy_of(record, &topic, 0, &text) };
-        append::gather(shard, &copy).map(Some)
+        let link = carried::encode_source(self.unit.phy);
+        append::unless_obsolete(copy)?.map(|copy| copy.linked(link).gather()).transpose()
     }
 }
 
@@ -206,28 +202,19 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
 }
 
 /// Adds a record of the schedule topic to the append group, as a timer message that is due at `due_ms`.
-pub(crate) fn gather_delayed(shard: &Shard, record: &Record<'_>, due_ms: i64) -> Result<Gathered, StoreError> {
-    let replaced = [
-        ORDER,
-        LEVEL,
-        prop::CRC32,
-        prop::DELAY,
-        prop::TIMER_DELAY_SEC,
-        prop::TIMER_DELAY_MS,
-        prop::TIMER_DELIVER_MS,
-        prop::TIMER_OUT_MS,
-        prop::TIMER_DEL_UNIQKEY,
-    ];
+pub(crate) fn gather_delayed(shard: &Shard, stored: &[u8], due_ms: i64) -> Result<Gathered, NotStored> {
+    let record = append::parse(stored)?;
+    let mut edits =
+        Edits::removing(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DEL_UNIQKEY]);
     let out_ms = put::slot_of(due_ms, shard.get::<Timers>().store().wheel.precision_ms());
-    let mut text = message::without(record.properties, &replaced);
-    message::push_property(&mut text, prop::TIMER_OUT_MS, &out_ms.to_string());
+    edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
     let level = i64::from(record.queue_id) + 1;
     for (name, value) in [(LEVEL, level), (ORDER, record.phy_offset), (prop::TIMER_DELIVER_MS, due_ms)] {
-        append::push_if_it_fits(&mut text, name, &value.to_string());
+        edits.set_if_it_fits(name, &value.to_string());
     }
-    let topic = shard.topic(WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
+    let source = append::Source::Waiting(record, SCHEDULE_TOPIC);
     // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.
-    append::gather_fitted(shard, &NewMessage { wait_durable: true, ..NewMessage::copy_of(record, &topic, 0, &text) })
+    Ok(NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits)?.durable(true).gather()?)
 }
 
 /// Whether delivering a delayed message that is due at `due_ms` could overtake an earlier one that retention turned

@@ -2,16 +2,11 @@
 use super::carried::{self, LEVEL, ORDER};
 use super::near::Waiting;
 use super::{count, follow, log_failure, log_skip, sleep, sleep_or, stops, sweep};
-use crate::base::error::stopping;
-use crate::delivery::append::{self, live_destination};
+use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
-use crate::delivery::due_copies::{self, CopyError};
 use crate::delivery::timer::Timers;
-use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage};
 use std::rc::Rc;
-use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
@@ -97,19 +92,10 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
             false => delivered::record_finished(shard, phy),
         }
     }
-    // A timer that rolls over is stored again by shard 0, which also runs topic deletions. On another shard, the new
-    // record could reach the log after a concurrent deletion of its topic, and would count as a message of a recreated
-    // topic.
-    let encoder = if due.iter().any(|(_, waiting, _)| waiting.rolls) {
-        shard.id
-    } else {
-        due_copies::encoder(shard, due.iter().map(|(.., bytes)| &**bytes))
-    };
-    let copies = match due_copies::store(shard, encoder, due, |shard, (_, waiting, bytes)| {
-        gather(shard, bytes, waiting)
-    })
-    .await
-    {
+    let rolls = due.iter().any(|(_, waiting, _)| waiting.rolls);
+    let encoder = append::encoder(shard, due.iter().map(|(.., bytes)| &**bytes), rolls);
+    let stored = append::store_batch(shard, encoder, due, |shard, (_, waiting, bytes)| due_copy(shard, bytes, waiting));
+    let copies = match stored.await {
         Ok(copies) => copies,
         Err(stopping) => return Some(stopping),
     };
@@ -122,11 +108,11 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
                 count(if waiting.rolls { &timers.rolled } else { &timers.delivered });
                 timers.near.borrow_mut().finish(waiting.slot_ms, counted(&bytes));
             }
-            Err(CopyError::Never(why)) => {
+            Err(NotStored::Obsolete(why)) => {
                 delivered::record_finished(shard, phy);
                 skip(shard, phy, &waiting, counted(&bytes), why);
             }
-            Err(CopyError::NotNow(e)) => {
+            Err(NotStored::Later(e)) => {
                 failed = failed.or(Some(e));
                 left.push((phy, Waiting { record: Some(bytes), ..waiting }));
             }
@@ -190,63 +176,45 @@ fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting
     !is_recalled
 }
 
-/// Adds the copy of a due message to the append group. Runs on any shard, but a rolling timer requires shard 0.
-fn gather(shard: &Shard, bytes: &[u8], waiting: &Waiting) -> Result<Gathered, CopyError> {
-    let record = due_copies::parse(bytes)?;
-    let (topic, queue) = live_destination(shard, &record, names::WHEEL_TIMER_TOPIC).map_err(CopyError::Never)?;
-    Ok(if waiting.rolls { roll(shard, &record) } else { copy(shard, &record, waiting, &topic, queue) }?)
+fn due_copy<'a>(shard: &'a Shard, bytes: &'a [u8], waiting: &Waiting) -> Result<NewCopy<'a>, NotStored> {
+    let record = append::parse(bytes)?;
+    let (to, edits) = if waiting.rolls {
+        let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+        (To::Wait(names::WHEEL_TIMER_TOPIC, 0), rolled_edits(&record, precision_ms))
+    } else {
+        (To::Real, delivered_edits(record.properties, waiting.write_ms, shard.now_ms()))
+    };
+    let copy = NewCopy::new(shard, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
+    Ok(copy.linked(delivered::link_to(shard, &record)))
 }
 
-fn copy(
-    shard: &Shard,
-    record: &Record<'_>,
-    waiting: &Waiting,
-    topic: &Arc<Topic>,
-    queue: u32,
-) -> Result<Gathered, StoreError> {
-    let text = delivered_text(record.properties, waiting.write_ms, shard.now_ms());
-    let copy = NewMessage::copy_of(record, topic, queue, &text);
-    append::gather_fitted(shard, &delivered::with_source_offset(shard, record, copy))
-}
-
-/// The properties of a delivered timer message: the original ones, plus its enqueue and dequeue times.
-fn delivered_text(properties: &str, enqueued_ms: i64, now_ms: i64) -> String {
+/// A delivered timer message has its original properties, plus its enqueue and dequeue times.
+fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
+    let mut edits = Edits::removing(&[ORDER]);
     if let Some(level) = message::property(properties, LEVEL) {
         // Retention turned this delay-level message into a timer. Restore the properties of a delay-level message.
-        let added = [LEVEL, ORDER, prop::CRC32, prop::TIMER_DELIVER_MS, prop::TIMER_OUT_MS, prop::TIMER_ROLL_TIMES];
-        let mut text = message::without(properties, &added);
-        message::push_property(&mut text, prop::DELAY, level);
-        return text;
+        edits.remove(&[LEVEL, prop::TIMER_DELIVER_MS, prop::TIMER_OUT_MS, prop::TIMER_ROLL_TIMES]);
+        edits.set(prop::DELAY, level);
+    } else {
+        edits.set_if_it_fits(prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
+        edits.set_if_it_fits(prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
     }
-    let mut text = message::without(properties, &[ORDER, prop::CRC32, prop::TIMER_ENQUEUE_MS, prop::TIMER_DEQUEUE_MS]);
-    append::push_if_it_fits(&mut text, prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
-    append::push_if_it_fits(&mut text, prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
-    text
+    edits
 }
 
-fn roll(shard: &Shard, record: &Record<'_>) -> Result<Gathered, StoreError> {
-    let topic = shard.topic(names::WHEEL_TIMER_TOPIC).ok_or_else(stopping)?;
-    let text = rolled_text(record, shard.get::<Timers>().store().wheel.precision_ms());
-    append::gather(shard, &delivered::with_source_offset(shard, record, NewMessage::copy_of(record, &topic, 0, &text)))
-}
-
-/// The properties of a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
+/// The edits for a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
 /// because a relative delay cannot be applied to the copy's store time. If that does not fit, the timer is due at the
 /// end of its wheel slot.
-pub(super) fn rolled_text(record: &Record<'_>, precision_ms: i64) -> String {
+pub(super) fn rolled_edits(record: &Record<'_>, precision_ms: i64) -> Edits {
     let property = |name| message::property(record.properties, name);
     let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
-    let mut dropped = vec![prop::CRC32, prop::TIMER_ROLL_TIMES];
-    let times = follow::times_of(record, precision_ms).ok();
-    if times.is_some() {
-        dropped.push(prop::TIMER_DELIVER_MS);
+    let mut edits = Edits::removing(&[]);
+    if let Ok(times) = follow::times_of(record, precision_ms) {
+        edits.set_if_it_fits(prop::TIMER_DELIVER_MS, &times.due_ms.to_string());
     }
-    let mut text = message::without(record.properties, &dropped);
-    if let Some(times) = times {
-        append::push_if_it_fits(&mut text, prop::TIMER_DELIVER_MS, &times.due_ms.to_string());
-    }
-    append::push_if_it_fits(&mut text, prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
-    text
+    edits.set_if_it_fits(prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
+    edits.keep_if_they_fit(&[ORDER]);
+    edits
 }
 
 #[cfg(test)]
@@ -260,7 +228,7 @@ mod tests {
         let before = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ENQUEUE_MS\u{1}7\u{2}REAL_TOPIC\u{1}T\u{2}";
         let after = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}REAL_TOPIC\u{1}T\u{2}TIMER_ENQUEUE_MS\u{1}1000\u{2}\
                      TIMER_DEQUEUE_MS\u{1}6001\u{2}";
-        assert_eq!(delivered_text(before, 1000, 6001), after);
+        assert_eq!(delivered_edits(before, 1000, 6001).apply(before), after);
     }
 
     #[test]
@@ -269,7 +237,7 @@ mod tests {
             let mut bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
             record::patch(&mut bytes, 0, 0, 4250);
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
-            rolled_text(&record, 1000)
+            rolled_edits(&record, 1000).apply(properties)
         };
         let before = "TIMER_DELAY_SEC\u{1}5\u{2}TIMER_OUT_MS\u{1}9000\u{2}";
         let once = rolled(before);

@@ -1,18 +1,19 @@
 //! Stores the unacknowledged messages of a checkpoint in the retry topic, and ends their leases. Runs on the owner of
 //! their queue.
-use super::{Open, log_failure, retry_count, retry_properties};
+use super::{Open, log_failure, retry_count};
 use crate::base::error::{BrokerError, stopping, tier_failed};
+use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
-use crate::delivery::{append, escape, timer};
+use crate::delivery::{escape, timer};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::{self, Found};
+use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
@@ -25,6 +26,16 @@ const TIER_WAIT: Duration = Duration::from_millis(50);
 
 fn still_fetching() -> StoreError {
     tier_failed(TierError::Unavailable("a popped message has not been fetched yet".into()))
+}
+
+/// A retry has the properties of its message, plus the consumer group and the time of the first pop.
+pub(super) fn retry_edits(record: &Record<'_>, group: &str, pop_ms: i64) -> Edits {
+    let first = message::property(record.properties, prop::FIRST_POP_TIME).filter(|_| record.reconsume_times > 0);
+    let mut edits = Edits::removing(&[prop::POP_CK]);
+    edits.set(prop::FIRST_POP_TIME, first.unwrap_or(&pop_ms.to_string()));
+    edits.set(prop::ORIGIN_GROUP, group);
+    edits.keep_if_they_fit(&[prop::ORIGIN_GROUP, prop::FIRST_POP_TIME]);
+    edits
 }
 
 pub(super) struct Revival {
@@ -74,18 +85,16 @@ impl Revival {
         if pop.leases.has_tracked(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
-        let mut gathered = Vec::with_capacity(messages.len() + 1);
+        let mut retries = Vec::with_capacity(messages.len());
         for (_, bytes) in &messages {
             let (Some(retry), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else { continue };
-            let text = retry_properties(&record, c);
-            let copy = NewMessage {
-                reconsume_times: retry_count(&record, c),
-                born_host: owner.store_host,
-                wait_durable: true,
-                ..NewMessage::copy_of(&record, retry, 0, &text)
-            };
-            gathered.push(append::gather(&owner, &copy)?);
+            let source = Record { reconsume_times: retry_count(&record, c), born_host: owner.store_host, ..record };
+            let edits = retry_edits(&record, &c.group, c.pop_ms);
+            let copy = NewCopy::new(&owner, Source::Queued(source), To::Topic(retry.clone()), edits);
+            retries.extend(append::unless_obsolete(copy)?);
         }
+        let mut gathered =
+            retries.into_iter().map(|copy| copy.durable(true).gather()).collect::<Result<Vec<_>, _>>()?;
         let copies = gathered.len();
         gathered.push(log::gather_ack(&owner, self.revive_queue, &open.key, &open.left, c.visible_ms())?);
         owner.push_appends();
