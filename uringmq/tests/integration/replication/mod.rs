@@ -29,6 +29,7 @@ const TOPIC_NOT_EXIST: i32 = 17;
 const PULL_NOT_FOUND: i32 = 19;
 const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
+const SUBSCRIPTION_GROUP_NOT_EXIST: i32 = 26;
 /// The timeout for a slave to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -49,7 +50,9 @@ pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
     while pull.offset < end {
         let got = until("messages at the slave", || {
             let got = client.pull(&pull);
-            let later = [TOPIC_NOT_EXIST, PULL_NOT_FOUND, PULL_RETRY_IMMEDIATELY].contains(&got.code);
+            // A snapshot from before the master knew the group removes the one that this pull has just created.
+            let later = [TOPIC_NOT_EXIST, SUBSCRIPTION_GROUP_NOT_EXIST, PULL_NOT_FOUND, PULL_RETRY_IMMEDIATELY]
+                .contains(&got.code);
             assert!(later || got.code == 0, "{got:?}");
             (got.code == 0).then_some(got)
         });
