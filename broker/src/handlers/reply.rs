@@ -7,7 +7,7 @@ use crate::base::responses;
 use crate::control::Control;
 use crate::delivery::append;
 use crate::handlers::request::Request;
-use crate::handlers::send_common::{admit, with_region};
+use crate::handlers::send_common::{admit, check_space, with_region};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use std::net::SocketAddr;
@@ -65,7 +65,11 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
             properties: &properties,
             wait_durable: true,
         };
-        match append::store(shard, reply).await {
+        let store = async {
+            check_space(shard, h.topic)?;
+            append::store(shard, reply).await
+        };
+        match store.await {
             Ok(receipt) => stored = Some(receipt),
             Err(e) => {
                 warn!(topic = %topic.name, error = %e, "failed to store reply message; the response reports only the push result")

@@ -8,7 +8,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerConfig;
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::send_common::{admit, with_region};
+use crate::handlers::send_common::{admit, check_space, with_region};
 use crate::handlers::{create, send_rate, static_topic};
 use crate::metadata::snapshot::{Topic, TopicTable};
 use crate::shard::Shard;
@@ -105,6 +105,7 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         );
         return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, remark));
     }
+    check_space(shard, h.topic)?;
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
     if h.queue_id >= queues {
         let remark =

@@ -2,10 +2,12 @@
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
 use std::cell::RefCell;
+use std::sync::atomic::Ordering;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::message::{UniqKeys, prop};
 use uringmq_proto::names;
+use uringmq_store::StoreError;
 
 /// Adds the region and trace switch, which every send response carries, including errors.
 pub(super) fn with_region(shard: &Shard, response: Response) -> Response {
@@ -27,6 +29,15 @@ pub(super) fn admit(shard: &Shard, topic: &str, now_ms: i64) -> Result<(), Broke
     if names::is_send_forbidden(topic) || topic.starts_with(names::SYSTEM_TOPIC_PREFIX) {
         let remark = format!("Sending message to topic[{topic}] is forbidden.");
         return Err(BrokerError::refused(code::NO_PERMISSION, remark));
+    }
+    Ok(())
+}
+
+/// Refuses a producer while the disk is nearly full. A consumer may still return a message that it failed to process.
+pub(super) fn check_space(shard: &Shard, topic: &str) -> Result<(), StoreError> {
+    let is_returned = || topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX);
+    if shard.marks.disk_full.load(Ordering::Relaxed) != 0 && !is_returned() {
+        return Err(StoreError::DiskFull);
     }
     Ok(())
 }

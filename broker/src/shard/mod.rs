@@ -97,7 +97,7 @@ pub struct Marks {
     pub in_sync: AtomicU64,
     /// On a slave: 1 while it replicates from its master. Written by the replication shard.
     pub following: AtomicU64,
-    /// 1 while the disk is nearly full and writes are refused.
+    /// 1 while the disk is nearly full and producers are refused.
     pub disk_full: AtomicU64,
     /// 1 while the disk is so full that sends to the topics in `diskRefuseEarlyTopics` are refused.
     pub disk_early: AtomicU64,

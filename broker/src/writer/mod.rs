@@ -77,6 +77,8 @@ pub struct Writer {
     /// Creating a segment failed for lack of disk space. `space_short` wakes retention to free some.
     pub no_space: Cell<bool>,
     pub space_short: Event,
+    /// The disk is too full even for the records that consuming needs. Producers were stopped long before.
+    is_reserve_spent: Cell<bool>,
     /// The trace of the log's I/O operations, if one is recorded. Acknowledgements are added to it.
     pub ops: Option<OpLog>,
     pub held: HeldAcks,
@@ -119,6 +121,7 @@ impl Writer {
             clean_now: Cell::new(false),
             no_space: Cell::new(false),
             space_short: Event::default(),
+            is_reserve_spent: Cell::new(false),
             ops,
         }
     }
@@ -428,7 +431,7 @@ fn is_state_log(shard: &Shard, key: QueueKey) -> bool {
 
 /// The reason why appends are currently rejected, if any.
 fn refused_now(shard: &Shard) -> Option<Refusal> {
-    if shard.marks.disk_full.load(Ordering::Relaxed) != 0 {
+    if shard.get::<Writer>().is_reserve_spent.get() {
         return Some(Refusal::DiskFull);
     }
     (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease()).then_some(Refusal::TooFewReplicas)

@@ -27,6 +27,11 @@ const IDLE_AFTER: Duration = Duration::from_millis(100);
 /// half of the disk's time for appends.
 const WARM_PAUSE_MAX: Duration = Duration::from_millis(10);
 
+/// Once producers are refused, the rest of the disk is a reserve for consuming. Its last part is left to the tables, the
+/// consume queues and the checkpoint.
+const UNUSED_PERCENT: u64 = 2;
+const UNUSED_BYTES_MAX: u64 = 1 << 30;
+
 /// Spaces out syncs, so that their fixed cost takes only a small share of the disk's time.
 struct Spacing {
     shortest: Duration,
@@ -178,7 +183,7 @@ pub(crate) async fn closed_segments(shard: &Rc<Shard>) -> Result<Vec<(PhyOffset,
     Ok(closed)
 }
 
-/// Publishes whether all writes (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any
+/// Publishes whether all sends (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any
 /// change.
 fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, early: bool) {
     let (used, free, marks) = (space.used_percent(), space.free_bytes, &shard.marks);
@@ -195,6 +200,11 @@ fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, e
             ),
             false => info!(used, free, "disk usage dropped: writes are accepted again"),
         }
+    }
+    let is_spent = full && free < (space.total_bytes / 100 * UNUSED_PERCENT).min(UNUSED_BYTES_MAX);
+    let was_spent = writer(shard).is_reserve_spent.replace(is_spent);
+    if is_spent && !was_spent {
+        error!(used, free, "disk full: pops, retries and the delivery of waiting messages stop too");
     }
     let was_early = marks.disk_early.swap(early as u64, Ordering::Relaxed) != 0;
     if early != was_early && !shard.config().disk_early_topics.0.is_empty() {

@@ -2,6 +2,7 @@
 mod members;
 mod popping;
 mod receiving;
+mod reserve;
 mod restarts;
 mod store_times;
 mod waiting;

@@ -1,6 +1,7 @@
 //! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the
 //! broker recovers automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
 use crate::common::{Pull, Server, eventually, needs, props, test_dir, until};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -34,6 +35,21 @@ impl Disk {
         std::fs::File::create(&image).and_then(|f| f.set_len(DISK_BYTES)).expect("an image");
         assert!(Command::new("mkfs.ext4").args(["-q", "-F"]).args(options).arg(&image).status().unwrap().success());
         needs::permitted(&["mount", "-o", "loop", image.to_str().unwrap(), at.to_str().unwrap()]).then(|| Disk(at))
+    }
+
+    /// Sizes a ballast file so that `percent` of the disk is used, or as little as possible.
+    pub fn fill_to(&self, percent: u64) {
+        let path = self.0.join("ballast");
+        let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();
+        let df = Command::new("df").args(["-B1", "--output=used,avail"]).arg(&self.0).output().unwrap().stdout;
+        let df = String::from_utf8(df).unwrap();
+        let bytes = Vec::from_iter(df.split_whitespace().filter_map(|word| word.parse::<u64>().ok()));
+        let (used, wanted) = (bytes[0], (bytes[0] + bytes[1]) * percent / 100);
+        match wanted.checked_sub(used) {
+            Some(more) => ballast.write_all(&vec![1; more as usize]).unwrap(),
+            None => ballast.set_len(ballast.metadata().unwrap().len().saturating_sub(used - wanted)).unwrap(),
+        }
+        ballast.sync_all().unwrap();
     }
 }
 
