@@ -24,7 +24,7 @@ pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset
 pub(super) const GENERATIONS: &str = "generations.json";
 /// The files of `config/` that a snapshot includes, in reading order. A journal is read before its table, so that no
 /// change is missed if the journal is merged into the table between the two reads.
-pub(super) const TABLES: [&str; 12] = [
+pub(super) const TABLES: [&str; 13] = [
     "topics.json.journal",
     "topics.json",
     "subscriptionGroup.json.journal",
@@ -37,6 +37,7 @@ pub(super) const TABLES: [&str; 12] = [
     "topicQueueMapping.json",
     "consumerFilter.json",
     GENERATIONS,
+    "clock.json",
 ];
 /// The name of [`Positions`] among the snapshot's files.
 pub(super) const POSITIONS: &str = "positions";

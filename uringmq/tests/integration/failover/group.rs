@@ -80,6 +80,10 @@ impl Group {
 
     /// Starts one more broker.
     pub fn add(&mut self) {
+        self.add_stopped().start();
+    }
+
+    pub fn add_stopped(&mut self) -> &mut Node {
         let dir = self.dir.as_ref().expect("no observer").join(format!("broker-{}", self.brokers.len()));
         let port = free_port();
         let conf = format!(
@@ -93,9 +97,8 @@ impl Group {
             dir.join("store").display(),
             self.more
         );
-        let mut node = Node::new("broker", dir, conf, port);
-        node.start();
-        self.brokers.push(node);
+        self.brokers.push(Node::new("broker", dir, conf, port));
+        self.brokers.last_mut().expect("just added")
     }
 
     /// Starts the stopped controller, and waits until it leads.

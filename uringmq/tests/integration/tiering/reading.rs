@@ -170,6 +170,18 @@ fn topics_expire_separately_and_the_bucket_shrinks() {
 }
 
 #[test]
+fn a_clock_that_jumps_ahead_expires_no_history() {
+    let (server, clock, mut client) = start_with_clock("clock-step", "");
+    client.create_topic_with("Day", "1", "+reserve.time=24");
+    let (_, kept) = (send(&mut client, "Day", 0..10), send(&mut client, "T", 0..10));
+    expire_log(&server);
+    clock.set(365 * 24 * 3600).unwrap();
+    clock.elapse(25 * 3600).unwrap();
+    assert!(eventually(|| client.bounds("Day", 0) == (10, 10)));
+    assert_replays(&mut client, &kept);
+}
+
+#[test]
 fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
     let (server, mut client) = start("deletion", "");
     client.create_topic_with("Filler", "1", "+reserve.time=0");

@@ -1,4 +1,5 @@
 //! Every acknowledged change of state survives a failover, as an acknowledged message does.
+mod clocks;
 pub mod deliveries;
 pub mod holders;
 mod lease;
