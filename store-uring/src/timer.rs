@@ -50,7 +50,30 @@ pub async fn open<I: Io>(
     check: &TimerCheck,
     log_end: PhyOffset,
 ) -> Result<TimerStore<I>, StoreError> {
-    let now_ms = floor_ms(io.now_ms(), files.precision_ms);
+    let now_ms = io.now_ms();
+    open_at(io, files, check, log_end, now_ms).await
+}
+
+/// Like [`open`], for a wheel whose own clock shows `now_ms`. Keeps every unprocessed slot, however long the downtime.
+pub async fn resume<I: Io>(
+    io: I,
+    files: &TimerFiles,
+    check: &TimerCheck,
+    log_end: PhyOffset,
+    now_ms: i64,
+) -> Result<TimerStore<I>, StoreError> {
+    let from_ms = if check.read_ms > 0 { now_ms.min(check.read_ms) } else { now_ms };
+    open_at(io, files, check, log_end, from_ms).await
+}
+
+async fn open_at<I: Io>(
+    io: I,
+    files: &TimerFiles,
+    check: &TimerCheck,
+    log_end: PhyOffset,
+    now_ms: i64,
+) -> Result<TimerStore<I>, StoreError> {
+    let now_ms = floor_ms(now_ms, files.precision_ms);
     let oldest_ms = now_ms - (SLOTS_TOTAL - MARGIN_SLOTS) * files.precision_ms;
     // `read_ms` is the time up to which wheel slots were processed. If it is in the future, the clock was set back:
     // clamp it, or timers due before it would never fire. Allow one slot ahead, because a clean shutdown saves the end
@@ -149,7 +172,7 @@ pub async fn cut<I: Io>(
     remove_wheel(io, files).await?;
     let Some(check) = timer_check::read(io, check_path).await? else { return Ok(()) };
     let whole = TimerCheck { log_at: 0, ..check };
-    let store = open(io.clone(), files, &whole, log_end).await?;
+    let store = open_at(io.clone(), files, &whole, log_end, check.read_ms.max(0)).await?;
     store.log.sync().await?;
     store.wheel.flush().await?;
     let queue_end = i64::try_from(queue_end).unwrap_or(i64::MAX);

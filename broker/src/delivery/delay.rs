@@ -11,6 +11,7 @@
 //! therefore polled rarely. Otherwise the task sleeps until the exact millisecond at which the first waiting message is
 //! due.
 pub(crate) mod carry;
+pub(crate) mod due;
 
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
@@ -28,6 +29,7 @@ use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{error, info, warn};
@@ -43,7 +45,7 @@ use uringmq_store::consume_queue::Entry;
 /// The limits of one delivery batch of a level. The first message is always included, whatever its size.
 const BATCH_ENTRIES: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
-/// How often the first pending message is checked against the clock, in case the system time changes.
+/// How often the first pending message is checked against the clock, because a sleep does not count a suspension.
 const CLOCK_CHECK_MS: i64 = 100;
 /// An empty delay queue is polled at half the level's delay, clamped to this range.
 const IDLE_MS: std::ops::RangeInclusive<i64> = 100..=1000;
@@ -79,6 +81,8 @@ pub struct Delay {
     carrying: Cell<Option<usize>>,
     /// The delay offsets replicated through the state log. At startup they replace those in `delayOffset.json`.
     logged: RefCell<Option<DelayOffsetTable>>,
+    /// The end of the commit log at startup. Later messages were stored with the present delays.
+    started_at: Cell<u64>,
 }
 
 impl Component for Delay {
@@ -191,6 +195,7 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         shard.get::<Delay>().file.mark_changed();
     }
     shard.get::<Delay>().file.note(shard, FILE).await;
+    shard.get::<Delay>().started_at.set(shard.marks.written.load(Ordering::Acquire));
     let mut delays_ms = config.delay_levels.ms.clone();
     delays_ms.resize(delays_ms.len().max(last_stored_level(shard).await), REMOVED_LEVEL_MS);
     let mut levels = Vec::with_capacity(delays_ms.len());
@@ -262,21 +267,15 @@ pub async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), St
     shard.run_on(owner, move |s| async move { crate::shard::queue_info::bounds(&s, key) }).await.ok_or_else(stopping)
 }
 
-/// Whether an entry with this delivery time is due. A time further ahead than the level's delay means that the clock or
-/// the level table has changed, and also counts as due.
-fn is_due(deliver_ms: i64, now_ms: i64, delay_ms: i64) -> bool {
-    deliver_ms <= now_ms || deliver_ms > now_ms.saturating_add(delay_ms)
-}
-
 /// The number of leading entries that are due and fit into one batch.
-fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64, delay_ms: i64) -> usize {
+fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64) -> usize {
     let mut bytes = 0;
     let mut fits = |entry: &&Entry| {
         let first = bytes == 0;
         bytes += entry.bytes as usize;
         first || bytes <= BATCH_BYTES
     };
-    let due = entries.into_iter().take(BATCH_ENTRIES).take_while(|entry| is_due(entry.tags_code, now_ms, delay_ms));
+    let due = entries.into_iter().take(BATCH_ENTRIES).take_while(|entry| entry.tags_code <= now_ms);
     due.take_while(|entry| fits(entry)).count()
 }
 
@@ -331,8 +330,8 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
                 }
             }
         }
-        let now_ms = level.shard.now_ms();
-        match due_count(&ahead, now_ms, delay_ms) {
+        let now_ms = level.shard.steady_ms();
+        match due_count(&ahead, now_ms) {
             0 => {
                 level.sleep(level.wait_ms(ahead.front(), now_ms)).await;
                 if let Some((_, key)) = queue_of(&level.shard, number).filter(|_| ahead.is_empty()) {
@@ -341,7 +340,7 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
             }
             _ if ahead_at != delay.offset(number) => {}
             _ if delay.carrying.get() == Some(number)
-                || (follows_timers && timer::carry::may_be_overtaken(&level.shard, ahead[0].tags_code.min(now_ms))) =>
+                || (follows_timers && timer::carry::may_be_overtaken(&level.shard, ahead[0].tags_code)) =>
             {
                 level.sleep(CARRIED_RECHECK_MS).await;
             }
@@ -385,7 +384,7 @@ impl Level {
         }
     }
 
-    /// Reads the level's next entries, whether due or not. If the level's offset is outside its queue (after retention
+    /// Reads the level's next entries, with steady times. If the level's offset is outside its queue (after retention
     /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
     /// would make its master skip messages that only the master has.
     async fn read_entries(&self) -> Result<Vec<Entry>, StoreError> {
@@ -399,7 +398,9 @@ impl Level {
             warn!(level = self.number, from, corrected, "delay offset was out of range; corrected");
             self.advance(corrected);
         }
-        Ok(step.into_entries())
+        let mut entries = step.into_entries();
+        due::make_steady(&self.shard, self.number, &mut entries).await?;
+        Ok(entries)
     }
 
     fn advance(&self, offset: u64) {
@@ -584,32 +585,15 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_due_at_its_time_or_if_further_ahead_than_its_delay() {
-        let (now, delay) = (1_000_000, 5_000);
-        for (deliver, want) in [
-            (now - 1, true),
-            (now, true),
-            (now + 1, false),
-            (now + delay, false),
-            (now + delay + 1, true),
-            (0, true),
-            (-7, true),
-            (i64::MAX, true),
-        ] {
-            assert_eq!(is_due(deliver, now, delay), want, "{deliver}");
-        }
-    }
-
-    #[test]
     fn a_batch_ends_at_an_entry_not_yet_due_or_at_its_limits() {
         let small = vec![entry(100, 5); 1000];
-        assert_eq!(due_count(&small, 10, 1000), BATCH_ENTRIES);
-        assert_eq!(due_count(&[entry(100, 5), entry(100, 10), entry(100, 11), entry(100, 5)], 10, 1000), 2);
+        assert_eq!(due_count(&small, 10), BATCH_ENTRIES);
+        assert_eq!(due_count(&[entry(100, 5), entry(100, 10), entry(100, 11), entry(100, 5)], 10), 2);
         let large = [entry(4 << 20, 5), entry(1, 5)];
-        assert_eq!(due_count(&large, 10, 1000), 1, "the first entry is included whatever its size");
+        assert_eq!(due_count(&large, 10), 1, "the first entry is included whatever its size");
         let halves = [entry(BATCH_BYTES as u32 / 2, 5); 3];
-        assert_eq!(due_count(&halves, 10, 1000), 2);
-        assert_eq!(due_count(&[], 10, 1000), 0);
+        assert_eq!(due_count(&halves, 10), 2);
+        assert_eq!(due_count(&[], 10), 0);
     }
 
     fn topic(reads: i32, writes: i32) -> Arc<Topic> {

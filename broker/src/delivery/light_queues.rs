@@ -149,7 +149,7 @@ impl Sends {
 /// Whether a message may be stored in this queue now; false for a lite topic that is about to expire. Also records the
 /// send, which keeps a lite topic from expiring.
 pub fn admit(shard: &Shard, queue: &Topic) -> bool {
-    names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.now_ms())
+    names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.steady_ms())
 }
 
 #[cfg(test)]

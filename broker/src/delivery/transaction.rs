@@ -12,8 +12,9 @@
 //! - A copy records the original's offset in `TRAN_PREPARED_QUEUE_OFFSET`. Ending the transaction by an older offset
 //!   therefore works, and duplicate copies left by a crash count as one half message. Apache ends only the named copy
 //!   and may commit the other.
-//! - A half message that is committed twice is not stored twice, unless the scan had moved past it before a restart.
+//! - A half message that is committed twice is not stored twice.
 //! - Waiting out a half message's immunity time does not use up a check.
+//! - A half message's age counts from its store time, not from the producer's born time.
 //! - A check is also not counted while no producer is connected.
 pub(crate) mod carry;
 pub(crate) mod ending;
@@ -50,7 +51,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
@@ -61,8 +62,8 @@ const OP_TAG: &str = "d";
 /// The pause before a failed write of op messages is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The property in which a copied half message keeps the original's store time. The born time is no substitute, because
-/// it comes from the client's clock.
+/// The property in which a copied half message keeps the original's steady store time. The born time is no substitute,
+/// because it comes from the client's clock.
 pub(crate) const FIRST_STORE_MS: &str = "TRAN_FIRST_STORE_MS";
 /// The properties that the checks add to a half message.
 pub(crate) const OF_CHECKS: &[&str] =
@@ -211,7 +212,7 @@ pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> 
         |at, entry, half| {
             if halves.state(at) == State::Open
                 && !append::is_orphan(shard, half)
-                && !matches!(action_for(half, shard.now_ms(), &policy), CheckAction::Discard(_))
+                && !matches!(action_for(half, age_ms(shard, half), &policy), CheckAction::Discard(_))
             {
                 each(at, entry);
             }
@@ -338,15 +339,19 @@ pub(crate) fn first_offset(half: &Record<'_>) -> u64 {
     number_of(half, prop::TRAN_PREPARED_QUEUE_OFFSET).unwrap_or(half.queue_offset as u64)
 }
 
-fn first_store_ms(half: &Record<'_>) -> i64 {
+/// The steady time at which the transaction's first half message was stored.
+fn first_store_ms(shard: &Shard, half: &Record<'_>) -> i64 {
     let of_copy = number_of(half, prop::TRAN_PREPARED_QUEUE_OFFSET).and(number_of(half, FIRST_STORE_MS));
-    of_copy.map_or(half.store_timestamp_ms, |ms| ms as i64)
+    of_copy.map_or_else(|| shard.steady_of(half.store_timestamp_ms, PhyOffset(half.phy_offset as u64)), |ms| ms as i64)
+}
+
+pub(crate) fn age_ms(shard: &Shard, half: &Record<'_>) -> i64 {
+    shard.steady_ms().saturating_sub(first_store_ms(shard, half))
 }
 
 /// Runs one check pass over the half queue, from where the last pass stopped to the queue's end as of this call.
 async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let (_, owner, key) = queue_of(shard, names::TRANS_HALF_TOPIC)?;
-    let began_ms = shard.now_ms();
     let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.ok_or_else(stopping)?;
     let service = shard.get::<HalfMessages>();
     let _turn = service.scan_lock.take().await;
@@ -367,7 +372,7 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
             _ => return Ok(()),
         };
         for entry in &entries {
-            if at >= end || shard.stopping.is_closed() || !visit(shard, at, entry, began_ms).await? {
+            if at >= end || shard.stopping.is_closed() || !visit(shard, at, entry).await? {
                 return Ok(());
             }
             service.halves.borrow_mut().pass(at);
@@ -396,7 +401,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
             } else {
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
-                match action_for(&half, shard.now_ms(), &policy) {
+                match action_for(&half, age_ms(shard, &half), &policy) {
                     CheckAction::Wait => return Ok(true),
                     CheckAction::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
                     _ => return Ok(false),
@@ -410,7 +415,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
 }
 
 /// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
-async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> Result<bool, StoreError> {
+async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, StoreError> {
     let service = shard.get::<HalfMessages>();
     let state = || service.halves.borrow().state(offset);
     match state() {
@@ -426,10 +431,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry, began_ms: i64) -> 
         warn!(offset, phy = %entry.phy, "half message is missing or corrupt; skipping it");
         return Ok(true);
     };
-    if half.store_timestamp_ms > began_ms {
-        return Ok(false);
-    }
-    match action_for(&half, shard.now_ms(), &Policy::of(shard)) {
+    match action_for(&half, age_ms(shard, &half), &Policy::of(shard)) {
         // A commit or rollback may have started or completed while the record was read.
         _ if state() == State::Settled => {}
         _ if state() == State::Claimed => return Ok(false),
@@ -458,7 +460,7 @@ async fn requeue(shard: &Rc<Shard>, half: &Record<'_>, more: u64) -> Result<Opti
         edits.set(prop::TRANSACTION_CHECK_TIMES, &checks.to_string());
     }
     edits.set(prop::TRAN_PREPARED_QUEUE_OFFSET, &first_offset(half).to_string());
-    edits.set_if_it_fits(FIRST_STORE_MS, &first_store_ms(half).to_string());
+    edits.set_if_it_fits(FIRST_STORE_MS, &first_store_ms(shard, half).to_string());
     let source = Source::Waiting(unflagged(half), names::TRANS_HALF_TOPIC);
     let why = match NewCopy::new(shard, source, To::Wait(names::TRANS_HALF_TOPIC, 0), edits) {
         Ok(copy) => {

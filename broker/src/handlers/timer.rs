@@ -3,8 +3,7 @@ use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_receipt;
-use crate::delivery::append;
-use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
+use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
 use crate::delivery::timer::{Timers, recalls};
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
@@ -57,9 +56,9 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     if config.broker_id != 0 {
         return refused(code::SLAVE_NOT_AVAILABLE, unavailable);
     }
-    let now_ms = shard.now_ms();
+    let now = Now::of(shard);
     let writable = config.broker_permission & WRITABLE != 0 || config.recall_when_not_writable;
-    if now_ms < config.accept_sends_from_ms || !writable {
+    if now.wall_ms < config.accept_sends_from_ms || !writable {
         return refused(code::SERVICE_NOT_AVAILABLE, unavailable);
     }
     if shard.topic(h.topic).is_none() {
@@ -78,11 +77,11 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     if recall.broker_name != config.broker_name {
         return refused(code::ILLEGAL_OPERATION, unavailable);
     }
-    let left_ms = recall.time.parse::<i64>().ok().and_then(|time| time.checked_sub(now_ms));
-    if !left_ms.is_some_and(|left| (1..config.timer_max_delay_sec.saturating_mul(1000)).contains(&left)) {
+    let (time_ms, is_duration) = recalls::read_handle(recall.time.parse().unwrap_or(0), now, config.timer_precision_ms);
+    if !(1..config.timer_max_delay_sec.saturating_mul(1000)).contains(&time_ms.saturating_sub(now.wall_ms)) {
         return refused(code::ILLEGAL_OPERATION, "timestamp invalid");
     }
-    match store_deletion(shard, req, &h, &recall).await {
+    match store_deletion(shard, req, &h, &recall, now, time_ms, is_duration).await {
         Ok(()) => Ok(Response::ok().with("msgId", recall.uniq_key)),
         Err(unconfirmed @ BrokerError::Refused { code: code::FLUSH_SLAVE_TIMEOUT, .. }) => Err(unconfirmed),
         Err(e) => {
@@ -98,9 +97,12 @@ async fn store_deletion(
     req: &Request<'_>,
     h: &RecallMessage<'_>,
     recall: &Recall,
+    now: Now,
+    time_ms: i64,
+    is_duration: bool,
 ) -> Result<(), BrokerError> {
     let config = shard.config();
-    let now_ms = shard.now_ms();
+    let now_ms = now.wall_ms;
     // With authorization on, always include the topic: a bare key could recall a message of any topic.
     let delete_key = match config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
         true => format!("{}+{}", recall.topic, recall.uniq_key),
@@ -110,12 +112,15 @@ async fn store_deletion(
     for (name, value) in [
         (prop::TIMER_DEL_UNIQKEY, delete_key.as_str()),
         (prop::UNIQ_KEY, &recall.uniq_key),
-        (prop::TIMER_DELIVER_MS, &recall.time),
+        (prop::TIMER_DELIVER_MS, &time_ms.to_string()),
         (prop::TAGS, RECALL_TAG),
         ("BORN_TIMESTAMP", &now_ms.to_string()),
         (prop::PGROUP, h.producer_group.unwrap_or_default()),
     ] {
         message::push_property(&mut text, name, value);
+    }
+    if is_duration {
+        message::push_property(&mut text, prop::TIMER_DELAY_MS, &(time_ms - now_ms).to_string());
     }
     let TimerDecision::Waits { out_ms } = TimerProperties::of(&text).decide(&config, now_ms)? else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
@@ -128,6 +133,7 @@ async fn store_deletion(
         }
     }
     put::push_times(&mut text, out_ms, &recall.topic, 0);
+    now.push_skew(&mut text);
     let topic = shard.topic(names::WHEEL_TIMER_TOPIC);
     let topic = topic.ok_or_else(|| BrokerError::NoTopic(names::WHEEL_TIMER_TOPIC.to_owned()))?;
     let deletion = NewMessage {
@@ -143,12 +149,9 @@ async fn store_deletion(
         properties: &text,
         wait_durable: true,
     };
-    if shard.run_on(0, move |zero| async move { recalls::begin(&zero, out_ms) }).await != Some(true) {
+    let slot_ms = put::steady_slot(out_ms, now.skew_ms, config.timer_precision_ms);
+    let Some(stored) = recalls::store(shard, deletion, slot_ms, slot_ms + 1).await else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
-    }
-    let stored = append::store(shard, deletion).await;
-    let queue_offset = stored.as_ref().ok().map(|receipt| receipt.queue_offset.0);
-    shard.run_on(0, move |zero| async move { recalls::end(&zero, out_ms, queue_offset) }).await;
-    check_receipt(shard, stored?)?;
-    Ok(())
+    };
+    check_receipt(shard, stored?)
 }

@@ -5,7 +5,8 @@ use crate::base::responses;
 use crate::control::confirm::confirm;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delay;
-use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
+use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
+use crate::delivery::timer::recalls;
 use crate::delivery::transaction;
 use crate::delivery::transaction::ending::Ending;
 use crate::delivery::transaction::halves::Claim;
@@ -92,7 +93,7 @@ async fn end(
     let half = half.ok_or_else(|| failed("Find prepared transaction message failed"))?;
     sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
-    check(&half, group, named, shard.now_ms(), timeout_ms)?;
+    check(&half, group, named, transaction::age_ms(shard, &half), timeout_ms)?;
     // `Ending::claim` waits for shard 0 to reserve the transaction for this request. Meanwhile, charge the half message
     // to the memory budget for appends, so that concurrent requests wait for memory.
     let charge = shard.appends.memory.pool().charge(half.bytes);
@@ -152,13 +153,13 @@ fn check(
     half: &Record<'_>,
     group: &str,
     named: HalfMessageRef,
-    now_ms: i64,
+    age_ms: i64,
     timeout_ms: i64,
 ) -> Result<(), BrokerError> {
     let property = |name| message::property(half.properties, name);
     if let Some(text) = property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS).filter(|_| !named.from_check) {
         let limit_ms = transaction::immunity_ms(text, timeout_ms).max(timeout_ms);
-        if now_ms.saturating_sub(half.born_timestamp_ms) > limit_ms {
+        if age_ms > limit_ms {
             let remark = format!(
                 "the half message is older than its immunity time of {limit_ms} ms; the transaction check will decide"
             );
@@ -199,15 +200,19 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
     edits.keep_if_they_fit(transaction::OF_CHECKS);
     let levels = shard.appends.delay_levels_ms().len();
     let level: i32 = message::property(half.properties, prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
+    let timer = TimerProperties::of(half.properties);
+    let now = Now::of(shard);
+    let mut recalled_slot = None;
     let to = if level > 0 && levels > 0 {
         edits.remove(&[prop::TRAN_MSG]);
         To::Wait(names::SCHEDULE_TOPIC, delay::set_level(&mut edits, level, levels))
-    } else if let TimerDecision::Waits { out_ms } =
-        TimerProperties::of(half.properties).decide_without_limits(&shard.config(), shard.now_ms())?
-    {
+    } else if let TimerDecision::Waits { out_ms } = timer.decide_without_limits(&shard.config(), now.wall_ms)? {
         put::check_congestion(shard, half.properties)?;
         edits.remove(&[prop::TRAN_MSG]);
         edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
+        now.set_skew(&mut edits);
+        recalled_slot =
+            timer.is_recall().then(|| put::steady_slot(out_ms, now.skew_ms, shard.config().timer_precision_ms));
         To::Wait(names::WHEEL_TIMER_TOPIC, 0)
     } else {
         edits.remove(&[prop::REAL_TOPIC, prop::REAL_QID]);
@@ -226,8 +231,13 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
             return Err(failed(format!("the half message cannot be committed: {why}")));
         }
     };
+    let paused_slot = recalled_slot.filter(|slot_ms| recalls::begin(shard, *slot_ms, i64::MAX));
     shard.push_appends_together().await;
-    gathered.stored().await?;
+    let stored = gathered.stored().await;
+    if let Some(slot_ms) = paused_slot {
+        recalls::end(shard, slot_ms, stored.as_ref().ok().map(|receipt| receipt.queue_offset.0));
+    }
+    stored?;
     Ok(())
 }
 
@@ -260,7 +270,7 @@ mod tests {
         let mut bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
         record::patch(&mut bytes, 5, 700, 1);
         let half = transaction::half_in(&bytes).expect("a half");
-        match check(&half, group, named, now_ms, 6000) {
+        match check(&half, group, named, now_ms - 1, 6000) {
             Ok(()) => (code::SUCCESS, String::new()),
             Err(e) => (responses::code_of(&e), e.to_string()),
         }

@@ -1,7 +1,7 @@
 //! `GET_WAITING_MESSAGES` (UringMQ only): lists the timer, delayed and half messages of one real topic. They wait in
 //! system queues that all topics share, so each request scans only a bounded part of those queues.
 use crate::base::error::{BrokerError, stopping};
-use crate::delivery::delay::Delay;
+use crate::delivery::delay::{Delay, due};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::{append, timer, transaction};
 use crate::handlers::replicated;
@@ -74,16 +74,20 @@ impl Source {
                 row.checks = property(prop::TRANSACTION_CHECK_TIMES).and_then(|text| text.parse().ok()).or(Some(0));
                 row.producer_group = text(prop::PGROUP);
             }
-            Source::DelayLevel(_) => (row.kind, row.due_time) = (WaitingKind::Delayed, Some(entry.tags_code)),
+            Source::DelayLevel(level) => {
+                row.kind = WaitingKind::Delayed;
+                let due_ms = due::due_ms(shard, level as usize, entry, record.store_timestamp_ms);
+                row.due_time = Some(due_ms.saturating_add(shard.skew_ms()));
+            }
             Source::Timers => {
-                let (out_ms, due_ms) = timer::pending::times(shard, record)?;
+                let (handle_ms, due_ms) = timer::pending::times(shard, record)?;
                 if let Some(key) = property(prop::TIMER_DEL_UNIQKEY) {
                     (row.kind, row.id) = (WaitingKind::Recall, clip(key.split_once('+').map_or(key, |(_, id)| id)));
                     return Some(row);
                 }
                 let (topic, broker) = (property(prop::REAL_TOPIC)?, &shard.config().broker_name);
                 let id = property(prop::UNIQ_KEY).filter(|id| id.len() <= TEXT_BYTES_MAX);
-                row.recall_handle = id.map(|id| recall::handle(topic, broker, out_ms + 1, id));
+                row.recall_handle = id.map(|id| recall::handle(topic, broker, handle_ms, id));
                 row.due_time = Some(due_ms);
             }
         }

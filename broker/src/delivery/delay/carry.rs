@@ -1,7 +1,7 @@
 //! Copies pending delayed messages out of an expiring commit log segment. A copy at the end of its level's queue would
 //! wait behind later messages. Each message therefore becomes a timer message with the same due time, and the level's
 //! offset moves past it.
-use super::{Delay, queue_of};
+use super::{Delay, due, queue_of};
 use crate::delivery::append::unless_obsolete;
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
@@ -43,6 +43,7 @@ async fn copy_level(
     while wait_until(shard, || !delay.delivering.borrow().contains(&level)).await {
         let (first, mut entries) = system_queue::step_below(shard, key, delay.offset(level), end).await?;
         entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
+        due::make_steady(shard, level, &mut entries).await?;
         let Some(from_ms) = entries.iter().map(|entry| entry.tags_code).min() else { break };
         let records = system_queue::read_in_order(shard, entries.iter().map(|entry| (entry.phy, entry.bytes))).await?;
         let Some(mut hold) = Hold::begin(shard, from_ms).await else { break };

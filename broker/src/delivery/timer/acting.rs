@@ -1,8 +1,9 @@
 //! Timer messages on a slave that acts for its dead master. The slave has no timer wheel. It derives the pending
 //! messages from the timer queue and the progress that the master last reported, by the same rule as a slave that is
 //! promoted to master.
-use super::follow::{self, times_of};
+use super::follow;
 use super::near::Near;
+use super::times::{Times, spread_ms, times_of};
 use super::{carried, copied_check, queue_of};
 use crate::delivery::{append, system_queue};
 use crate::shard::Shard;
@@ -12,7 +13,7 @@ use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
-/// Whether a record of the timer queue is still pending, as a message or as a recall.
+/// Whether a record of the timer queue is still pending, as a message or as a recall. Times are steady.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
     /// The master has delivered the record, its destination was deleted, or it has no valid delivery time.
@@ -34,6 +35,8 @@ pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'
     let (key, mut replaced) = (queue_of(shard)?.1, None);
     system_queue::each_record(shard, key, 0, |_, _, record| replaced = replaced.max(carried::source_of(record)))
         .await?;
+    let skew_ms = shard.skew_ms();
+    let present = |times: Times| times.with_skew(skew_ms, config.timer_precision_ms);
     let walked = system_queue::each_record(shard, key, 0, |at, entry, record| {
         if Some(entry.phy) <= replaced {
             return;
@@ -42,8 +45,8 @@ pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'
         let waits = match times_of(record, config.timer_precision_ms) {
             Ok(times) if follow::master_delivered(&config, progress, record, &times) => Waits::No,
             Ok(_) if append::is_orphan(shard, record) => Waits::No,
-            Ok(times) if recalls => Waits::Recall { due_ms: times.out_ms },
-            Ok(times) => Waits::Message { due_ms: times.due_ms },
+            Ok(times) if recalls => Waits::Recall { due_ms: present(times).out_ms },
+            Ok(times) => Waits::Message { due_ms: present(times).due_ms },
             Err(_) => Waits::No,
         };
         each(at, entry, record, waits);
@@ -55,17 +58,26 @@ pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'
 pub struct Recalls {
     near: Near,
     precision_ms: i64,
+    skew_ms: i64,
 }
 
 impl Recalls {
     pub fn new(precision_ms: i64) -> Self {
-        Recalls { near: Near::default(), precision_ms }
+        Recalls::with_skew(precision_ms, 0)
+    }
+
+    pub(crate) fn with_skew(precision_ms: i64, skew_ms: i64) -> Self {
+        Recalls { near: Near::default(), precision_ms, skew_ms }
+    }
+
+    fn times(&self, record: &Record<'_>) -> Result<Times, &'static str> {
+        Ok(times_of(record, self.precision_ms)?.with_skew(self.skew_ms, self.precision_ms))
     }
 
     /// Registers a recall that has become due.
     pub fn note(&mut self, recall: &Record<'_>) {
         let key = message::property(recall.properties, prop::TIMER_DEL_UNIQKEY);
-        let (Ok(times), Some(key)) = (times_of(recall, self.precision_ms), key) else { return };
+        let (Ok(times), Some(key)) = (self.times(recall), key) else { return };
         if !self.near.has(times.out_ms) {
             self.near.begin(times.out_ms, false);
         }
@@ -75,12 +87,12 @@ impl Recalls {
     /// Whether a registered recall cancels this message.
     pub fn is_recalled(&self, record: &Record<'_>) -> bool {
         let property = |name| message::property(record.properties, name).unwrap_or_default();
-        times_of(record, self.precision_ms)
+        self.times(record)
             .is_ok_and(|times| self.near.is_deleted(times.out_ms, property(prop::REAL_TOPIC), property(prop::UNIQ_KEY)))
     }
 
     /// Drops the recalls of earlier slots. Call once all messages due before `due_ms` have been processed.
     pub fn forget_before(&mut self, due_ms: i64) {
-        self.near.sweep(due_ms.saturating_sub(self.precision_ms));
+        self.near.sweep(due_ms.saturating_sub(spread_ms(self.precision_ms)));
     }
 }

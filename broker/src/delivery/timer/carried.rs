@@ -1,9 +1,11 @@
 //! Before retention deletes a segment, the pending timers in it are copied to the end of the commit log. This module
 //! tracks which originals were replaced in this way, and pauses deliveries until the copies are on the wheel.
+//! A step of the wall clock replaces timers in the same way: see [`super::dates`].
 //!
 //! Timers are copied in log order, and each copy holds the offset of its original. The newest copy therefore proves
 //! that every timer up to its original is no longer pending or has a copy. This holds for any prefix of the log, so
 //! neither a crash nor a failover delivers both an original and its copy.
+use super::put::shift_ms;
 use super::{Timers, queue_of};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::system_queue;
@@ -15,6 +17,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
 use uringmq_store::StoreError;
+use uringmq_store::turn::AsyncLock;
 
 /// The property in which a copied timer keeps the commit log offset of the original record. It orders messages that are
 /// due in the same millisecond.
@@ -30,6 +33,10 @@ struct Saved {
     /// The timer queue offset of the newest timer copied out of an expiring segment. The original's offset is read from
     /// that record instead of being saved here, because the original is valid again if a truncation removes the copy.
     newest_copy: u64,
+    #[serde(default)]
+    skew_ms: i64,
+    #[serde(default)]
+    misplaced_to: u64,
 }
 
 #[derive(Default)]
@@ -38,6 +45,13 @@ pub(super) struct Carried {
     /// a copy when its segment expired.
     replaced_to: Cell<u64>,
     newest_copy: Cell<u64>,
+    /// The latest skew of the clock. The timers from `misplaced_to` on are in the right slots for it.
+    pub skew_ms: Cell<i64>,
+    misplaced_to: Cell<u64>,
+    /// Every enqueued timer that waits for a date is before this commit log offset.
+    dates_to: Cell<u64>,
+    /// Held while timers are copied, which retention and a clock step can ask for at the same time.
+    pub copying: AsyncLock,
     file: TableFile,
     /// Pauses deliveries while timers copied out of an expiring segment are enqueued:
     /// `(timer queue offset, time in ms)`. Until all records before the offset are on the wheel, nothing due at or
@@ -49,6 +63,31 @@ pub(super) struct Carried {
 }
 
 impl Carried {
+    /// The commit log offset before which timers must be copied because the wall clock has stepped, if any.
+    pub fn misplaced_to(&self) -> Option<PhyOffset> {
+        (self.misplaced_to.get() > self.replaced_to.get()).then(|| PhyOffset(self.misplaced_to.get()))
+    }
+
+    pub fn observe_skew(&self, skew_ms: i64) {
+        if shift_ms(skew_ms) != shift_ms(self.skew_ms.get()) {
+            self.misplace_before(self.dates_to.get());
+        }
+        self.skew_ms.set(skew_ms);
+    }
+
+    /// Call for each timer that waits for a date, with the skew in its record.
+    pub fn observe_date(&self, phy: PhyOffset, skew_ms: i64) {
+        self.dates_to.set(self.dates_to.get().max(phy.0 + 1));
+        if shift_ms(skew_ms) != shift_ms(self.skew_ms.get()) {
+            self.misplace_before(phy.0 + 1);
+        }
+    }
+
+    fn misplace_before(&self, end: u64) {
+        self.misplaced_to.set(self.misplaced_to.get().max(end));
+        self.file.mark_changed();
+    }
+
     pub fn replace_before(&self, end: PhyOffset) {
         self.replaced_to.set(self.replaced_to.get().max(end.0));
     }
@@ -88,17 +127,21 @@ pub(super) fn is_replaced(shard: &Shard, phy: PhyOffset) -> bool {
 }
 
 /// At startup, restores the offset up to which retention has replaced timers with copies, by rereading the newest copy.
-pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
+    let timers = shard.get::<Timers>();
+    timers.carried.dates_to.set(timers.store().last.map_or(0, |(_, unit)| unit.phy.0 + 1));
     let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
     let Some(saved) = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await? else {
         return Ok(());
     };
+    timers.carried.skew_ms.set(saved.skew_ms);
+    timers.carried.misplaced_to.set(saved.misplaced_to.min(log_end.0));
     let entries = system_queue::step(shard, queue_of(shard)?.1, saved.newest_copy).await?.into_entries();
     if let Some(entry) = entries.first().filter(|entry| !entry.is_hole())
         && let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await?
         && let Ok(Found::Record(record)) = record::parse(&bytes, false)
     {
-        shard.get::<Timers>().carried.observe(&record);
+        timers.carried.observe(&record);
     }
     Ok(())
 }
@@ -107,7 +150,13 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// progress: a restart reads only the records after that point, and would not see the copy.
 pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let carried = &shard.get::<Timers>().carried;
-    let text = async { Ok(fastjson::to_vec(&Saved { newest_copy: carried.newest_copy.get() })) };
+    let text = async {
+        Ok(fastjson::to_vec(&Saved {
+            newest_copy: carried.newest_copy.get(),
+            skew_ms: carried.skew_ms.get(),
+            misplaced_to: carried.misplaced_to.get(),
+        }))
+    };
     carried.file.save(shard, FILE, text).await.map(drop)
 }
 

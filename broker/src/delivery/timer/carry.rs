@@ -2,7 +2,9 @@
 //! key and delivery time. Also turns the delayed messages of such a segment into timers.
 use super::carried::{self, LEVEL, ORDER};
 use super::fire::rolled_edits;
-use super::follow::{master_delivered, times_of};
+use super::follow::master_delivered;
+use super::put::Now;
+use super::times::{Times, times_of};
 use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -20,6 +22,7 @@ use uringmq_store::timer_log::Unit;
 pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return count_on_slave(shard, segment, tally).await };
+    let _turn = timers.carried.copying.take().await;
     let (key, enqueued_to) = (queue_of(shard)?.1, timers.queue_offset.get());
     let not_enqueued = system_queue::count_expiring(shard, key, enqueued_to, segment, |_| true).await?;
     tally.left += not_enqueued;
@@ -106,6 +109,7 @@ impl<'s> Hold<'s> {
 
     pub(crate) fn cover(&mut self, copy: &Receipt) {
         self.queue_end = copy.queue_offset.0 + 1;
+        self.timers.copied_to.set(self.timers.copied_to.get().max(copy.phy.0 + 1));
     }
 }
 
@@ -147,7 +151,7 @@ impl<'r> Source<'r> {
         if !self.unit.deletes() && stops::was_done(shard, record, self.unit.slot_ms(), self.due_ms) {
             return Ok(None);
         }
-        let mut edits = rolled_edits(record, shard.get::<Timers>().store().wheel.precision_ms());
+        let mut edits = rolled_edits(record, Now::of(shard), shard.get::<Timers>().store().wheel.precision_ms());
         edits.set_if_it_fits(ORDER, &carried::order_of(record).to_string());
         let source = append::Source::Waiting(*record, WHEEL_TIMER_TOPIC);
         let copy = NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
@@ -168,6 +172,8 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
         sources.extend(Source::of(shard, *placed, bytes).inspect_err(|why| log_skip(shard, placed.1.phy, why)).ok());
     }
     let from_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
+    // After a clock step, the copy of a date can be due before its original.
+    let from_ms = if timers.carried.misplaced_to().is_some() { i64::MIN } else { from_ms };
     let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));
     // Let these timers' slots finish loading before deliveries are paused. A large slot loads only as fast as its
     // messages are delivered, so it could not finish during the pause.
@@ -201,17 +207,17 @@ async fn copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Re
     Ok(true)
 }
 
-/// Adds a record of the schedule topic to the append group, as a timer message that is due at `due_ms`.
+/// Adds a record of the schedule topic to the append group, as a timer message for the steady time `due_ms`.
 pub(crate) fn gather_delayed(shard: &Shard, stored: &[u8], due_ms: i64) -> Result<Gathered, NotStored> {
     let record = append::parse(stored)?;
     let mut edits =
         Edits::removing(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DEL_UNIQKEY]);
-    let out_ms = put::slot_of(due_ms, shard.get::<Timers>().store().wheel.precision_ms());
-    edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
-    let level = i64::from(record.queue_id) + 1;
-    for (name, value) in [(LEVEL, level), (ORDER, record.phy_offset), (prop::TIMER_DELIVER_MS, due_ms)] {
-        edits.set_if_it_fits(name, &value.to_string());
-    }
+    let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+    let times = Times { out_ms: put::slot_of(due_ms, precision_ms), due_ms, stored_ms: shard.steady_ms(), date: None };
+    edits.set(LEVEL, &(i64::from(record.queue_id) + 1).to_string());
+    times.write(&mut edits, Now::of(shard), precision_ms);
+    edits.set_if_it_fits(ORDER, &record.phy_offset.to_string());
+    edits.keep_if_they_fit(&[prop::ORIGIN_MESSAGE_ID, prop::WAIT]);
     let source = append::Source::Waiting(record, SCHEDULE_TOPIC);
     // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.
     Ok(NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits)?.durable(true).gather()?)
@@ -228,7 +234,7 @@ pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
         return true;
     }
     let firsts = [timers.firing.get().map(|(from_ms, _)| from_ms), timers.near.borrow().next_due()];
-    timers.deliverable_to(shard.now_ms()) < due_ms || firsts.into_iter().flatten().any(|first_ms| first_ms <= due_ms)
+    timers.deliverable_to(shard.steady_ms()) < due_ms || firsts.into_iter().flatten().any(|first_ms| first_ms <= due_ms)
 }
 
 /// Counts the pending timers in the segment. A slave has no wheel, so it reads the records and compares them with its

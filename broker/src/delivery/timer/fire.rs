@@ -1,7 +1,9 @@
 //! Delivers due timer messages: stores each one again under its real topic, or in the timer topic if it rolls over.
 use super::carried::{self, LEVEL, ORDER};
 use super::near::Waiting;
-use super::{count, follow, log_failure, log_skip, sleep, sleep_or, stops, sweep};
+use super::put::{Now, SKEW};
+use super::times::{Times, times_of};
+use super::{count, dates, log_failure, log_skip, sleep, sleep_or, stops, sweep};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::timer::Timers;
@@ -17,16 +19,20 @@ use uringmq_store::StoreError;
 /// The limits of one delivery batch. The first message is always included, whatever its size.
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
-/// How often the next due time is checked against the clock, in case the system time changes.
+/// How often the next due time is checked against the clock, in case it steps or the machine is suspended.
 const CLOCK_CHECK_MS: i64 = 100;
+/// A smaller step of the wall clock may leave dates in their slots. Their delivery then waits for the difference.
+const SMALL_STEP_MS: i64 = 1000;
 
 pub async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
+        dates::follow_clock(&shard).await;
         if shard.config.borrow().timer_stop_dequeue {
             sleep(&shard, CLOCK_CHECK_MS).await;
             continue;
         }
-        let (timers, now_ms) = (shard.get::<Timers>(), shard.now_ms());
+        let (timers, now_ms) = (shard.get::<Timers>(), shard.steady_ms());
+        timers.carried.observe_skew(shard.skew_ms());
         let (next, to_ms) = (timers.near.borrow().next_in_order(), timers.deliverable_to(now_ms));
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
@@ -74,6 +80,7 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
     assert_eq!(reads.len(), batch.len(), "every due timer has a record or a read error");
     let _delivery = Delivery::begin(shard);
     let (mut failed, mut due, mut left) = (None, Vec::with_capacity(batch.len()), Vec::new());
+    let mut latest_date_ms = 0;
     for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
@@ -87,10 +94,18 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
                 continue;
             }
         };
-        match needs_delivery(shard, phy, &bytes, &waiting) {
-            true => due.push((phy, waiting, bytes)),
-            false => delivered::record_finished(shard, phy),
+        let Some(times) = times_if_pending(shard, phy, &bytes, &waiting) else {
+            delivered::record_finished(shard, phy);
+            continue;
+        };
+        if let Some(date) = times.date.filter(|_| !waiting.rolls) {
+            latest_date_ms = latest_date_ms.max(date.due_ms);
         }
+        due.push((phy, waiting, bytes));
+    }
+    let early_ms = latest_date_ms - Now::of(shard).wall_ms;
+    if early_ms > 0 {
+        sleep(shard, early_ms.min(SMALL_STEP_MS)).await;
     }
     let rolls = due.iter().any(|(_, waiting, _)| waiting.rolls);
     let encoder = append::encoder(shard, due.iter().map(|(.., bytes)| &**bytes), rolls);
@@ -145,25 +160,25 @@ fn counted(bytes: &[u8]) -> Option<&str> {
     property(prop::REAL_TOPIC).filter(|_| property(prop::TIMER_DEL_UNIQKEY).is_none())
 }
 
-/// Whether the message still has to be delivered. If it was recalled, was already delivered or is not a valid timer,
-/// marks it as finished and returns false.
-fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> bool {
+/// Returns the times of a message that still has to be delivered. If it was recalled, was already delivered or is not a
+/// valid timer, marks it as finished.
+fn times_if_pending(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Option<Times> {
     let give_up = |why| {
         skip(shard, phy, waiting, counted(bytes), why);
-        false
+        None
     };
     let Ok(Found::Record(record)) = record::parse(bytes, false) else {
         return give_up("entry does not point to a record");
     };
     // Verify that this is a timer record: a different record may have been stored at the same commit log offset.
-    let due_ms = match follow::times_of(&record, shard.get::<Timers>().store().wheel.precision_ms()) {
-        Ok(_) if waiting.rolls => waiting.slot_ms,
-        Ok(times) => times.due_ms,
+    let times = match times_of(&record, shard.get::<Timers>().store().wheel.precision_ms()) {
+        Ok(times) => times,
         Err(why) => return give_up(why),
     };
+    let due_ms = if waiting.rolls { waiting.slot_ms } else { times.due_ms };
     if stops::was_done(shard, &record, waiting.slot_ms, due_ms) {
         shard.get::<Timers>().near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
-        return false;
+        return None;
     }
     let property = |name| message::property(record.properties, name).unwrap_or_default();
     let (topic, timers) = (property(prop::REAL_TOPIC), shard.get::<Timers>());
@@ -173,16 +188,17 @@ fn needs_delivery(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting
         count(&timers.cancelled);
         timers.near.borrow_mut().finish(waiting.slot_ms, Some(topic));
     }
-    !is_recalled
+    (!is_recalled).then_some(times)
 }
 
 fn due_copy<'a>(shard: &'a Shard, bytes: &'a [u8], waiting: &Waiting) -> Result<NewCopy<'a>, NotStored> {
     let record = append::parse(bytes)?;
+    let now = Now::of(shard);
     let (to, edits) = if waiting.rolls {
         let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
-        (To::Wait(names::WHEEL_TIMER_TOPIC, 0), rolled_edits(&record, precision_ms))
+        (To::Wait(names::WHEEL_TIMER_TOPIC, 0), rolled_edits(&record, now, precision_ms))
     } else {
-        (To::Real, delivered_edits(record.properties, waiting.write_ms, shard.now_ms()))
+        (To::Real, delivered_edits(record.properties, waiting.write_ms + now.skew_ms, now.wall_ms))
     };
     let copy = NewCopy::new(shard, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
     Ok(copy.linked(delivered::link_to(shard, &record)))
@@ -190,7 +206,7 @@ fn due_copy<'a>(shard: &'a Shard, bytes: &'a [u8], waiting: &Waiting) -> Result<
 
 /// A delivered timer message has its original properties, plus its enqueue and dequeue times.
 fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
-    let mut edits = Edits::removing(&[ORDER]);
+    let mut edits = Edits::removing(&[ORDER, SKEW]);
     if let Some(level) = message::property(properties, LEVEL) {
         // Retention turned this delay-level message into a timer. Restore the properties of a delay-level message.
         edits.remove(&[LEVEL, prop::TIMER_DELIVER_MS, prop::TIMER_OUT_MS, prop::TIMER_ROLL_TIMES]);
@@ -202,15 +218,13 @@ fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
     edits
 }
 
-/// The edits for a timer that is stored in the timer topic again. `TIMER_DELIVER_MS` is set to the exact due time,
-/// because a relative delay cannot be applied to the copy's store time. If that does not fit, the timer is due at the
-/// end of its wheel slot.
-pub(super) fn rolled_edits(record: &Record<'_>, precision_ms: i64) -> Edits {
+/// The edits for a timer that is stored in the timer topic again.
+pub(super) fn rolled_edits(record: &Record<'_>, now: Now, precision_ms: i64) -> Edits {
     let property = |name| message::property(record.properties, name);
     let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
     let mut edits = Edits::removing(&[]);
-    if let Ok(times) = follow::times_of(record, precision_ms) {
-        edits.set_if_it_fits(prop::TIMER_DELIVER_MS, &times.due_ms.to_string());
+    if let Ok(times) = times_of(record, precision_ms) {
+        times.write(&mut edits, now, precision_ms);
     }
     edits.set_if_it_fits(prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
     edits.keep_if_they_fit(&[ORDER]);
@@ -237,7 +251,7 @@ mod tests {
             let mut bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
             record::patch(&mut bytes, 0, 0, 4250);
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
-            rolled_edits(&record, 1000).apply(properties)
+            rolled_edits(&record, Now { wall_ms: 0, skew_ms: 0 }, 1000).apply(properties)
         };
         let before = "TIMER_DELAY_SEC\u{1}5\u{2}TIMER_OUT_MS\u{1}9000\u{2}";
         let once = rolled(before);

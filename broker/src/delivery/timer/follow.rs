@@ -1,7 +1,7 @@
 //! Enqueues timer messages: consumes the timer topic's queue and adds each message to the slot for its delivery time,
 //! in the timer log and on the wheel.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
-use super::put::TimerProperties;
+use super::times::{Times, times_of};
 use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or};
 use crate::base::error::stopping;
 use crate::config::BrokerConfig;
@@ -13,7 +13,6 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
@@ -67,8 +66,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         (entries, rest) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
         let reads = system_queue::records_of(shard, entries).await;
         // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
-        // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown, or if the
-        // clock was set back.
+        // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown.
         while earliest_slot(shard) < timers.saved.get().read_ms {
             super::sweep(shard, true);
             super::save(shard, false).await?;
@@ -93,37 +91,11 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
 }
 
 /// The time of the earliest wheel slot that accepts new timers. This is normally `read_ms`, the first slot that is not
-/// fully delivered, but is earlier if the clock was set back since `read_ms` was updated.
+/// fully delivered, but at most the slot after the current one.
 fn earliest_slot(shard: &Shard) -> i64 {
     let timers = shard.get::<Timers>();
     let precision_ms = timers.store().wheel.precision_ms();
-    timers.read_ms.get().min(floor_ms(shard.now_ms(), precision_ms).saturating_add(precision_ms))
-}
-
-/// The times of a timer record: its slot time (`TIMER_OUT_MS`) and its exact due time.
-pub struct Times {
-    pub out_ms: i64,
-    pub due_ms: i64,
-}
-
-/// Returns the slot time and due time of a timer record, or the reason why it is not a valid timer.
-pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'static str> {
-    if record.topic != names::WHEEL_TIMER_TOPIC {
-        return Err("record belongs to a different topic");
-    }
-    let (mut requested, mut out_ms, mut rolled) = (TimerProperties::default(), None, false);
-    for (name, value) in message::properties(record.properties) {
-        requested.take(name, value);
-        match name {
-            prop::TIMER_OUT_MS => out_ms = value.parse().ok(),
-            prop::TIMER_ROLL_TIMES => rolled = true,
-            _ => {}
-        }
-    }
-    // The Apache broker stores a client batch with timer properties in the timer topic without `TIMER_OUT_MS`.
-    let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
-    let due_ms = requested.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms);
-    Ok(Times { out_ms, due_ms })
+    timers.read_ms.get().min(floor_ms(shard.steady_ms(), precision_ms).saturating_add(precision_ms))
 }
 
 /// Chooses the wheel slot for a timer that is enqueued at `write_ms`, and returns whether the timer rolls there. The
@@ -140,9 +112,9 @@ fn slot_for(out_ms: i64, write_ms: i64, read_ms: i64, window_ms: i64, precision_
 
 /// The slot that a record gets if it is enqueued at its store time, and whether it rolls there. This depends only on
 /// the record and the settings, so all replicas agree on it.
-pub(super) fn own_slot(record: &Record<'_>, times: &Times, precision_ms: i64, window_ms: i64) -> (i64, bool) {
+pub(super) fn own_slot(times: &Times, precision_ms: i64, window_ms: i64) -> (i64, bool) {
     let slot = |ms| floor_ms(ms, precision_ms);
-    slot_for(slot(times.out_ms), slot(record.store_timestamp_ms), i64::MIN, window_ms, precision_ms)
+    slot_for(slot(times.out_ms), slot(times.stored_ms), i64::MIN, window_ms, precision_ms)
 }
 
 /// An upper bound on the slot that a master chose for a message stored at `stored_ms`. A message that was due soon may
@@ -153,7 +125,7 @@ fn latest_master_slot(out_ms: i64, stored_ms: i64, window_ms: i64, precision_ms:
 
 /// Whether the master's progress shows that it has delivered this timer record. The master has put all timer queue
 /// offsets before `enqueued_to` on its wheel, and delivered all slots before `done_ms`.
-pub fn master_delivered(
+pub(super) fn master_delivered(
     config: &BrokerConfig,
     (enqueued_to, done_ms): (i64, i64),
     record: &Record<'_>,
@@ -163,7 +135,7 @@ pub fn master_delivered(
     let slot = |ms| floor_ms(ms, precision_ms);
     let window_ms = config.timer_roll_window_slots.saturating_mul(precision_ms);
     record.queue_offset < enqueued_to
-        && latest_master_slot(slot(times.out_ms), slot(record.store_timestamp_ms), window_ms, precision_ms) < done_ms
+        && latest_master_slot(slot(times.out_ms), slot(times.stored_ms), window_ms, precision_ms) < done_ms
 }
 
 /// Timer messages that are written to the timer log and added to the wheel together.
@@ -188,7 +160,7 @@ struct PendingUnit {
 
 impl<'s> Batch<'s> {
     fn new(shard: &'s Shard) -> Self {
-        let write_ms = floor_ms(shard.now_ms(), shard.get::<Timers>().store().wheel.precision_ms());
+        let write_ms = floor_ms(shard.steady_ms(), shard.get::<Timers>().store().wheel.precision_ms());
         Batch { shard, write_ms, ends: HashMap::new(), pending: Vec::new() }
     }
 
@@ -200,15 +172,19 @@ impl<'s> Batch<'s> {
             return log_skip(self.shard, entry.phy, "entry does not point to a record");
         };
         timers.carried.observe(&record);
-        if timers.known.borrow_mut().remove(&entry.phy) {
-            return; // already on the wheel since before the restart
-        }
         let times = match times_of(&record, precision_ms) {
             Ok(times) => times,
             Err(why) => return log_skip(self.shard, entry.phy, why),
         };
+        if let Some(date) = times.date {
+            timers.carried.observe_skew(self.shard.skew_ms());
+            timers.carried.observe_date(entry.phy, date.skew_ms);
+        }
+        if timers.known.borrow_mut().remove(&entry.phy) {
+            return; // already on the wheel since before the restart
+        }
         let window_ms = self.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
-        let out_ms = floor_ms(times.out_ms, precision_ms);
+        let out_ms = times.out_ms;
         let was_delivered = match timers.sampler.inherited.get() {
             Some(_) => timers.was_finished(self.shard, &record, &times),
             None => master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times),
@@ -217,13 +193,15 @@ impl<'s> Batch<'s> {
             return; // already delivered, according to the previous master's progress
         }
         let earliest_ms = earliest_slot(self.shard);
-        let (slot_ms, rolls) = match own_slot(&record, &times, precision_ms, window_ms) {
+        let (slot_ms, rolls) = match own_slot(&times, precision_ms, window_ms) {
             // Roll the timer no later than `own_ms`, the slot that replicas compute from its store time. Once the
             // replicated progress passes that slot, a new master would assume that the timer has rolled, and skip it.
             (own_ms, true) if out_ms > self.write_ms => (own_ms.min(self.write_ms + window_ms).max(earliest_ms), true),
             _ => slot_for(out_ms, self.write_ms, earliest_ms, window_ms, precision_ms),
         };
-        let Ok(delay_ms) = i32::try_from(slot_ms - self.write_ms) else {
+        // After weeks of downtime, the distance to an overdue slot does not fit into a unit.
+        let write_ms = if slot_ms - self.write_ms < i32::MIN.into() { slot_ms } else { self.write_ms };
+        let Ok(delay_ms) = i32::try_from(slot_ms - write_ms) else {
             return log_skip(self.shard, entry.phy, "delivery time is too far away");
         };
         assert_eq!(slot_ms % precision_ms, 0, "a timer's slot time is a multiple of the wheel's precision");
@@ -235,7 +213,7 @@ impl<'s> Batch<'s> {
         let unit = Unit {
             prev,
             magic,
-            write_ms: self.write_ms,
+            write_ms,
             delay_ms,
             phy: entry.phy,
             bytes: entry.bytes,
@@ -290,7 +268,7 @@ fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
     }
     let mut near = timers.near.borrow_mut();
     if !near.has(pending.slot_ms) {
-        let ahead_ms = pending.slot_ms - shard.now_ms();
+        let ahead_ms = pending.slot_ms - shard.steady_ms();
         if !fresh || ahead_ms > LEAD_MS || timers.replay_to.get().is_some() {
             // Leave the timer to the loading task, and wake that task if the slot is due soon.
             if ahead_ms <= LEAD_MS_MAX {
@@ -321,6 +299,7 @@ fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
 mod tests {
     use super::*;
     use crate::base::testing;
+    use uringmq_proto::names;
 
     fn times(topic: &str, pairs: &[(&str, &str)]) -> Result<(i64, i64), &'static str> {
         let mut text = String::new();

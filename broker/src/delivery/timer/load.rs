@@ -1,7 +1,8 @@
 //! Loads the slots that are nearly due: reads each slot's chain from the timer log, then the records, which determine
 //! the delivery order.
 use super::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
-use super::{carried, follow, log_failure, log_skip, sleep, sleep_or};
+use super::times::times_of;
+use super::{carried, log_failure, log_skip, sleep, sleep_or};
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
 use futures_util::future::join_all;
@@ -20,9 +21,10 @@ const IDLE_MS: i64 = 500;
 
 pub async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
-        match next(&shard).filter(|_| shard.get::<Timers>().replay_to.get().is_none()) {
+        let timers = shard.get::<Timers>();
+        match next(&shard).filter(|_| timers.replay_to.get().is_none() && timers.carried.misplaced_to().is_none()) {
             Some((slot_ms, slot)) => load(&shard, slot_ms, slot).await,
-            None => sleep_or(&shard, IDLE_MS, &shard.get::<Timers>().slot).await,
+            None => sleep_or(&shard, IDLE_MS, &timers.slot).await,
         }
     }
 }
@@ -30,7 +32,7 @@ pub async fn run(shard: Rc<Shard>) {
 /// The earliest unloaded slot that should start loading now, with its time.
 fn next(shard: &Shard) -> Option<(i64, Slot)> {
     let (wheel, near) = (&shard.get::<Timers>().store().wheel, shard.get::<Timers>().near.borrow());
-    let (now_ms, mut from) = (shard.now_ms(), 0);
+    let (now_ms, mut from) = (shard.steady_ms(), 0);
     loop {
         let (slot_ms, slot) = wheel.next_from(from)?;
         if slot_ms > now_ms + LEAD_MS_MAX {
@@ -73,8 +75,13 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
             }
         }
         timers.due.set();
-        let passed = slot_ms + timers.store().wheel.precision_ms() <= shard.now_ms();
-        while passed && timers.near.borrow().count() > NEAR_MAX && !shard.stopping.is_closed() {
+        let passed = slot_ms + timers.store().wheel.precision_ms() <= shard.steady_ms();
+        // After a clock step, deliveries resume only when this slot is loaded and copied.
+        while passed
+            && timers.near.borrow().count() > NEAR_MAX
+            && timers.carried.misplaced_to().is_none()
+            && !shard.stopping.is_closed()
+        {
             sleep(shard, 10).await;
         }
     }
@@ -131,7 +138,7 @@ fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
     let Ok(Found::Record(record)) = record::parse(&bytes, false) else {
         return log_skip(shard, unit.phy, "entry does not point to a record");
     };
-    let times = match follow::times_of(&record, timers.store().wheel.precision_ms()) {
+    let times = match times_of(&record, timers.store().wheel.precision_ms()) {
         Ok(times) => times,
         Err(why) => return log_skip(shard, unit.phy, why),
     };

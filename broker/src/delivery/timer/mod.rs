@@ -7,6 +7,8 @@
 //! millisecond and never earlier. Long waits cost memory per wheel slot rather than per message: a record is not loaded
 //! until about one second before its slot, or earlier for a large slot.
 //!
+//! The wheel and all progress are in steady time. [`times`] converts the wall times of a record.
+//!
 //! A crash loses no message. A message is on the synced wheel before the queue's progress is saved, and the read time
 //! is saved only once all copies up to it are durable. A restart redelivers at most the messages delivered since that
 //! save.
@@ -21,6 +23,7 @@ pub mod acting;
 mod carried;
 pub(crate) mod carry;
 mod counts;
+mod dates;
 mod fire;
 mod follow;
 mod load;
@@ -31,6 +34,7 @@ pub mod put;
 pub(crate) mod recalls;
 mod recount;
 mod stops;
+mod times;
 
 use crate::Io;
 use crate::base::error::stopping;
@@ -174,8 +178,11 @@ impl Timers {
     }
 
     /// The due time from which deliveries are paused for any reason: the earlier of [`Timers::held_from`] and the first
-    /// slot with a recall that is not on the wheel yet.
+    /// slot with a recall that is not on the wheel yet. All are paused while dates are moved after a clock step.
     fn paused_from(&self) -> Option<i64> {
+        if self.carried.misplaced_to().is_some() {
+            return Some(i64::MIN);
+        }
         self.held_from().into_iter().chain(self.recalls.first_slot(self.queue_offset.get())).min()
     }
 
@@ -216,9 +223,9 @@ impl Timers {
         self.store.get().map_or(0, |store| store.wheel.total().max(0))
     }
 
-    /// How far timer delivery (the wheel's read time) lags behind `now_ms`, in seconds.
+    /// How far timer delivery (the wheel's read time) lags behind the wall time `now_ms`, in seconds.
     pub fn read_behind_s(&self, now_ms: i64) -> i64 {
-        self.store.get().map_or(0, |_| (now_ms - self.read_ms.get()).max(0) / 1000)
+        self.store.get().map_or(0, |_| (now_ms - self.carried.skew_ms.get() - self.read_ms.get()).max(0) / 1000)
     }
 
     /// The enqueue and delivery rates of the last sampling period, in messages per second.
@@ -278,10 +285,10 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         Err(e) => return Err(e),
     }
     let files = files_of(&config);
-    let store = files::open(shard.io.clone(), &files, &check.unwrap_or_default(), log_end).await?;
+    let store = files::resume(shard.io.clone(), &files, &check.unwrap_or_default(), log_end, shard.steady_ms()).await?;
     let fresh = check.is_none() && store.last.is_none();
     let check = check.unwrap_or_default();
-    let read_ms = if fresh { floor_ms(shard.now_ms(), files.precision_ms) } else { store.read_ms };
+    let read_ms = if fresh { floor_ms(shard.steady_ms(), files.precision_ms) } else { store.read_ms };
     timers.read_ms.set(read_ms);
     if check.master_queue_offset > check.queue_offset {
         timers.inherited.set((check.master_queue_offset, read_ms));
@@ -295,7 +302,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     timers.replay_to.set(Some(u64::MAX));
     timers.carried.searched_to.set(timers.store().wheel.first().unwrap_or(timers.store().log.end()));
     find_queue_offset(shard, &check, last).await?;
-    carried::load(shard).await?;
+    carried::load(shard, log_end).await?;
     stops::load(shard, &check).await?;
     progress::start(shard, &check);
     look_back(shard, last).await?;
@@ -479,14 +486,13 @@ fn log_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
     }
 }
 
-/// Removes the fully delivered slots from the wheel, and advances `read_ms` past them. Moves `read_ms` back if the
-/// clock was set back. `more` means that timers may still be added to the current slot; if it is false, that slot can
-/// be removed too.
+/// Removes the fully delivered slots from the wheel, and advances `read_ms` past them. `more` means that timers may
+/// still be added to the current slot; if it is false, that slot can be removed too.
 fn sweep(shard: &Shard, more: bool) {
     let timers = shard.get::<Timers>();
     let wheel = &timers.store().wheel;
     let now_ms = shard.now_ms();
-    let passed = floor_ms(now_ms, wheel.precision_ms()) + if more { 0 } else { wheel.precision_ms() };
+    let passed = floor_ms(shard.steady_ms(), wheel.precision_ms()) + if more { 0 } else { wheel.precision_ms() };
     let held = timers.paused_from().map(|from_ms| floor_ms(from_ms.max(timers.read_ms.get()), wheel.precision_ms()));
     let limit = [timers.writing_from_ms.get(), held].into_iter().flatten().fold(passed, i64::min);
     for (slot_ms, done) in timers.near.borrow_mut().sweep(limit) {
@@ -503,7 +509,7 @@ async fn save_periodically(shard: Rc<Shard>) {
         sleep(&shard, period_ms).await;
         sweep(&shard, true);
         progress::advance(&shard);
-        shard.get::<Timers>().sample(shard.now_ms());
+        shard.get::<Timers>().sample(shard.steady_ms());
         if let Err(e) = save(&shard, false).await {
             log_failure(&shard, &e, "failed to save timer progress");
         }
@@ -521,7 +527,7 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return Ok(()) };
     let _turn = timers.saving.take().await;
-    let now_ms = shard.now_ms();
+    let now_ms = shard.steady_ms();
     let work = timers.work();
     let idle = work == timers.saved_work.get()
         && timers.candidate.get().is_none()
@@ -550,7 +556,7 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     store.wheel.flush().await?;
     carried::save(shard).await?;
     let changed = (read_ms, queue_offset) != (before.read_ms, before.queue_offset);
-    let version = if changed { before.version.next(0, now_ms) } else { before.version };
+    let version = if changed { before.version.next(0, shard.now_ms()) } else { before.version };
     let check = TimerCheck { read_ms, log_at, queue_offset, master_queue_offset: queue_offset, version };
     timer_check::write(&shard.io, &path(shard, CHECK_FILE), &check).await?;
     timers.saved.set(check);
@@ -583,7 +589,7 @@ pub(crate) async fn save_after(
     save(shard, false).await
 }
 
-/// Returns a time such that every timer stored and due before it has been delivered, or `None` until such a time is
+/// Returns a steady time such that every timer stored and due before it has been delivered, or `None` until one is
 /// known. Call on shard 0.
 ///
 /// An overdue timer goes into the slot of the current read time, or an earlier one. So if the whole queue was enqueued

@@ -1,7 +1,8 @@
 //! The timer delivery progress that a master replicates through the state log, so that a new master repeats no
 //! delivery. A timer is "finished" once it is delivered, rolled, recalled or skipped. Brokers may put the same timer in
 //! different wheel slots, so the progress refers to a slot computed from the record alone (`own_slot`).
-use super::follow::{LATE_MS, Times, own_slot, times_of};
+use super::follow::{LATE_MS, own_slot};
+use super::times::{Times, times_of};
 use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
 use crate::delivery::delivered::Delivered;
 use crate::shard::Shard;
@@ -38,7 +39,7 @@ pub(crate) struct TimerProgress {
 impl TimerProgress {
     fn covers(&self, record: &Record<'_>, times: &Times) -> bool {
         (record.queue_offset as u64) < self.enqueued
-            && own_slot(record, times, self.precision_ms.max(1), self.window_ms).0 < self.done_ms
+            && own_slot(times, self.precision_ms.max(1), self.window_ms).0 < self.done_ms
     }
 
     /// Converts the progress to Apache's `timercheck` format, for a broker whose own wheel is empty.
@@ -114,7 +115,7 @@ pub(super) fn advance(shard: &Shard) {
     let Some(mut progress) = sampler.current.get().filter(|_| timers.replay_to.get().is_none()) else { return };
     let now = Sample {
         enqueued: timers.queue_offset.get(),
-        until_ms: read_ms.max(floor_ms(shard.now_ms(), wheel.precision_ms())),
+        until_ms: read_ms.max(floor_ms(shard.steady_ms(), wheel.precision_ms())),
         lists_from: Delivered::of(shard).next_list.get(),
         work: timers.work(),
     };

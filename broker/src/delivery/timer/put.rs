@@ -5,10 +5,57 @@ use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_delivery_timer_put::*;
 use crate::config::BrokerConfig;
+use crate::delivery::append::Edits;
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
+use uringmq_store::timer::floor_ms;
+
+/// The property with the skew of the clock from which a timer's wall times were computed. It is omitted if 0.
+pub(crate) const SKEW: &str = "TIMER_SKEW_MS";
+
+/// The wall time, and its distance from steady time. The two agree even if the clock steps meanwhile.
+#[derive(Clone, Copy)]
+pub(crate) struct Now {
+    pub wall_ms: i64,
+    pub skew_ms: i64,
+}
+
+impl Now {
+    pub fn of(shard: &Shard) -> Self {
+        let skew_ms = shard.skew_ms();
+        Now { wall_ms: shard.steady_ms() + skew_ms, skew_ms }
+    }
+
+    /// Completes the properties of a timer whose times were computed from `wall_ms`.
+    pub fn push_skew(self, text: &mut String) {
+        if self.skew_ms != 0 {
+            message::push_property(text, SKEW, &self.skew_ms.to_string());
+        }
+    }
+
+    /// Like [`Now::push_skew`], for a copy.
+    pub fn set_skew(self, edits: &mut Edits) {
+        if self.skew_ms == 0 { edits.remove(&[SKEW]) } else { edits.set(SKEW, &self.skew_ms.to_string()) }
+    }
+
+    /// The inverse of [`steady_slot`].
+    pub fn wall_slot(self, slot_ms: i64, precision_ms: i64) -> i64 {
+        floor_ms(slot_ms.saturating_add(shift_ms(self.skew_ms) + precision_ms - 1), precision_ms)
+    }
+}
+
+/// The skew by which slots are shifted. It is rounded to seconds, so that the small difference between the clocks of
+/// two replicas moves no timer.
+pub(super) fn shift_ms(skew_ms: i64) -> i64 {
+    skew_ms.saturating_add(500).div_euclid(1000).saturating_mul(1000)
+}
+
+/// The wheel slot, in steady time, for a `TIMER_OUT_MS`.
+pub(crate) fn steady_slot(out_ms: i64, skew_ms: i64, precision_ms: i64) -> i64 {
+    floor_ms(out_ms.saturating_sub(shift_ms(skew_ms)).max(0), precision_ms)
+}
 
 /// The timer properties of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,7 +123,11 @@ impl<'a> TimerProperties<'a> {
         }
     }
 
-    fn is_relative(&self) -> bool {
+    pub(crate) fn is_recall(&self) -> bool {
+        self.deletes
+    }
+
+    pub(crate) fn is_relative(&self) -> bool {
         self.delay_sec.is_some() || self.delay_ms.is_some()
     }
 
@@ -88,7 +139,7 @@ impl<'a> TimerProperties<'a> {
             true => self.deliver_ms.and_then(|text| text.parse().ok()).filter(|ms| (first..=last).contains(ms)),
             false => self.time(stored_ms),
         };
-        asked.unwrap_or(last).clamp(first, last)
+        asked.filter(|ms| *ms >= first).unwrap_or(last).min(last)
     }
 
     /// Decides whether a message stored at `now_ms` is delivered immediately or waits as a timer.
@@ -159,17 +210,18 @@ pub fn has_limit(config: &BrokerConfig) -> bool {
 /// # Errors
 /// Fails if the message's slot is too full to accept it.
 pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerError> {
-    let (config, now_ms) = (shard.config(), shard.now_ms());
+    let config = shard.config();
     let level: i32 = message::property(properties, prop::DELAY).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     if level > 0 || !has_limit(&config) {
         return Ok(());
     }
+    let now = Now::of(shard);
     // Other errors are reported later, when the message is stored.
-    let Ok(TimerDecision::Waits { out_ms }) = TimerProperties::of(properties).decide(&config, now_ms) else {
+    let Ok(TimerDecision::Waits { out_ms }) = TimerProperties::of(properties).decide(&config, now.wall_ms) else {
         return Ok(());
     };
-    match is_congested(shard.get::<Timers>().waiting_at(out_ms), config.timer_congest_each_slot, fastrand::i64(0..1000))
-    {
+    let waiting = shard.get::<Timers>().waiting_at(steady_slot(out_ms, now.skew_ms, config.timer_precision_ms));
+    match is_congested(waiting, config.timer_congest_each_slot, fastrand::i64(0..1000)) {
         true => Err(congested()),
         false => Ok(()),
     }
@@ -274,7 +326,7 @@ mod tests {
         assert_eq!(due(at, 9000, 77, false), 9300);
         assert_eq!(due(sec, 9000, 4250, false), 9250);
         assert_eq!(due(sec, 9000, 5250, false), 10_000, "it was stored a second after its time was set");
-        assert_eq!(due(sec, 9000, 1, false), 9001);
+        assert_eq!(due(sec, 9000, 1, false), 10_000, "the clock was set back before it was stored");
         assert_eq!(due(sec, 9000, 4250, true), 10_000, "rolled by Apache's broker: only the slot is known");
         assert_eq!(due(&format!("{sec}{at}"), 9000, 4250, true), 9300);
         assert_eq!(due("", 9000, 4250, false), 10_000);

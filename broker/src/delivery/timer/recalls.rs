@@ -2,9 +2,14 @@
 //! acknowledged once it is in the commit log, but takes effect only when the timer service has added it to the wheel,
 //! which may happen after the timer is due.
 use super::Timers;
+use super::put::{Now, steady_slot};
+use crate::delivery::append;
 use crate::shard::Shard;
+use crate::shard::appends::{NewMessage, Receipt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use uringmq_store::StoreError;
 
 #[derive(Default)]
 struct Pending {
@@ -33,10 +38,40 @@ impl Recalls {
     }
 }
 
+/// The time in the recall handle of a timer with this `TIMER_OUT_MS`. For a date it is the first millisecond of that
+/// slot. For a duration it is the second millisecond of the steady slot, so that the handle survives a clock step.
+pub(crate) fn handle_ms(out_ms: i64, is_duration: bool, now: Now, precision_ms: i64) -> i64 {
+    if is_duration && precision_ms > 1 { steady_slot(out_ms, now.skew_ms, precision_ms) + 2 } else { out_ms + 1 }
+}
+
+/// Returns the wall time that a handle names now, and whether its timer waits for a duration.
+pub(crate) fn read_handle(handle_ms: i64, now: Now, precision_ms: i64) -> (i64, bool) {
+    if handle_ms > 0 && (handle_ms - 1) % precision_ms == 1 {
+        return (now.wall_slot(handle_ms - 2, precision_ms).saturating_add(1), true);
+    }
+    (handle_ms, false)
+}
+
+/// Stores a recall between [`begin`] and [`end`], from any shard. Returns `None` if it is too late.
+pub(crate) async fn store(
+    shard: &Rc<Shard>,
+    recall: NewMessage<'_>,
+    slot_ms: i64,
+    due_ms: i64,
+) -> Option<Result<Receipt, StoreError>> {
+    if !shard.run_on(0, move |zero| async move { begin(&zero, slot_ms, due_ms) }).await? {
+        return None;
+    }
+    let stored = append::store(shard, recall).await;
+    let queue_offset = stored.as_ref().ok().map(|receipt| receipt.queue_offset.0);
+    shard.run_on(0, move |zero| async move { end(&zero, slot_ms, queue_offset) }).await;
+    Some(stored)
+}
+
 /// Pauses the delivery of timers from the slot `slot_ms` on. Call before storing a recall. Returns false, and pauses
-/// nothing, if delivery of that slot may already have begun. Runs on shard 0.
-pub(crate) fn begin(shard: &Shard, slot_ms: i64) -> bool {
-    let is_in_time = shard.now_ms() <= slot_ms;
+/// nothing, from the steady time `due_ms` on, when the timer may be delivered. Runs on shard 0.
+pub(crate) fn begin(shard: &Shard, slot_ms: i64, due_ms: i64) -> bool {
+    let is_in_time = shard.steady_ms() < due_ms;
     if is_in_time {
         shard.get::<Timers>().recalls.0.borrow_mut().entry(slot_ms).or_default().storing += 1;
     }

@@ -1,6 +1,6 @@
 //! Records at a clean shutdown how far delivery got within unfinished slots, so that the next start repeats no
 //! delivery. `timercheck` records only whole slots.
-use super::follow::times_of;
+use super::times::times_of;
 use super::{Timers, carried};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::escape::{self, Item};
@@ -74,7 +74,7 @@ pub(super) async fn load(shard: &Shard, check: &TimerCheck) -> Result<(), StoreE
 
 /// Saves how far delivery got within the partly delivered slots. Call at shutdown, after `check` is saved.
 pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
-    let (timers, now_ms) = (shard.get::<Timers>(), shard.now_ms());
+    let (timers, now_ms) = (shard.get::<Timers>(), shard.steady_ms());
     let mut stops = timers.stops.earlier.borrow().clone();
     let next = [timers.stops.unfinished.get(), timers.near.borrow().next_in_order()].into_iter().flatten().min();
     if let Some(next) = next.filter(|_| timers.copied_to.get() <= shard.marks.durable().0) {

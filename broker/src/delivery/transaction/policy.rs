@@ -1,11 +1,13 @@
 //! Decides whether an open half message waits, is checked or is discarded.
-use super::{first_store_ms, number_of};
+use super::{FIRST_STORE_MS, number_of};
 use crate::shard::Shard;
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::record::Record;
+use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 
 /// A half message is not discarded for its age before this many hours, even if `fileReservedTime` is lower.
 const RESERVED_HOURS_MIN: u32 = 72;
+/// The size of the property [`FIRST_STORE_MS`], with 13 digits and two separators.
+const FIRST_STORE_BYTES: usize = FIRST_STORE_MS.len() + 15;
 
 /// What the check scan should do with an open half message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl Policy {
     }
 }
 
-pub(super) fn action_for(half: &Record<'_>, now_ms: i64, policy: &Policy) -> CheckAction {
+pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> CheckAction {
     let property = |name| message::property(half.properties, name);
     if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
         return CheckAction::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
@@ -46,14 +48,22 @@ pub(super) fn action_for(half: &Record<'_>, now_ms: i64, policy: &Policy) -> Che
     if number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) >= policy.checks_max {
         return CheckAction::Discard("transactionCheckMax reached");
     }
-    if now_ms.saturating_sub(first_store_ms(half)) > policy.reserved_ms {
+    if age_ms > policy.reserved_ms {
         return CheckAction::Discard("older than fileReservedTime");
     }
-    let age_ms = now_ms.saturating_sub(half.born_timestamp_ms);
-    // A negative age, as after the clock was set back, does not count as young: the message may be older than it seems.
-    let young = |limit_ms: i64| (0..=limit_ms).contains(&age_ms);
+    // A store time far in the future, as in a store of another broker, must not stop the scan.
+    let young = |limit_ms: i64| age_ms.saturating_abs() <= limit_ms;
     match property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => CheckAction::Immune,
+        Some(text) if young(immunity_ms(text, policy.timeout_ms)) => {
+            // A copy that had no room for its first store time would be young again after each requeuing.
+            let forgets_age =
+                property(prop::TRAN_PREPARED_QUEUE_OFFSET).is_some() && property(FIRST_STORE_MS).is_none();
+            if forgets_age && half.properties.len() + FIRST_STORE_BYTES > PROPERTIES_BYTES_MAX {
+                CheckAction::Check
+            } else {
+                CheckAction::Immune
+            }
+        }
         None if young(policy.timeout_ms) => CheckAction::Wait,
         _ => CheckAction::Check,
     }
@@ -76,7 +86,7 @@ mod tests {
 
     const POLICY: Policy = Policy { timeout_ms: 6000, checks_max: 3, reserved_ms: 3_600_000 };
 
-    /// The decision at `now_ms` for a half message with these properties and a born time of 1 ms.
+    /// The decision at `now_ms` for a half message with these properties and a store time of 1 ms.
     fn action(now_ms: i64, properties: &[(&str, &str)]) -> CheckAction {
         let mut text = String::new();
         let given = |name| properties.iter().any(|(known, _)| *known == name);
@@ -85,13 +95,13 @@ mod tests {
             message::push_property(&mut text, name, value);
         }
         let bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
-        action_for(&half_in(&bytes).expect("a half message"), now_ms, &POLICY)
+        action_for(&half_in(&bytes).expect("a half message"), now_ms - 1, &POLICY)
     }
 
     #[test]
     fn a_half_message_is_checked_when_it_is_old_enough() {
         for (now, want) in
-            [(1, CheckAction::Wait), (6001, CheckAction::Wait), (6002, CheckAction::Check), (0, CheckAction::Check)]
+            [(1, CheckAction::Wait), (6001, CheckAction::Wait), (6002, CheckAction::Check), (-6000, CheckAction::Check)]
         {
             assert_eq!(action(now, &[]), want, "{now}");
         }

@@ -3,7 +3,7 @@ use super::properties::SendProps;
 use super::{AdmittedSend, TargetQueue, illegal};
 use crate::base::error::BrokerError;
 use crate::delivery::light_queues::{self, LightKeys};
-use crate::delivery::timer::put::{self, TimerDecision};
+use crate::delivery::timer::put::{self, Now, TimerDecision};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -42,7 +42,7 @@ pub(super) struct Destination<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Deferral {
     Commit,
-    Timer { out_ms: i64 },
+    Timer { out_ms: i64, now: Now },
     DelayLevel(i32),
 }
 
@@ -118,12 +118,15 @@ fn deferral(
     is_half: bool,
 ) -> Result<Option<Deferral>, BrokerError> {
     // Validate the timer properties of a half message too, because they are not validated at commit.
-    let timer = if level == 0 { props.timer.decide(send.config, send.now_ms)? } else { TimerDecision::Now };
-    Ok(match timer {
-        _ if is_half => Some(Deferral::Commit),
-        TimerDecision::Waits { out_ms } => Some(Deferral::Timer { out_ms }),
-        TimerDecision::Now => (level > 0).then_some(Deferral::DelayLevel(level)),
-    })
+    if level == 0 && props.timer.is_timer() {
+        let now = Now::of(send.shard);
+        if let TimerDecision::Waits { out_ms } = props.timer.decide(send.config, now.wall_ms)?
+            && !is_half
+        {
+            return Ok(Some(Deferral::Timer { out_ms, now }));
+        }
+    }
+    Ok(if is_half { Some(Deferral::Commit) } else { (level > 0).then_some(Deferral::DelayLevel(level)) })
 }
 
 /// Returns the system topic queue in which a half, timer or delayed message waits. The response still names the

@@ -1,6 +1,6 @@
 //! Reads the properties of a sent message, and removes those that only the broker may set.
 use crate::base::error::BrokerError;
-use crate::delivery::timer::put::TimerProperties;
+use crate::delivery::timer::put::{SKEW, TimerProperties};
 use crate::shard::appends::KeyProps;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
@@ -30,8 +30,15 @@ pub(super) struct SendProps<'a> {
     pub in_order: bool,
 }
 
-pub(super) const SET_BY_BROKER: &[&str] =
-    &[prop::POP_CK, prop::MSG_REGION, prop::TRACE_ON, prop::CLUSTER, prop::INNER_BASE, prop::INNER_MULTI_QUEUE_OFFSET];
+pub(super) const SET_BY_BROKER: &[&str] = &[
+    prop::POP_CK,
+    prop::MSG_REGION,
+    prop::TRACE_ON,
+    prop::CLUSTER,
+    prop::INNER_BASE,
+    prop::INNER_MULTI_QUEUE_OFFSET,
+    SKEW,
+];
 
 impl<'a> SendProps<'a> {
     pub fn of(text: &'a str, indexed: bool) -> Self {

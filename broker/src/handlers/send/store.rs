@@ -1,12 +1,12 @@
 //! Encodes a send's records and adds them to the shard's append group, the next batch for the commit log writer.
 use super::destination::{BatchForm, Deferral, Destination};
 use super::properties::{SET_BY_BROKER, SendProps};
-use super::{AdmittedSend, TargetQueue, illegal};
+use super::{AdmittedSend, TargetQueue, answer, illegal, refuse};
 use crate::base::error::BrokerError;
 use crate::delivery::light_queues;
-use crate::delivery::timer::put;
+use crate::delivery::timer::{put, recalls};
 use crate::handlers::send_common::make_uniq_key;
-use crate::shard::appends::{KeyProps, PendingSend, RunBuilder, reserved_bytes};
+use crate::shard::appends::{KeyProps, NewMessage, PendingSend, Refusal, RunBuilder, reserved_bytes};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use uringmq_proto::body::topic::TopicFilterType;
@@ -15,6 +15,7 @@ use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::record::{EncodeError, NewRecord, PROPERTIES_BYTES_MAX};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{names, recall};
+use uringmq_runtime::spawn_local;
 
 /// Properties of a half message that only the broker may set.
 const SET_ON_HALVES: &[&str] = &[
@@ -51,10 +52,20 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             // response.
             wait = true;
         }
-        Some(Deferral::Timer { out_ms }) => {
+        Some(Deferral::Timer { out_ms, now }) => {
             put::push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);
+            now.push_skew(stored.added.to_mut());
+            let precision_ms = send.config.timer_precision_ms;
             if !real_topic.starts_with(names::RETRY_PREFIX) {
-                recall = recall::handle(real_topic, &send.config.broker_name, out_ms + 1, uniq_key).into();
+                let time_ms = recalls::handle_ms(out_ms, props.timer.is_relative(), now, precision_ms);
+                recall = recall::handle(real_topic, &send.config.broker_name, time_ms, uniq_key).into();
+            }
+            if props.timer.is_recall() {
+                let Some(pending) = pending_send(send, to.target, uniq_key) else { return Ok(()) };
+                let slot_ms = put::steady_slot(out_ms, now.skew_ms, precision_ms);
+                let due_ms = props.timer.time(now.wall_ms).unwrap_or(out_ms) - now.skew_ms;
+                let record = record(send, to.target, &stored.kept, &stored.added);
+                return store_recall(send, &record, PendingSend { recall, ..pending }, slot_ms, due_ms);
             }
         }
         Some(Deferral::DelayLevel(level)) => {
@@ -82,6 +93,50 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         pending.recall = recall;
         Ok(())
     })
+}
+
+/// Stores a send that cancels a timer. It takes a task, because the timer service must first pause the timer's slot.
+fn store_recall(
+    send: &AdmittedSend<'_>,
+    record: &NewRecord<'_>,
+    mut pending: PendingSend,
+    slot_ms: i64,
+    due_ms: i64,
+) -> Result<(), BrokerError> {
+    let shard = send.shard.clone();
+    let topic = shard.topic(record.topic).ok_or_else(|| BrokerError::NoTopic(record.topic.into()))?;
+    let properties = message::without(record.properties, &[]) + record.more_properties;
+    let body = record.body.to_vec();
+    let NewRecord { flag, sys_flag, born_timestamp_ms, born_host, reconsume_times, .. } = *record;
+    pending.held_bytes = properties.len() + body.len();
+    pending.conn.hold(pending.held_bytes);
+    spawn_local(async move {
+        let _task = shard.memory.task(pending.held_bytes);
+        let recall = NewMessage {
+            topic: &topic,
+            queue: 0,
+            flag,
+            sys_flag,
+            born_timestamp_ms,
+            born_host,
+            reconsume_times,
+            prepared_transaction_offset: 0,
+            body: &body,
+            properties: &properties,
+            wait_durable: true,
+        };
+        if let Some(stored) = recalls::store(&shard, recall, slot_ms, due_ms).await {
+            return answer(&shard, pending, stored.map_err(|e| Refusal::of(&e)));
+        }
+        pending.conn.release(pending.held_bytes);
+        if !pending.oneway {
+            let late =
+                BrokerError::refused(code::MESSAGE_ILLEGAL, "the message that TIMER_DEL_UNIQKEY names is already due");
+            pending.conn.respond(pending.opaque, &refuse(&shard, &late));
+        }
+    })
+    .detach();
+    Ok(())
 }
 
 pub(super) fn batch(send: &AdmittedSend<'_>, props: &SendProps<'_>, form: BatchForm) -> Result<(), BrokerError> {
@@ -140,11 +195,20 @@ fn append(
     wait_durable: bool,
     encode: impl FnOnce(&mut RunBuilder<'_>, &mut PendingSend) -> Result<(), BrokerError>,
 ) -> Result<(), BrokerError> {
-    let origin = &send.req.origin;
-    let Some(conn) = send.shard.conns.get(origin.conn) else { return Ok(()) };
+    let Some(mut pending) = pending_send(send, target, uniq_key) else { return Ok(()) };
     let mut run = RunBuilder::new(send.shard, QueueKey { topic: target.topic.id, queue: target.queue });
-    let mut pending = PendingSend {
-        conn,
+    encode(&mut run, &mut pending)?;
+    pending.held_bytes = run.bytes();
+    pending.conn.hold(pending.held_bytes);
+    send.shard.append_send(run, pending, true, wait_durable);
+    Ok(())
+}
+
+/// The data for the response, or `None` if the client's connection has closed.
+fn pending_send(send: &AdmittedSend<'_>, target: TargetQueue<'_>, uniq_key: &str) -> Option<PendingSend> {
+    let origin = &send.req.origin;
+    Some(PendingSend {
+        conn: send.shard.conns.get(origin.conn)?,
         opaque: origin.opaque,
         oneway: origin.oneway,
         queue_id: target.reported_queue,
@@ -154,12 +218,7 @@ fn append(
         recall: Box::default(),
         batch_key: false,
         held_bytes: 0,
-    };
-    encode(&mut run, &mut pending)?;
-    pending.held_bytes = run.bytes();
-    pending.conn.hold(pending.held_bytes);
-    send.shard.append_send(run, pending, true, wait_durable);
-    Ok(())
+    })
 }
 
 fn record<'a>(send: &AdmittedSend<'a>, target: TargetQueue<'a>, kept: &'a str, added: &'a str) -> NewRecord<'a> {

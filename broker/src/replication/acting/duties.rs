@@ -52,7 +52,7 @@ impl Job {
     }
 }
 
-/// Pending jobs, ordered by due time (ms) and then by insertion.
+/// Pending jobs, ordered by steady due time (ms) and then by insertion.
 #[derive(Default)]
 struct Agenda {
     jobs: BTreeMap<(i64, usize), Job>,
@@ -80,12 +80,14 @@ pub(super) async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         shard.sleep(POLL_INTERVAL).await;
         let end = shard.marks.readable();
+        let skew_ms = shard.skew_ms();
         // The list of pending jobs is valid only while the log is unchanged: new records from a master may end a
-        // transaction or acknowledge a message.
+        // transaction or acknowledge a message. A clock step moves the timers that wait for a date.
         let is_valid = || {
             acting(&shard)
                 && shard.config().remote_escape
                 && shard.marks.readable() == end
+                && shard.skew_ms() == skew_ms
                 && !shard.stopping.is_closed()
         };
         if !is_valid() || shard.run_on_all(move |s| async move { s.dispatch.at() < end }).await.contains(&true) {
@@ -142,7 +144,7 @@ struct ActingPeriod<'s> {
 
 impl<'s> ActingPeriod<'s> {
     fn new(shard: &'s Rc<Shard>) -> Self {
-        let recalls = RefCell::new(Recalls::new(shard.config().timer_precision_ms));
+        let recalls = RefCell::new(Recalls::with_skew(shard.config().timer_precision_ms, shard.skew_ms()));
         ActingPeriod { shard, recalls, failures: SharedLogLimiter::default() }
     }
 
@@ -173,7 +175,7 @@ impl<'s> ActingPeriod<'s> {
             self.recalls.borrow_mut().forget_before(*due_ms);
         }
         for _ in 0..AT_ONCE {
-            let Some((due_ms, mut job)) = agenda.take(self.shard.now_ms()) else { break };
+            let Some((due_ms, mut job)) = agenda.take(self.shard.steady_ms()) else { break };
             if !matches!(job, Job::Recall(_)) {
                 batch.push(job);
             } else if self.attempt(&mut job).await {
@@ -188,7 +190,7 @@ impl<'s> ActingPeriod<'s> {
         for (job, done) in batch.into_iter().zip(outcomes) {
             any |= done;
             if !done {
-                agenda.add(self.shard.now_ms() + RETRY.as_millis() as i64, job);
+                agenda.add(self.shard.steady_ms() + RETRY.as_millis() as i64, job);
             }
         }
         any

@@ -1,1 +1,120 @@
-//! Messages that wait in the log: their copies, and their times.
+//! Messages that the broker stores again: at the limits of a record and of a segment, and without their topic.
+use crate::common::halves::{COMMIT, end, send_half, try_end};
+use crate::common::state::bodies;
+use crate::common::{Client, Message, Pop, eventually, longest_accepted, now_ms, props, stays};
+use crate::faults::clock;
+use crate::faults::retry::send_back;
+use crate::faults::timers::{await_pending_timers, statistic};
+
+const SETTINGS: &str = "messageDelayLevel=10m\nchannelExpiredTimeout=36000000000\ntransactionTimeOut=36000000";
+const WAITS: [(&str, &str); 2] = [("DELAY", "1"), ("TIMER_DELAY_SEC", "600")];
+
+#[track_caller]
+fn await_all(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
+    assert!(eventually(|| client.bounds(topic, 0).1 == count as i64), "{topic}: {:?}", client.bounds(topic, 0));
+    client.pull_all(topic, 0, 0, count)
+}
+
+/// Takes the two messages that wait for `topic` through their delivery, a send-back, the dead-letter topic and a POP
+/// retry. Returns the copies of each stage.
+fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Vec<Message>; 4] {
+    clock.elapse(601).unwrap();
+    let due = await_all(client, topic, 2);
+    for message in &due {
+        send_back(client, message, "g", "1", "16");
+        send_back(client, message, "g", "-1", "16");
+    }
+    client.pop_all(&Pop::of(topic, "h"), 2);
+    clock.elapse(1202).unwrap();
+    let [retried, dead, revived] =
+        ["%RETRY%g", "%DLQ%g", &format!("%RETRY%h_{topic}")].map(|to| await_all(client, to, 2));
+    [due, retried, dead, revived]
+}
+
+#[test]
+fn full_properties_survive_every_copy() {
+    let (server, clock) = clock::start("waiting-properties", &format!("{SETTINGS}\nshards=8"));
+    let mut client = server.client();
+    client.create_topic("T", 1);
+    let longs =
+        WAITS.map(|wait| longest_accepted(|long| client.send("T", 0, &props(&[wait, ("long", long)]), b"x").code));
+    let stages = copies(&mut client, &clock, "T");
+    for stage in &stages {
+        assert!(longs.iter().all(|long| stage.iter().any(|message| message.prop("long") == Some(long.as_str()))));
+    }
+    assert!(stages[1].iter().all(|retry| retry.prop("RETRY_TOPIC") == Some("T")));
+    assert!(stages[3].iter().all(|retry| retry.prop("ORIGIN_GROUP") == Some("h")));
+}
+
+#[test]
+fn a_message_that_fills_a_segment_survives_every_copy() {
+    const TOPIC: &str = "LongerThanTheSystemTopics";
+    let (server, clock) =
+        clock::start("waiting-segment", &format!("{SETTINGS}\nshards=1\nmappedFileSizeCommitLog=65536"));
+    let mut client = server.client();
+    client.create_topic(TOPIC, 1);
+    let sizes = WAITS.map(|wait| {
+        let is_taken = |bytes: &usize| client.send(TOPIC, 0, &props(&[wait]), &vec![7; *bytes]).code == 0;
+        (65_000..65_400).rev().find(is_taken).expect("a body that fits")
+    });
+    for stage in copies(&mut client, &clock, TOPIC) {
+        assert!(sizes.iter().all(|bytes| stage.iter().any(|message| message.body.len() == *bytes)));
+    }
+}
+
+#[test]
+fn no_copy_reaches_a_recreated_topic() {
+    let (server, clock) = clock::start("waiting-recreated", &format!("{SETTINGS}\nshards=8"));
+    let mut client = server.client();
+    client.create_topic("T", 1);
+    client.sent("T", 0, "", b"pulled");
+    let pulled = await_all(&mut client, "T", 1).remove(0);
+    let half = send_half(&mut client, "T", 0, "p", "half", &[]);
+    for wait in WAITS {
+        client.send_many("T", 0, &props(&[wait]), 20);
+    }
+    client.delete_topic("T");
+    client.create_topic("T", 1);
+    send_back(&mut client, &pulled, "g", "1", "16");
+    send_back(&mut client, &pulled, "g", "-1", "16");
+    assert_eq!(try_end(&mut client, "p", &half, COMMIT, false).code, 17);
+    for wait in WAITS {
+        client.sent("T", 0, &props(&[wait]), b"new");
+    }
+    clock.elapse(601).unwrap();
+    await_all(&mut client, "T", 2);
+    assert_eq!(bodies(&mut client, "T"), ["new", "new"]);
+    assert!(eventually(|| statistic(&mut client, "timerSkipped") == 20));
+    assert_eq!(["%RETRY%g", "%DLQ%g"].map(|topic| client.bounds(topic, 0).1), [0, 0]);
+}
+
+/// `timerStopEnqueue` keeps the cancellation off the wheel, as a slow disk or a backlog of timers would.
+fn cancels_while_enqueuing_lags(name: &str, cancel: fn(&mut Client, &[(&str, &str)])) {
+    let (server, clock) = clock::start(name, &format!("{SETTINGS}\nshards=2"));
+    let mut client = server.client();
+    client.create_topic("T", 1);
+    let date = (now_ms() + 600_000).to_string();
+    for key in ["goes", "stays"] {
+        client.sent("T", 0, &props(&[("UNIQ_KEY", key), ("TIMER_DELIVER_MS", &date)]), key.as_bytes());
+    }
+    await_pending_timers(&mut client, "T", 2);
+    client.ok(25, &[], b"timerStopEnqueue=true");
+    cancel(&mut client, &[("TIMER_DEL_UNIQKEY", "goes"), ("TIMER_DELIVER_MS", &date)]);
+    clock.elapse(601).unwrap();
+    assert!(stays(|| !bodies(&mut client, "T").contains(&"goes".to_owned())));
+    client.ok(25, &[], b"timerStopEnqueue=false");
+    assert_eq!(await_all(&mut client, "T", 1)[0].body, b"stays");
+}
+
+#[test]
+fn a_send_cancels_its_timer_while_enqueuing_lags() {
+    cancels_while_enqueuing_lags("waiting-cancel", |client, pairs| drop(client.sent("T", 0, &props(pairs), b"0")));
+}
+
+#[test]
+fn a_commit_cancels_its_timer_while_enqueuing_lags() {
+    cancels_while_enqueuing_lags("waiting-cancel-commit", |client, pairs| {
+        let half = send_half(client, "T", 0, "p", "cancel", pairs);
+        end(client, "p", &half, COMMIT);
+    });
+}

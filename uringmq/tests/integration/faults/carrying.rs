@@ -1,10 +1,11 @@
 //! Timers, delayed messages and half messages outlive their segment, but not their topic or group. The tests set the
 //! broker's clock forward to make them due.
+use super::full_disk::Disk;
 use super::retry::send_back;
 use super::timers::{TIMER, await_pending_timers};
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
 use crate::common::{
-    Client, Message, Pair, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, until,
+    Client, Message, Pair, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, test_dir, until,
 };
 use crate::operating::{Http, PROM};
 use std::ops::Range;
@@ -132,19 +133,21 @@ fn assert_metric(server: &Server, name: &str, kind: &str, want: f64) {
     assert!(eventually(|| value() == Some(want)), "{name} of {kind} is {:?}", value());
 }
 
-/// Setting the clock back simulates a restart within the same second as a clean stop: the new timer is due before the
-/// saved read time.
+/// A clean stop saves the end of the current slot as the read time. With long slots, the restart is within that slot,
+/// so the new timer is due before the saved time.
 #[test]
 fn a_timer_before_the_saved_read_time_survives_a_kill() {
-    let (mut server, clock, _) = start("behind-saved", "timerFlushIntervalMs=3600000");
-    clock.elapse(7200).expect("set");
+    let settings =
+        "timerFlushIntervalMs=3600000\ntimerPrecisionMs=60000\ntimerRollWindowSlot=1000\ntimerStopDequeue=true";
+    let (mut server, clock, _) = start("behind-saved", settings);
+    clock.elapse(60 - now_ms() / 1000 % 60).expect("set");
     assert!(server.stop().success());
     server.start_stopped();
-    clock.elapse(0).expect("set");
     let mut client = server.client();
-    send_timer(&mut client, "early", now_ms() + HOUR_MS);
+    client.sent(TOPIC, 0, &props(&[("TIMER_DELAY_SEC", "1")]), b"early");
     await_pending_timers(&mut client, TOPIC, 1);
     server.kill();
+    server.settings = server.settings.replace("timerStopDequeue=true", "");
     clock.elapse(7200).expect("set");
     server.start_stopped();
     assert_receives(&mut server.client(), TOPIC, ["early"]);
@@ -354,15 +357,35 @@ fn a_million_timers_survive_three_turnovers() {
     timers_survive_three_turnovers(1000, 32 * MIB);
 }
 
+fn send_waiting_messages(client: &mut Client) {
+    send_timers(client, 3, now_ms() + HOUR_MS);
+    ["a", "b"].into_iter().for_each(|key| send_delayed(client, key));
+    send_half(client, TOPIC, 0, "p", "half", &[]);
+    fill(client, 3 * MIB);
+}
+
 #[test]
-fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
-    let (server, _clock, mut client) = start("full", "shards=2");
-    send_timers(&mut client, 3, now_ms() + HOUR_MS);
-    ["a", "b"].into_iter().for_each(|key| send_delayed(&mut client, key));
-    send_half(&mut client, TOPIC, 0, "p", "half", &[]);
-    fill(&mut client, 3 * MIB);
+fn a_nearly_full_disk_drops_no_waiting_message() {
+    let (server, clock, mut client) = start("nearly-full", "shards=2\ncleanFileForciblyEnable=true");
+    send_waiting_messages(&mut client);
     set(&mut client, "diskFullFreeBytes=1000000000000000000");
     assert!(eventually(|| server.log().contains("disk nearly full")));
+    limit_log(&mut client, 2 * MIB);
+    assert!(eventually(|| log_range(&mut client).start > 0));
+    assert_metric(&server, CARRIED, "half", 1.0);
+    clock.elapse(3601).expect("set");
+    assert_receives(&mut client, TOPIC, ["0", "1", "2", "a", "b"]);
+}
+
+#[test]
+fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
+    let Some(disk) = Disk::mount(&test_dir("carrying-full-disk")) else { return };
+    let settings = format!("shards=2\nstorePathRootDir={}", disk.0.join("store").display());
+    let (server, _clock, mut client) = start("full", &settings);
+    send_waiting_messages(&mut client);
+    await_pending_timers(&mut client, TOPIC, 3);
+    disk.fill_to(99);
+    assert!(eventually(|| server.log().contains("disk full: pops, retries")));
     limit_log(&mut client, 2 * MIB);
     assert!(eventually(|| server.log().contains("the oldest segment is kept") || log_range(&mut client).start > 0));
     assert_eq!(log_range(&mut client).start, 0, "the size limit drops nothing");

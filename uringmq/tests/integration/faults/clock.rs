@@ -1,8 +1,15 @@
-//! Steps the wall clock while delayed messages are pending. A preloaded library shifts only the broker's view of the
-//! time, so nothing else on the machine is affected.
-use super::restart::wait_for_end;
-use crate::common::{Client, Message, Pull, Server, props};
+//! Steps the wall clock while messages wait. Durations are unaffected, and dates follow the clock. A preloaded library
+//! shifts only the broker's view of the time, so nothing else on the machine is affected.
+use super::retry::send_back;
+use super::timers::await_pending_timers;
+use crate::common::halves::{COMMIT, HALF, end, join, next_check, send_half};
+use crate::common::state::bodies;
+use crate::common::{Client, Pair, Server, eventually, now_ms, props, send_ext, stays};
 use uringmq_bench::Clock;
+
+const HOUR: i64 = 3600;
+const YEAR: i64 = 365 * 24 * HOUR;
+const SETTINGS: &str = "recallMessageEnable=true\nchannelExpiredTimeout=36000000000";
 
 /// Starts a server whose wall clock the test can set. A long delay then elapses exactly when the test wants it to.
 pub fn start(name: &str, settings: &str) -> (Server, Clock) {
@@ -13,56 +20,178 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
     (server, clock)
 }
 
-fn send(client: &mut Client, topic: &str, property: &str, value: &str, body: &str) {
-    client.sent(topic, 0, &props(&[("UNIQ_KEY", body), (property, value)]), body.as_bytes());
+/// Sends a waiting message to the topic `T`, and returns its recall handle, if any.
+fn send(client: &mut Client, body: &str, property: &str, value: i64) -> String {
+    let text = props(&[("UNIQ_KEY", body), (property, &value.to_string())]);
+    client.ok(310, &send_ext("T", "0", &text, "0"), body.as_bytes()).get("recallHandle").unwrap_or_default().to_owned()
 }
 
-/// Waits until the topic has `want.len()` messages, asserts that their bodies are `want`, and returns them.
-fn await_bodies(client: &mut Client, topic: &str, want: &[&str]) -> Vec<Message> {
-    wait_for_end(client, topic, 0, want.len() as i64);
-    let all = client.pull(&Pull::at(topic, 0, 0).now()).messages;
-    let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
-    assert_eq!(bodies, want.iter().map(|body| body.as_bytes()).collect::<Vec<_>>());
-    all
+/// Sends a message for the date that is `seconds` ahead of the machine's clock.
+fn send_date(client: &mut Client, body: &str, seconds: i64) -> String {
+    send(client, body, "TIMER_DELIVER_MS", now_ms() + seconds * 1000)
 }
 
-fn a_clock_step_blocks_no_delivery(name: &str, settings: &str) {
-    let (server, clock) = start(name, settings);
+fn recall(client: &mut Client, handle: &str) {
+    client.ok(370, &[("topic", "T"), ("recallHandle", handle)], b"");
+}
+
+/// Asserts that `T` gets exactly these bodies, which are sorted. A short timer shows that the wheel is up to date.
+#[track_caller]
+fn assert_delivered(client: &mut Client, want: &[&str]) {
+    let markers = client.bounds("Marker", 0).1;
+    client.sent("Marker", 0, &props(&[("TIMER_DELAY_MS", "300")]), b"marker");
+    assert!(eventually(|| client.bounds("Marker", 0).1 > markers), "a new timer is not delivered");
+    let is_complete = eventually(|| client.bounds("T", 0).1 >= want.len() as i64);
+    let mut found = bodies(client, "T");
+    found.sort();
+    assert_eq!(found, want);
+    assert!(is_complete);
+}
+
+#[test]
+fn a_clock_that_was_set_back_does_not_end_a_delay() {
+    let (server, clock) = start("clock-back", SETTINGS);
     let mut client = server.client();
-    client.create_topic("timed", 1);
-    client.create_topic("level", 1);
-    // Clock set forward: only the messages that are due at the new time are delivered.
-    send(&mut client, "timed", "TIMER_DELAY_SEC", "60", "a minute");
-    send(&mut client, "timed", "TIMER_DELAY_SEC", "300", "five minutes");
-    send(&mut client, "level", "DELAY", "5", "a minute");
-    assert_eq!((client.bounds("timed", 0).1, client.bounds("level", 0).1), (0, 0));
-    clock.set(120).expect("set");
-    await_bodies(&mut client, "timed", &["a minute"]);
-    await_bodies(&mut client, "level", &["a minute"]);
-    // Clock set back: a timer keeps its absolute due time, a delay level never waits longer than its delay, and new
-    // messages use the new time.
-    send(&mut client, "timed", "TIMER_DELAY_MS", "60000", "before");
-    send(&mut client, "level", "DELAY", "4", "at once"); // 30 s
-    clock.set(0).expect("set");
-    await_bodies(&mut client, "level", &["a minute", "at once"]);
-    send(&mut client, "timed", "TIMER_DELAY_MS", "2500", "after");
-    await_bodies(&mut client, "timed", &["a minute", "after"]);
-    // Clock set forward again, past all pending messages.
-    clock.set(400).expect("set");
-    await_bodies(&mut client, "timed", &["a minute", "after", "before", "five minutes"]);
-    send(&mut client, "timed", "TIMER_DELAY_MS", "700", "last");
-    send(&mut client, "level", "DELAY", "1", "last");
-    await_bodies(&mut client, "timed", &["a minute", "after", "before", "five minutes", "last"]);
-    await_bodies(&mut client, "level", &["a minute", "at once", "last"]);
-    server.check_healthy(name);
+    client.sent("Before", 0, "", b"sets the last store time");
+    clock.set(-5).unwrap();
+    send(&mut client, "30 min", "DELAY", 16);
+    send(&mut client, "5 s", "DELAY", 2);
+    assert!(eventually(|| bodies(&mut client, "T").contains(&"5 s".to_owned())));
+    assert!(stays(|| bodies(&mut client, "T") == ["5 s"]));
+    clock.elapse(1800).unwrap();
+    assert_delivered(&mut client, &["30 min", "5 s"]);
+}
+
+/// Every wait lasts 30 minutes. Some begin before the step, and some while the clock is wrong by `error` seconds.
+fn durations_ignore(error: i64, shards: u32) {
+    let (mut server, clock) = start(&format!("clock-durations{error}"), &format!("{SETTINGS}\nshards={shards}"));
+    let mut client = server.client();
+    client.sent("Failed", 0, "", b"retry");
+    let failed = client.pull_all("Failed", 0, 0, 1).remove(0);
+    let mut handles = Vec::new();
+    for (when, error) in [("a", 0), ("b", error)] {
+        clock.set(error).unwrap();
+        send(&mut client, &format!("{when} level"), "DELAY", 16);
+        send(&mut client, &format!("{when} timer"), "TIMER_DELAY_SEC", 1800);
+        handles.push(send(&mut client, &format!("{when} recalled"), "TIMER_DELAY_MS", 1_800_000));
+        let half = send_half(&mut client, "T", 0, "p", &format!("{when} commit"), &[("TIMER_DELAY_SEC", "1800")]);
+        end(&mut client, "p", &half, COMMIT);
+        send_back(&mut client, &failed, "g", "16", "16");
+    }
+    recall(&mut client, &handles[0]);
+    assert_delivered(&mut client, &[]);
+    assert!(server.stop().success());
+    clock.set(0).unwrap();
+    server.start_stopped();
+    let mut client = server.client();
+    recall(&mut client, &handles[1]);
+    clock.elapse(1500).unwrap();
+    assert_delivered(&mut client, &[]);
+    assert_eq!(client.bounds("%RETRY%g", 0).1, 0);
+    clock.elapse(1800).unwrap();
+    assert_delivered(&mut client, &["a commit", "a level", "a timer", "b commit", "b level", "b timer"]);
+    assert!(eventually(|| client.bounds("%RETRY%g", 0).1 == 2));
+    assert!(client.pull_all("T", 0, 0, 6).iter().all(|message| message.prop("TIMER_SKEW_MS").is_none()));
 }
 
 #[test]
-fn a_clock_step_blocks_no_delivery_on_one_shard() {
-    a_clock_step_blocks_no_delivery("clock-1", "shards=1");
+fn a_step_forward_changes_no_duration() {
+    durations_ignore(HOUR, 8);
+    durations_ignore(YEAR, 1);
 }
 
 #[test]
-fn a_clock_step_blocks_no_delivery_on_two_shards() {
-    a_clock_step_blocks_no_delivery("clock-2", "shards=2");
+fn a_step_back_changes_no_duration() {
+    durations_ignore(-5, 1);
+    durations_ignore(-HOUR, 2);
+    durations_ignore(-YEAR, 1);
+}
+
+#[test]
+fn dates_follow_the_clock_both_ways_and_across_a_kill() {
+    let (mut server, clock) = start("clock-dates", &format!("{SETTINGS}\nshards=2"));
+    let mut client = server.client();
+    send(&mut client, "duration", "TIMER_DELAY_SEC", 3 * HOUR / 4);
+    send_date(&mut client, "1st", HOUR / 2);
+    send_date(&mut client, "3rd", 2 * HOUR);
+    let early = send_date(&mut client, "recalled early", HOUR / 2);
+    let late = send_date(&mut client, "recalled late", 2 * HOUR);
+    recall(&mut client, &early);
+    clock.set(HOUR).unwrap();
+    assert_delivered(&mut client, &["1st"]);
+    recall(&mut client, &late);
+    clock.set(0).unwrap();
+    send_date(&mut client, "2nd", HOUR / 2);
+    assert_delivered(&mut client, &["1st"]);
+    clock.set(-YEAR).unwrap();
+    clock.elapse(3 * HOUR).unwrap();
+    assert_delivered(&mut client, &["1st", "duration"]);
+    server.kill();
+    clock.set(-2 * HOUR).unwrap();
+    server.start_stopped();
+    let mut client = server.client();
+    assert_delivered(&mut client, &["1st", "2nd", "duration"]);
+    clock.set(0).unwrap();
+    assert_delivered(&mut client, &["1st", "2nd", "3rd", "duration"]);
+    await_pending_timers(&mut client, "T", 0);
+}
+
+#[test]
+fn a_promoted_slave_with_another_clock_keeps_durations_and_follows_its_own_for_dates() {
+    let mut pair = Pair::new("clock-failover", SETTINGS, "");
+    pair.master.start();
+    pair.slave.start();
+    let mut client = pair.master.client();
+    client.create_topic("T", 1);
+    send(&mut client, "level", "DELAY", 16);
+    send(&mut client, "timer", "TIMER_DELAY_SEC", 1800);
+    send_date(&mut client, "date", 1800);
+    client.sent("T", 0, "", b"copied");
+    let mut slave = pair.slave.client();
+    assert!(eventually(|| slave.call(351, &[("topic", "T")], b"").code == 0 && slave.bounds("T", 0).1 == 1));
+    pair.master.kill();
+    assert!(pair.slave.stop().success());
+    let clock = Clock::make(&pair.slave.dir.join("clock")).unwrap();
+    clock.set(HOUR).unwrap();
+    pair.slave.through = clock.command_prefix();
+    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
+    pair.slave.start();
+    let mut client = pair.slave.client();
+    assert_delivered(&mut client, &["copied", "date"]);
+    clock.elapse(1800).unwrap();
+    assert_delivered(&mut client, &["copied", "date", "level", "timer"]);
+}
+
+#[test]
+fn a_timer_survives_a_month_of_downtime() {
+    let (mut server, clock) = start("clock-downtime", "deleteWhen=;\nfileReservedTime=1000");
+    let mut client = server.client();
+    send(&mut client, "on the wheel", "TIMER_DELAY_SEC", HOUR);
+    await_pending_timers(&mut client, "T", 1);
+    assert!(server.stop().success());
+    clock.elapse(30 * 24 * HOUR).unwrap();
+    server.start_stopped();
+    assert_delivered(&mut server.client(), &["on the wheel"]);
+}
+
+#[test]
+fn no_clock_changes_the_age_of_a_transaction() {
+    let settings =
+        format!("{SETTINGS}\ntransactionTimeOut=600000\ntransactionCheckInterval=100\ntransactionCheckMax=9999");
+    let (server, clock) = start("clock-transactions", &settings);
+    let mut client = server.client();
+    let mut producer = server.client();
+    join(&mut producer, "p");
+    // The born time of this one is years in the past.
+    client.sent("T", 0, &props(&[("UNIQ_KEY", "open"), ("TRAN_MSG", "true"), ("PGROUP", "p")]), b"open");
+    let immune = send_half(&mut client, "T", 0, "p", "immune", &[("CHECK_IMMUNITY_TIME_IN_SECONDS", "900")]);
+    for error in [-HOUR, YEAR] {
+        clock.set(error).unwrap();
+        assert!(stays(|| client.bounds(HALF, 0).1 == 2), "checked early");
+    }
+    end(&mut client, "p", &immune, COMMIT);
+    assert_eq!(client.bounds("TRANS_CHECK_MAX_TIME_TOPIC", 0).1, 0);
+    clock.set(-YEAR).unwrap();
+    clock.elapse(601).unwrap();
+    assert_eq!(next_check(&mut producer).0.key, "open");
 }

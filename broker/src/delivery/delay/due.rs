@@ -1,0 +1,39 @@
+//! The steady time at which a delayed message is due. Its queue entry holds the store time plus the delay that its
+//! level had then. If `messageDelayLevel` has changed since, the shorter delay applies, so that old messages do not
+//! hold up new ones.
+use super::Delay;
+use crate::delivery::append;
+use crate::shard::Shard;
+use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Entry;
+
+/// `None` for a level that is no longer configured.
+fn delay_ms(shard: &Shard, level: usize) -> Option<i64> {
+    shard.appends.delay_levels_ms().get(level - 1).map(|ms| *ms as i64)
+}
+
+pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) -> i64 {
+    let waits_ms = entry.tags_code.saturating_sub(store_ms).min(delay_ms(shard, level).unwrap_or(i64::MAX));
+    shard.steady_of(store_ms, entry.phy).saturating_add(waits_ms)
+}
+
+/// Replaces each entry's `tags_code` with its [`due_ms`]. Reads a record only if a former delay could change the result.
+pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
+    let delay_ms = delay_ms(shard, level).unwrap_or(0);
+    let latest_ms = shard.steady_ms().saturating_add(delay_ms);
+    let has_stepped = shard.clock.steps_to_log().is_some();
+    for entry in entries.iter_mut().filter(|entry| !entry.is_hole()) {
+        let mut found_ms = due_ms(shard, level, entry, entry.tags_code.saturating_sub(delay_ms));
+        if found_ms > latest_ms || (has_stepped && entry.phy.0 < shard.get::<Delay>().started_at.get()) {
+            let stored = shard.stored_record(entry.phy, entry.bytes).await?.unwrap_or_default();
+            found_ms =
+                append::parse(&stored).map_or(0, |record| due_ms(shard, level, entry, record.store_timestamp_ms));
+            // A damaged store time must not stop the level.
+            if delay_ms > 0 {
+                found_ms = found_ms.min(latest_ms);
+            }
+        }
+        entry.tags_code = found_ms;
+    }
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! Moves the timers that wait for a date when the wall clock steps. They are stored again, as for an expiring segment,
+//! which is safe in a crash and in a failover. Deliveries pause meanwhile, so that none is early or misses its recall.
+use super::{RETRY_MS, Timers, carry, log_failure, sleep};
+use crate::delivery::carry::{Expiring, Mode, Tally};
+use crate::shard::Shard;
+use std::rc::Rc;
+use tracing::info;
+
+/// Makes one attempt if any date is misplaced. Call between two batches of deliveries.
+pub(super) async fn follow_clock(shard: &Rc<Shard>) {
+    let timers = shard.get::<Timers>();
+    timers.carried.observe_skew(shard.skew_ms());
+    let Some(end) = timers.carried.misplaced_to().filter(|_| timers.recounted.get()) else { return };
+    let mut tally = Tally::default();
+    match carry::carry(shard, Expiring { end, mode: Mode::Copy }, &mut tally).await {
+        Ok(()) if tally.left == 0 => {
+            timers.carried.replace_before(end);
+            timers.slot.set();
+            if tally.carried > 0 {
+                info!(timers = tally.carried, "rescheduled timer messages after a clock step");
+            }
+            return;
+        }
+        Ok(()) => {}
+        Err(e) => log_failure(shard, &e, "failed to reschedule timer messages after a clock step"),
+    }
+    sleep(shard, RETRY_MS).await;
+}

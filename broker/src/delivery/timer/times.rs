@@ -1,0 +1,124 @@
+//! Converts the wall times in a timer's properties to the steady time on which the wheel runs. Each record states the
+//! skew with which it was written, so its slot depends on nothing else, and all replicas agree on it.
+use super::carried::LEVEL;
+use super::put::{Now, SKEW, TimerProperties, steady_slot};
+use crate::delivery::append::Edits;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
+use uringmq_proto::record::Record;
+
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    /// The steady times of the timer's slot, of its delivery, and of its record.
+    pub out_ms: i64,
+    pub due_ms: i64,
+    pub stored_ms: i64,
+    /// `None` for a timer that waits for a duration.
+    pub date: Option<Date>,
+}
+
+/// The wall times of a timer that waits for a date.
+#[derive(Clone, Copy)]
+pub(super) struct Date {
+    pub out_ms: i64,
+    pub due_ms: i64,
+    pub skew_ms: i64,
+}
+
+impl Date {
+    fn steady(self, stored_ms: i64, precision_ms: i64) -> Times {
+        let out_ms = steady_slot(self.out_ms, self.skew_ms, precision_ms);
+        let due_ms = self.due_ms.saturating_sub(self.skew_ms).max(out_ms.saturating_add(1));
+        Times { out_ms, due_ms, stored_ms, date: Some(self) }
+    }
+}
+
+impl Times {
+    /// The times that a copy would have if it were stored with this skew.
+    pub fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
+        self.date.map_or(self, |date| Date { skew_ms, ..date }.steady(self.stored_ms, precision_ms))
+    }
+
+    /// Gives a copy these times: the same date, or for a duration the same steady slot, where its recall finds it. If
+    /// the exact time does not fit, the copy is due at the end of its slot.
+    pub fn write(&self, edits: &mut Edits, now: Now, precision_ms: i64) {
+        if self.date.is_none() {
+            edits.set(prop::TIMER_OUT_MS, &now.wall_slot(self.out_ms, precision_ms).to_string());
+            edits.set_if_it_fits(prop::TIMER_DELIVER_MS, &self.due_ms.saturating_add(now.skew_ms).to_string());
+        }
+        now.set_skew(edits);
+    }
+}
+
+/// An upper bound on the distance between a timer's slot and its due time.
+pub(super) fn spread_ms(precision_ms: i64) -> i64 {
+    2 * precision_ms + 1000
+}
+
+/// Returns the times of a timer record, or the reason why it is not a valid timer.
+pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'static str> {
+    if record.topic != names::WHEEL_TIMER_TOPIC {
+        return Err("record belongs to a different topic");
+    }
+    let mut requested = TimerProperties::default();
+    let (mut out_ms, mut deliver_ms) = (None, None::<i64>);
+    let (mut rolled, mut is_level, mut is_pop) = (false, false, false);
+    let mut skew_ms = 0;
+    for (name, value) in message::properties(record.properties) {
+        requested.take(name, value);
+        match name {
+            prop::TIMER_OUT_MS => out_ms = value.parse().ok(),
+            prop::TIMER_DELIVER_MS => deliver_ms = value.parse().ok(),
+            prop::TIMER_ROLL_TIMES => rolled = true,
+            prop::REAL_TOPIC => is_pop = value.starts_with(names::REVIVE_LOG_PREFIX),
+            LEVEL => is_level = true,
+            SKEW => skew_ms = value.parse().unwrap_or(0),
+            _ => {}
+        }
+    }
+    // The Apache broker stores a client batch with timer properties in the timer topic without `TIMER_OUT_MS`.
+    let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
+    // After a clock step, the exact time of a copy can lie beside its slot.
+    let is_near = |ms: &i64| ms.abs_diff(out_ms) <= spread_ms(precision_ms) as u64;
+    let of_copy = deliver_ms.filter(|ms| (rolled || is_level) && is_near(ms));
+    let due_ms = of_copy.unwrap_or_else(|| requested.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms));
+    let mut times =
+        Date { out_ms, due_ms, skew_ms }.steady(record.store_timestamp_ms.saturating_sub(skew_ms), precision_ms);
+    if requested.is_relative() || is_level || is_pop {
+        times.date = None;
+    }
+    Ok(times)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::testing;
+    use uringmq_proto::record::{self, Found};
+
+    const AT: i64 = 1_800_000_003_000;
+
+    fn read(properties: &str, precision_ms: i64) -> Times {
+        let bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
+        let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
+        times_of(&record, precision_ms).unwrap()
+    }
+
+    #[test]
+    fn copies_keep_a_duration_and_follow_a_date_through_any_steps() {
+        for precision_ms in [100, 1000, 3000] {
+            let mut date = format!("TIMER_OUT_MS\u{1}{AT}\u{2}TIMER_DELIVER_MS\u{1}{}\u{2}", AT + 70);
+            let mut duration = format!("{date}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ROLL_TIMES\u{1}1\u{2}");
+            for skew_ms in [499, -501, 5000, -3_600_321, 31_536_000_777, -1, 0] {
+                let [of_duration, of_date] = [&mut duration, &mut date].map(|text| {
+                    let mut edits = Edits::removing(&[]);
+                    read(text, precision_ms).write(&mut edits, Now { wall_ms: 0, skew_ms }, precision_ms);
+                    *text = edits.apply(text);
+                    read(text, precision_ms)
+                });
+                assert_eq!((of_duration.out_ms, of_duration.due_ms), (AT, AT + 70), "{duration}");
+                assert!((AT + 70..=AT + 500).contains(&(of_date.due_ms + skew_ms)), "{date}");
+            }
+        }
+    }
+}
