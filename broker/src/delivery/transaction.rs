@@ -19,6 +19,7 @@
 pub(crate) mod carry;
 pub(crate) mod ending;
 pub mod halves;
+mod op_search;
 mod passed;
 mod policy;
 mod producers;

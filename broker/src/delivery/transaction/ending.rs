@@ -1,7 +1,7 @@
 //! Ensures that only one request at a time commits or rolls back a transaction. Shard 0 grants the claim and records
 //! the outcome; the connection's shard stores the committed message.
 use super::halves::Claim;
-use super::{HalfMessages, first_offset, flush_ops, has_escaped};
+use super::{HalfMessages, first_offset, flush_ops, has_escaped, op_search};
 use crate::base::error::stopping;
 use crate::base::poll;
 use crate::delivery::delivered::{self, Delivered};
@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::record::Record;
+use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
 
@@ -41,6 +42,7 @@ impl Ending {
     /// or is being ended by another request.
     pub async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
         let (first, own) = (first_offset(half), half.queue_offset as u64);
+        let phy = PhyOffset(half.phy_offset as u64);
         let asked = shard.run_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
             if service.is_closed.get() {
@@ -54,7 +56,13 @@ impl Ending {
             if claim != Claim::Open && !was_discarded {
                 return Some(Err(claim));
             }
-            Some(Ok(Ending { first, claimed, was_discarded, delivery: Delivered::of(&shard).begin(&shard) }))
+            let delivery = Delivered::of(&shard).begin(&shard);
+            // If the search fails, a duplicate is better than a lost commit.
+            if was_discarded && Box::pin(op_search::has_ended(&shard, first, phy)).await.unwrap_or(false) {
+                Delivered::of(&shard).end(delivery);
+                return Some(Err(claim));
+            }
+            Some(Ok(Ending { first, claimed, was_discarded, delivery }))
         });
         asked.await.flatten().ok_or_else(stopping)
     }
@@ -64,6 +72,9 @@ impl Ending {
         shard.spawn_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
             delivered::half_finished(&shard, self.first);
+            if self.was_discarded || service.halves.borrow().newest(self.claimed) != self.first {
+                service.halves.borrow_mut().list_original(self.first);
+            }
             if !self.was_discarded {
                 // The periodic check may have discarded the message meanwhile. Clear that mark, or a repeated commit
                 // would store the message a second time.

@@ -132,6 +132,11 @@ impl Halves {
         }
     }
 
+    /// Queues the original offset of an ended transaction for the next op message, where `end` has not named it.
+    pub(super) fn list_original(&mut self, first: u64) {
+        self.unwritten.push(first);
+    }
+
     /// The number of ended half messages that no op message lists yet.
     pub fn unwritten(&self) -> usize {
         self.unwritten.len()

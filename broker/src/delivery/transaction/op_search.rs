@@ -1,0 +1,42 @@
+//! Looks up in the op queue whether a transaction has ended, for outcomes that are no longer in memory.
+use super::{parse_op_body, queue_of};
+use crate::base::error::stopping;
+use crate::delivery::system_queue;
+use crate::shard::Shard;
+use crate::shard::queue_info::bounds;
+use std::rc::Rc;
+use uringmq_proto::names;
+use uringmq_proto::record::{self, Found};
+use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::yield_to_io;
+use uringmq_store::StoreError;
+
+/// How many of the newest op messages are searched. By default that covers three hours, or two million transactions.
+const SEARCHED_MAX: u64 = 4096;
+const CHUNK: u64 = 16;
+
+/// Whether an op message lists the half queue offset `first`. `half` is the log offset of a record of that transaction.
+pub(super) async fn has_ended(shard: &Rc<Shard>, first: u64, half: PhyOffset) -> Result<bool, StoreError> {
+    let (_, owner, key) = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
+    let ends = shard.run_on(owner, move |owner| async move { bounds(&owner, key) }).await;
+    let (min, mut to) = ends.ok_or_else(stopping)?;
+    let floor = to.saturating_sub(SEARCHED_MAX).max(min);
+    while to > floor {
+        let from = to.saturating_sub(CHUNK).max(floor);
+        let mut entries = system_queue::step(shard, key, from).await?.into_entries();
+        entries.truncate((to - from) as usize);
+        for bytes in system_queue::records_of(shard, &entries).await {
+            if let Ok(Found::Record(op)) = record::parse(&bytes?.unwrap_or_default(), false)
+                && parse_op_body(op.body).contains(&first)
+            {
+                return Ok(true);
+            }
+        }
+        if entries.first().is_none_or(|oldest| oldest.phy < half) {
+            break;
+        }
+        to = from;
+        yield_to_io().await;
+    }
+    Ok(false)
+}
