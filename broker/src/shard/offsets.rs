@@ -34,9 +34,9 @@ struct Progress {
     reset: i64,
     /// The offset that the latest pull reached. Not persisted.
     pulled: i64,
-    /// The time of the last pull or pop, and the serial of its connection. In memory only.
+    /// The steady time of the last pull or pop, and the serial of its connection. In memory only.
     last_pull: (i64, u64),
-    /// The queue offset and store time (ms) of the group's oldest unconsumed message. Cached so that a metrics scrape
+    /// The queue offset and steady store time of the group's oldest unconsumed message. Cached so that a metrics scrape
     /// need not read the log for a group that has not advanced.
     oldest: (u64, i64),
 }
@@ -286,7 +286,7 @@ impl Offsets {
         self.tables.borrow_mut().row(key, group).pulled = next;
     }
 
-    /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the time (ms) and the
+    /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the steady time and the
     /// connection's serial number.
     pub(crate) fn record_pull(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
         let mut tables = self.tables.borrow_mut();
@@ -314,6 +314,11 @@ impl Offsets {
         if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
             row.oldest = (offset, stored_ms);
         }
+    }
+
+    /// The serial of the connection that last pulled or popped this queue for the group.
+    pub(crate) fn last_puller(&self, key: QueueKey, group: &str) -> Option<u64> {
+        self.tables.borrow().find(key, group).filter(|row| row.last_pull.0 != NONE).map(|row| row.last_pull.1)
     }
 
     /// How far the group's newest pull of this queue read.

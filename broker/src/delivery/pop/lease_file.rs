@@ -59,7 +59,8 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Ok(());
     }
     let (records, is_whole) = records_from(shard, PhyOffset(stored.log_offset)).await?;
-    let now_ms = shard.now_ms().max(shard.dispatch.last().1);
+    let (last_phy, last_store_ms) = shard.dispatch.last();
+    let now_ms = shard.steady_ms().max(shard.steady_of(last_store_ms, last_phy));
     let complete_after_ms = if is_whole { stored.complete_after_ms } else { now_ms };
     let start = move |s: Rc<Shard>| async move {
         let limit = s.memory.limit_bytes / MEMORY_PARTS / LEASE_BYTES / usize::from(s.shards);

@@ -50,7 +50,7 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     let export = |s: Rc<Shard>| async move {
         let topics = s.topics.borrow().clone();
-        s.get::<Pop>().orders.export(&topics, s.now_ms())
+        s.get::<Pop>().orders.export(&topics, s.steady_ms())
     };
     let parts = shard.run_on_all(export).await;
     if parts.len() < shard.shards as usize {

@@ -27,10 +27,11 @@ type Popped = HashMap<(String, String, u32), i64>;
 /// loaded its queues and offsets.
 pub async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let saved = shard.io.metadata(&persist::path(&shard.config().store_root, "consumerOffset.json")).await;
-    restore_since(shard, saved.map_or(0, |meta| meta.modified_ms)).await
+    let saved_ms = saved.map_or(0, |meta| shard.clock.steady_of_file(meta.modified_ms, shard.marks.readable()));
+    restore_since(shard, saved_ms).await
 }
 
-/// Like [`restore`], for offsets that were saved, or written to the state log, at `saved_ms`.
+/// Like [`restore`], for offsets that were saved, or written to the state log, at the steady time `saved_ms`.
 pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<(), StoreError> {
     if shard.config().broker_id != 0 || !crate::delivery::timer::is_in_use(shard) {
         return Ok(());
@@ -83,7 +84,7 @@ async fn scan(
         for entry in log::entries(shard, key, from..to).await? {
             let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await? else { continue };
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            before |= record.store_timestamp_ms < since_ms;
+            before |= shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms;
             let moved_ms = |c: &CheckPoint| shard.generations.borrow().moved_before_ms(&c.topic, &c.group);
             if let Some(check_point) = check_point_in(&record).filter(|c| c.pop_ms >= since_ms.max(moved_ms(c))) {
                 add_popped(popped, &check_point);

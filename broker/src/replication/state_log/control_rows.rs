@@ -78,7 +78,7 @@ pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>
 }
 
 pub(super) fn apply_locks(shard: &Shard, rows: impl IntoIterator<Item = LockRow>) {
-    let (mut locks, now_ms) = (shard.get::<Control>().locks.borrow_mut(), shard.now_ms());
+    let (mut locks, now_ms) = (shard.get::<Control>().locks.borrow_mut(), shard.steady_ms());
     // With `lockInStrictMode`, a majority of slaves can grant a lock while their master is down. Keep such a lock.
     let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;
     for (key, holder) in rows {

@@ -1,4 +1,5 @@
 //! The format of the state log. The bodies of its records form a stream of lines, each an [`Entry`] in JSON.
+use crate::base::clock::LogSteps;
 use crate::base::off_shard::run_off_shard;
 use crate::delivery::delivered::Finished;
 use crate::delivery::timer::progress::TimerProgress;
@@ -57,6 +58,8 @@ pub(super) enum Entry {
     Generations(Generations),
     /// Deletes topics, their messages before the given log offset, and their consumer offsets and ordered pop state.
     TopicsDeleted(Vec<Arc<str>>, u64),
+    /// The steps of the masters' wall clocks, by which a replica converts store times to steady time.
+    ClockSteps(LogSteps),
     Topics(Vec<TopicRow>),
     Groups(Vec<GroupRow>),
     Modes(Vec<ModeRow>),

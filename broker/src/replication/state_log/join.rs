@@ -6,14 +6,14 @@ use crate::control::{Control, confirm, slave_commits};
 use crate::delivery::timer::{self, Timers};
 use crate::replication::calls::{self, CopyError, SyncError};
 use crate::replication::{forward, qualify};
-use crate::shard::Shard;
+use crate::shard::{Shard, clock_file};
 use crate::writer::Writer;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::request::FOLLOW_STATE_LOG;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::command::{Command, Response};
+use uringmq_proto::command::{Command, OwnedCommand, Response};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_store::timer_check::TimerCheck;
 
@@ -24,6 +24,9 @@ const WANTS_SNAPSHOT: &str = "wantsSnapshot";
 const SNAPSHOT: &str = "snapshotOffset";
 const NEXT: &str = "nextOffset";
 const LOG_END: &str = "commitLogOffset";
+/// Response fields: the master's steady time, and the steps of the wall clock in its log. Release 79e0e642 lacks them.
+const STEADY_MS: &str = "steadyMs";
+const CLOCK_STEPS: &str = "clockSteps";
 
 const POLL: Duration = Duration::from_millis(5);
 /// How long a slave that has received the state log records waits for the master's confirm offset to cover them. It
@@ -54,7 +57,13 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     let is_saved = position::is_saved_as_followed(shard) || position::save(shard).await.is_ok();
     let next = state.position.borrow().next.filter(|_| is_saved && queue.is_running.get() && !queue.is_failing.get());
     let next = next.ok_or(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into()))?;
-    Ok(Response::ok().with(SNAPSHOT, state.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
+    let steps = serde_json::to_string(&shard.clock.steps()).expect("numbers");
+    Ok(Response::ok()
+        .with(STEADY_MS, shard.steady_ms())
+        .with(CLOCK_STEPS, steps)
+        .with(SNAPSHOT, state.last_snapshot.get())
+        .with(NEXT, next)
+        .with(LOG_END, queue.logged_to.get()))
 }
 
 /// A slave's state for one connection to its master's broker port.
@@ -114,10 +123,12 @@ impl Session {
 /// refuses the request.
 async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
     let own = StateLog::of(shard).position.borrow().next;
+    let sent_ms = shard.steady_ms();
     let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
         Err(SyncError::Refused { answered, .. }) if answered != code::SYSTEM_BUSY => return Ok(false),
         response => response?,
     };
+    follow_clock(shard, &response, sent_ms).await;
     let [snapshot, next, log_end] =
         [SNAPSHOT, NEXT, LOG_END].map(|name| calls::offset_field(&response, FOLLOW_STATE_LOG, name));
     let (state, snapshot, next, log_end) = (StateLog::of(shard), snapshot?, next?, log_end?);
@@ -152,6 +163,16 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     }
 }
 
+/// Adopts the master's steady time from its response to a request that was sent at `sent_ms`.
+async fn follow_clock(shard: &Shard, response: &OwnedCommand, sent_ms: i64) {
+    let steps = response.get(CLOCK_STEPS).and_then(|text| serde_json::from_str(text).ok());
+    let master_ms = response.get(STEADY_MS).and_then(|text| text.parse().ok());
+    if let Some((steps, master_ms)) = steps.zip(master_ms) {
+        shard.clock.follow(&steps, master_ms, sent_ms..=shard.steady_ms());
+        clock_file::save(shard).await;
+    }
+}
+
 /// Forwards the offsets committed at this slave to the master. A snapshot then corrects the offsets that the master did
 /// not accept.
 async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
@@ -173,6 +194,6 @@ async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     reader.seek(None);
     position::set_in_use(shard, false).await;
     confirm::set_replicated(shard, false).await;
-    shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
+    shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
     Ok(position::amend(shard, |position| *position = Position::default()).await?)
 }

@@ -22,7 +22,7 @@ use uringmq_store::open::Opened;
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
 /// Replays the state log over the loaded metadata. If a master has replayed it after a promotion or a crash, returns
-/// the time (ms) of the last record, since changes after that time may be lost. Otherwise returns `None`.
+/// the steady time of the last record, since changes after that time may be lost. Otherwise returns `None`.
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
     let state = StateLog::of(shard);
     let (mut stored, locks) = position::load(shard).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     if starts_at_end {
         stored = Position {
             next: Some(end),
-            logged_ms: shard.now_ms(),
+            logged_ms: shard.steady_ms(),
             is_master: true,
             is_alone: is_first_use || stored.is_alone,
             ..Position::default()
@@ -123,7 +123,7 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Ok(());
     }
     // Lock renewals are not logged, so every known lock gets a full expiry time.
-    shard.get::<Control>().locks.borrow_mut().own_copies(shard.now_ms());
+    shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
     let Position { is_alone, deleting, .. } = StateLog::of(shard).position.borrow().clone();
     // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
     shard.get::<Control>().log_queue.wants_snapshot.set(!is_alone || !deleting.is_empty());

@@ -1,6 +1,7 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
 use super::entry::{Entry, Lines, Progress};
 use super::{StateLog, control_rows, progress, queue_rows};
+use crate::base::clock::LogSteps;
 use crate::base::error::stopping;
 use crate::base::off_shard::run_off_shard;
 use crate::base::quiet::SharedLogLimiter;
@@ -52,16 +53,23 @@ struct Round {
     begins_snapshot: bool,
 }
 
+/// The last logged values of the state that is compared in each round, because nothing tracks its changes.
+struct Logged {
+    progress: Option<Progress>,
+    clock_steps: Option<LogSteps>,
+}
+
 async fn run(shard: Rc<Shard>) {
     let (queue, failures) = (&shard.get::<Control>().log_queue, SharedLogLimiter::default());
     let mut round = Round::default();
-    let mut last_progress = StateLog::of(&shard).position.borrow().progress.clone();
+    let progress = StateLog::of(&shard).position.borrow().progress.clone();
+    let mut last = Logged { progress, clock_steps: shard.clock.steps_to_log() };
     while queue.is_running.get() {
         let ticket = queue.wanted.get();
         let written = async {
             // First retry the entries left by a failed write, to preserve the order.
             write(&shard, &mut round).await?;
-            round = collect(&shard, ticket > queue.served.at() || queue.is_failing.get(), &mut last_progress).await;
+            round = collect(&shard, ticket > queue.served.at() || queue.is_failing.get(), &mut last).await;
             write(&shard, &mut round).await
         };
         let written = written.await;
@@ -79,7 +87,7 @@ async fn run(shard: Rc<Shard>) {
 /// Collects all changes that are not yet in the state log. Reads deletions first, then consumer offsets, then topics,
 /// but writes the offsets after the topics. An offset therefore always follows any earlier deletion or creation of its
 /// topic in the log.
-async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<Progress>) -> Round {
+async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round {
     let (control, mut lines) = (shard.get::<Control>(), Lines::default());
     let queue = &control.log_queue;
     let (events, is_snapshot) = (queue.events.take(), queue.wants_snapshot.take());
@@ -88,6 +96,12 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<
     let names_users = (queue.users_changed.take() || is_snapshot) && is_followed;
     let wants_record = queue.wants_record.take() && is_followed;
     let generations = shard.generations.borrow().clone();
+    if let Some(steps) = shard.clock.steps_to_log()
+        && (is_snapshot || last.clock_steps.as_ref() != Some(&steps))
+    {
+        lines.push(&Entry::ClockSteps(steps.clone()));
+        last.clock_steps = Some(steps);
+    }
     for event in events {
         match event {
             StateEvent::Generations(patch) => lines.push(&Entry::Generations(patch)),
@@ -102,15 +116,15 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last_progress: &mut Option<
         lines = encode.await;
         control_rows::track_all(control);
         queue_rows::track_all(shard).await;
-        *last_progress = None;
+        last.progress = None;
     }
     let of_owners = if was_woken || is_snapshot { queue_rows::collect(shard).await } else { Vec::new() };
     control_rows::collect(control, &mut lines).await;
     of_owners.into_iter().for_each(|part| lines.append(part));
     let mut progress = None;
     if StateLog::of(shard).has_services.get() {
-        progress = progress::collect(shard, last_progress.as_ref(), &mut lines).await;
-        *last_progress = progress.clone().or(last_progress.take());
+        progress = progress::collect(shard, last.progress.as_ref(), &mut lines).await;
+        last.progress = progress.clone().or(last.progress.take());
     }
     if is_snapshot {
         lines.push(&Entry::SnapshotEnds);
@@ -134,7 +148,8 @@ async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
         }
         if lines.is_empty() {
             let (mut position, next) = (state.position.borrow_mut(), receipt.queue_offset.0 + 1);
-            (position.next, position.logged_ms, position.is_master) = (Some(next), receipt.store_timestamp_ms, true);
+            (position.next, position.is_master) = (Some(next), true);
+            position.logged_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
             position.progress = round.progress.take().or(position.progress.take());
             Delivered::of(shard).next_list.set(next);
             shard.get::<Control>().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));

@@ -28,7 +28,7 @@ pub(super) type ForeignTables = BTreeMap<String, u32>;
 pub(super) struct Position {
     /// The metadata reflects all state log records before this queue offset. `None` if the state log is not in use.
     pub next: Option<u64>,
-    /// The store time of the last record before `next`.
+    /// The steady time of the last record before `next`.
     pub logged_ms: i64,
     pub is_master: bool,
     /// No slave has followed this master's state log yet.

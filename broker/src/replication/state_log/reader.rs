@@ -7,12 +7,13 @@ use crate::delivery::delay::Delay;
 use crate::delivery::pop::Pop;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
-use crate::shard::Shard;
+use crate::shard::{Shard, clock_file};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{error, warn};
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
@@ -101,7 +102,8 @@ async fn apply_record(shard: &Rc<Shard>, state: &StateLog, record: &Record<'_>, 
     }
     if !decoder.is_inside_line() && reader.snapshot.get().is_none() {
         let mut position = state.position.borrow_mut();
-        (position.next, position.logged_ms) = (Some(next), record.store_timestamp_ms);
+        position.next = Some(next);
+        position.logged_ms = shard.steady_of(record.store_timestamp_ms, PhyOffset(record.phy_offset as u64));
     }
     reader.decoder.set(decoder);
     reader.next.set(Some(next));
@@ -121,6 +123,10 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
         }
         Entry::Generations(patch) => generations::merge(shard, patch).await,
         Entry::TopicsDeleted(topics, begins) => deletion::apply(shard, topics, begins).await?,
+        Entry::ClockSteps(steps) => {
+            shard.clock.apply(&steps);
+            clock_file::save(shard).await;
+        }
         Entry::Topics(rows) => control_rows::apply_topics(shard, rows),
         Entry::Groups(rows) => control_rows::apply_groups(shard, rows),
         Entry::Modes(rows) => control_rows::apply_modes(shard, rows),
