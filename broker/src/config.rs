@@ -8,6 +8,7 @@
 //! - `machine.rs` provides the machine information that defaults depend on.
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
 //! - `io_mode.rs` holds the I/O back end that was selected at startup.
+//! - `system_properties.rs` applies Apache's system properties that stand for keys.
 //! - `rules.rs` checks constraints between values.
 mod accepted;
 mod address_server;
@@ -18,6 +19,7 @@ mod machine;
 pub(crate) mod memory;
 mod rates;
 mod rules;
+mod system_properties;
 mod tier;
 
 #[doc(hidden)]
@@ -94,6 +96,7 @@ impl Settings for BrokerConfig {
 
     fn check(&self) -> Result<(), Fault> {
         self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())?;
+        system_properties::check(self)?;
         self.tier.check()?;
         self.acl.check(&self.security)
     }
@@ -188,6 +191,7 @@ impl BrokerConfig {
     ) -> Result<Loaded<BrokerConfig>, ConfigError> {
         reader.file(path.unwrap_or(Path::new("-")), text)?;
         reader.environment()?;
+        system_properties::apply(&mut reader)?;
         reader.config().path = path.map(Path::to_owned);
         if let Some(addr) = machine.namesrv_addr.as_deref().filter(|text| !text.trim().is_empty())
             && reader.config().namesrv_addr.0.is_empty()

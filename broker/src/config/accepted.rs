@@ -375,6 +375,7 @@ pub const MISSPELT: &[(&str, &str)] = &[
     ("storePathIndex", "storePathRootDir"),
     ("storeCheckpoint", "storePathRootDir"),
     ("abortFile", "storePathRootDir"),
+    ("com.rocketmq.remoting.frameMaxLength", "maxMessageSize"),
 ];
 
 #[cfg(test)]

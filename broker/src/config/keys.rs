@@ -203,6 +203,9 @@ listed_config! {
     "notifyConsumerIdsChangedEnable" => notify_consumer_ids_changed: bool = true, AtOnce;
     /// A client without a heartbeat for this many ms leaves its groups.
     "channelExpiredTimeout" => client_expiry_ms: u64 = 120_000, Restart, 1..;
+    /// UringMQ only. For this many ms after a start, the members of a consumer group keep their queues while they
+    /// reconnect. A strict group keeps its subscriptions as long after its last member has left.
+    "memberGraceMillis" => member_grace_ms: i64 = 35_000, Restart, 0..=3_600_000;
     /// Ignored: a subscription ends with its group's last client.
     "subscriptionExpiredTimeout" => subscription_expiry_ms: u64 = 600_000, Inert;
     /// A connection without traffic for this long is closed.
@@ -425,8 +428,8 @@ listed_config! {
     /// UringMQ only. How often a slave forwards the offsets committed at it, and polls those of a master without the
     /// state log.
     "slaveTablesPeriodMs" => slave_tables_period_ms: u64 = 5_000, AtOnce;
-    /// UringMQ only. Replicates topics, groups, users, offsets, locks and delivery progress through the commit log. If
-    /// off, slaves poll for them.
+    /// UringMQ only. Writes changes of topics, groups, offsets, locks and delivery progress to the commit log, so that
+    /// they survive a kill and, like those of users, a failover. If off, slaves poll for them.
     "replicateState" => replicate_state: bool = true, Restart;
     /// UringMQ only. In controller mode, a slave passes sends and other requests for the master on to it, instead of
     /// refusing them.
@@ -508,6 +511,21 @@ listed_config! {
     "sendRateByTopic" => topic_rates: Rates<String> = Rates::default(), AtOnce;
     /// Messages per second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.
     "sendRateByClient" => client_rates: Rates<IpAddr> = Rates::default(), AtOnce;
+
+    ["Apache's system properties"]
+    /// A queue lock expires this many ms after its last renewal. Clients renew every 20 s and trust a lock for 30 s, so
+    /// lower those times with it.
+    "rocketmq.broker.rebalance.lockMaxLiveTime" => lock_live_ms: i64 = 60_000, Restart, 1..;
+    /// `diskSpaceWarningLevelRatio` as a fraction, such as 0.8, unless that key is given.
+    "rocketmq.broker.diskSpaceWarningLevelRatio" => disk_full_property: String = String::new(), Restart;
+    /// `diskSpaceCleanForciblyRatio` as a fraction, unless that key is given.
+    "rocketmq.broker.diskSpaceCleanForciblyRatio" => disk_force_property: String = String::new(), Restart;
+    /// `namesrvAddr`, unless that key is given.
+    "rocketmq.namesrv.addr" => namesrv_addr_property: String = String::new(), Restart;
+    /// `rmqAddressServerDomain`, unless that key is given.
+    "rocketmq.namesrv.domain" => address_server_property: String = String::new(), Restart;
+    /// `rmqAddressServerSubGroup`, unless that key is given.
+    "rocketmq.namesrv.domain.subgroup" => address_server_group_property: String = String::new(), Restart;
 
     ["Cores and memory (UringMQ only)"]
     /// `auto` uses io_uring and direct I/O where it can, and otherwise warns and falls back to epoll or to buffered
