@@ -28,6 +28,7 @@ mod value;
 pub use cache::Cache;
 pub use evaluate::EvaluateError;
 pub use parse::{DEPTH_MAX, ParseError, TEXT_BYTES_MAX};
+pub use token::normalize;
 
 use parse::Node;
 

@@ -68,6 +68,18 @@ pub enum Token<'t> {
     Name(&'t str),
 }
 
+/// Returns a text that is equal for expressions that differ only in spacing, comments or the case of keywords.
+pub fn normalize(text: &str) -> String {
+    let words = Token::lexer(text).spanned().map(|(token, span)| {
+        let word = text.get(span).unwrap_or_default();
+        match token {
+            Ok(Token::Text(_) | Token::Name(_)) | Err(()) => word.to_owned(),
+            Ok(_) => word.to_ascii_uppercase(),
+        }
+    });
+    Vec::from_iter(words).join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

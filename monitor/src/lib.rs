@@ -3,6 +3,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod compat;
 pub mod config;
+pub mod conflicts;
 pub mod logs;
 pub mod metrics;
 pub mod priority;

@@ -164,8 +164,7 @@ impl Survey {
 
 impl GroupOnTopic<'_> {
     /// Whether to report a lag for this group and topic. Offsets on a topic that the group no longer subscribes to are
-    /// ignored. If the members' subscriptions differ, the group's subscriptions change with every heartbeat, so the
-    /// offsets count anyway.
+    /// ignored. If the members' subscriptions differ, the offsets count anyway.
     fn has_lag(&self, group: Option<&Group>) -> bool {
         let has_offsets = self.offsets.iter().any(|offset| offset.committed.is_some());
         match group.filter(|group| !group.members.is_empty()) {

@@ -6,6 +6,7 @@ pub(crate) mod generations;
 mod journaled;
 pub(crate) mod listing;
 pub mod making;
+pub(crate) mod members;
 pub(crate) mod offsets_file;
 pub mod peers;
 mod pending_resets;
@@ -26,7 +27,7 @@ use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::control::registration::Registration;
 use crate::metadata;
-use crate::metadata::clients::{Clients, Left};
+use crate::metadata::clients::Clients;
 use crate::metadata::filters::Filters;
 use crate::metadata::groups::{AutoCreate, Groups, Thresholds};
 use crate::metadata::locks::Locks;
@@ -38,6 +39,7 @@ use crate::metadata::topics::{Policy, Topics};
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
+use crate::shard::tables::GroupChange;
 use futures_lite::future;
 use journaled::JournaledFile;
 use making::{Deletions, PendingCreations};
@@ -49,18 +51,16 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::{debug, info};
+use tracing::info;
 use uringmq_base::wake::Event;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
-use uringmq_proto::body::heartbeat::{ConsumerData, MessageModel};
+use uringmq_proto::body::heartbeat::ConsumerData;
 use uringmq_proto::body::topic::TopicConfig;
-use uringmq_proto::codes::{request, response as code};
-use uringmq_proto::command::Value;
+use uringmq_proto::codes::response as code;
 use uringmq_proto::names::{self, BootNames};
-use uringmq_proto::types::TopicId;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
@@ -68,6 +68,7 @@ use uringmq_store::io::Io as _;
 use uringmq_store::open::QueueState;
 use uringmq_store::turn::AsyncLock;
 
+pub use members::{members_left, notify_members, on_conn_closed};
 pub use persist::load_offsets;
 
 /// The interval between scans for expired clients, queue locks and filters.
@@ -83,6 +84,7 @@ pub struct Control {
     pub topics: RefCell<Topics>,
     pub groups: RefCell<Groups>,
     pub clients: RefCell<Clients>,
+    pub(crate) members: members::Members,
     pub locks: RefCell<Locks<MessageQueue>>,
     pub modes: RefCell<Modes>,
     /// The queue mappings of static topics.
@@ -170,7 +172,8 @@ impl Control {
             topics: RefCell::new(topics),
             groups: RefCell::new(groups),
             clients: RefCell::default(),
-            locks: RefCell::default(),
+            members: members::Members::load(io, config).await?,
+            locks: RefCell::new(Locks::lasting(config.lock_live_ms)),
             modes: RefCell::new(modes),
             mappings: RefCell::new(mappings),
             filters: RefCell::new(filters),
@@ -243,7 +246,12 @@ impl Control {
 
     /// Publishes the `changed` groups to every shard. The calling shard sees them immediately.
     pub fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
-        let changes: Arc<[_]> = changed.iter().map(|name| (name.clone(), self.group(name))).collect();
+        let change_of = |name: &Arc<str>| GroupChange {
+            name: name.clone(),
+            group: self.group(name),
+            roster: members::review(shard, name),
+        };
+        let changes: Arc<[_]> = changed.iter().map(change_of).collect();
         shard.change_groups(&changes);
         push_to_others(shard, || {
             let changes = changes.clone();
@@ -381,7 +389,7 @@ impl Control {
         self.modes_file.want();
     }
 
-    /// Whether the group holds an unexpired queue lock, which indicates orderly consumption.
+    /// Whether the group holds an unexpired queue lock, which indicates orderly consumption. `now_ms` is the steady time.
     pub fn is_locked(&self, group: &str, now_ms: i64) -> bool {
         self.locks.borrow().any_live(group, now_ms)
     }
@@ -559,7 +567,7 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
         spawn_local(persist::run(shard.clone(), saver, text)).detach();
     }
     spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
-    spawn_local(scan_periodically(shard.clone())).detach();
+    members::start(shard);
     spawn_local(keep_filters(shard.clone())).detach();
 }
 
@@ -583,6 +591,7 @@ pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
 pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
+    control.members.save(shard).await;
     let (topics, groups, modes) =
         (control.topics_file.want_whole(), control.groups_file.want_whole(), control.modes_file.want());
     control.topics_file.saved(topics).await?;
@@ -606,49 +615,6 @@ pub async fn stop(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     save_all(shard).await
 }
 
-/// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
-pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
-    let Some(control) = shard.try_get::<Control>() else { return };
-    let left = control.clients.borrow_mut().close(conn);
-    members_left(shard, &left, false);
-}
-
-/// Publishes the groups that lost their last member, and notifies the remaining members of the other groups. `asked`
-/// means that the client unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
-pub fn members_left(shard: &Shard, left: &[Left], asked: bool) {
-    if left.is_empty() {
-        return;
-    }
-    let gone: Vec<Arc<str>> = left.iter().filter(|left| left.gone).map(|left| left.group.clone()).collect();
-    if !gone.is_empty() {
-        let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
-        gone.iter().for_each(|group| control.filters.borrow_mut().left(group, now_ms));
-        control.publish_groups(shard, &gone);
-    }
-    for left in left.iter().filter(|left| !left.gone) {
-        notify_members(shard, &left.group, asked);
-    }
-}
-
-/// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
-/// broadcasting. The group's own setting applies only if `by_request` is true.
-pub fn notify_members(shard: &Shard, name: &str, by_request: bool) {
-    let control = shard.get::<Control>();
-    if !shard.config.borrow().notify_consumer_ids_changed {
-        return;
-    }
-    let wanted = control.groups.borrow().get(name).is_none_or(|config| config.notify_consumer_ids_changed_enable);
-    if by_request && !wanted {
-        return;
-    }
-    let clients = control.clients.borrow();
-    let Some(group) = clients.group(name).filter(|group| group.model != MessageModel::Broadcasting) else { return };
-    for member in group.members() {
-        let ext = vec![("consumerGroup", Value::from(name.to_owned()))];
-        shard.push_oneway(member.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
-    }
-}
-
 /// Saves the group filters and publishes them to the shards whenever they change. [`filters`] explains the order of the
 /// steps.
 async fn keep_filters(shard: Rc<Shard>) {
@@ -660,7 +626,9 @@ async fn keep_filters(shard: Rc<Shard>) {
         future::or(control.filters_changed.wait(), scan).await;
         let unpublished_table = {
             let mut filters = control.filters.borrow_mut();
-            filters.clean(shard.config.borrow().filter_keep_ms, shard.now_ms());
+            let unused_before_ms = shard.steady_ms().saturating_sub(shard.config.borrow().filter_keep_ms);
+            filters
+                .remove(|data| data.dead && shard.steady_of(data.dead_time, PhyOffset(u64::MAX)) <= unused_before_ms);
             filters.unpublished_table()
         };
         if let Some((table, shown)) = unpublished_table {
@@ -672,7 +640,9 @@ async fn keep_filters(shard: Rc<Shard>) {
             // Find the latest store time dispatched so far. Each shard installs the new filters before it runs this
             // job, so the bitmaps of all later messages include them.
             let stored = shard.run_on_all(|s| async move { s.dispatch.last().1 }).await;
-            let stored_ms = stored.into_iter().fold(shard.now_ms(), i64::max);
+            // If the clock was set back, earlier messages have later store times.
+            let highest_ms = shard.clock.highest_store_ms(shard.marks.min()).max(shard.now_ms());
+            let stored_ms = stored.into_iter().fold(highest_ms, i64::max);
             let table = {
                 let mut filters = control.filters.borrow_mut();
                 filters.born(shown, stored_ms);
@@ -682,41 +652,6 @@ async fn keep_filters(shard: Rc<Shard>) {
         }
         if control.filters.borrow_mut().take_unsaved() {
             control.filters_file.want();
-        }
-    }
-}
-
-/// Periodically removes clients whose heartbeats timed out, and expired queue locks. Unlike the Apache broker, it
-/// notifies the remaining group members.
-async fn scan_periodically(shard: Rc<Shard>) {
-    loop {
-        Timer::new(SCAN).await;
-        if is_stopping(&shard) {
-            return;
-        }
-        scan(&shard, shard.now_ms());
-    }
-}
-
-fn scan(shard: &Rc<Shard>, now_ms: i64) {
-    let control = shard.get::<Control>();
-    if shard.master_is_there() {
-        control.locks.borrow_mut().renew_copies(now_ms);
-    }
-    control.locks.borrow_mut().drop_dead(now_ms);
-    let expiry_ms = i64::try_from(shard.config.borrow().client_expiry_ms).unwrap_or(i64::MAX);
-    let (left, conns) = control.clients.borrow_mut().expire(expiry_ms, now_ms);
-    members_left(shard, &left, false);
-    for conn in conns {
-        debug!(?conn, "client heartbeat timed out");
-        let close = move |s: Rc<Shard>| {
-            if let Some(conn) = s.conns.get(conn) {
-                conn.close("client heartbeat timed out");
-            }
-        };
-        match conn.shard == shard.id {
-            true => close(shard.clone()),
-            false => shard.mesh.push(conn.shard, Msg::Run(Box::new(close))),
         }
     }
 }

@@ -25,7 +25,7 @@ pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     not_blank("consumerGroup", &ask.consumer_group)?;
     let (mode, share_with) = shard.get::<Control>().modes.borrow().get(&ask.topic, &ask.consumer_group);
     let queues = queues_of(shard, &ask.topic).await;
-    let members = shard.get::<Control>().clients.borrow().group(&ask.consumer_group).map(|group| group.client_ids());
+    let members = control::members::sharing_ids(shard, &ask.consumer_group);
     let shared = share(&ask, queues, members, (mode, share_with));
     let message_queue_assignments = shared.map(|queues| {
         let one = |message_queue| MessageQueueAssignment { message_queue, mode, ..MessageQueueAssignment::default() };

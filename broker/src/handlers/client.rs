@@ -2,8 +2,9 @@
 //! connection lists. Runs on the control shard.
 use crate::access::Access;
 use crate::base::error::BrokerError;
-use crate::control::{self, Control};
+use crate::control::{self, Control, members};
 use crate::handlers::request::{Answer, Request};
+use crate::handlers::untaken_resets;
 use crate::metadata::clients::Beat;
 use crate::metadata::{ranges, topics};
 use crate::shard::Shard;
@@ -69,11 +70,12 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     let mut changes = Changes::default();
     for consumer in &data.consumer_data_set {
         if !(reject_pulling && consumer.consume_type == ConsumeType::Actively) {
-            register_consumer(shard, &beat, consumer, &mut changes);
+            // A heartbeat that a slave forwards, or that is replayed after a change of role, is one-way.
+            register_consumer(shard, &beat, consumer, !req.origin.oneway, &mut changes);
         }
     }
     let control = shard.get::<Control>();
-    let now_ms = shard.now_ms();
+    let now_ms = shard.steady_ms();
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
         let (mut clients, name) = (control.clients.borrow_mut(), &producer.group_name);
         let is_new = clients.producers(name).is_none();
@@ -91,12 +93,31 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     }
     changes.notify.iter().for_each(|group| control::notify_members(shard, group, true));
     changes.refused.map_or(Ok(()), Err)?;
+    check_admitted(shard, &beat, &data.consumer_data_set)?;
     let sub_change = beat.fingerprint == 0 || changes.send_all;
     Ok(Response::ok().with("IS_SUPPORT_HEART_BEAT_V2", true).with("IS_SUB_CHANGE", sub_change).into())
 }
 
+/// Fails if strict groups refuse all consumers of a heartbeat. An error would disturb a client's other groups, so such a
+/// client learns of a refusal only when it pulls or pops.
+fn check_admitted(shard: &Shard, beat: &Beat<'_>, consumers: &[ConsumerData]) -> Result<(), BrokerError> {
+    let groups = consumers.iter().map(|consumer| &consumer.group_name);
+    let refusals: Option<Vec<_>> =
+        groups.map(|group| shard.rosters.get(group)?.member_refusal(group, beat.conn)).collect();
+    match refusals.and_then(|mut remarks| remarks.pop()) {
+        Some(remark) => Err(BrokerError::refused(code::NO_PERMISSION, remark)),
+        None => Ok(()),
+    }
+}
+
 /// Registers one consumer of a heartbeat. An unknown group that cannot be auto-created is skipped.
-fn register_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, consumer: &ConsumerData, changes: &mut Changes) {
+fn register_consumer(
+    shard: &Rc<Shard>,
+    beat: &Beat<'_>,
+    consumer: &ConsumerData,
+    is_direct: bool,
+    changes: &mut Changes,
+) {
     let control = shard.get::<Control>();
     let found = control::try_ensure_group(shard, &consumer.group_name).map_err(|e| changes.refused = Some(e));
     let Ok(Some(config)) = found else { return };
@@ -117,15 +138,20 @@ fn register_consumer(shard: &Rc<Shard>, beat: &Beat<'_>, consumer: &ConsumerData
         Err(e) => changes.refused = Some(e),
     }
     drop(topics);
-    let outcome = control.clients.borrow_mut().register_consumer(beat, consumer, now_ms);
+    let mut clients = control.clients.borrow_mut();
+    let outcome = clients.register_consumer(beat, consumer, shard.steady_ms());
+    let group = clients.group_mut(&consumer.group_name);
+    let shares_id = is_direct && group.is_some_and(|group| group.record_direct_beat(beat.conn));
+    drop(clients);
     if !beat.without_sub {
         control.filters_heard(consumer, now_ms);
     }
     changes.send_all |= outcome.send_all;
-    if outcome.visible {
+    if outcome.visible || shares_id {
         changes.groups.push(consumer.group_name.as_str().into());
     }
     if outcome.notify {
+        untaken_resets::remind_lock_holders(shard, &consumer.group_name);
         changes.notify.push(consumer.group_name.as_str().into());
     }
 }
@@ -140,6 +166,7 @@ pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
     if let Some(group) = h.consumer_group {
         let left = control.clients.borrow_mut().leave_consumer(req.origin.conn, group);
         control::members_left(shard, left.as_slice(), true);
+        members::stop_awaiting(shard, group, h.client_id);
     }
     Ok(Response::ok().into())
 }
@@ -147,12 +174,11 @@ pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 /// Handles `GET_CONSUMER_LIST_BY_GROUP`.
 pub fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
-    let clients = shard.get::<Control>().clients.borrow();
-    let Some(group) = clients.group(h.consumer_group) else {
+    let Some(consumer_id_list) = members::sharing_ids(shard, h.consumer_group) else {
         let remark = format!("no consumer for this group, {}", h.consumer_group);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
     };
-    Ok(json_answer(&ConsumerIdList { consumer_id_list: group.client_ids() }))
+    Ok(json_answer(&ConsumerIdList { consumer_id_list }))
 }
 
 /// Handles `CHECK_CLIENT_CONFIG`. Tag filters always pass. An SQL92 filter needs `enablePropertyFilter` and must
@@ -203,5 +229,8 @@ pub fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
 
 /// Handles `GET_ALL_PRODUCER_INFO`.
 pub fn all_producers(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    Ok(json_answer(&ProducerTable { data: shard.get::<Control>().clients.borrow().producer_infos() }))
+    let mut data = shard.get::<Control>().clients.borrow().producer_infos();
+    let skew_ms = shard.skew_ms();
+    data.values_mut().flatten().for_each(|producer| producer.last_update_timestamp += skew_ms);
+    Ok(json_answer(&ProducerTable { data }))
 }

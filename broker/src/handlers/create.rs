@@ -193,7 +193,7 @@ fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &
     let config = group(shard, name)?;
     let limit = h.max_reconsume_times.filter(|_| req.origin.version >= OWN_LIMIT_FROM_VERSION);
     let limit = limit.unwrap_or(config.retry_max_times);
-    if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.now_ms()) {
+    if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.steady_ms()) {
         return store_dead_letter(shard, req, h, name);
     }
     topic_for_retries(shard, req, h.topic, 1, h.unit_mode)

@@ -31,7 +31,8 @@ pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
         ranges::check_length(field, name)?;
     }
     ranges::check_lock_count(shard.get::<Control>().locks.borrow().count_with(consumer_group, mq_set))?;
-    let mut locked = shard.get::<Control>().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.now_ms());
+    let mut locked =
+        shard.get::<Control>().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.steady_ms());
     if confirm::is_needed(shard) {
         keep_confirmed(shard, &ask, &mut locked).await;
     }

@@ -21,6 +21,7 @@ pub mod replicas;
 pub(crate) mod replicated;
 pub mod reply;
 pub mod request;
+mod reset_notice;
 mod resize;
 pub mod rocksdb;
 pub mod send;
@@ -34,6 +35,7 @@ mod time_search;
 pub mod timer;
 pub mod topic;
 pub mod transaction;
+mod untaken_resets;
 pub mod users;
 pub(crate) mod waiting;
 

@@ -12,7 +12,7 @@ use crate::control::{self, Control, confirm, persist, resets};
 pub use crate::handlers::relay::reset_body;
 use crate::handlers::request::{Answer, Request};
 pub use crate::handlers::time_search::{Boundary, offset_by_time, search, time_target};
-use crate::handlers::{lifecycle, relay, replicated};
+use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
 use crate::metadata::ranges;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -317,7 +317,8 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         }
     }
     info!(topic = h.topic, group = h.group, queues = reset.len(), "consumer offsets were reset");
-    lifecycle::settle_reset(shard, vec![topic.name.clone()], group).await?;
+    lifecycle::settle_reset(shard, vec![topic.name.clone()], group.clone()).await?;
+    untaken_resets::announce(shard, &topic, group, &reset);
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 

@@ -4,7 +4,7 @@ use crate::base::error::BrokerError;
 use crate::delivery::pop::{handover, retry};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, static_topic};
-use crate::metadata::snapshot::{Group, Sql, Subscription, Topic};
+use crate::metadata::snapshot::{Group, OnlineGroup, Sql, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::property_filter::PropertyFilter;
@@ -19,6 +19,7 @@ use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::message;
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_remoting::ConnId;
 
 /// The maximum long-polling time. It is limited because a held pull stays after its connection closes. Clients request
 /// 15 to 20 s.
@@ -69,7 +70,7 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         );
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
-    let filter = match subscription_of(shard, &h, &group)? {
+    let filter = match subscription_of(shard, req.origin.conn, &h, &group)? {
         Ok(filter) => filter,
         Err((remark, kind)) => return forbidden(remark, kind),
     };
@@ -77,13 +78,16 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         let remark = format!("The broker does not support consumer to filter message by {}", filter.expression_type);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
     }
+    if let Err(refusal) = shard.admit_reader(req.origin.conn, &group.name, h.topic, &filter) {
+        return forbidden(refusal.to_string(), 5);
+    }
     let is_retry = h.topic.starts_with(names::RETRY_PREFIX);
     if is_retry {
         handover::note_reader(shard, &group.name, &topic.name);
     }
     let by_properties = match (&filter.sql, is_retry) {
         (_, true) if config.filter_supports_retry || retry::is_shared_with_pops(shard, &group.name, h.topic) => {
-            PropertyFilter::OfOrigin(group.clone())
+            retry_filter(shard, &group)
         }
         (Some(sql), false) => PropertyFilter::Sql(sql.expression.clone()),
         (_, _) => PropertyFilter::None,
@@ -115,6 +119,40 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     Ok(Answer::Later)
 }
 
+/// Returns the filter for a group's retry topic. Members that disagree get every retry, because another member may have
+/// accepted the message with another filter.
+fn retry_filter(shard: &Shard, group: &Arc<Group>) -> PropertyFilter {
+    if shard.rosters.get(&group.name).is_none_or(|roster| roster.is_uniform) {
+        return PropertyFilter::OfOrigin(group.clone());
+    }
+    let unfiltered =
+        Group { name: group.name.clone(), config: group.config.clone(), online: None, forbidden: Vec::new() };
+    PropertyFilter::OfOrigin(Arc::new(unfiltered))
+}
+
+/// Returns the subscription that heartbeats have registered for the reader on `conn`, and whether the reader broadcasts.
+fn registered(
+    shard: &Shard,
+    conn: ConnId,
+    h: &PullMessage<'_>,
+    online: &OnlineGroup,
+) -> (Option<Arc<Subscription>>, bool) {
+    let of_group = online.subscriptions.get(h.topic);
+    let Some(roster) = shard.rosters.get(h.consumer_group) else { return (of_group.cloned(), online.broadcasting) };
+    match roster.members.get(&conn) {
+        Some(own) => (own.topics.get(h.topic).map(|subscribed| subscribed.filter.clone()), own.is_broadcasting),
+        // A client that has reconnected may pull before its heartbeat. Another member's filter would skip its messages.
+        None => {
+            let is_safe = |filter: &&Arc<Subscription>| {
+                let skips_nothing = filter.all && filter.sql.is_none();
+                let client_filters = h.expression_type != Some(EXPRESSION_SQL92);
+                filter.version == h.sub_version || (online.broadcasting && skips_nothing && client_filters)
+            };
+            (of_group.filter(is_safe).cloned(), online.broadcasting)
+        }
+    }
+}
+
 /// Returns the requested topic, whose permissions apply, and the id of the topic to read, which differs for a lite
 /// topic.
 ///
@@ -138,11 +176,12 @@ fn find_topic(
     Ok(read.map(|read| (topic, read)))
 }
 
-/// Returns a pull's filter: the subscription in the request, or else the one registered by the group's heartbeats. The
+/// Returns a pull's filter: the subscription in the request, or else the one registered by the member's heartbeats. The
 /// inner error is a `NO_PERMISSION` remark with its `forbiddenType`.
 #[allow(clippy::type_complexity)]
 fn subscription_of(
     shard: &Shard,
+    conn: ConnId,
     h: &PullMessage<'_>,
     group: &Group,
 ) -> Result<Result<Arc<Subscription>, (String, i32)>, BrokerError> {
@@ -175,7 +214,8 @@ fn subscription_of(
     let Some(online) = &group.online else {
         return none("the consumer's group info not exist", code::SUBSCRIPTION_NOT_EXIST);
     };
-    if online.broadcasting && !group.config.consume_broadcast_enable {
+    let (subscription, is_broadcasting) = registered(shard, conn, h, online);
+    if is_broadcasting && !group.config.consume_broadcast_enable {
         let remark = format!("the consumer group[{}] can not consume by broadcast way", group.name);
         return Ok(Err((remark, 4)));
     }
@@ -183,7 +223,7 @@ fn subscription_of(
         let remark = format!("the consumer group[{}] is forbidden for topic[{}]", group.name, h.topic);
         return Ok(Err((remark, 5)));
     }
-    let Some(subscription) = online.subscriptions.get(h.topic) else {
+    let Some(subscription) = subscription else {
         return none("the consumer's subscription not exist", code::SUBSCRIPTION_NOT_EXIST);
     };
     if subscription.version < h.sub_version {
@@ -200,7 +240,7 @@ fn subscription_of(
             Some(_) => {}
         }
     }
-    Ok(Ok(subscription.clone()))
+    Ok(Ok(subscription))
 }
 
 /// Parses a subscription expression. Returns `None` for a TAG expression with separators but no tag. Other expression

@@ -2,9 +2,10 @@
 //! and the legacy offset reset, which notifies every client. Runs on the control shard, which tracks the clients.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::Control;
-use crate::handlers::query;
 use crate::handlers::request::Request;
+pub use crate::handlers::reset_notice::reset_body;
 use crate::handlers::time_search::time_target;
+use crate::handlers::{query, reset_notice};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use std::collections::BTreeMap;
@@ -12,8 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
-use uringmq_proto::body::MessageQueue;
-use uringmq_proto::body::offset::{ConsumerStatusBody, MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC};
+use uringmq_proto::body::offset::ConsumerStatusBody;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{OwnedCommand, Response, Value};
 use uringmq_proto::headers::Header;
@@ -31,8 +31,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const RELAY_FROM_VERSION: i32 = 62;
 /// 3.0.7-SNAPSHOT: the first client that supports `RESET_CONSUMER_CLIENT_OFFSET` and `GET_CONSUMER_STATUS_FROM_CLIENT`.
 const RESET_FROM_VERSION: i32 = 28;
-/// The language code of C++ clients, which expect the offsets of `RESET_CONSUMER_CLIENT_OFFSET` as a list.
-const LANGUAGE_CPP: u8 = 1;
 
 /// A consumer group member to which a request can be relayed.
 #[derive(Clone, Debug)]
@@ -203,36 +201,13 @@ pub async fn reset_by_clients(
         return Err(too_old(member));
     }
     let answer = reset_body(shard, topic, &offsets);
-    let notice = if language == LANGUAGE_CPP { list_body(shard, topic, &offsets) } else { answer.clone() };
+    let notice = reset_notice::body_for(language, shard, topic, &offsets);
     let header = ResetConsumerOffset { queue_id: -1, offset: -1, ..*h };
     for member in &members {
         shard.push_oneway(member.conn, request::RESET_CONSUMER_CLIENT_OFFSET, owned(header.ext()), notice.clone());
     }
     info!(topic = h.topic, group = h.group, members = members.len(), "notified clients to reset their offsets");
     Ok(Response::ok().body(answer))
-}
-
-/// Encodes the new offsets by queue, for the response to a reset and for `RESET_CONSUMER_CLIENT_OFFSET`.
-pub fn reset_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
-    let broker = shard.config().broker_name.clone();
-    let table = offsets.iter().map(|(queue, offset)| {
-        (
-            MessageQueue { topic: topic.name.to_string(), broker_name: broker.clone(), queue_id: *queue as i32 },
-            *offset as i64,
-        )
-    });
-    fastjson::to_vec(&ResetOffsetBody { offset_table: table.collect() })
-}
-
-fn list_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
-    let broker = shard.config().broker_name.clone();
-    let row = |(queue, offset): (&u32, &u64)| MessageQueueForC {
-        broker_name: broker.clone(),
-        offset: *offset as i64,
-        queue_id: *queue as i32,
-        topic: topic.name.to_string(),
-    };
-    fastjson::to_vec(&ResetOffsetBodyForC { offset_table: offsets.iter().map(row).collect() })
 }
 
 #[cfg(test)]

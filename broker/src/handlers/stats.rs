@@ -6,6 +6,7 @@ mod expiring;
 mod forecast;
 pub(crate) mod history;
 mod lite_lags;
+mod members;
 pub(crate) mod metrics;
 pub(crate) mod position;
 pub(crate) mod report;
@@ -234,7 +235,7 @@ fn time_span(queue: MessageQueue, facts: &Facts, now_ms: i64) -> ConsumeTimeSpan
         min_time_stamp: first_ms,
         max_time_stamp: facts.last_ms.unwrap_or(UNKNOWN),
         consume_time_stamp: if consumed > 0 { facts.before_ms.unwrap_or(UNKNOWN) } else { first_ms },
-        delay_time: facts.at_ms.filter(|_| behind).map_or(0, |at_ms| now_ms - at_ms),
+        delay_time: facts.at_ms.filter(|_| behind).map_or(0, |at_ms| (now_ms - at_ms).max(0)),
     }
 }
 

@@ -73,6 +73,7 @@ const EXCLUSIVE: &str = "Exclusive";
 const LITE_RESET_ON_EVICTION: &str = "lite.sub.reset.offset.exclusive";
 const LITE_RESET_ON_LEAVING: &str = "lite.sub.reset.offset.unsubscribe";
 const LITE_WILDCARD: &str = "lite.sub.wildcard";
+pub(crate) const STRICT: &str = "subscription.strict";
 
 const TOPIC_RULES: &[Rule] = &[
     Rule { key: QUEUE_TYPE, changeable: false, kind: Kind::OneOf(&[QUEUE_TYPE_BATCH, "SimpleCQ"]) },
@@ -90,6 +91,7 @@ const TOPIC_RULES: &[Rule] = &[
 /// subscription quota, and UringMQ keeps no per-client event queue whose length could be limited.
 const GROUP_RULES: &[Rule] = &[
     Rule { key: PRIORITY_FACTOR, changeable: true, kind: Kind::Long(0, 100) },
+    Rule { key: STRICT, changeable: true, kind: Kind::Switch },
     Rule { key: LITE_PARENT, changeable: true, kind: Kind::Text },
     Rule { key: LITE_MODEL, changeable: true, kind: Kind::OneOf(&["Shared", EXCLUSIVE]) },
     Rule { key: LITE_RESET_ON_EVICTION, changeable: true, kind: Kind::Switch },
@@ -117,6 +119,11 @@ pub(crate) fn reserve_hours(topic: &TopicConfig) -> Option<u32> {
 /// The percentage of the group's pops that read queues in priority order.
 pub fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)
+}
+
+/// Whether the group refuses members whose subscriptions differ from those of its first member.
+pub(crate) fn is_strict(group: &Attributes) -> bool {
+    group.get(STRICT).is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
 /// Whether the topic is a parent of lite topics.

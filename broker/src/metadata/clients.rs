@@ -1,23 +1,20 @@
-//! Tracks connected producers and consumers by group and connection, and each consumer group's subscriptions. The
-//! control role owns this state and passes in the current time. This module sends nothing; it reports which groups
-//! changed.
+//! Tracks connected producers and consumers by group and connection. The control role owns this state and passes in the
+//! steady time. This module sends nothing; it reports which groups changed.
+mod group;
+
+pub use group::ConsumerGroup;
+pub(crate) use group::Member;
+
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_metadata_clients::*;
-use crate::metadata::snapshot::{OnlineGroup, Sql, Subscription};
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::Arc;
-use tracing::warn;
-use uringmq_filter::Expression;
-use uringmq_proto::body::heartbeat::{
-    ConsumeFromWhere, ConsumeType, ConsumerData, EXPRESSION_SQL92, MessageModel, SubscriptionData,
-};
+use uringmq_proto::body::heartbeat::{ConsumerData, MessageModel};
 use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
-use uringmq_proto::message;
-use uringmq_proto::names::RETRY_PREFIX;
 use uringmq_remoting::ConnId;
 
 /// One client connection's membership in a producer or consumer group.
@@ -32,6 +29,11 @@ pub struct Client {
 }
 
 impl Client {
+    fn of(beat: &Beat<'_>, now_ms: i64) -> Self {
+        let &Beat { client_id, conn, peer, language, version, .. } = beat;
+        Client { client_id: client_id.into(), conn, peer, language, version, last_beat_ms: now_ms }
+    }
+
     pub fn connection(&self) -> Connection {
         Connection {
             client_addr: self.peer.to_string(),
@@ -49,146 +51,6 @@ impl Client {
             remote_ip: format!("/{}", self.peer),
             version: self.version,
         }
-    }
-}
-
-/// A consumer group with at least one member.
-#[derive(Debug)]
-pub struct ConsumerGroup {
-    members: BTreeMap<ConnId, Client>,
-    /// A summary of each member's subscriptions, for reports.
-    subscribes: HashMap<ConnId, Arc<str>>,
-    pub consume_type: ConsumeType,
-    pub model: MessageModel,
-    pub from_where: ConsumeFromWhere,
-    /// The group's subscriptions, keyed by topic.
-    pub subscriptions: BTreeMap<String, SubscriptionData>,
-    /// The compiled filter of each subscription, keyed by topic.
-    filters: HashMap<String, Arc<Subscription>>,
-    /// The fingerprint of the last v2 heartbeat; 0 if there was none.
-    fingerprint: i32,
-}
-
-impl ConsumerGroup {
-    pub fn members(&self) -> impl Iterator<Item = &Client> {
-        self.members.values()
-    }
-
-    pub(crate) fn subscribes(&self, member: ConnId) -> Arc<str> {
-        self.subscribes.get(&member).cloned().unwrap_or_default()
-    }
-
-    /// Returns the members' client ids, sorted and deduplicated. A reconnecting client may briefly have two
-    /// connections.
-    pub fn client_ids(&self) -> Vec<String> {
-        let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
-        ids.sort_unstable();
-        ids.dedup();
-        ids
-    }
-
-    /// The newest connection of a client.
-    pub fn find(&self, client_id: &str) -> Option<&Client> {
-        self.members().filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
-    }
-
-    /// Builds the snapshot that the shards use to validate and filter this group's pulls.
-    pub fn online(&self) -> OnlineGroup {
-        let subscriptions = self.filters.iter().map(|(topic, filter)| (topic.as_str().into(), filter.clone()));
-        OnlineGroup {
-            broadcasting: self.model == MessageModel::Broadcasting,
-            pulling: self.consume_type == ConsumeType::Actively,
-            subscriptions: subscriptions.collect(),
-        }
-    }
-
-    /// Applies the subscriptions of a full heartbeat. Only a newer version replaces an entry, and omitted topics are
-    /// removed.
-    ///
-    /// Returns two flags: whether the topics or an expression changed, and whether anything changed, including the
-    /// versions that pulls are checked against.
-    fn subscribe(&mut self, data: &[SubscriptionData]) -> (bool, bool) {
-        let (mut changed, mut renewed) = (false, false);
-        for new in data {
-            match self.subscriptions.get_mut(&new.topic) {
-                None => {
-                    self.subscriptions.insert(new.topic.clone(), new.clone());
-                    self.filter(new);
-                    changed = true;
-                }
-                Some(old) if new.sub_version > old.sub_version => {
-                    changed |= old.sub_string != new.sub_string || old.expression_type != new.expression_type;
-                    renewed = true;
-                    old.clone_from(new);
-                    self.filter(new);
-                }
-                Some(_) => {}
-            }
-        }
-        let before = self.subscriptions.len();
-        let named: HashSet<&str> = data.iter().map(|new| new.topic.as_str()).collect();
-        self.subscriptions.retain(|topic, _| named.contains(topic.as_str()));
-        changed |= self.subscriptions.len() < before;
-        self.filters.retain(|topic, _| self.subscriptions.contains_key(topic));
-        (changed, changed | renewed)
-    }
-
-    fn filter(&mut self, data: &SubscriptionData) {
-        let old = self.filters.get(&data.topic).and_then(|old| old.sql.clone());
-        self.filters.insert(data.topic.clone(), Arc::new(filter_of(data, old)));
-    }
-}
-
-/// Summarizes subscriptions in a short text. Equal subscriptions give equal texts.
-fn describe(data: &[SubscriptionData]) -> Arc<str> {
-    const CHARS_MAX: usize = 300;
-    let own = data.iter().filter(|sub| !sub.topic.starts_with(RETRY_PREFIX));
-    let mut parts = Vec::from_iter(own.map(|sub| format!("{} ({})", sub.topic, sub.sub_string)));
-    parts.sort_unstable();
-    let text = parts.join(", ");
-    match text.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{}… #{:x}", &text[..end], message::java_hash(&text, 0)).into(),
-        None => text.into(),
-    }
-}
-
-/// Compiles a subscription into a tag or SQL92 filter. `old`, the previous SQL92 expression, is kept if the new text
-/// does not compile. Retry topics get no tag filter, which could drop messages that the group has already accepted from
-/// their original topic.
-fn filter_of(data: &SubscriptionData, old: Option<Sql>) -> Subscription {
-    let sql = match data.expression_type == EXPRESSION_SQL92 {
-        true => match Expression::parse(&data.sub_string) {
-            Ok(expression) => Some(Sql { expression: Arc::new(expression), version: data.sub_version }),
-            Err(e) => {
-                warn!(topic = data.topic, expression = data.sub_string, error = %e, "failed to compile subscription expression");
-                old
-            }
-        },
-        false => None,
-    };
-    let tag = data.is_tag();
-    let everything = !tag
-        || data.class_filter_mode
-        || data.sub_string.trim().is_empty()
-        || data.takes_all()
-        || data.topic.starts_with(RETRY_PREFIX);
-    let mut codes = Vec::new();
-    if !everything {
-        // Compute the tag hashes here too, because the C++ client's `codeSet` holds zeros, and the .NET client sends
-        // only the expression text.
-        let named = data.tags_set.iter().map(String::as_str).chain(data.sub_string.split("||").map(str::trim));
-        codes.clone_from(&data.code_set);
-        codes.extend(named.filter(|tag| !tag.is_empty()).map(|tag| message::java_hash(tag, 0)));
-        let mut seen = HashSet::new();
-        codes.retain(|code| seen.insert(*code));
-    }
-    Subscription {
-        version: data.sub_version,
-        expression_type: if data.expression_type.is_empty() { "TAG".into() } else { data.expression_type.clone() },
-        expression: data.sub_string.clone(),
-        codes,
-        all: everything,
-        sql,
     }
 }
 
@@ -244,6 +106,10 @@ impl Clients {
         self.consumers.get(group)
     }
 
+    pub(crate) fn group_mut(&mut self, group: &str) -> Option<&mut ConsumerGroup> {
+        self.consumers.get_mut(group)
+    }
+
     pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         self.consumers.iter()
     }
@@ -293,40 +159,9 @@ impl Clients {
     /// Registers or refreshes one consumer of a heartbeat.
     pub fn register_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
         let name = self.consumers.get_key_value(data.group_name.as_str()).map(|(name, _)| name.clone());
-        let known = name.is_some();
         let name = name.unwrap_or_else(|| data.group_name.as_str().into());
-        let group = self.consumers.entry(name.clone()).or_insert_with(|| ConsumerGroup {
-            members: BTreeMap::new(),
-            subscribes: HashMap::new(),
-            consume_type: data.consume_type,
-            model: data.message_model,
-            from_where: data.consume_from_where,
-            subscriptions: BTreeMap::new(),
-            filters: HashMap::new(),
-            fingerprint: 0,
-        });
-        let before = (group.consume_type, group.model);
-        (group.consume_type, group.model, group.from_where) =
-            (data.consume_type, data.message_model, data.consume_from_where);
-        let joined = join(&mut group.members, beat, now_ms);
-        if !beat.without_sub {
-            group.subscribes.insert(beat.conn, describe(&data.subscription_data_set));
-        }
-        let (changed, renewed) = match beat.without_sub {
-            true => (false, false),
-            false => group.subscribe(&data.subscription_data_set),
-        };
-        let mut outcome = HeartbeatOutcome {
-            notify: joined || changed,
-            visible: !known || renewed || before != (group.consume_type, group.model),
-            send_all: false,
-        };
-        if beat.fingerprint != 0 {
-            let stored = std::mem::replace(&mut group.fingerprint, beat.fingerprint);
-            // A restarted broker has no subscriptions for the group, so it must request a full heartbeat.
-            let knows_nothing = beat.without_sub && group.subscriptions.is_empty();
-            outcome.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
-        }
+        let group = self.consumers.entry(name.clone()).or_insert_with(ConsumerGroup::empty);
+        let outcome = group.register(beat, data, now_ms);
         self.by_conn.entry(beat.conn).or_default().consumer.insert(name);
         outcome
     }
@@ -334,7 +169,7 @@ impl Clients {
     /// Registers or refreshes one producer of a heartbeat.
     pub fn register_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
         let name = self.producers.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone());
-        join(self.producers.entry(name.clone()).or_default(), beat, now_ms);
+        self.producers.entry(name.clone()).or_default().insert(beat.conn, Client::of(beat, now_ms));
         self.by_conn.entry(beat.conn).or_default().producer.insert(name);
     }
 
@@ -385,9 +220,8 @@ impl Clients {
         let (key, group) = self.consumers.get_key_value(name)?;
         let (key, model) = (key.clone(), group.model);
         let group = self.consumers.get_mut(name)?;
-        group.members.remove(&conn)?;
-        group.subscribes.remove(&conn);
-        let gone = group.members.is_empty();
+        group.remove(conn)?;
+        let gone = group.members().next().is_none();
         if gone {
             self.consumers.remove(name);
         }
@@ -413,25 +247,12 @@ impl Clients {
     }
 }
 
-/// Records a member's heartbeat. Returns true if the connection is new or its client id changed.
-fn join(members: &mut BTreeMap<ConnId, Client>, beat: &Beat<'_>, now_ms: i64) -> bool {
-    if let Some(client) = members.get_mut(&beat.conn) {
-        client.last_beat_ms = now_ms;
-        (client.language, client.version) = (beat.language, beat.version);
-        let same = &*client.client_id == beat.client_id;
-        if !same {
-            client.client_id = beat.client_id.into();
-        }
-        return !same;
-    }
-    let &Beat { client_id, conn, peer, language, version, .. } = beat;
-    members.insert(conn, Client { client_id: client_id.into(), conn, peer, language, version, last_beat_ms: now_ms });
-    true
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::subscriptions;
+    use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
+    use uringmq_proto::message;
 
     fn conn(serial: u64) -> ConnId {
         ConnId { shard: (serial % 2) as u16, serial }
@@ -560,7 +381,7 @@ mod tests {
 
     #[test]
     fn filters_go_by_hash_and_retry_topics_are_not_filtered() {
-        let filter_of = |data: &SubscriptionData| super::filter_of(data, None);
+        let filter_of = |data: &SubscriptionData| subscriptions::filter_of(data, None);
         let plain = filter_of(&sub("t", "Aa || C", 3));
         assert!(!plain.all && plain.matches(i64::from(message::java_hash("BB", 0))), "the same hash as Aa");
         assert!(!plain.matches(0));

@@ -1,12 +1,12 @@
 //! Queue locks for orderly consumers (`LOCK_BATCH_MQ`, `UNLOCK_BATCH_MQ`), stored as group -> queue -> holder and lock
-//! time. The control role owns this state and passes in the current time. A lock expires unless it is renewed; a client
+//! time. The control role owns this state and passes in the steady time. A lock expires unless it is renewed; a client
 //! crash does not release it.
 use crate::base::unlogged::Unlogged;
 use hashbrown::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// The time after which a lock expires unless it is renewed, in ms.
+/// The default time after which a lock expires unless it is renewed, in ms.
 pub const LOCK_LIVE_MS: i64 = 60_000;
 
 /// The locks of all groups; `Q` names a queue.
@@ -14,20 +14,28 @@ pub const LOCK_LIVE_MS: i64 = 60_000;
 pub struct Locks<Q> {
     groups: HashMap<Arc<str>, HashMap<Q, Lock>>,
     count: usize,
+    live_ms: i64,
     /// The `(group, queue)` locks whose changes are not yet in the state log. Renewals are not logged.
     pub(crate) unlogged: Unlogged<(Arc<str>, Q)>,
 }
 
 impl<Q> Default for Locks<Q> {
     fn default() -> Self {
-        Locks { groups: HashMap::new(), count: 0, unlogged: Unlogged::default() }
+        Locks::lasting(LOCK_LIVE_MS)
+    }
+}
+
+impl<Q> Locks<Q> {
+    /// Returns an empty table whose locks expire `live_ms` after their last renewal.
+    pub(crate) fn lasting(live_ms: i64) -> Self {
+        Locks { groups: HashMap::new(), count: 0, live_ms, unlogged: Unlogged::default() }
     }
 }
 
 #[derive(Debug)]
 struct Lock {
     client_id: String,
-    renewed_ms: i64,
+    expires_ms: i64,
     state: LockState,
 }
 
@@ -42,7 +50,7 @@ enum LockState {
 
 impl Lock {
     fn is_live(&self, now_ms: i64) -> bool {
-        now_ms.saturating_sub(self.renewed_ms) <= LOCK_LIVE_MS
+        now_ms <= self.expires_ms
     }
 }
 
@@ -53,13 +61,14 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         if queues.is_empty() {
             return Vec::new();
         }
+        let expires_ms = now_ms.saturating_add(self.live_ms);
         let held = self.groups.entry_ref(group).or_default();
         let (mut mine, mut seen) = (Vec::with_capacity(queues.len()), HashSet::new());
         for queue in queues.iter().filter(|queue| seen.insert(*queue)) {
             let free = || {
                 self.count += 1;
                 self.unlogged.add(|| (group.into(), queue.clone()));
-                Lock { client_id: client_id.to_owned(), renewed_ms: now_ms, state: LockState::Granted }
+                Lock { client_id: client_id.to_owned(), expires_ms, state: LockState::Granted }
             };
             let lock = held.entry(queue.clone()).or_insert_with(free);
             if lock.client_id != client_id && lock.is_live(now_ms) {
@@ -70,7 +79,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
                 lock.state = LockState::Granted;
                 self.unlogged.add(|| (group.into(), queue.clone()));
             }
-            lock.renewed_ms = now_ms;
+            lock.expires_ms = expires_ms;
             mine.push(queue.clone());
         }
         mine
@@ -107,7 +116,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
     /// The holder of a live lock, and the ms until it expires.
     pub(crate) fn holder(&self, group: &str, queue: &Q, now_ms: i64) -> Option<(String, i64)> {
         let lock = self.groups.get(group)?.get(queue).filter(|lock| lock.is_live(now_ms))?;
-        Some((lock.client_id.clone(), lock.renewed_ms + LOCK_LIVE_MS - now_ms))
+        Some((lock.client_id.clone(), lock.expires_ms - now_ms))
     }
 
     /// Removes expired locks, except those replicated from the master. Called periodically to free memory.
@@ -149,7 +158,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         self.unlogged.remove(&key);
         let held = self.groups.entry(key.0).or_default();
         self.count = self.count + usize::from(holder.is_some()) - usize::from(held.remove(&key.1).is_some());
-        held.extend(holder.map(|client_id| (key.1, Lock { client_id, renewed_ms: now_ms, state: LockState::Copied })));
+        let expires_ms = now_ms.saturating_add(self.live_ms);
+        held.extend(holder.map(|client_id| (key.1, Lock { client_id, expires_ms, state: LockState::Copied })));
     }
 
     /// The holder of a live lock that this broker has granted itself.
@@ -165,12 +175,14 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
     /// Renews the locks replicated from the master. A slave calls this while its master is alive, because renewals are
     /// not replicated.
     pub(crate) fn renew_copies(&mut self, now_ms: i64) {
-        self.copies().for_each(|lock| lock.renewed_ms = now_ms);
+        let expires_ms = now_ms.saturating_add(self.live_ms);
+        self.copies().for_each(|lock| lock.expires_ms = expires_ms);
     }
 
     /// Converts the locks replicated from the master into freshly renewed local locks, which expire normally.
     pub(crate) fn own_copies(&mut self, now_ms: i64) {
-        self.copies().for_each(|lock| (lock.renewed_ms, lock.state) = (now_ms, LockState::Granted));
+        self.renew_copies(now_ms);
+        self.copies().for_each(|lock| lock.state = LockState::Granted);
     }
 
     /// Whether the client holds the lock and the lock is known to be replicated. If `is_replicated` is true, first

@@ -10,5 +10,7 @@ pub mod locks;
 pub mod mappings;
 pub mod modes;
 pub(crate) mod ranges;
+pub(crate) mod roster;
 pub mod snapshot;
+pub(crate) mod subscriptions;
 pub mod topics;

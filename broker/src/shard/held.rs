@@ -32,7 +32,7 @@ impl Shard {
         let must_not_hold = self.stopping.is_closed() || knows_master;
         if let Some(suspend_ms) = ask.suspend_ms.filter(|_| nothing && first && !must_not_hold) {
             ask.commit = None;
-            let now = self.now_ms();
+            let now = self.steady_ms();
             self.offsets.record_pull(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));
             let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
             let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
@@ -96,7 +96,7 @@ impl Shard {
     }
 
     /// Responds to the held pulls that have timed out. Every 5 s, also responds to those whose queue has grown, even if
-    /// no new message matches their filter.
+    /// no new message matches their filter. `now_ms` is the steady time.
     pub fn check_held(self: &Rc<Self>, now_ms: i64) {
         while let Some(queue) = self.queues.take_due(now_ms) {
             let due: Vec<Held> = {

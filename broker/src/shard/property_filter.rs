@@ -34,7 +34,7 @@ impl PropertyFilter {
     }
 
     /// Whether a stored record matches. One that cannot be read matches nothing.
-    fn matches(&self, stored: &[u8]) -> bool {
+    pub(super) fn matches(&self, stored: &[u8]) -> bool {
         let Ok(Found::Record(record)) = record::parse(stored, false) else { return false };
         let property = |name: &str| message::property(record.properties, name);
         match self {

@@ -67,6 +67,17 @@ impl Shard {
     pub(crate) fn on_pull(self: &Rc<Self>, mut ask: PullAsk) {
         self.assert_owns(ask.key);
         self.reset_if_stale(ask.key, &ask.group.name, ask.offset);
+        if self.commits_start(&ask) {
+            self.commit_of(&mut ask);
+            let (shard, task) = (self.clone(), self.memory.task(ask.filter.expression.len()));
+            let serve = async move {
+                shard.events.start_committed(shard.clone()).await;
+                shard.caught_up().await;
+                drop(task);
+                shard.serve_pull(ask);
+            };
+            return drop(spawn_local(serve).detach());
+        }
         // If the queue already has enough messages for a full response, do not wait for dispatch to catch up.
         let is_filled = || ask.offset.saturating_add(ask.max_count.into()) <= self.bounds(ask.key).2;
         if self.is_caught_up() || is_filled() {
@@ -75,6 +86,13 @@ impl Shard {
         // Commit before waiting, so that this offset cannot overwrite a later commit.
         self.commit_of(&mut ask);
         self.defer_read(ask.filter.expression.len(), move |shard| shard.serve_pull(ask));
+    }
+
+    /// Whether the pull commits its group's first offset, without which the group would start again at the queue's end.
+    fn commits_start(&self, ask: &PullAsk) -> bool {
+        ask.commit.is_some_and(|offset| offset >= 0)
+            && self.offsets.get(ask.key, &ask.group.name).is_none()
+            && !self.is_slave()
     }
 
     fn serve_pull(self: &Rc<Self>, ask: PullAsk) {
@@ -172,11 +190,14 @@ impl Shard {
     }
 
     /// Scans the queue in memory from `from`, which is at or after the requested offset. Returns `None` if entries or
-    /// records would have to be read from disk.
+    /// records would have to be read from disk, as they may to count what the reader skips.
     pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<ScanResult> {
         let (queue, min, max) = self.bounds(ask.key);
         if let Some(scan) = self.outside(ask.offset, min, max) {
             return Some(scan);
+        }
+        if self.rivals_of(ask).is_some() {
+            return None;
         }
         let queue = queue.filter(|queue| queue.compacted().is_none() && from as u64 >= queue.cq.min().0)?;
         let mut entries = Vec::new();
@@ -227,6 +248,9 @@ impl Shard {
         let scan = self.choose(ask, ask.offset, &entries, |index, _| Some(verdicts[index]));
         let scan = scan.expect("every entry has its verdict");
         self.count_excluded(&excluded, &entries, scan.next);
+        let passed =
+            entries.iter().zip(verdicts).filter(|(entry, matches)| !matches && (entry.base as i64) < scan.next);
+        self.count_skipped(ask, passed.map(|(entry, _)| entry)).await;
         Ok(scan)
     }
 
@@ -338,7 +362,12 @@ impl Shard {
         } else {
             self.count_empty_pull();
         }
-        self.offsets.record_pull(ask.key, &ask.group.name, Some(found.next), (self.now_ms(), ask.origin.conn.serial));
+        self.offsets.record_pull(
+            ask.key,
+            &ask.group.name,
+            Some(found.next),
+            (self.steady_ms(), ask.origin.conn.serial),
+        );
         if ask.origin.conn.shard == self.id {
             self.on_pull_found(found);
         } else {

@@ -1,5 +1,6 @@
 //! Applies topic and group changes to a shard's copy of the metadata, and to its queues, consumer offsets and held
 //! pulls.
+use crate::metadata::roster::Roster;
 use crate::metadata::snapshot::{Group, TopicChange, TopicTable};
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -13,6 +14,14 @@ pub(crate) struct TopicChangeEffects {
     deleted: bool,
     /// A topic's consume queue type has changed between plain and batch.
     type_changed: bool,
+}
+
+/// The new state of one group, to be applied on each shard.
+pub(crate) struct GroupChange {
+    pub name: Arc<str>,
+    /// `None` if the group was deleted.
+    pub group: Option<Arc<Group>>,
+    pub roster: Option<Arc<Roster>>,
 }
 
 fn is_draining(topics: &TopicTable) -> bool {
@@ -87,14 +96,18 @@ impl Shard {
         }
     }
 
-    /// Applies group changes to this shard's table. `None` deletes the named group.
-    pub(crate) fn change_groups(&self, changes: &[(Arc<str>, Option<Arc<Group>>)]) {
+    /// Applies group changes to this shard's tables.
+    pub(crate) fn change_groups(&self, changes: &[GroupChange]) {
         let mut groups = self.groups.borrow_mut();
         let by_name = &mut Arc::make_mut(&mut groups).by_name;
-        for (name, group) in changes {
+        for GroupChange { name, group, roster } in changes {
+            self.rosters.set(name, roster.clone());
             match group {
                 Some(group) => by_name.insert(name.clone(), group.clone()),
-                None => by_name.remove(name),
+                None => {
+                    self.rosters.forget_skipped(name);
+                    by_name.remove(name)
+                }
             };
         }
     }

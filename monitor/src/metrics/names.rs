@@ -26,6 +26,8 @@ metrics! {
     EXPIRING = Gauge "uringmq_consumer_expiring_messages" [topic consumer_group] "The part of the lag that expires within unconsumedExpiryWarningHours";
     EXPIRES_IN = Gauge "uringmq_consumer_expiry_seconds" [topic consumer_group cause] "Time until retention removes the first expiring message, by cause: age, size or disk";
     EXPIRED = Counter "uringmq_consumer_expired_messages_total" [topic consumer_group] "Messages that retention removed before the group had consumed them";
+    MEMBER_CONFLICTS = Gauge "uringmq_consumer_member_conflicts" [consumer_group cause] "1 while a group's members disagree, by cause: subscriptions, client_id or refused";
+    SKIPPED = Counter "uringmq_consumer_skipped_messages_total" [topic consumer_group] "Messages that one member's filter skipped although another member subscribes to them";
     WAITING_CARRIED = Counter "uringmq_waiting_messages_carried_total" [kind] "Waiting messages stored again before their segment was deleted: timer, delay, half or pop";
     WAITING_DROPPED = Counter "uringmq_waiting_messages_dropped_total" [kind] "Waiting messages deleted with their segment because the disk was full";
     SENT_BACK = Counter "uringmq_send_back_messages_total" [topic consumer_group is_retry is_system] "Messages that consumers sent back, or popped and did not acknowledge in time";

@@ -6,7 +6,7 @@ use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
-use crate::writer::Writer;
+use crate::writer::upkeep::closed_segments;
 use chrono::{Local, TimeZone, Timelike};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
@@ -144,10 +144,10 @@ async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Exp
     }
     // If no disk is available, retention logs that itself and removes nothing.
     let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(segments) };
-    let closed = |writer: Rc<Shard>| async move { writer.get::<Writer>().keeper.closed_segments().await };
+    let closed = |writer: Rc<Shard>| async move { closed_segments(&writer).await };
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
-    let (now_ms, log) = (shard.now_ms(), (shard.marks.min().0, shard.marks.readable().0));
-    let clock = Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.num_seconds_from_midnight());
+    let (now_ms, log) = (shard.steady_ms(), (shard.marks.min().0, shard.marks.readable().0));
+    let clock = Local.timestamp_millis_opt(shard.now_ms()).single().map_or(0, |now| now.num_seconds_from_midnight());
     let prediction = RetentionForecast {
         policy: config.retention_policy(),
         segment_bytes: config.segment_bytes,

@@ -33,6 +33,7 @@ pub(super) struct Removal {
 pub(super) struct RetentionForecast {
     pub policy: Policy,
     pub segment_bytes: u64,
+    /// The steady time, in which the ages of segments are given too.
     pub now_ms: i64,
     /// The local time, in ms since midnight.
     pub clock_ms: i64,

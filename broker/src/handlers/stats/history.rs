@@ -174,7 +174,7 @@ impl History {
     /// Collects the shards' counters and records the totals as a sample. Called once per tick.
     pub async fn sample(&self, shard: &Rc<Shard>) {
         self.collect(shard).await;
-        self.samples.borrow_mut().push(self.latest.get());
+        self.samples.borrow_mut().push(self.latest.get(), shard.skew_ms());
     }
 
     /// Merges the traffic that all shards have counted since the last call.
@@ -182,7 +182,7 @@ impl History {
         let _turn = self.lock.take().await;
         let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
         let taken = shard.run_on_all(|each| async move { each.take_traffic() }).await;
-        self.add_totals(tick, shard.now_ms(), &taken);
+        self.add_totals(tick, shard.steady_ms(), &taken);
         for (_, counted) in taken {
             self.add_times(tick, &counted);
             for (nth, (series, count)) in counted.series.into_iter().enumerate() {

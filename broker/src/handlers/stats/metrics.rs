@@ -1,7 +1,7 @@
 //! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread combines the shards' data and
 //! encodes it.
 use super::history::History;
-use super::{AdminState, broker_addr, report};
+use super::{AdminState, broker_addr, members, report};
 use crate::access::Access;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
@@ -59,6 +59,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         Healing::of(&shard).add_metrics(&mut server_status.metrics);
         carry::add_metrics(&shard, &mut server_status.metrics);
         crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
+        members::add_metrics(&shard, &mut server_status.metrics).await;
         add_histograms(&shard, &mut server_status.metrics).await;
         add_producers(&shard, &mut server_status.metrics).await;
     }
@@ -88,7 +89,11 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
         (m::LOG_SIZE, written.saturating_sub(marks.min().0)),
         (m::UNFLUSHED, written.saturating_sub(marks.durable().0)),
         (m::UNDISPATCHED, undispatched.into_iter().max().unwrap_or(0)),
-        (m::RESERVE_TIME, earliest_ms.map_or(0, |first_ms| (now_ms - first_ms).max(0) as u64)),
+        (
+            m::RESERVE_TIME,
+            earliest_ms
+                .map_or(0, |first_ms| (shard.steady_ms() - shard.steady_of(first_ms, marks.min())).max(0) as u64),
+        ),
         (m::DISK_FULL, marks.disk_full.load(Ordering::Relaxed)),
         (m::MEMORY_LIMIT, shard.memory.limit_bytes as u64),
         (m::BUFFERED_WRITES, (!shard.config.borrow().io.buffered.is_empty()).into()),

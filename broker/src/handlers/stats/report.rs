@@ -1,7 +1,7 @@
 //! `GET_BROKER_REPORT` (UringMQ only): returns in one response the data that the console and `uringmq admin` show about
 //! this broker.
 use super::history::History;
-use super::{AdminState, broker_addr, survey};
+use super::{AdminState, broker_addr, members, survey};
 use crate::base::error::BrokerError;
 use crate::base::machine;
 use crate::base::off_shard::run_off_shard_with;
@@ -16,9 +16,9 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use uringmq_monitor::priority;
 use uringmq_monitor::report::{Core, Disk, Latency, Node, Scope};
 use uringmq_monitor::survey::Survey;
+use uringmq_monitor::{conflicts, priority};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetBrokerReport;
@@ -47,7 +47,8 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
         add_details(shard, &mut survey.report.node).await;
     }
     let rows = survey.rows();
-    Ok(Response::ok().body(
+    let found = serde_json::to_string(&members::conflicts(shard, &scope).await).expect("texts");
+    Ok(Response::ok().with(conflicts::FIELD, found).body(
         run_off_shard_with(priority::lower_thread_priority, rows, move || survey.into_report(&scope).encode(&scope))
             .await,
     ))

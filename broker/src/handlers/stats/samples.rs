@@ -10,6 +10,7 @@ const WINDOWS: [usize; 3] = [1, 6, 60];
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sample {
+    /// The steady time.
     pub at_ms: i64,
     pub totals: Totals,
 }
@@ -24,17 +25,17 @@ pub(crate) struct Samples {
 }
 
 impl Samples {
-    pub(super) fn push(&mut self, sample: Sample) {
-        // Drop a sample only if it follows the last by less than half a period, because the timer is not exact. A
-        // negative gap means that the clock was set back, so that sample is kept.
-        let is_too_soon = |last: &Sample| (0..PERIOD_MS / 2).contains(&(sample.at_ms - last.at_ms));
+    /// Adds a sample. `skew_ms` is the wall clock minus the steady time.
+    pub(super) fn push(&mut self, sample: Sample, skew_ms: i64) {
+        // Drop a sample only if it follows the last by less than half a period, because the timer is not exact.
+        let is_too_soon = |last: &Sample| sample.at_ms - last.at_ms < PERIOD_MS / 2;
         if !self.recent.back().is_some_and(is_too_soon) {
             if self.recent.len() > WINDOWS[2] {
                 self.recent.pop_front();
             }
             self.recent.push_back(sample);
         }
-        let today = local_day(sample.at_ms);
+        let today = local_day(sample.at_ms + skew_ms);
         if self.day.replace(today).is_some_and(|before| before != today) {
             self.mornings = (sample.totals, self.mornings.0);
         }
@@ -70,12 +71,12 @@ mod tests {
     #[test]
     fn rates_are_empty_until_there_are_enough_samples() {
         let mut samples = Samples::default();
-        samples.push(sample(0, 0));
-        samples.push(sample(4999, 7));
+        samples.push(sample(0, 0), 0);
+        samples.push(sample(4999, 7), 0);
         assert_eq!(samples.rates(|t| t.put_messages), "  ");
-        samples.push(sample(10_000, 1000));
+        samples.push(sample(10_000, 1000), 0);
         assert_eq!(samples.rates(|t| t.put_messages), "100.0  ");
-        (2..=70).for_each(|n| samples.push(sample(n * 10_000, n as u64 * 1000)));
+        (2..=70).for_each(|n| samples.push(sample(n * 10_000, n as u64 * 1000), 0));
         assert_eq!(samples.rates(|t| t.put_messages), "100.0 100.0 100.0");
         assert_eq!(samples.rates(|t| t.get_messages), "0.0 0.0 0.0");
         assert_eq!(samples.recent.len(), 61);
@@ -85,7 +86,7 @@ mod tests {
     fn start_of_day_totals_roll_over_when_the_day_changes() {
         let mut samples = Samples::default();
         for (day, total, expected) in [(10, 5, (0, 0)), (11, 50, (50, 0)), (11, 60, (50, 0)), (12, 70, (70, 50))] {
-            samples.push(sample(day * 86_400_000, total));
+            samples.push(sample(day * 86_400_000, total), 0);
             assert_eq!((samples.mornings.0.put_messages, samples.mornings.1.put_messages), expected);
         }
     }

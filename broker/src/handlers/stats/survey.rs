@@ -5,9 +5,10 @@ use super::history::History;
 use super::lite_lags::{self, LiteLags};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
+use crate::metadata::clients;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
-use crate::shard::queue_info::store_time_at;
+use crate::shard::queue_info::steady_time_at;
 use crate::shard::traffic::Series;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -116,12 +117,12 @@ fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
             (_, ConsumeType::Actively) => "pull",
             (_, ConsumeType::Pop) => "pop",
         };
-        row.members.extend(online.members().map(|client| Member {
+        row.members.extend(online.subscribers().map(|clients::Member { client, subscriptions, .. }| Member {
             id: client.client_id.clone(),
             address: client.peer.to_string(),
             language: language_name(client.language).to_owned(),
             version: client.version,
-            subscribes: online.subscribes(client.conn),
+            subscribes: subscriptions.terms.text.clone(),
             connection: client.conn.serial,
         }));
         (row.mode, row.member_count) = (mode.to_owned(), row.members.len());
@@ -133,7 +134,7 @@ fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
 }
 
 fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)> {
-    let (locks, now_ms) = (shard.get::<Control>().locks.borrow(), shard.now_ms());
+    let (locks, now_ms) = (shard.get::<Control>().locks.borrow(), shard.steady_ms());
     let topic = shard.topics.borrow().by_id(key.topic)?.name.to_string();
     let queue =
         MessageQueue { broker_name: shard.config.borrow().broker_name.clone(), queue_id: key.queue as i32, topic };
@@ -174,7 +175,11 @@ async fn shard_rows(owner: Rc<Shard>, scope: Scope) -> (ShardRows, LiteLags) {
         if is_wanted && scope.has_group(&row.group) {
             let at = backlog::position(&owner, row.key, &row.group).await;
             (row.committed, row.pulled) = (row.committed.map(|_| at.consumed), at.delivered);
-            row.oldest_ms = oldest_ms(&owner, &row, at.oldest, cached, &mut read_time).await;
+            let stored_ms = oldest_ms(&owner, &row, at.oldest, cached, &mut read_time).await;
+            // The report subtracts these steady times from the wall clock.
+            let skew_ms = owner.skew_ms();
+            row.oldest_ms = stored_ms.map(|at_ms| at_ms + skew_ms);
+            row.last_pull = row.last_pull.map(|(at_ms, serial)| (at_ms + skew_ms, serial));
             match lite_parent {
                 Some(parent) => lites.add_queue(&owner, parent, row, &at),
                 None => shard_rows.offsets.push(row),
@@ -184,7 +189,7 @@ async fn shard_rows(owner: Rc<Shard>, scope: Scope) -> (ShardRows, LiteLags) {
     (shard_rows, lites)
 }
 
-/// Returns the store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
+/// Returns the steady store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
 /// that was cached for the same offset (`cached`). Otherwise reads the message, unless the read time `spent` has
 /// reached `LAG_AGE_BUDGET`. A metrics scrape must not read tiered storage, so if the message is only there, this
 /// returns the store time of the oldest local message.
@@ -195,7 +200,7 @@ async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, cached: u64, spent:
         return row.oldest_ms;
     }
     let since = (*spent < LAG_AGE_BUDGET).then(Instant::now)?;
-    let stored_ms = store_time_at(owner, &queue, first).await.ok().flatten();
+    let stored_ms = steady_time_at(owner, &queue, first).await.ok().flatten();
     *spent += since.elapsed();
     stored_ms.inspect(|stored_ms| owner.offsets.cache_store_time(row.key, &row.group, first, *stored_ms))
 }

@@ -1,0 +1,236 @@
+//! Decides who counts as a member of each consumer group, and notifies the members when that changes.
+mod conflicts;
+mod file;
+mod standing;
+
+use super::{Control, SCAN, is_stopping};
+use crate::Io;
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::config::BrokerConfig;
+use crate::metadata::attributes;
+use crate::metadata::clients::Left;
+use crate::metadata::roster::Roster;
+use crate::shard::Shard;
+use crate::shard::mesh::Msg;
+use hashbrown::{HashMap, HashSet};
+use standing::Standing;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::debug;
+use uringmq_base::wake::Event;
+use uringmq_proto::body::heartbeat::MessageModel;
+use uringmq_proto::codes::request;
+use uringmq_proto::command::Value;
+use uringmq_remoting::ConnId;
+use uringmq_runtime::{Timer, spawn_local};
+use uringmq_store::StoreError;
+
+/// How often grace periods are checked, and changes of membership saved.
+const TICK: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Members {
+    /// The groups that are strict or await members.
+    standings: RefCell<HashMap<Arc<str>, Standing>>,
+    /// The steady time at which each group's next grace period ends.
+    deadlines: RefCell<BTreeSet<(i64, Arc<str>)>>,
+    pub conflicts: conflicts::Conflicts,
+    /// The groups for which a check for untaken offset resets is scheduled.
+    pub reset_checks: RefCell<HashSet<Arc<str>>>,
+    file: file::MembersFile,
+    changed: Event,
+}
+
+impl Members {
+    pub(super) async fn load(io: &Io, config: &BrokerConfig) -> Result<Self, StoreError> {
+        Ok(Members { file: file::MembersFile::load(io, config).await?, ..Members::default() })
+    }
+
+    pub(super) async fn save(&self, shard: &Shard) {
+        self.file.save(shard).await;
+    }
+
+    fn take(&self, name: &Arc<str>) -> Standing {
+        let standing = self.standings.borrow_mut().remove(name).unwrap_or_default();
+        if let Some(due_ms) = standing.due_ms() {
+            self.deadlines.borrow_mut().remove(&(due_ms, name.clone()));
+        }
+        standing
+    }
+
+    fn put(&self, name: &Arc<str>, standing: Standing) {
+        self.deadlines.borrow_mut().extend(standing.due_ms().map(|due_ms| (due_ms, name.clone())));
+        if !standing.is_empty() {
+            self.standings.borrow_mut().insert(name.clone(), standing);
+        }
+    }
+
+    fn next_due(&self, now_ms: i64) -> Option<Arc<str>> {
+        self.deadlines.borrow().first().filter(|(due_ms, _)| *due_ms <= now_ms).map(|(_, name)| name.clone())
+    }
+}
+
+/// Begins to await the members of the previous run, and starts the periodic tasks.
+pub(super) fn start(shard: &Rc<Shard>) {
+    let control = shard.get::<Control>();
+    let until_ms = shard.steady_ms() + shard.config().member_grace_ms;
+    let mut names = Vec::new();
+    for row in control.members.file.take_loaded() {
+        control.members.take(&row.group);
+        control.members.put(&row.group, Standing::resumed(row.ids, row.required, until_ms));
+        names.push(row.group);
+    }
+    control.publish_groups(shard, &names);
+    spawn_local(keep(shard.clone())).detach();
+    spawn_local(scan_periodically(shard.clone())).detach();
+}
+
+/// Updates all that follows from a group's members and attributes. Returns the roster to publish with the group.
+pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
+    let control = shard.get::<Control>();
+    let members = &control.members;
+    let mut standing = members.take(name);
+    members.changed.set();
+    let Some(is_strict) = control.groups.borrow().get(name).map(|config| attributes::is_strict(&config.attributes))
+    else {
+        members.conflicts.set(name, Vec::new());
+        members.file.set(file::Row { group: name.clone(), ids: BTreeSet::new(), required: None });
+        return None;
+    };
+    let clients = control.clients.borrow();
+    let group = clients.group(name);
+    if standing.update(group, is_strict, shard.steady_ms(), shard.config.borrow().member_grace_ms) {
+        notify_members(shard, name, false);
+    }
+    let required = standing.required();
+    let roster = Roster::of(group, required.clone());
+    let disagrees = roster.as_ref().is_some_and(Roster::disagrees);
+    let found = group.map(|group| conflicts::find(name, group, disagrees, required.as_deref()));
+    members.conflicts.set(name, found.unwrap_or_default());
+    members.file.set(file::Row { group: name.clone(), ids: standing.ids_to_await(group), required });
+    members.put(name, standing);
+    roster.map(Arc::new)
+}
+
+/// Returns the sorted client ids among which a group's queues are divided; `None` if no member is connected.
+pub(crate) fn sharing_ids(shard: &Shard, name: &str) -> Option<Vec<String>> {
+    let control = shard.get::<Control>();
+    let clients = control.clients.borrow();
+    let group = clients.group(name)?;
+    let standings = control.members.standings.borrow();
+    Some(standings.get(name).map_or_else(|| group.client_ids(), |standing| standing.sharing_ids(group)))
+}
+
+/// Stops awaiting a client that has unregistered before its first heartbeat.
+pub(crate) fn stop_awaiting(shard: &Shard, name: &str, client_id: &str) {
+    let control = shard.get::<Control>();
+    let was_awaited =
+        control.members.standings.borrow_mut().get_mut(name).is_some_and(|it| it.stop_awaiting(client_id));
+    if was_awaited {
+        control.publish_groups(shard, &[name.into()]);
+        notify_members(shard, name, true);
+    }
+}
+
+/// Ends grace periods, and saves the members when they have changed.
+async fn keep(shard: Rc<Shard>) {
+    let control = shard.get::<Control>();
+    let members = &control.members;
+    loop {
+        if members.deadlines.borrow().is_empty() {
+            members.changed.wait().await;
+        }
+        shard.sleep(TICK).await;
+        if shard.stopping.is_closed() {
+            return;
+        }
+        let now_ms = shard.steady_ms();
+        for (index, name) in std::iter::from_fn(|| members.next_due(now_ms)).enumerate() {
+            control.publish_groups(&shard, &[name]);
+            yield_periodically(index, STATISTICS_ROWS).await;
+        }
+        members.save(&shard).await;
+    }
+}
+
+/// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
+pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
+    let Some(control) = shard.try_get::<Control>() else { return };
+    if shard.stopping.is_closed() {
+        return; // the broker has closed the connection, and its next start awaits the client
+    }
+    let left = control.clients.borrow_mut().close(conn);
+    members_left(shard, &left, false);
+}
+
+/// Publishes the groups that lost a member, and notifies their remaining members. `asked`
+/// means that the client unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
+pub fn members_left(shard: &Shard, left: &[Left], asked: bool) {
+    if left.is_empty() {
+        return;
+    }
+    let control = shard.get::<Control>();
+    for left in left.iter().filter(|left| left.gone) {
+        control.filters.borrow_mut().left(&left.group, shard.now_ms());
+    }
+    let names = Vec::from_iter(BTreeSet::from_iter(left.iter().map(|left| left.group.clone())));
+    control.publish_groups(shard, &names);
+    names.iter().for_each(|name| notify_members(shard, name, asked));
+}
+
+/// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
+/// broadcasting. The group's own setting applies only if `by_request` is true.
+pub fn notify_members(shard: &Shard, name: &str, by_request: bool) {
+    let control = shard.get::<Control>();
+    if !shard.config.borrow().notify_consumer_ids_changed {
+        return;
+    }
+    let wanted = control.groups.borrow().get(name).is_none_or(|config| config.notify_consumer_ids_changed_enable);
+    if by_request && !wanted {
+        return;
+    }
+    let clients = control.clients.borrow();
+    let Some(group) = clients.group(name).filter(|group| group.model != MessageModel::Broadcasting) else { return };
+    for member in group.members() {
+        let ext = vec![("consumerGroup", Value::from(name.to_owned()))];
+        shard.push_oneway(member.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
+    }
+}
+
+/// Periodically removes clients whose heartbeats timed out, and expired queue locks. Unlike the Apache broker, it
+/// notifies the remaining group members.
+async fn scan_periodically(shard: Rc<Shard>) {
+    loop {
+        Timer::new(SCAN).await;
+        if is_stopping(&shard) {
+            return;
+        }
+        scan(&shard, shard.steady_ms());
+    }
+}
+
+fn scan(shard: &Rc<Shard>, now_ms: i64) {
+    let control = shard.get::<Control>();
+    if shard.master_is_there() {
+        control.locks.borrow_mut().renew_copies(now_ms);
+    }
+    control.locks.borrow_mut().drop_dead(now_ms);
+    let expiry_ms = i64::try_from(shard.config.borrow().client_expiry_ms).unwrap_or(i64::MAX);
+    let (left, conns) = control.clients.borrow_mut().expire(expiry_ms, now_ms);
+    members_left(shard, &left, false);
+    for conn in conns {
+        debug!(?conn, "client heartbeat timed out");
+        let close = move |s: Rc<Shard>| {
+            if let Some(conn) = s.conns.get(conn) {
+                conn.close("client heartbeat timed out");
+            }
+        };
+        match conn.shard == shard.id {
+            true => close(shard.clone()),
+            false => shard.mesh.push(conn.shard, Msg::Run(Box::new(close))),
+        }
+    }
+}

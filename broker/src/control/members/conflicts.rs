@@ -1,0 +1,63 @@
+//! Names the members of a group that disagree, for the log, the metrics and reports.
+use crate::metadata::clients::{ConsumerGroup, Member};
+use crate::metadata::subscriptions::Terms;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tracing::{info, warn};
+use uringmq_monitor::conflicts::{self, Conflict, Kind};
+
+/// The present conflicts, by group.
+#[derive(Default)]
+pub(crate) struct Conflicts(RefCell<BTreeMap<Arc<str>, Vec<Conflict>>>);
+
+impl Conflicts {
+    /// Replaces a group's conflicts, and logs the change.
+    pub(super) fn set(&self, group: &Arc<str>, found: Vec<Conflict>) {
+        let mut all = self.0.borrow_mut();
+        let before = all.remove(group).unwrap_or_default();
+        for new in found.iter().filter(|conflict| !before.contains(conflict)) {
+            warn!(%group, finding = ?new.text, "members of a consumer group disagree");
+        }
+        if !found.is_empty() {
+            all.insert(group.clone(), found);
+        } else if !before.is_empty() {
+            info!(%group, "members of a consumer group no longer disagree");
+        }
+    }
+
+    pub fn of(&self, group: &str) -> Vec<Conflict> {
+        self.0.borrow().get(group).cloned().unwrap_or_default()
+    }
+
+    /// Returns the conflicts of at most `groups` groups.
+    pub fn first(&self, groups: usize) -> Vec<Conflict> {
+        self.0.borrow().values().take(groups).flatten().cloned().collect()
+    }
+}
+
+fn described(member: &Member) -> (&str, &str) {
+    (&member.client.client_id, &member.subscriptions.terms.text)
+}
+
+/// Returns a group's conflicts, at most one of each kind. `required` holds the terms of a strict group.
+pub(super) fn find(name: &Arc<str>, group: &ConsumerGroup, disagrees: bool, required: Option<&Terms>) -> Vec<Conflict> {
+    let texts = [
+        (Kind::Subscriptions, disagrees.then(|| conflicts::differing(group.subscribers().map(described)))),
+        (Kind::Refused, required.and_then(|required| refused(group, required))),
+        (Kind::ClientId, shared_ids(group)),
+    ];
+    texts.into_iter().filter_map(|(kind, text)| Some(Conflict::new(name, kind, text?))).collect()
+}
+
+fn refused(group: &ConsumerGroup, required: &Terms) -> Option<String> {
+    let refused = group.subscribers().filter(|member| required.refuses(&member.subscriptions));
+    let who = conflicts::subscribers(refused.map(described));
+    (!who.is_empty()).then(|| format!("The group subscribes to {}, and refuses other members: {who}.", required.text))
+}
+
+fn shared_ids(group: &ConsumerGroup) -> Option<String> {
+    let pairs = Vec::from_iter(group.namesakes().map(|[a, b]| format!("{} at {} and {}", a.client_id, a.peer, b.peer)));
+    (!pairs.is_empty())
+        .then(|| format!("Members share a client id, and so read the same queues: {}.", conflicts::list(&pairs)))
+}

@@ -1,0 +1,137 @@
+//! What a group keeps for `memberGraceMillis` on behalf of absent members: their share of the queues after the broker
+//! has restarted, and the subscriptions of a strict group. All times are steady.
+use crate::metadata::clients::{ConsumerGroup, Member};
+use crate::metadata::subscriptions::Terms;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uringmq_remoting::ConnId;
+
+#[derive(Default)]
+pub(super) struct Standing {
+    awaited: Option<Awaited>,
+    required: Option<Required>,
+}
+
+/// The members of the broker's previous run that have not returned yet.
+struct Awaited {
+    ids: BTreeSet<Arc<str>>,
+    until_ms: i64,
+    /// Until one member returns, the consumers may all have been restarted too, so newcomers need not wait.
+    has_one_returned: bool,
+}
+
+/// The terms of a strict group.
+struct Required {
+    terms: Arc<Terms>,
+    basis: Basis,
+}
+
+#[derive(Clone, Copy)]
+enum Basis {
+    /// This member has the terms.
+    Member(ConnId),
+    /// No member has them. They hold until this time, so that a refused member cannot take over during a reconnect.
+    Until(i64),
+}
+
+fn members_of(group: Option<&ConsumerGroup>) -> impl Iterator<Item = &Member> {
+    group.into_iter().flat_map(ConsumerGroup::subscribers)
+}
+
+impl Required {
+    fn of(member: &Member) -> Self {
+        Required { terms: member.subscriptions.terms.clone(), basis: Basis::Member(member.client.conn) }
+    }
+
+    fn of_first_member(group: Option<&ConsumerGroup>) -> Option<Self> {
+        let known = members_of(group).filter(|member| member.subscriptions.are_known());
+        known.min_by_key(|member| member.seniority).map(Required::of)
+    }
+
+    /// Returns the requirement for the group's present members, or `None` if it has lapsed.
+    fn renewed(self, group: Option<&ConsumerGroup>, now_ms: i64, grace_ms: i64) -> Option<Self> {
+        if let Some(holder) = members_of(group).find(|member| member.subscriptions.terms == self.terms) {
+            return Some(Required::of(holder));
+        }
+        let until_ms = match self.basis {
+            Basis::Until(until_ms) => until_ms,
+            Basis::Member(conn) => match group.and_then(|group| group.member(conn)) {
+                // The last admitted member has changed its subscriptions, and the group's with them.
+                Some(member) if member.subscriptions.are_known() => return Some(Required::of(member)),
+                _ => now_ms + grace_ms,
+            },
+        };
+        (now_ms < until_ms).then_some(Required { basis: Basis::Until(until_ms), ..self })
+    }
+}
+
+impl Standing {
+    pub fn resumed(ids: BTreeSet<Arc<str>>, required: Option<Arc<Terms>>, until_ms: i64) -> Self {
+        Standing {
+            awaited: Some(Awaited { ids, until_ms, has_one_returned: false }),
+            required: required.map(|terms| Required { terms, basis: Basis::Until(until_ms) }),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.awaited.is_none() && self.required.is_none()
+    }
+
+    pub fn required(&self) -> Option<Arc<Terms>> {
+        self.required.as_ref().map(|required| required.terms.clone())
+    }
+
+    /// When the next grace period ends. After [`Standing::update`], that is in the future.
+    pub fn due_ms(&self) -> Option<i64> {
+        let lapses_ms = match self.required {
+            Some(Required { basis: Basis::Until(until_ms), .. }) => Some(until_ms),
+            _ => None,
+        };
+        self.awaited.iter().map(|awaited| awaited.until_ms).chain(lapses_ms).min()
+    }
+
+    /// Follows a change of the group or of the time. Returns whether the members must divide the queues again.
+    pub fn update(&mut self, group: Option<&ConsumerGroup>, is_strict: bool, now_ms: i64, grace_ms: i64) -> bool {
+        if let Some(awaited) = &mut self.awaited {
+            for member in members_of(group) {
+                awaited.has_one_returned |= awaited.ids.remove(&member.client.client_id);
+            }
+        }
+        let ended = self.awaited.take_if(|awaited| awaited.ids.is_empty() || awaited.until_ms <= now_ms);
+        let has_given_up = ended.is_some_and(|awaited| awaited.has_one_returned && !awaited.ids.is_empty());
+        let terms_before = self.required();
+        let previous = self.required.take();
+        if is_strict {
+            let renewed = previous.and_then(|required| required.renewed(group, now_ms, grace_ms));
+            self.required = renewed.or_else(|| Required::of_first_member(group));
+        }
+        has_given_up || self.required() != terms_before
+    }
+
+    pub fn stop_awaiting(&mut self, client_id: &str) -> bool {
+        self.awaited.as_mut().is_some_and(|awaited| awaited.ids.remove(client_id))
+    }
+
+    fn admits(&self, member: &Member) -> bool {
+        self.required.as_ref().is_none_or(|required| !required.terms.refuses(&member.subscriptions))
+    }
+
+    /// The sorted ids of the admitted and the awaited members.
+    pub fn sharing_ids(&self, group: &ConsumerGroup) -> Vec<String> {
+        let admitted = group.subscribers().filter(|member| self.admits(member)).map(|member| &member.client.client_id);
+        let awaited = self.awaited.iter().filter(|awaited| awaited.has_one_returned).flat_map(|awaited| &awaited.ids);
+        BTreeSet::from_iter(admitted.chain(awaited)).into_iter().map(|id| id.to_string()).collect()
+    }
+
+    /// The ids whose queues would be at stake if the broker restarted now.
+    pub fn ids_to_await(&self, group: Option<&ConsumerGroup>) -> BTreeSet<Arc<str>> {
+        let has_queues = |member: &&Member| {
+            self.admits(member) && !member.subscriptions.is_broadcasting && !member.subscriptions.are_from_gateway()
+        };
+        let mut ids = BTreeSet::from_iter(members_of(group).filter(has_queues).map(|it| it.client.client_id.clone()));
+        if let Some(awaited) = self.awaited.as_ref().filter(|awaited| awaited.has_one_returned || ids.is_empty()) {
+            ids.extend(awaited.ids.iter().cloned());
+        }
+        ids
+    }
+}

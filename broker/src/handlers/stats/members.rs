@@ -1,0 +1,61 @@
+//! Collects the conflicts between the members of consumer groups, for reports and metrics. Runs on shard 0.
+use crate::control::Control;
+use crate::handlers::untaken_resets;
+use crate::shard::Shard;
+use crate::shard::rosters::Skipped;
+use std::rc::Rc;
+use uringmq_monitor::conflicts::{Conflict, Kind};
+use uringmq_monitor::metrics::{Metrics, names as m};
+use uringmq_monitor::report::Scope;
+
+/// The most groups whose conflicts are listed, and the most conflicts of one group.
+const LISTED_MAX: usize = 100;
+
+/// Returns the present conflicts. The report on a single group adds its skipped messages and untaken resets.
+pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict> {
+    let present = &shard.get::<Control>().members.conflicts;
+    let name = match scope {
+        Scope::Node | Scope::All => return present.first(LISTED_MAX),
+        Scope::Topic(topic) => {
+            let clients = shard.get::<Control>().clients.borrow();
+            let mut found = present.first(LISTED_MAX);
+            found.retain(|it| clients.group(&it.group).is_some_and(|group| group.subscriptions.contains_key(topic)));
+            return found;
+        }
+        Scope::Group(name) => name.as_str(),
+    };
+    let mut found = present.of(name);
+    found.extend(untaken_resets::conflicts(shard, &name.into()).await);
+    for ((group, topic), messages) in skipped(shard).await.into_iter().filter(|((group, _), _)| **group == *name) {
+        let broker = &shard.config().broker_name;
+        let text = format!(
+            "Messages of {topic} that one member skipped and another subscribed to, since {broker} started: {messages}."
+        );
+        found.push(Conflict::new(&group, Kind::Skipped, text));
+    }
+    found.truncate(LISTED_MAX);
+    found
+}
+
+pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
+    for conflict in conflicts(shard, &Scope::All).await {
+        let cause = match conflict.kind {
+            Kind::ClientId => "client_id",
+            Kind::Refused => "refused",
+            _ => "subscriptions",
+        };
+        out.add(m::MEMBER_CONFLICTS, &[&conflict.group, cause], 1.0);
+    }
+    for ((group, topic), messages) in skipped(shard).await {
+        out.add(m::SKIPPED, &[&topic, &group], messages as f64);
+    }
+}
+
+async fn skipped(shard: &Rc<Shard>) -> Skipped {
+    let mut sum = Skipped::new();
+    for (pair, messages) in shard.run_on_all(|owner| async move { owner.rosters.skipped() }).await.into_iter().flatten()
+    {
+        *sum.entry(pair).or_default() += messages;
+    }
+    sum
+}

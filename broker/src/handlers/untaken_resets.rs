@@ -1,0 +1,162 @@
+//! Brings an offset reset to consumers that do not pull. A reset reaches a consumer with its next pull, but one that is
+//! stuck on a message has a full buffer and has stopped pulling. Runs on shard 0.
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::control::Control;
+use crate::handlers::reset_notice;
+use crate::metadata::clients::{Client, ConsumerGroup};
+use crate::metadata::snapshot::Topic;
+use crate::shard::Shard;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::info;
+use uringmq_monitor::conflicts::{Conflict, Kind, list};
+use uringmq_proto::body::MessageQueue;
+use uringmq_proto::body::pop::MessageRequestMode;
+use uringmq_proto::types::QueueKey;
+use uringmq_runtime::spawn_local;
+
+/// The time that a consumer has to take a reset by pulling. A notification would pause a healthy Java consumer for 10 s.
+const PULL_WAIT: Duration = Duration::from_secs(2);
+
+/// The target of a reset in each queue.
+type Offsets = BTreeMap<u32, u64>;
+
+/// A queue whose reset no pull has taken.
+struct Pending {
+    queue: u32,
+    offset: u64,
+    /// The serial of the connection that last pulled the queue.
+    puller: Option<u64>,
+}
+
+/// The members that a reset is attributed to.
+#[derive(Clone, Copy, PartialEq)]
+enum Among {
+    LockHolders,
+    /// The lock's holder, or else the last to pull, or else every member.
+    All,
+}
+
+/// Makes sure that the members learn of a reset to `offsets` that was just stored.
+pub(super) fn announce(shard: &Rc<Shard>, topic: &Arc<Topic>, group: Arc<str>, offsets: &Offsets) {
+    // Each broadcasting member has offsets of its own, and only one of them would take the reset by pulling.
+    for member in readers(shard, &group, topic, true) {
+        reset_notice::send(shard, &member, &group, topic, offsets);
+    }
+    if readers(shard, &group, topic, false).is_empty() {
+        return;
+    }
+    let (shard, topic, task) = (shard.clone(), topic.clone(), shard.memory.task(0));
+    spawn_local(async move {
+        let _task = task;
+        shard.sleep(PULL_WAIT).await;
+        notify(&shard, &group, &topic, Among::All).await;
+    })
+    .detach();
+}
+
+/// Called when a member joins. An orderly consumer may have missed a reset while it was disconnected.
+pub(super) fn remind_lock_holders(shard: &Rc<Shard>, group: &str) {
+    let control = shard.get::<Control>();
+    if !control.is_locked(group, shard.steady_ms()) || !control.members.reset_checks.borrow_mut().insert(group.into()) {
+        return;
+    }
+    let (shard, group) = (shard.clone(), Arc::<str>::from(group));
+    spawn_local(async move {
+        shard.sleep(PULL_WAIT).await;
+        shard.get::<Control>().members.reset_checks.borrow_mut().remove(&group);
+        for (index, topic) in topics_of(&shard, &group).into_iter().enumerate() {
+            yield_periodically(index, STATISTICS_ROWS).await;
+            notify(&shard, &group, &topic, Among::LockHolders).await;
+        }
+    })
+    .detach();
+}
+
+/// Names the members of a group that have not taken a reset.
+pub(super) async fn conflicts(shard: &Rc<Shard>, group: &Arc<str>) -> Vec<Conflict> {
+    let mut found = Vec::new();
+    for (index, topic) in topics_of(shard, group).into_iter().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let members = untaken(shard, group, &topic, Among::All).await;
+        if !members.is_empty() {
+            let ids = list(&Vec::from_iter(members.into_iter().map(|(member, _)| member.client_id)));
+            let broker = &shard.config().broker_name;
+            let text = format!("The offset reset of {} on {broker} has not been taken by {ids}.", topic.name);
+            found.push(Conflict::new(group, Kind::UntakenReset, text));
+        }
+    }
+    found
+}
+
+async fn notify(shard: &Rc<Shard>, group: &Arc<str>, topic: &Arc<Topic>, among: Among) {
+    for (member, offsets) in untaken(shard, group, topic, among).await {
+        reset_notice::send(shard, &member, group, topic, &offsets);
+        info!(%group, topic = %topic.name, client = ?member.client_id, "sent an offset reset to a consumer that does not pull");
+    }
+}
+
+fn topics_of(shard: &Shard, group: &str) -> Vec<Arc<Topic>> {
+    let clients = shard.get::<Control>().clients.borrow();
+    let names = clients.group(group).into_iter().flat_map(|group| group.subscriptions.keys());
+    names.filter_map(|name| shard.topic(name)).collect()
+}
+
+/// Returns the remoting members on `topic` that broadcast, or that do not, each on its newest connection.
+fn readers(shard: &Shard, group: &str, topic: &Topic, is_broadcasting: bool) -> Vec<Client> {
+    let clients = shard.get::<Control>().clients.borrow();
+    let members = clients.group(group).into_iter().flat_map(ConsumerGroup::subscribers).filter(|member| {
+        let own = &member.subscriptions;
+        own.is_broadcasting == is_broadcasting && own.topics.contains_key(&*topic.name) && !own.are_from_gateway()
+    });
+    let mut members = Vec::from_iter(members);
+    members.sort_by_key(|&member| (&member.client.client_id, std::cmp::Reverse(member.seniority)));
+    members.dedup_by(|a, b| a.client.client_id == b.client.client_id);
+    members.into_iter().map(|member| member.client.clone()).collect()
+}
+
+/// Returns the members that have not taken a reset, each with its queues.
+async fn untaken(shard: &Rc<Shard>, group: &Arc<str>, topic: &Arc<Topic>, among: Among) -> Vec<(Client, Offsets)> {
+    if shard.is_slave() || shard.stopping.is_closed() {
+        return Vec::new();
+    }
+    let asked = (group.clone(), topic.clone());
+    let pending = shard.run_on_all(move |owner| pending_on(owner, asked.0.clone(), asked.1.clone())).await;
+    // A member that pops has no offsets of its own.
+    let pulls = shard.get::<Control>().modes.borrow().get(&topic.name, group).0 == MessageRequestMode::Pull;
+    let mut members = Vec::from_iter(readers(shard, group, topic, false).into_iter().map(|it| (it, Offsets::new())));
+    for (index, Pending { queue, offset, puller }) in pending.into_iter().flatten().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let holder = lock_holder(shard, group, topic, queue);
+        let puller = puller.filter(|serial| members.iter().any(|(member, _)| member.conn.serial == *serial));
+        let has_queue = |member: &Client| match &holder {
+            Some(holder) => **holder == *member.client_id,
+            None => among == Among::All && pulls && puller.is_none_or(|serial| serial == member.conn.serial),
+        };
+        for (_, offsets) in members.iter_mut().filter(|(member, _)| has_queue(member)) {
+            offsets.insert(queue, offset);
+        }
+    }
+    members.retain(|(_, offsets)| !offsets.is_empty());
+    members
+}
+
+fn lock_holder(shard: &Shard, group: &str, topic: &Topic, queue: u32) -> Option<String> {
+    let broker_name = shard.config.borrow().broker_name.clone();
+    let queue = MessageQueue { broker_name, queue_id: queue as i32, topic: topic.name.to_string() };
+    shard.get::<Control>().locks.borrow().holder(group, &queue, shard.steady_ms()).map(|(holder, _)| holder)
+}
+
+async fn pending_on(owner: Rc<Shard>, group: Arc<str>, topic: Arc<Topic>) -> Vec<Pending> {
+    let mut pending = Vec::new();
+    for queue in 0..topic.config.read_queue_nums.max(0) as u32 {
+        yield_periodically(queue as usize, STATISTICS_ROWS).await;
+        let key = QueueKey { topic: topic.id, queue };
+        if let Some(offset) = owner.offsets.get(key, &group).filter(|_| owner.offsets.reset_waits(key, &group)) {
+            pending.push(Pending { queue, offset: offset as u64, puller: owner.offsets.last_puller(key, &group) });
+        }
+    }
+    pending
+}

@@ -1,0 +1,192 @@
+//! The members of one consumer group. Each has its own subscriptions, from which the group's are derived.
+use super::{Beat, Client, HeartbeatOutcome};
+use crate::metadata::snapshot::OnlineGroup;
+use crate::metadata::subscriptions::{Subscribed, Subscriptions};
+use hashbrown::{HashMap, HashSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
+use uringmq_remoting::ConnId;
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub client: Client,
+    pub subscriptions: Arc<Subscriptions>,
+    /// The member's place in the order of joining.
+    pub seniority: u64,
+    /// The fingerprint of the last v2 heartbeat; 0 if there was none.
+    fingerprint: i32,
+    has_beaten_directly: bool,
+}
+
+/// A consumer group with at least one member.
+#[derive(Debug)]
+pub struct ConsumerGroup {
+    members: BTreeMap<ConnId, Member>,
+    joins: u64,
+    pub consume_type: ConsumeType,
+    /// Broadcasting only if all members broadcast.
+    pub model: MessageModel,
+    pub from_where: ConsumeFromWhere,
+    /// The newest subscription to each topic of any member.
+    pub subscriptions: BTreeMap<String, SubscriptionData>,
+    /// The same subscriptions, compiled.
+    compiled: BTreeMap<String, Arc<Subscribed>>,
+    /// The connection of each client id's last direct heartbeat.
+    last_conns: HashMap<Arc<str>, ConnId>,
+    /// The client ids that two live connections use.
+    shared_ids: BTreeMap<Arc<str>, [ConnId; 2]>,
+}
+
+impl ConsumerGroup {
+    pub(super) fn empty() -> Self {
+        ConsumerGroup {
+            members: BTreeMap::new(),
+            joins: 0,
+            consume_type: ConsumeType::default(),
+            model: MessageModel::default(),
+            from_where: ConsumeFromWhere::default(),
+            subscriptions: BTreeMap::new(),
+            compiled: BTreeMap::new(),
+            last_conns: HashMap::new(),
+            shared_ids: BTreeMap::new(),
+        }
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = &Client> {
+        self.subscribers().map(|member| &member.client)
+    }
+
+    /// The members with their subscriptions.
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = &Member> {
+        self.members.values()
+    }
+
+    pub(crate) fn member(&self, conn: ConnId) -> Option<&Member> {
+        self.members.get(&conn)
+    }
+
+    /// Returns the members' client ids, sorted and deduplicated. A reconnecting client may briefly have two
+    /// connections.
+    pub fn client_ids(&self) -> Vec<String> {
+        let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    /// The newest connection of a client.
+    pub fn find(&self, client_id: &str) -> Option<&Client> {
+        self.members().filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
+    }
+
+    /// Builds the snapshot that the shards use to validate and filter the pulls of members that agree.
+    pub fn online(&self) -> OnlineGroup {
+        let subscriptions = self.compiled.iter().map(|(topic, newest)| (topic.as_str().into(), newest.filter.clone()));
+        OnlineGroup {
+            broadcasting: self.model == MessageModel::Broadcasting,
+            pulling: self.consume_type == ConsumeType::Actively,
+            subscriptions: subscriptions.collect(),
+        }
+    }
+
+    /// Adds or refreshes the member that sent a heartbeat.
+    pub(super) fn register(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
+        let client = Client::of(beat, now_ms);
+        let is_new = self.member(beat.conn).is_none_or(|known| known.client.client_id != client.client_id);
+        if is_new {
+            self.join(client.clone(), data.message_model);
+        }
+        let member = self.members.get_mut(&beat.conn).expect("it has joined");
+        member.client = client;
+        let mut outcome = HeartbeatOutcome { notify: is_new, visible: is_new, send_all: false };
+        if !beat.without_sub
+            && let Some(changed) = member.subscriptions.after(data)
+        {
+            outcome.notify |= changed.terms != member.subscriptions.terms;
+            outcome.visible = true;
+            member.subscriptions = Arc::new(changed);
+        }
+        if beat.fingerprint != 0 {
+            let stored = std::mem::replace(&mut member.fingerprint, beat.fingerprint);
+            // A new connection has no subscriptions yet, so the broker must request a full heartbeat.
+            let knows_nothing = beat.without_sub && member.subscriptions.topics.is_empty();
+            outcome.send_all = (stored != 0 && stored != beat.fingerprint) || knows_nothing;
+        }
+        outcome.visible |= self.consume_type != data.consume_type;
+        self.consume_type = data.consume_type;
+        self.from_where = data.consume_from_where;
+        if outcome.visible {
+            self.merge(Some(beat.conn));
+        }
+        outcome
+    }
+
+    fn join(&mut self, client: Client, model: MessageModel) {
+        self.remove(client.conn);
+        self.joins += 1;
+        let is_broadcasting = model == MessageModel::Broadcasting;
+        let subscriptions = Arc::new(Subscriptions { is_broadcasting, ..Subscriptions::default() });
+        let member =
+            Member { client, subscriptions, seniority: self.joins, fingerprint: 0, has_beaten_directly: false };
+        self.members.insert(member.client.conn, member);
+    }
+
+    pub(super) fn remove(&mut self, conn: ConnId) -> Option<Member> {
+        let member = self.members.remove(&conn)?;
+        let id = &member.client.client_id;
+        if self.last_conns.get(id) == Some(&conn) {
+            self.last_conns.remove(id);
+        }
+        if self.shared_ids.get(id).is_some_and(|conns| conns.contains(&conn)) {
+            self.shared_ids.remove(id);
+        }
+        self.merge(None);
+        Some(member)
+    }
+
+    /// Derives the group's model and subscriptions. Of members that are alike it reads only one, beginning with the one
+    /// that has `changed`; the versions of the others are already in the previous result.
+    fn merge(&mut self, changed: Option<ConnId>) {
+        let mut seen = HashSet::new();
+        let members = changed.and_then(|conn| self.members.get(&conn)).into_iter().chain(self.members.values());
+        let all = members.map(|member| &*member.subscriptions);
+        let distinct = all.filter(|&own| seen.insert((&*own.terms.text, own.topics.len())));
+        let is_newer = |a: &Subscribed, b: &Subscribed| a.data.sub_version > b.data.sub_version;
+        let mut merged: BTreeMap<String, Arc<Subscribed>> = BTreeMap::new();
+        for (topic, own) in distinct.flat_map(|own| &own.topics) {
+            let previous = self.compiled.get(topic).filter(|known| known.form == own.form && is_newer(known, own));
+            let candidate = previous.unwrap_or(own);
+            if merged.get(topic).is_none_or(|newest| is_newer(candidate, newest)) {
+                merged.insert(topic.clone(), candidate.clone());
+            }
+        }
+        self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data.clone())).collect();
+        self.compiled = merged;
+        let all_broadcast = self.members.values().all(|member| member.subscriptions.is_broadcasting);
+        self.model = if all_broadcast { MessageModel::Broadcasting } else { MessageModel::Clustering };
+    }
+
+    /// Records a heartbeat that no other broker forwarded. Returns true if it reveals that two connections share a client
+    /// id, which shows when they take turns: a client that has reconnected never uses its old connection again.
+    pub(crate) fn record_direct_beat(&mut self, conn: ConnId) -> bool {
+        let Some(member) = self.members.get_mut(&conn) else { return false };
+        if member.subscriptions.is_broadcasting || member.subscriptions.are_from_gateway() {
+            return false; // its id does not decide which queues it reads
+        }
+        let is_repeated = std::mem::replace(&mut member.has_beaten_directly, true);
+        let id = &member.client.client_id;
+        match self.last_conns.insert(id.clone(), conn) {
+            Some(other) if is_repeated && other != conn && !self.shared_ids.contains_key(id) => {
+                self.shared_ids.insert(id.clone(), [conn, other]);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns two members for each client id that several use.
+    pub(crate) fn namesakes(&self) -> impl Iterator<Item = [&Client; 2]> {
+        self.shared_ids.values().map(|conns| conns.map(|conn| &self.members[&conn].client))
+    }
+}
