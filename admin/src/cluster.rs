@@ -7,6 +7,7 @@ pub(crate) mod filter;
 pub mod findings;
 pub(crate) mod health;
 mod history;
+mod key_moves;
 pub mod messages;
 mod missing;
 pub mod reader;

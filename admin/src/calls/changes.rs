@@ -92,6 +92,7 @@ pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     };
     let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
     let masters = masters(cluster, form, |address| Ok(cluster.topic_config(address, name)?.is_some()))?;
+    cluster.warn_if_edit_moves_keys(&masters, &edit);
     let done = on_each(masters, |address| cluster.edit_topic(address, &edit))?;
     if write.is_some() && done.values().any(|(_, config)| config.order) {
         cluster.publish_order(

@@ -60,10 +60,10 @@ impl Command {
                 out.finish(set(cluster, args, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG)?)
             }
             Self::WipeWritePerm(args) => {
-                out.finish(write_perm(cluster, args, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount")?)
+                out.finish(write_perm(cluster, args, out, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount")?)
             }
             Self::AddWritePerm(args) => {
-                out.finish(write_perm(cluster, args, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount")?)
+                out.finish(write_perm(cluster, args, out, request::ADD_WRITE_PERM_OF_BROKER, "addTopicCount")?)
             }
             Self::Drain(args) => drain::run(cluster, args, out),
             Self::ForgetBroker(args) => out.finish(forget(cluster, &args.broker_name)?),
@@ -214,11 +214,19 @@ pub(super) struct WritePermArgs {
     broker_name: String,
 }
 
-fn write_perm(cluster: &Cluster, args: &WritePermArgs, code: i32, count_field: &str) -> Result<Vec<Changed>> {
+fn write_perm(
+    cluster: &Cluster,
+    args: &WritePermArgs,
+    out: &Output<'_>,
+    code: i32,
+    count_field: &str,
+) -> Result<Vec<Changed>> {
     let name = args.broker_name.as_str();
     if cluster.brokers()?.iter().all(|broker| broker.name != name) {
         return Err(Error::UnknownBroker(name.to_owned()));
     }
+    cluster.warn_if_broker_has_keys(name);
+    out.print_warnings();
     change_each(&name_servers(cluster), |address| {
         let response = cluster.ok(address, code, &[("brokerName", name.into())], b"")?;
         Ok(Some(format!("{} topics", number(&response, count_field)?)))

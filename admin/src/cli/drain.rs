@@ -59,6 +59,8 @@ struct Backlog {
 }
 
 pub(super) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Result<()> {
+    cluster.warn_if_broker_has_keys(&args.broker_name);
+    out.print_warnings();
     let mut status = status(cluster, args, (!args.status).then_some(!args.undo))?;
     while args.wait && !status.safe_to_stop {
         out.print(&status)?;

@@ -49,8 +49,8 @@ impl Command {
             Self::TopicStatus(args) => out.finish(status(cluster, args)?),
             Self::GetTopicConfig(args) => out.finish(config(cluster, &args.topic)?),
             Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
-            Self::UpdateTopic(args) => out.finish(update(cluster, args)?),
-            Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args)?),
+            Self::UpdateTopic(args) => out.finish(update(cluster, args, out)?),
+            Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args, out)?),
             Self::DeleteTopic(args) => out.finish(delete(cluster, args)?),
             Self::StatsAll(args) => out.finish(stats(cluster, args)?),
         }
@@ -245,7 +245,7 @@ pub(super) struct UpdateTopicArgs {
     merge: bool,
 }
 
-fn update(cluster: &Cluster, args: &UpdateTopicArgs) -> Result<Vec<Changed>> {
+fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     let (read, write, perm) = (args.read_queue_nums.get()?, args.write_queue_nums.get()?, args.perm.get()?);
     let (order, flags) = (args.order.get()?, [args.unit.get()?, args.has_unit_sub.get()?]);
     let apply = &|config: &mut TopicConfig| {
@@ -259,6 +259,8 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs) -> Result<Vec<Changed>> {
     };
     let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: args.merge };
     let (masters, ordered) = (args.targets.masters(cluster)?, RefCell::new(BTreeMap::new()));
+    cluster.warn_if_edit_moves_keys(&masters, &edit);
+    out.print_warnings();
     let done = change_each(&masters, |address| {
         let (remark, config) = cluster.edit_topic(address, &edit)?;
         ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
@@ -287,7 +289,7 @@ pub(super) struct UpdateTopicPermArgs {
     perm: Parsed<i32>,
 }
 
-fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs) -> Result<Vec<Changed>> {
+fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     let (topic, perm) = (args.topic.as_str(), args.perm.get()?);
     let brokers = match &args.targets {
         Targets { broker_addr: None, cluster_name } => {
@@ -297,6 +299,8 @@ fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs) -> Result<Vec<Chan
     };
     let edit =
         Edit { name: topic, apply: &|config: &mut TopicConfig| config.perm = perm, attributes: None, merges: true };
+    cluster.warn_if_edit_moves_keys(&brokers, &edit);
+    out.print_warnings();
     change_each(&brokers, |address| {
         // This fails for a topic that does not exist, which the edit would create.
         cluster.ok(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())], b"")?;

@@ -1,0 +1,61 @@
+//! Warns of changes that move the keys of ordered messages to other queues. A key's new messages can then overtake its
+//! earlier ones. A lookup that fails gives no warning, since the change itself needs other rights or reports the fault.
+use super::settings::{Edit, new_topic};
+use super::{Broker, Cluster};
+use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
+use uringmq_proto::codes::request;
+use uringmq_proto::names::perm;
+
+const KEYED_TYPES: [&str; 3] = ["FIFO", "LITE", "MIXED"];
+const NAMED_MAX: usize = 10;
+const CONSEQUENCE: &str = "to keep their order, pause the producers until the consumers have no lag";
+
+fn is_keyed(config: &TopicConfig) -> bool {
+    config.order || config.attributes.get("message.type").is_some_and(|kind| KEYED_TYPES.contains(&kind.as_str()))
+}
+
+fn writable_queues(config: &TopicConfig) -> i32 {
+    if config.perm & perm::WRITE == 0 { 0 } else { config.write_queue_nums }
+}
+
+impl Cluster {
+    /// Call before `edit` is applied to `masters`.
+    pub(crate) fn warn_if_edit_moves_keys(&self, masters: &[Broker], edit: &Edit<'_, TopicConfig>) {
+        if masters.iter().any(|master| self.moves_keys(&master.address, edit)) {
+            self.warn(format!("this moves message groups of topic {} to other queues; {CONSEQUENCE}", edit.name));
+        }
+    }
+
+    fn moves_keys(&self, address: &str, edit: &Edit<'_, TopicConfig>) -> bool {
+        let Ok(old) = self.topic_config(address, edit.name) else { return false };
+        let mut new = old.clone().filter(|_| edit.merges).unwrap_or_else(|| new_topic(edit.name));
+        (edit.apply)(&mut new);
+        if let Some(old) = old {
+            return is_keyed(&old) && writable_queues(&old) != writable_queues(&new);
+        }
+        let added =
+            edit.attributes.unwrap_or_default().split(',').filter_map(|one| one.strip_prefix('+')?.split_once('='));
+        new.attributes.extend(added.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let exists = || self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", edit.name.into())]).is_ok();
+        is_keyed(&new) && writable_queues(&new) > 0 && exists()
+    }
+
+    /// Call before the broker group `name` stops or resumes taking sends.
+    pub(crate) fn warn_if_broker_has_keys(&self, name: &str) {
+        let Some(broker) = self.leaders().unwrap_or_default().into_iter().find(|broker| broker.name == name) else {
+            return;
+        };
+        let table: TopicConfigSerializeWrapper =
+            self.get(&broker.address, request::GET_ALL_TOPIC_CONFIG, &[]).unwrap_or_default();
+        let keyed =
+            table.topic_config_table.iter().filter(|(_, config)| is_keyed(config) && writable_queues(config) > 0);
+        let mut topics = Vec::from_iter(keyed.map(|(topic, _)| topic.as_str()).take(NAMED_MAX + 1));
+        if let Some(last) = topics.get_mut(NAMED_MAX) {
+            *last = "...";
+        }
+        if !topics.is_empty() {
+            let topics = topics.join(", ");
+            self.warn(format!("stopping or resuming sends to {name} moves message groups of {topics}; {CONSEQUENCE}"));
+        }
+    }
+}
