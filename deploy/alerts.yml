@@ -44,6 +44,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} is over ten minutes behind on {{ $labels.topic }}; run uringmq admin lag -g {{ $labels.consumer_group }}."
+      - alert: UringMQMembersDisagree
+        expr: max by (cluster, consumer_group, cause) (uringmq_consumer_member_conflicts) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The members of {{ $labels.consumer_group }} disagree ({{ $labels.cause }}); run uringmq admin lag -g {{ $labels.consumer_group }}."
+      - alert: UringMQMessagesSkipped
+        expr: increase(uringmq_consumer_skipped_messages_total[10m]) > 0 or (uringmq_consumer_skipped_messages_total unless uringmq_consumer_skipped_messages_total offset 10m)
+        labels: {severity: critical}
+        annotations:
+          summary: "A member of {{ $labels.consumer_group }} skipped messages of {{ $labels.topic }} that another member subscribes to."
       - alert: UringMQUnconsumedExpiring
         expr: uringmq_consumer_expiring_messages > 0
         for: 5m

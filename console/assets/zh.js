@@ -347,6 +347,29 @@ export const FINDINGS = new Map([
     "Unless it broadcasts, its consumers stopped before their first commit, and will start again where they began.",
     "如果不是广播消费，说明消费者在首次提交位点前就停止了，将从原来的起点重新开始。",
   ],
+  [
+    "Members share a client id, and so read the same queues: {}.",
+    "多个成员使用同一个客户端 ID，因此消费相同的队列：{}。",
+  ],
+  ["Give each consumer its own instanceName.", "请为每个消费者设置不同的 instanceName。"],
+  ["The group subscribes to {}, and refuses other members: {}.", "消费组订阅的是 {}，已拒绝其他成员：{}。"],
+  [
+    "Correct or stop the refused members. To change the group's subscriptions, stop all of its other members.",
+    "请修正或停止被拒绝的成员。如需更改消费组的订阅关系，请停止其余所有成员。",
+  ],
+  [
+    "Messages of {} that one member skipped and another subscribed to, since {} started: {}.",
+    "自 {1} 启动以来，{0} 中被某个成员跳过而其他成员已订阅的消息数：{2}。",
+  ],
+  [
+    "Once the members agree, resetOffsetByTime delivers these messages, and repeats the others.",
+    "订阅关系一致后，可用 resetOffsetByTime 投递这些消息，其他消息会重复投递。",
+  ],
+  ["The offset reset of {} on {} has not been taken by {}.", "{1} 上 {0} 的位点重置尚未在 {2} 生效。"],
+  [
+    "A member takes the reset with its next pull. Restart one that stays stuck.",
+    "重置在成员下次拉取时生效。请重启一直卡住的成员。",
+  ],
   ["The members' subscriptions differ: {}.", "成员的订阅关系不一致：{}。"],
   [
     "Give all members the same topics and filters, or use separate groups. Until then, queues are left unread or messages are skipped.",
@@ -374,8 +397,8 @@ export const FINDINGS = new Map([
     "{3} 上 {2} 的队列 {1}：被 {4} 锁定，而它不是该消费组的成员。",
   ],
   [
-    "The lock expires a minute after its last renewal. If it does not, stop that client.",
-    "锁在最后一次续期一分钟后过期。如果没有过期，请停止该客户端。",
+    "By default, the lock expires a minute after its last renewal. If it does not, stop that client.",
+    "默认情况下，锁在最后一次续期一分钟后过期。如果没有过期，请停止该客户端。",
   ],
   [
     "Queue{} {} of {} on {}: locked by {}, and the next message has waited {}.",

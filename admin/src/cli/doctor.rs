@@ -9,7 +9,7 @@ use std::path::Path;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Check reachability, limits, disks, clocks, replicas and ignored keys; the status is 1 if a check fails
+    /// Check reachability, limits, disks, clocks, replicas, group members and ignored keys; the status is 1 if a check fails
     Doctor(DoctorArgs),
 }
 

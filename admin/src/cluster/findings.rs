@@ -1,14 +1,14 @@
 //! Diagnoses why a consumer group is lagging, from one broker's report on the group.
 use crate::time::show_span;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use uringmq_monitor::conflicts::{self, Kind, list};
 use uringmq_monitor::report::{Group, Queue, Report, Subscription};
 use uringmq_proto::names::perm;
 
 /// The time after which a queue counts as idle or stuck. It exceeds both the clients' long-polling time and their
 /// rebalance interval.
 const IDLE_MS: i64 = 30_000;
-const NAMES_SHOWN: usize = 8;
 
 #[derive(Serialize)]
 pub struct Finding {
@@ -16,9 +16,20 @@ pub struct Finding {
     pub remedy: &'static str,
 }
 
-fn list(items: &[String]) -> String {
-    let more = items.len().checked_sub(NAMES_SHOWN + 1).map(|rest| format!(" and {} more", rest + 1));
-    items[..items.len().min(NAMES_SHOWN)].join(", ") + &more.unwrap_or_default()
+/// The remedy for a conflict between the members of a group.
+pub(crate) fn remedy(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Subscriptions => {
+            "Give all members the same topics and filters, or use separate groups. Until then, queues are left unread or messages are skipped."
+        }
+        Kind::ClientId => "Give each consumer its own instanceName.",
+        Kind::Refused => {
+            "Correct or stop the refused members. To change the group's subscriptions, stop all of its other members."
+        }
+        Kind::Skipped => "Once the members agree, resetOffsetByTime delivers these messages, and repeats the others.",
+        Kind::UntakenReset => "A member takes the reset with its next pull. Restart one that stays stuck.",
+        _ => "Read the broker's log.",
+    }
 }
 
 pub fn of(report: &Report) -> Vec<Finding> {
@@ -45,17 +56,11 @@ pub fn of(report: &Report) -> Vec<Finding> {
             "Unless it broadcasts, its consumers stopped before their first commit, and will start again where they began.",
         );
     }
-    if group.members_differ() {
-        let mut kinds: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        group
-            .members
-            .iter()
-            .for_each(|member| kinds.entry(&member.subscribes).or_default().push(member.id.to_string()));
-        let kinds = Vec::from_iter(kinds.iter().map(|(text, ids)| format!("{} subscribes to {text}", list(ids))));
-        add(
-            format!("The members' subscriptions differ: {}.", kinds[..kinds.len().min(NAMES_SHOWN)].join("; ")),
-            "Give all members the same topics and filters, or use separate groups. Until then, queues are left unread or messages are skipped.",
-        );
+    // A member that has named no topic yet disagrees with nobody, and broadcasting members share no queues.
+    let kinds = BTreeSet::from_iter(group.members.iter().map(|it| &it.subscribes).filter(|text| !text.is_empty()));
+    if kinds.len() > 1 && group.mode != "broadcast" {
+        let members = group.members.iter().map(|member| (&*member.id, &*member.subscribes));
+        add(conflicts::differing(members), remedy(Kind::Subscriptions));
     }
     for row in behind {
         let topic = report.topics.iter().find(|topic| topic.name == row.topic);
@@ -112,7 +117,7 @@ fn of_queue(group: &Group, queue: &Queue) -> Option<(String, &'static str)> {
     match (&queue.lock, waited) {
         (Some(lock), _) if !group.members.iter().any(|member| *member.id == *lock.holder) => Some((
             format!("locked by {}, which is not a member of the group", lock.holder),
-            "The lock expires a minute after its last renewal. If it does not, stop that client.",
+            "By default, the lock expires a minute after its last renewal. If it does not, stop that client.",
         )),
         _ if group.members.is_empty() => None,
         (Some(lock), Some(waited)) => Some((

@@ -1,7 +1,8 @@
 //! Looks for the usual faults of a cluster, and names the remedy of each.
-use super::{Broker, Cluster, parse};
+use super::{Broker, Cluster, findings, parse};
 use crate::time::{now_ms, show_span};
 use serde::Serialize;
+use uringmq_monitor::conflicts::{Conflict, Kind};
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::on_call::MissingBroker;
 use uringmq_proto::body::route::ClusterInfo;
@@ -90,10 +91,13 @@ pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
                 "Start its master. In controller mode, see getSyncStateSet.",
             ));
         }
-        match cluster.report(broker, &Scope::Node) {
-            Ok(report) => {
+        match cluster.report_with_conflicts(broker, &Scope::Node) {
+            Ok((report, conflicts)) => {
                 checks.extend(of_broker(&subject, &report.node, (asked_ms, now_ms())));
                 checks.extend(of_runtime_info(cluster, &report.node, broker, &subject));
+                if broker.id == 0 {
+                    checks.extend(of_members(&subject, conflicts));
+                }
                 // Apache's broker and earlier releases do not support `GET_TIER_STATUS`.
                 checks.extend(cluster.tier_status(&broker.address).ok().and_then(|status| of_tier(&subject, status)));
             }
@@ -117,6 +121,26 @@ fn of_missing(broker: &MissingBroker) -> Check {
         format!("has been missing for {}, so {effect}", show_span(broker.missing_for_ms)),
         "Start it again. If it is retired, run uringmq admin forgetBroker -b NAME.",
     )
+}
+
+fn of_members(subject: &str, conflicts: Option<Vec<Conflict>>) -> Vec<Check> {
+    let check = |conflict: &Conflict| {
+        // A refused member loses no messages.
+        let state = if conflict.kind == Kind::Refused { State::Warn } else { State::Fail };
+        Check::new(
+            state,
+            subject,
+            format!("group {}: {}", conflict.group, conflict.text),
+            findings::remedy(conflict.kind),
+        )
+    };
+    match conflicts.as_deref() {
+        None => {
+            vec![Check::ok(subject, "consumer groups are not checked: it does not compare their members".to_owned())]
+        }
+        Some([]) => vec![Check::ok(subject, "the members of each consumer group agree".to_owned())],
+        Some(conflicts) => conflicts.iter().map(check).collect(),
+    }
 }
 
 fn of_replicas(subject: &str, node: &Node, wanted: i32) -> Option<Check> {

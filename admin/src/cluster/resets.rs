@@ -1,8 +1,11 @@
 //! Moves a group's offsets, and reports them before and after.
-use super::{Broker, Cluster, Outcome, number};
+use super::{Broker, Cluster, Outcome, findings, number};
 use crate::time::{self, now_ms};
 use serde::Serialize;
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
+use uringmq_monitor::conflicts::Kind;
+use uringmq_monitor::report::Scope;
 use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
@@ -12,6 +15,10 @@ use uringmq_proto::headers::offset::QueryConsumerOffset;
 pub(crate) const END_OF_QUEUE: i64 = -1;
 pub(crate) const ALL_QUEUES: i32 = -1;
 pub(crate) const OFFSET_BY_TIME: i64 = -1;
+
+/// How long the members get to take a reset. The broker notifies those that do not pull after 2 s.
+const TAKE_MAX: Duration = Duration::from_secs(4);
+const TAKE_POLL: Duration = Duration::from_millis(250);
 
 /// Parses the target of a reset. `now` means the end of each queue, whatever the broker's clock says.
 pub(crate) fn parse_target(text: &str) -> Option<i64> {
@@ -73,7 +80,29 @@ impl Cluster {
                 rows.push(QueueReset { broker, queue, before, offset, repeated, skipped });
             }
         }
+        if !is_dry_run {
+            let deadline = Instant::now() + TAKE_MAX;
+            holders.iter().for_each(|(broker, _)| self.await_members(broker, header.group, deadline));
+        }
         Ok(rows)
+    }
+
+    /// Waits until the group's members have taken their resets on `broker`, and warns of those that have not.
+    fn await_members(&self, broker: &Broker, group: &str, deadline: Instant) {
+        loop {
+            let mut untaken = match self.report_with_conflicts(broker, &Scope::Group(group.to_owned())) {
+                Ok((_, conflicts)) => conflicts.unwrap_or_default(),
+                Err(failure) => {
+                    return self.warn(format!("whether the members have taken the reset is unknown: {}", failure.text));
+                }
+            };
+            untaken.retain(|conflict| conflict.kind == Kind::UntakenReset);
+            if untaken.is_empty() || Instant::now() >= deadline {
+                untaken.iter().for_each(|it| self.warn(format!("{} {}", it.text, findings::remedy(it.kind))));
+                return;
+            }
+            std::thread::sleep(TAKE_POLL);
+        }
     }
 
     fn committed(&self, broker: &Broker, of: &ResetConsumerOffset<'_>, queue_id: i32) -> Option<i64> {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use uringmq_monitor::conflicts::Conflict;
 use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic};
 use uringmq_proto::names::dlq_topic;
 
@@ -272,7 +273,7 @@ pub(crate) struct MemberRow {
 
 /// Builds the details of the group `name` from reports that were fetched with that group as their scope. Returns `None`
 /// if no broker knows the group.
-pub(crate) fn group_details(reports: &[Report], name: &str) -> Option<GroupDetails> {
+pub(crate) fn group_details(reports: &[Report], conflicts: Vec<Conflict>, name: &str) -> Option<GroupDetails> {
     let group = *merged_groups(reports).get(name)?;
     let mut queues = Vec::new();
     for report in reports {
@@ -299,7 +300,10 @@ pub(crate) fn group_details(reports: &[Report], name: &str) -> Option<GroupDetai
         subscribes: member.subscribes.clone(),
     });
     let mut seen = BTreeSet::new();
-    let findings = reports.iter().flat_map(findings::of).filter(|finding| seen.insert(finding.cause.clone())).collect();
+    let of_members =
+        conflicts.into_iter().map(|it| findings::Finding { remedy: findings::remedy(it.kind), cause: it.text });
+    let all = of_members.chain(reports.iter().flat_map(findings::of));
+    let findings = all.filter(|finding| seen.insert(finding.cause.clone())).collect();
     Some(GroupDetails {
         topics: lags(reports, &Scope::Group(name.to_owned())),
         queues,

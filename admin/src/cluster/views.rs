@@ -44,11 +44,11 @@ impl Cluster {
     }
 
     pub(crate) fn group_details(&self, name: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
-        let mut reports = self.reports(&Scope::Group(name.to_owned()))?;
+        let (mut reports, conflicts) = self.reports_with_conflicts(&Scope::Group(name.to_owned()))?;
         for report in &mut reports {
             report.subscriptions.retain(|row| topic.is_none_or(|topic| *row.topic == *topic));
         }
-        rows::group_details(&reports, name).ok_or_else(|| format!("group {name} does not exist").into())
+        rows::group_details(&reports, conflicts, name).ok_or_else(|| format!("group {name} does not exist").into())
     }
 
     /// Returns a topic's totals, its rates on each broker, and its groups' lags.
