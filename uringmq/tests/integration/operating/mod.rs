@@ -81,12 +81,12 @@ impl Http {
 }
 
 /// Runs `uringmq admin` with `line` split at spaces.
-fn try_admin(namesrv: SocketAddr, line: &str) -> Output {
+pub fn try_admin(namesrv: SocketAddr, line: &str) -> Output {
     uringmq().arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]).output().unwrap()
 }
 
 #[track_caller]
-fn admin(namesrv: SocketAddr, line: &str) -> Value {
+pub fn admin(namesrv: SocketAddr, line: &str) -> Value {
     let output = try_admin(namesrv, &format!("{line} --json"));
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()

@@ -1,0 +1,56 @@
+//! A group with `subscription.strict=true` refuses members that differ from its first.
+use super::{GRACE_S, Member, PATIENT, assert_named, fill};
+use crate::common::{Pop, Pull, Server, eventually};
+use crate::faults::clock;
+use uringmq_proto::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
+use uringmq_proto::codes::response::NO_PERMISSION;
+
+fn set_strict(server: &Server, is_on: bool) {
+    let config = format!(r#"{{"groupName":"g","attributes":{{"+subscription.strict":"{is_on}"}}}}"#);
+    server.client().ok(200, &[], config.as_bytes());
+}
+
+fn refused(server: &Server) -> Member {
+    let mut member = Member::new(server.client(), "two", "b");
+    let refusal = member.beat();
+    assert_eq!(refusal.code, NO_PERMISSION);
+    assert!(refusal.remark.unwrap().ends_with("subscription.strict=true and subscribes to T (a), not to T (b)"));
+    member
+}
+
+#[test]
+fn a_member_that_differs_gets_no_queues_and_no_messages() {
+    let server = Server::start("strict-refuses", &format!("{PATIENT}shards=2"));
+    fill(&server, "ab");
+    set_strict(&server, true);
+    let (mut one, mut two) = (Member::join(&server, "one", "a"), refused(&server));
+    assert_eq!(one.sharers(), ["one"]);
+    assert_eq!(two.pull(0), Err(NO_PERMISSION));
+    assert_named(&server, "refused", "warn", "refuses other members: two subscribes to T (b).");
+    let mut unregistered = server.client();
+    assert_eq!(unregistered.pull(&Pull { group: "g", ..Pull::at("T", 0, 0).of("b") }).code, NO_PERMISSION);
+    assert_eq!(unregistered.pop(&Pop { expression: "b", ..Pop::of("T", "g") }).code, NO_PERMISSION);
+    assert_eq!(unregistered.pop(&Pop { queue: 1, expression: "a", ..Pop::of("T", "g") }).bodies(), ["a"]);
+    let mut one = Member { topics: vec![("T", "a||b")], ..one }.joined();
+    assert_eq!(one.pull(0).unwrap(), "ab", "the only admitted member may change its filter");
+    set_strict(&server, false);
+    one.await_request(NOTIFY_CONSUMER_IDS_CHANGED);
+    assert_eq!(one.sharers(), ["one", "two"]);
+    assert_eq!(two.joined().pull(0).unwrap(), "b");
+}
+
+#[test]
+fn a_refused_member_takes_over_only_after_the_grace_period() {
+    let (mut server, clock) = clock::start("strict-grace", PATIENT);
+    fill(&server, "ab");
+    set_strict(&server, true);
+    let _before = Member::join(&server, "one", "a");
+    assert!(server.stop().success());
+    server.start_stopped();
+    let mut two = refused(&server);
+    Member::join(&server, "one", "a").leave();
+    assert_eq!(two.pull(0), Err(NO_PERMISSION));
+    clock.elapse(GRACE_S).unwrap();
+    assert!(eventually(|| two.sharers() == ["two"]));
+    assert_eq!(two.pull(0).unwrap(), "b");
+}
