@@ -63,6 +63,8 @@ pub mod prop {
         CLUSTER = "CLUSTER";
         ORIGIN_MESSAGE_ID = "ORIGIN_MESSAGE_ID";
         ORIGIN_GROUP = "ORIGIN_GROUP";
+        /// UringMQ only: the group for which a POP retry has been spared an attempt.
+        POP_SPARED = "POP_SPARED";
         RECONSUME_TIME = "RECONSUME_TIME";
         MAX_RECONSUME_TIMES = "MAX_RECONSUME_TIMES";
         CORRELATION_ID = "CORRELATION_ID";

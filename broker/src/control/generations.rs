@@ -33,7 +33,7 @@ pub(super) struct GenerationsFile {
 /// Returns the cutoff for a deletion or reset that happens now: every record written so far is below `phy`, and every
 /// pop so far, including those of this millisecond, is before `ms`.
 pub(crate) fn next(shard: &Shard) -> Generation {
-    Generation { phy: shard.marks.written.load(Ordering::Acquire), ms: shard.now_ms() + 1 }
+    Generation { phy: shard.marks.written.load(Ordering::Acquire), ms: shard.steady_ms() + 1 }
 }
 
 /// Whether deletions and resets of `topic` are recorded in the generations table. Lite topics are excluded: there are
@@ -56,7 +56,7 @@ pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
 pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations) + Send + 'static) {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
-    let (current, log_min, now_ms) = (shard.generations.borrow().clone(), shard.marks.min(), shard.now_ms());
+    let (current, log_min, now_ms) = (shard.generations.borrow().clone(), shard.marks.min(), shard.steady_ms());
     let keep_ms = keep_ms(shard);
     let changed = run_off_shard(current.count(), move || {
         let mut table = Generations::clone(&current);
@@ -105,9 +105,9 @@ async fn publish(shard: &Rc<Shard>, table: Generations) {
 }
 
 /// Lowers deletion and reset times that lie in the future, because they would invalidate new pops. That happens when
-/// the clock was set back, or is behind the former master's.
+/// this broker's steady time is behind that of the broker that recorded them.
 pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
-    let is_ahead = shard.generations.borrow().version() > shard.now_ms() + 1;
+    let is_ahead = shard.generations.borrow().version() > shard.steady_ms() + 1;
     if is_ahead && !shard.is_slave() {
         change(shard, |_| {}).await;
     }

@@ -1,13 +1,14 @@
 //! Acknowledges popped messages or changes their invisible time: `ACK_MESSAGE`, `BATCH_ACK_MESSAGE` and
 //! `CHANGE_MESSAGE_INVISIBLETIME`. Checked against the Apache broker 5.5.0.
 //!
-//! UringMQ's gateway adds two header fields. With `strict=true`, a receipt handle that has expired by the broker's
-//! clock is rejected. `renews` marks a change as a renewal; see [`Change`].
+//! UringMQ's gateway adds three header fields. With `strict=true`, a receipt handle that has expired by the broker's
+//! clock is rejected. `renews` marks a change as a renewal; see [`Change`]. `spare=true` releases the message of a
+//! consumer that died; see [`Charge`].
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::delivery::lite;
 use crate::delivery::pop::lease::Grant;
-use crate::delivery::pop::settle::{self, Change, Changed, Handle};
+use crate::delivery::pop::settle::{self, Change, Changed, Charge, Handle};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -23,7 +24,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{AckMessage, ChangeInvisibleTime};
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt, ReceiptError, Source};
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{body, names};
 
 /// The maximum size of one bit set in a batch acknowledgement. A pop returns at most 32 messages.
@@ -93,7 +94,7 @@ impl PoppedQueue {
         QueueKey { topic: self.topic.id, queue: self.queue_id as u32 }
     }
 
-    fn handle(&self, group: &str, receipt: &Receipt<'_>) -> Handle {
+    fn handle(&self, shard: &Shard, group: &str, receipt: &Receipt<'_>) -> Handle {
         let grant = Grant {
             topic: self.topic.name.clone(),
             queue: self.key().queue,
@@ -103,6 +104,7 @@ impl PoppedQueue {
             pop_ms: receipt.pop_ms,
             invisible_ms: receipt.invisible_ms,
             revive_queue: receipt.revive_queue,
+            skew_ms: receipt.pop_ms.saturating_sub(shard.steady_of(receipt.pop_ms, PhyOffset(u64::MAX))),
             is_direct: false,
         };
         Handle { key: self.key(), grant: Arc::new(grant) }
@@ -129,7 +131,7 @@ impl AckTarget {
         let source = receipt.as_ref().map_or(Source::Topic, |receipt| receipt.source);
         let place = PoppedQueue::find(shard, h.topic, h.consumer_group, source, h.queue_id)?;
         let place = place.or_lite(shard, req.origin, h.lite_topic, h.extra_info)?;
-        let handle = receipt.map(|receipt| place.handle(h.consumer_group, &receipt));
+        let handle = receipt.map(|receipt| place.handle(shard, h.consumer_group, &receipt));
         Ok(AckTarget { place, origin: req.origin, offset: h.offset, handle, is_strict: is_strict(req) })
     }
 
@@ -222,7 +224,7 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
         queue_offset: ack.start_offset,
     };
     let place = PoppedQueue::find(shard, &ack.topic, &ack.consumer_group, receipt.source, ack.queue_id).ok()?;
-    Some(place.handle(&ack.consumer_group, &receipt))
+    Some(place.handle(shard, &ack.consumer_group, &receipt))
 }
 
 /// Acknowledges batch entries on their queues' owner shard. Returns `INDEX:OFFSET` for each message that was skipped
@@ -277,7 +279,12 @@ async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_
     let renews_ms = req.cmd.ext.get("renews").map(str::parse::<i64>).transpose();
     let renews_ms =
         renews_ms.map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "renews is not a time in ms"))?;
-    let change = Change { offset, invisible_ms: h.invisible_ms, suspend: h.suspend, renews_ms };
+    let charge = match (h.suspend, req.cmd.ext.get("spare")) {
+        (true, _) => Charge::Waived,
+        (false, Some("true")) => Charge::SparedOnce,
+        (false, _) => Charge::Counted,
+    };
+    let change = Change { offset, invisible_ms: h.invisible_ms, charge, renews_ms };
     let changed = shard.run_on(shard.owner(named.place.key()), move |owner| async move {
         settle::change(&owner, &named.check(&owner, false)?, change).await
     });

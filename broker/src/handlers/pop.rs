@@ -4,6 +4,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::delivery::pop::ask::{Job, no_pop};
 use crate::delivery::pop::park::{self, Waiter, notified};
+use crate::delivery::pop::pause;
 use crate::delivery::pop::take::Mode;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, pull};
@@ -23,8 +24,6 @@ use uringmq_runtime::{spawn_local, spawn_unboxed};
 
 /// The maximum number of messages per pop. A checkpoint has one bit for each.
 pub const MESSAGES_MAX: i32 = 32;
-/// A pop that arrives more than this after its polling deadline gets `POLLING_TIMEOUT`.
-const LATE_MS: i64 = 500;
 
 /// The fields shared by pop, peek and notification requests. `what` names the request in error remarks.
 struct PopTarget<'a> {
@@ -67,23 +66,16 @@ fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &PopTarget<'_>) -> Result<F
     Ok(Found::Both(topic, group))
 }
 
-/// Returns a request's start time: `born_ms`, or `now_ms` if `born_ms` is 0 or the client's clock is ahead.
-fn begun_ms(born_ms: i64, now_ms: i64) -> i64 {
-    if born_ms == 0 { now_ms } else { born_ms.min(now_ms) }
+/// Returns the steady time at which a long poll that begins now ends. The request's `bornTime` is ignored, because it
+/// is a reading of the client's clock.
+pub(super) fn deadline_ms(shard: &Shard, poll_ms: i64) -> i64 {
+    if poll_ms > 0 { shard.steady_ms().saturating_add(poll_ms) } else { 0 }
 }
 
-/// Returns a pop's long-polling deadline, in ms since the epoch.
-///
-/// # Errors
-/// `POLLING_TIMEOUT` if the deadline passed more than `LATE_MS` ago.
-pub fn until_ms(shard: &Shard, what: &str, born_ms: i64, poll_ms: i64) -> Result<i64, BrokerError> {
-    let now_ms = shard.now_ms();
-    let until_ms = poll_ms.saturating_add(begun_ms(born_ms, now_ms));
-    if now_ms.saturating_sub(until_ms) > LATE_MS {
-        let remark = format!("the broker[{}] {what} is timeout too much", shard.config.borrow().broker_ip1);
-        return Err(BrokerError::refused(code::POLLING_TIMEOUT, remark));
-    }
-    Ok(until_ms)
+#[doc(hidden)]
+#[deprecated(note = "a long poll ends `poll_ms` after it arrives")]
+pub fn until_ms(shard: &Shard, _what: &str, _born_ms: i64, poll_ms: i64) -> Result<i64, BrokerError> {
+    Ok(shard.steady_ms().saturating_add(poll_ms))
 }
 
 /// Checks the broker's read permission. `what` names the request in the error remark.
@@ -130,7 +122,6 @@ pub fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
 fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "pop message";
     let config = shard.config();
-    let until_ms = until_ms(shard, WHAT, h.born_ms, h.poll_ms)?;
     readable(shard, WHAT)?;
     let invalid = |what: String| {
         let remark = format!("the broker[{}] {WHAT}'s {what}", config.broker_ip1);
@@ -162,6 +153,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         return invalid(format!("topic and group cannot name a retry topic, so only ordered pops are possible: {e}"));
     }
     let (filter, by_properties) = filter_of(shard, h.exp, h.exp_type)?;
+    shard.admit_reader(req.origin.conn, &group.name, h.topic, &filter)?;
     let job = Job {
         origin: req.origin,
         mode: if h.order { Mode::Ordered } else { Mode::Pop },
@@ -172,15 +164,19 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         max: h.max_msg_nums as usize,
         from_min: h.init_mode == 0,
         invisible_ms: h.invisible_ms,
-        until_ms: if h.poll_ms > 0 { until_ms } else { 0 },
+        until_ms: deadline_ms(shard, h.poll_ms),
         filter,
         by_properties,
     };
+    if pause::applies_to(shard, req.origin.conn) {
+        return Ok(job.nothing(shard).into());
+    }
     let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
     spawn_unboxed(async move {
+        let _counted = pause::count_task(&shard);
         let _task = task;
         match job.run(&shard).await {
-            Ok(outcome) if !outcome.found && job.until_ms > shard.now_ms() && !shard.stopping.is_closed() => {
+            Ok(outcome) if !outcome.found && job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
                 if !park::enter(&shard, Rc::new(Waiter::Pop(job))) {
                     shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
@@ -264,14 +260,14 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
         max: 1,
         from_min: true,
         invisible_ms: 0,
-        until_ms: if h.poll_ms > 0 { begun_ms(h.born_ms, shard.now_ms()).saturating_add(h.poll_ms) } else { 0 },
+        until_ms: deadline_ms(shard, h.poll_ms),
         filter: Arc::new(Subscription::everything()),
         by_properties: PropertyFilter::None,
     };
     let shard = shard.clone();
     spawn_local(async move {
         let response = match park::available(&shard, &job).await {
-            Some(false) if job.until_ms > shard.now_ms() && !shard.stopping.is_closed() => {
+            Some(false) if job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
                 match park::enter(&shard, Rc::new(Waiter::Notify(job))) {
                     true => return,

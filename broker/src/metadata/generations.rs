@@ -18,13 +18,13 @@ pub(crate) struct Generation {
     /// Records below this commit log offset were stored before the deletion.
     #[serde(rename = "offset")]
     pub phy: u64,
-    /// Pops before this time, in ms, happened before the deletion. Pops are compared by time, because a receipt handle
+    /// Pops before this steady time happened before the deletion. Pops are compared by time, because a receipt handle
     /// has no commit log offset.
     #[serde(rename = "time")]
     pub ms: i64,
 }
 
-/// The cutoff times, in ms, that offset resets have set for a group on a topic. Pops before `moved_before` no longer
+/// The steady cutoff times that offset resets have set for a group on a topic. Pops before `moved_before` no longer
 /// affect the group's offsets. Pops before `skipped_before` are also never redelivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

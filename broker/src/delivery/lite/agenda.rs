@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A set of queue names, ordered by the time at which each queue should next be checked for messages.
 #[derive(Default)]
@@ -19,6 +19,13 @@ impl Agenda {
             self.remove(queue);
             self.by_name.insert(queue.clone(), at);
             self.by_time.insert((at, queue.clone()));
+        }
+    }
+
+    /// Makes a scheduled queue due now, ahead of all others.
+    pub(super) fn move_to_front(&mut self, queue: &Arc<str>) {
+        if let Some(first) = self.first_at().filter(|_| self.by_name.contains_key(queue)) {
+            self.put(queue, first.min(Instant::now()) - Duration::from_nanos(1));
         }
     }
 
@@ -45,7 +52,6 @@ impl Agenda {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn a_queue_is_returned_once_at_its_earliest_scheduled_time() {

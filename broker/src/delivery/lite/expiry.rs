@@ -65,7 +65,7 @@ async fn drop_inactive_clients(shard: Rc<Shard>) {
             .get::<Lite>()
             .registry
             .borrow_mut()
-            .drop_silent(shard.now_ms().saturating_sub(config.lite_client_expiry_ms));
+            .drop_silent(shard.steady_ms().saturating_sub(config.lite_client_expiry_ms));
         shard.sleep(Duration::from_millis(config.lite_client_check_ms)).await;
     }
 }
@@ -93,16 +93,20 @@ async fn expire_periodically(shard: Rc<Shard>) {
 async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     shard.take_quiet_hints();
-    let (begun_ms, next_lives) = (shard.now_ms(), shard.is_slave().then(|| shard.dispatch.at()));
+    let (begun_ms, next_lives) = (shard.steady_ms(), shard.is_slave().then(|| shard.dispatch.at()));
     // A slave measures idle time only up to its last replicated record, because the master may have newer messages.
-    let known_ms = if shard.is_slave() { begun_ms.min(shard.dispatch.last().1) } else { begun_ms };
+    let known_ms = if shard.is_slave() {
+        begun_ms.min(shard.steady_of(shard.dispatch.last().1, shard.dispatch.last().0))
+    } else {
+        begun_ms
+    };
     let mut idle = find_idle(shard, known_ms).await?;
     let deleting = (!idle.is_empty()).then(|| control.deletions.begin());
     let used = close_all(shard, idle.iter().map(|queue| queue.id).collect(), begun_ms).await?;
     let Some(deleting) = deleting else { return Ok(()) };
     idle.retain(|queue| !used.contains(&queue.id) && shard.topics.borrow().by_id(queue.id).is_some());
     let gone: Vec<Arc<str>> = idle.iter().map(|queue| queue.name.clone()).collect();
-    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), begun_ms);
+    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
     control.publish_topics(shard);
     close_all(shard, HashSet::new(), begun_ms).await?;
     if !gone.is_empty() {
@@ -139,7 +143,7 @@ async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, Br
     let idle = all.into_iter().filter_map(|(key, facts)| {
         let (queue, ttl_ms) = expirable.remove(&key.topic)?;
         let idle = match facts.last_ms {
-            Some(last_ms) => now_ms - last_ms > ttl_ms,
+            Some(last_ms) => now_ms - shard.steady_of(last_ms, PhyOffset(u64::MAX)) > ttl_ms,
             None => facts.min == facts.max && shard.get::<Lite>().registry.borrow().subscribers(&queue.name).is_empty(),
         };
         idle.then_some(queue)

@@ -3,12 +3,15 @@
 use super::agenda::Agenda;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 use uringmq_proto::body::lite::Subscriber;
 use uringmq_proto::names;
 use uringmq_remoting::ConnId;
+
+/// The number of a client's latest pops that it can repeat by their attempt ids.
+const ATTEMPTS_MAX: usize = 4;
 
 /// A client that subscribes to lite topics. Many clients may share one proxy connection, and they stay registered when
 /// it closes.
@@ -16,9 +19,11 @@ pub struct Client {
     pub queues: BTreeSet<Arc<str>>,
     /// The connection on which the client last subscribed.
     pub conn: ConnId,
-    /// When the client last subscribed or popped.
+    /// The steady time at which the client last subscribed or popped.
     pub heard_ms: i64,
     agenda: Agenda,
+    /// The attempt ids of the latest pops that returned messages, each with its queues; newest first.
+    attempts: VecDeque<(Arc<str>, Vec<Arc<str>>)>,
 }
 
 /// The clients of one group on one parent topic.
@@ -38,7 +43,8 @@ impl Members {
 
     /// Registers the client if it is new, and updates its connection and last activity time.
     pub fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
-        let new = || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default() };
+        let new =
+            || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default(), attempts: VecDeque::new() };
         let client = self.clients.entry(id.clone()).or_insert_with(new);
         (client.conn, client.heard_ms) = (conn, heard_ms);
     }
@@ -48,6 +54,22 @@ impl Members {
         if let Some(client) = self.clients.get_mut(id) {
             client.heard_ms = now_ms;
         }
+    }
+
+    /// Records the queues from which a pop returned messages, in case its response is lost.
+    pub(crate) fn record_attempt(&mut self, id: &str, attempt: &Arc<str>, queues: Vec<Arc<str>>) {
+        if let Some(client) = self.clients.get_mut(id) {
+            client.attempts.truncate(ATTEMPTS_MAX - 1);
+            client.attempts.push_front((attempt.clone(), queues));
+        }
+    }
+
+    /// If the client repeats an attempt id, has its next pop check the queues of that attempt first.
+    pub(crate) fn repeat(&mut self, id: &str, attempt: Option<&str>) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        let Some((_, queues)) = client.attempts.iter().find(|(known, _)| Some(&**known) == attempt) else { return };
+        let agenda = self.wildcard.as_mut().unwrap_or(&mut client.agenda);
+        queues.iter().rev().for_each(|queue| agenda.move_to_front(queue));
     }
 
     /// Removes a client and its subscriptions.

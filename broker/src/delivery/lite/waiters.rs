@@ -15,6 +15,7 @@ type ByClient = HashMap<String, Vec<Rc<Event>>>;
 pub struct Waiters {
     events: RefCell<HashMap<String, ByClient>>,
     count: Cell<usize>,
+    broadcasts: Cell<u64>,
 }
 
 impl Waiters {
@@ -26,6 +27,16 @@ impl Waiters {
             Some(client) => clients.get(client).into_iter().flatten().for_each(|event| event.set()),
             None => clients.values().flatten().for_each(|event| event.set()),
         }
+    }
+
+    pub(crate) fn wake_all(&self) {
+        self.broadcasts.set(self.broadcasts.get() + 1);
+        self.events.borrow().values().flat_map(HashMap::values).flatten().for_each(|event| event.set());
+    }
+
+    /// Counts the calls of `wake_all`, so that a pop notices one that came while it was not waiting.
+    pub(crate) fn broadcasts(&self) -> u64 {
+        self.broadcasts.get()
     }
 
     pub(crate) fn are_too_many(&self, shard: &Shard, h: &PopLiteMessage<'_>) -> bool {

@@ -2,9 +2,11 @@
 //! the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::placement::ShardId;
+use crate::delivery::pop::order::NextBatch;
 use crate::delivery::pop::rests::RemainingKey;
-use crate::delivery::pop::take::{self, Mode, Part, PopAttempt, Taken, Target};
-use crate::delivery::pop::{Pop, handover};
+use crate::delivery::pop::rotation::{Choice, Turn};
+use crate::delivery::pop::take::{self, Attempt, Mode, Part, PopAttempt, Progress, Taken, Target};
+use crate::delivery::pop::{Pop, attempt_id, handover, pause, release};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
@@ -23,11 +25,14 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::{Infos, ORDER_REVIVE_QUEUE, Receipt, Source};
 use uringmq_proto::record::{self, Found, NewRecord, Record};
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
 pub const FOUND: &str = "FOUND";
 /// The remark of a response without messages, whatever the reason.
 pub const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
+/// How long a pop without long polling goes on skipping messages that do not match its filter.
+const SCAN_MS: i64 = 200;
 
 /// The parameters of a pop, peek or notification request.
 pub struct Job {
@@ -42,7 +47,7 @@ pub struct Job {
     pub max: usize,
     pub from_min: bool,
     pub invisible_ms: i64,
-    /// The long-polling deadline, in ms since the Unix epoch.
+    /// The long-polling deadline, in steady time.
     pub until_ms: i64,
     pub filter: Arc<Subscription>,
     pub by_properties: PropertyFilter,
@@ -52,6 +57,21 @@ pub struct Job {
 pub struct Outcome {
     pub response: Response,
     pub found: bool,
+}
+
+/// The result of one pass over a pop's queues.
+pub(super) struct Pass {
+    attempt: Arc<Attempt>,
+    taken: Taken,
+    /// Nothing was found, but more messages wait behind those that were skipped. Each pass skips a limited number and
+    /// has its own pop time, so a long scan neither blocks the shard nor uses up the invisible time.
+    pub is_scanning: bool,
+}
+
+impl Pass {
+    pub fn is_empty(&self) -> bool {
+        self.taken.parts.is_empty()
+    }
 }
 
 impl Job {
@@ -73,12 +93,12 @@ impl Job {
 
     /// Builds an empty response without reading any queue.
     pub fn nothing(&self, shard: &Shard) -> Response {
-        let (attempt, taken) = (self.ask(shard, shard.get::<Pop>().next_turn()), Taken::default());
+        let (attempt, taken) = (self.ask(shard), Taken::default());
         self.response(&attempt, Infos::default(), &taken, false)
     }
 
-    fn ask(&self, shard: &Shard, turn: u32) -> PopAttempt {
-        let revive_queues = shard.config.borrow().revive_queues.max(1);
+    fn ask(&self, shard: &Shard) -> PopAttempt {
+        let revive_queues = shard.config.borrow().revive_queues;
         PopAttempt {
             origin: self.origin,
             mode: self.mode,
@@ -91,7 +111,7 @@ impl Job {
             invisible_ms: self.invisible_ms,
             revive_queue: match self.mode {
                 Mode::Ordered => ORDER_REVIVE_QUEUE,
-                Mode::Pop | Mode::Peek => (turn % revive_queues) as i32,
+                Mode::Pop | Mode::Peek => shard.get::<Pop>().next_revive_queue(revive_queues),
             },
         }
     }
@@ -122,7 +142,9 @@ impl Job {
     /// percentage of pops that do so, and the round-robin counter `turn` decides whether this is one of them.
     pub fn by_priority(&self, turn: u32) -> bool {
         let factor = || attributes::priority_factor(&self.group.config.attributes);
-        self.mode == Mode::Pop && attributes::is_priority(&self.topic().config) && percent(turn) < factor()
+        self.mode == Mode::Pop
+            && attributes::is_priority(&self.topic().config)
+            && Choice::ByPriority.is_made(turn, factor())
     }
 
     /// The queues of `topic` to read. They are in descending order if `ranked` is `Some(true)`, ascending if it is
@@ -152,14 +174,18 @@ impl Job {
 
     /// All queues that the pop reads, in order. With `retry_first`, the retry topics come before the topic itself.
     pub fn targets(&self, shard: &Shard, turn: u32, retry_first: bool) -> Vec<Target> {
+        self.targets_at(shard, Turn::at(turn), retry_first)
+    }
+
+    fn targets_at(&self, shard: &Shard, turn: Turn, retry_first: bool) -> Vec<Target> {
         let config = shard.config.borrow();
         let (topics, topic) = (shard.topics.borrow(), self.topic());
         let retry = |v2: bool, read: bool| {
             let found = read.then(|| topics.get(&names::pop_retry_topic(&self.group.name, &topic.name, v2)));
             found.flatten().cloned()
         };
-        let ranked = self.by_priority(turn).then_some(config.priority_order_asc);
-        let own = self.queues_of(&topic, Source::Topic, turn, ranked);
+        let ranked = self.by_priority(turn.pop).then_some(config.priority_order_asc);
+        let own = self.queues_of(&topic, Source::Topic, turn.queue, ranked);
         // A retry topic that is popped directly has no retry topic of its own. An ordered pop stores no retries, but
         // still reads resent dead letters and retries from before its group became ordered.
         let plain = !topic.name.starts_with(names::RETRY_PREFIX);
@@ -167,21 +193,33 @@ impl Job {
         // disabled.
         let v1 = retry(false, plain && (config.pop_retry_v1 || !config.pop_retry_v2));
         let v2 = retry(true, plain);
-        let v1 = v1.iter().flat_map(|topic| self.queues_of(topic, Source::RetryV1, turn, None));
-        let v2 = v2.iter().flat_map(|topic| self.queues_of(topic, Source::RetryV2, turn, None));
+        let mut retries = [(v1, Source::RetryV1), (v2, Source::RetryV2)];
+        if !Choice::RetryV1First.is_made(turn.pop, 50) {
+            retries.reverse();
+        }
+        let retries = retries.iter().filter_map(|(topic, source)| Some((topic.as_ref()?, *source)));
+        let retries = retries.flat_map(|(topic, source)| self.queues_of(topic, source, turn.pop, None));
         match retry_first {
-            true => v1.chain(v2).chain(own).collect(),
-            false => own.chain(v1).chain(v2).collect(),
+            true => retries.chain(own).collect(),
+            false => own.chain(retries).collect(),
         }
     }
 
-    /// Makes one attempt to pop, without long polling.
+    /// Pops the messages that are there, without waiting for new ones.
     ///
     /// # Errors
     /// Fails if an error prevented taking any message, or if the response cannot be built.
     pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
-        let (attempt, taken) = self.take(shard).await?;
-        self.answer(shard, &attempt, taken).await
+        let until_ms = self.until_ms.max(shard.steady_ms() + SCAN_MS);
+        loop {
+            let pass = self.take(shard).await?;
+            let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(shard, self.origin.conn);
+            if !pass.is_scanning || !may_go_on() {
+                return self.answer(shard, pass).await;
+            }
+            yield_to_io().await;
+            self.refresh(shard)?;
+        }
     }
 
     /// The estimated memory use of this request while it is long polling.
@@ -191,39 +229,74 @@ impl Job {
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
     /// a slow client.
-    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<(Arc<PopAttempt>, Taken), BrokerError> {
-        let turn = shard.get::<Pop>().next_turn();
-        let ranked = self.by_priority(turn);
+    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<Pass, BrokerError> {
+        let reader = || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1));
+        let turn = shard.get::<Pop>().rotations.next_turn(reader());
+        let ranked = self.by_priority(turn.pop);
         let retry_first = {
             let config = shard.config.borrow();
-            percent(turn) < if ranked { config.pop_retry_percent_for_priority } else { config.pop_retry_percent }
+            let percent = if ranked { config.pop_retry_percent_for_priority } else { config.pop_retry_percent };
+            Choice::RetriesFirst.is_made(turn.pop, percent)
         };
-        let targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
-        let mut attempt = self.ask(shard, turn);
+        let mut targets = self.targets_at(shard, turn, retry_first || self.mode == Mode::Ordered);
+        let repeats = self.put_held_first(shard, &mut targets).await;
+        let mut attempt = Attempt::now(shard, self.ask(shard));
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
-        // time so that this cannot happen to a new pop, even if the clock was set back.
+        // time so that this cannot happen to a new pop, even within the same millisecond.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
             let moved_ms = shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
-            attempt.pop_ms = attempt.pop_ms.max(moved_ms);
+            attempt.raise_to(moved_ms);
         }
         let attempt = Arc::new(attempt);
         if self.mode != Mode::Peek {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
-        let groups = if ranked { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let taken = take_all(shard, &attempt, groups, self.max).await;
+        let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
+        let (taken, progress) = take_all(shard, &attempt, groups, self.max).await;
+        if progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
+            shard.get::<Pop>().rotations.give_back(&reader());
+        }
+        let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;
         match taken.failed {
             Some(e) if taken.parts.is_empty() => Err(e),
-            _ => Ok((attempt, taken)),
+            _ => Ok(Pass { attempt, taken, is_scanning }),
         }
     }
 
-    pub(super) async fn answer(
-        &self,
-        shard: &Rc<Shard>,
-        attempt: &PopAttempt,
-        taken: Taken,
-    ) -> Result<Outcome, BrokerError> {
+    /// Moves the queues that hold a batch under this pop's attempt id to the front, and returns whether there are any.
+    /// Otherwise other queues could fill the response, and the batch of the lost response would keep blocking its own.
+    async fn put_held_first(&self, shard: &Rc<Shard>, targets: &mut [Target]) -> bool {
+        if self.mode != Mode::Ordered || !self.attempt.as_deref().is_some_and(attempt_id::may_be_held) {
+            return false;
+        }
+        let mut held = Vec::new();
+        for (owner, targets) in by_owner(shard, targets.to_vec()) {
+            let (group, attempt) = (self.group.name.clone(), self.attempt.clone());
+            let found = shard.run_on(owner, move |owner| async move {
+                let next_batch = |key| owner.get::<Pop>().orders.next_batch(key, &group, attempt.as_deref(), 0);
+                let keys = targets.iter().map(Target::key);
+                Vec::from_iter(keys.filter(|key| matches!(next_batch(*key), NextBatch::Repeated(_))))
+            });
+            held.extend(found.await.unwrap_or_default());
+        }
+        targets.sort_by_key(|target| !held.contains(&target.key()));
+        !held.is_empty()
+    }
+
+    /// Builds the response to a pass. Releases its messages if they cannot be sent.
+    pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
+        let outcome = self.read(shard, &pass.attempt, &pass.taken).await;
+        if outcome.is_err() || shard.conns.get(self.origin.conn).is_none() {
+            for target in self.targets(shard, 0, false) {
+                let is_from_target = |part: &&Part| (part.source, part.queue) == (target.source, target.queue);
+                let Some(part) = pass.taken.parts.iter().find(is_from_target) else { continue };
+                Box::pin(release::part(shard, &pass.attempt, &target, part)).await;
+            }
+        }
+        outcome
+    }
+
+    async fn read(&self, shard: &Rc<Shard>, attempt: &PopAttempt, taken: &Taken) -> Result<Outcome, BrokerError> {
         let _reserved = match taken.bytes() {
             0 => None,
             bytes => Some(shard.reserve_response(self.origin, bytes).await?),
@@ -234,7 +307,7 @@ impl Job {
         }
         shard.count_response_bytes(body.len());
         let found = !body.is_empty();
-        Ok(Outcome { response: self.response(attempt, infos, &taken, found).body(body), found })
+        Ok(Outcome { response: self.response(attempt, infos, taken, found).body(body), found })
     }
 
     /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out. They
@@ -366,34 +439,31 @@ fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec
     true
 }
 
-/// Maps a round-robin counter to `0..100`, so that consecutive values are spread evenly over the range.
-fn percent(turn: u32) -> u32 {
-    turn.wrapping_mul(37) % 100
-}
-
 /// Takes up to `want` messages from the target queues, visiting their owning shards one after another.
 async fn take_all(
     shard: &Rc<Shard>,
-    attempt: &Arc<PopAttempt>,
+    attempt: &Arc<Attempt>,
     groups: Vec<(ShardId, Vec<Target>)>,
     want: usize,
-) -> Taken {
+) -> (Taken, Progress) {
+    let mut progress = Progress::wanting(want);
     let (mut all, rests) = (Taken::default(), &shard.get::<Pop>().rests);
-    rests.expire(shard.now_ms());
+    rests.expire(shard.steady_ms());
     for (owner, targets) in groups {
         let visit = RemainingKey::of(shard, attempt, &targets);
-        if all.count() >= want
+        if progress.wanted == 0
             && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
         {
             all.rest += rest;
             continue;
         }
-        let (attempt, left, bytes) = (attempt.clone(), want - all.count().min(want), all.bytes());
-        let taken = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, left, bytes)).await;
-        let Some(taken) = taken else {
+        let attempt = attempt.clone();
+        let taken = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, progress)).await;
+        let Some((taken, further)) = taken else {
             all.failed = Some(stopping().into());
             break;
         };
+        progress = further;
         all.parts.extend(taken.parts);
         all.rest += taken.rest;
         if taken.failed.is_some() {
@@ -402,7 +472,7 @@ async fn take_all(
         }
         visit.into_iter().for_each(|visit| rests.set(visit, taken.rest));
     }
-    all
+    (all, progress)
 }
 
 /// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.

@@ -11,7 +11,7 @@ use uringmq_store::StoreError;
 /// handles then have no effect, and its messages are not revived.
 pub(super) fn is_void(shard: &Shard, key: QueueKey, grant: &Grant) -> bool {
     shard.topics.borrow().by_id(key.topic).is_none()
-        || grant.pop_ms < shard.generations.borrow().void_before_ms(&grant.topic, &grant.group)
+        || grant.popped_ms() < shard.generations.borrow().void_before_ms(&grant.topic, &grant.group)
 }
 
 /// Drops the in-flight state of the ordered and unordered pops that `ended`, a deletion or a backlog skip, invalidates.
@@ -27,8 +27,8 @@ async fn forget_own(owner: Rc<Shard>, ended: Ended) {
     match &ended {
         Ended::Topics => {}
         Ended::Group(group) => pop.orders.retain(|_, of, _| of != &**group),
-        Ended::Skipped { group, topics } => pop.orders.retain(|key, of, pop_ms| {
-            of != &**group || !topics.contains(&key.topic) || !super::was_moved(&owner, key, of, pop_ms)
+        Ended::Skipped { group, topics } => pop.orders.retain(|key, of, popped_ms| {
+            of != &**group || !topics.contains(&key.topic) || !super::was_moved(&owner, key, of, popped_ms)
         }),
     }
     let mut pages = pop.leases.pages();

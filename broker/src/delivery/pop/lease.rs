@@ -4,7 +4,7 @@
 //! The table is an index of the revive topic's records. It is updated at the moment a record joins an append group, so
 //! the table and the log see changes in the same order. Leases may be missing, at the table's size limit or after a
 //! start without `popLeases.json`. Their messages are still revived from the checkpoints.
-use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route};
+use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route, Terms};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub(crate) struct Grant {
     pub pop_ms: i64,
     pub invisible_ms: i64,
     pub revive_queue: i32,
+    /// `pop_ms` minus the steady time of the pop.
+    #[serde(default)]
+    pub skew_ms: i64,
     /// The checkpoint is known to have been written directly to the revive topic, so its acknowledgements can bypass
     /// the timer service too.
     #[serde(skip)]
@@ -51,12 +54,27 @@ impl Grant {
             pop_ms: c.pop_ms,
             invisible_ms: c.invisible_ms,
             revive_queue,
+            skew_ms: 0,
             is_direct: false,
         }
     }
 
+    /// Sets the steady time of the pop.
+    pub fn popped_at(self, popped_ms: i64) -> Self {
+        Grant { skew_ms: self.pop_ms.saturating_sub(popped_ms), ..self }
+    }
+
+    pub fn popped_ms(&self) -> i64 {
+        self.pop_ms.saturating_sub(self.skew_ms)
+    }
+
+    /// The steady time at which the messages become visible again.
     pub fn visible_ms(&self) -> i64 {
-        self.pop_ms.saturating_add(self.invisible_ms)
+        self.popped_ms().saturating_add(self.invisible_ms)
+    }
+
+    pub fn terms(&self) -> Terms {
+        Terms { popped_ms: self.popped_ms(), spares: false }
     }
 
     pub fn route(&self) -> Route {
@@ -84,7 +102,7 @@ impl Grant {
             invisible_ms: self.invisible_ms,
             pop_ms: self.pop_ms,
             queue_id: self.queue as i32,
-            revive_ms: self.visible_ms(),
+            revive_ms: self.pop_ms.saturating_add(self.invisible_ms),
             start_offset: self.start_offset,
             topic: self.topic.to_string(),
             ..CheckPoint::default()
@@ -141,7 +159,7 @@ pub(super) struct Leases {
     /// The leases that revivals in progress have removed from `all`, one entry per checkpoint.
     reviving: RefCell<Slab<Vec<Lease>>>,
     limit: Cell<usize>,
-    /// The table contains every lease whose pop time is later than this.
+    /// The table contains every lease that was popped after this steady time.
     complete_after_ms: Cell<i64>,
     started_ms: Cell<i64>,
     pub dirty: Cell<bool>,
@@ -158,10 +176,10 @@ impl Leases {
         self.complete_after_ms.get()
     }
 
-    /// Whether the leases of a pop at `pop_ms` were all tracked from the start: the pop came after startup, and after
+    /// Whether the leases of a pop at `popped_ms` were all tracked from the start: it came after startup, and after
     /// the table was last full. Only then does a missing lease prove that the message need not be revived.
-    pub fn has_tracked(&self, pop_ms: i64) -> bool {
-        pop_ms > self.complete_after_ms.get().max(self.started_ms.get())
+    pub fn has_tracked(&self, popped_ms: i64) -> bool {
+        popped_ms > self.complete_after_ms.get().max(self.started_ms.get())
     }
 
     /// Whether a new POP checkpoint may be written straight to the revive topic instead of waiting as a timer message.
@@ -183,7 +201,7 @@ impl Leases {
         self.dirty.set(true);
         let mut all = self.all.borrow_mut();
         if all.len() >= self.limit.get() && lease.carried.is_none() {
-            return self.complete_after_ms.set(self.complete_after_ms.get().max(lease.grant.pop_ms));
+            return self.complete_after_ms.set(self.complete_after_ms.get().max(lease.grant.popped_ms()));
         }
         *self.counts.borrow_mut().entry((key, lease.grant.group.clone())).or_default() += 1;
         if let Some(Carried { from, to }) = lease.carried {

@@ -14,7 +14,7 @@ use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
@@ -28,6 +28,9 @@ pub(super) const CARRIED_TAG: &str = "carried";
 /// A UringMQ-specific property that holds a popped message's lease as JSON, so that startup can restore the lease. Set
 /// on copies of in-flight messages from expiring segments, and on checkpoints that change the invisible time.
 pub(super) const LEASE_PROPERTY: &str = "POP_LEASE";
+/// The UringMQ-specific properties that hold a checkpoint's [`Terms`].
+const POPPED_PROPERTY: &str = "POP_STEADY_MS";
+const SPARES_PROPERTY: &str = "POP_SPARES";
 /// The timer service delivers a checkpoint to the revive topic this long before its messages become visible again.
 const LEAD_MS: i64 = 1000;
 /// The value of the `ao` (ack offset) field in a batch acknowledgement.
@@ -55,11 +58,42 @@ impl Route {
         if message::property(record.properties, prop::TIMER_OUT_MS).is_some() { Route::Timers } else { Route::Direct }
     }
 
-    /// The `TIMER_DELIVER_MS` value for a checkpoint or acknowledgement that must be in the revive topic by `due_ms`.
-    pub fn deliver_ms(self, shard: &Shard, due_ms: i64) -> i64 {
+    /// The delay of a record that must be in the revive topic by the steady time `due_ms`. It is negative if that time
+    /// has passed.
+    pub fn delay_ms(self, shard: &Shard, due_ms: i64) -> i64 {
+        let left_ms = due_ms.saturating_sub(shard.steady_ms());
         match self {
-            Route::Direct => due_ms.min(shard.now_ms()),
-            Route::Timers => due_ms,
+            Route::Direct => left_ms.min(0),
+            Route::Timers => left_ms,
+        }
+    }
+}
+
+/// The facts about a checkpoint for which Apache's format has no field. They are properties of its record.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    /// The steady time of the pop.
+    pub popped_ms: i64,
+    /// The delivery is no attempt for a message that has not been spared one before.
+    pub spares: bool,
+}
+
+impl Terms {
+    pub fn of(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> Self {
+        Terms::read(record, || shard.steady_of(c.pop_ms, PhyOffset(record.phy_offset as u64)))
+    }
+
+    /// `estimate` gives the steady time of a pop by Apache's broker or an earlier release, which do not record it.
+    pub fn read(record: &Record<'_>, estimate: impl FnOnce() -> i64) -> Self {
+        let property = |name| message::property(record.properties, name);
+        let popped_ms = property(POPPED_PROPERTY).and_then(|text| text.parse().ok()).unwrap_or_else(estimate);
+        Terms { popped_ms, spares: property(SPARES_PROPERTY).is_some() }
+    }
+
+    fn write(self, properties: &mut String) {
+        message::push_property(properties, POPPED_PROPERTY, &self.popped_ms.to_string());
+        if self.spares {
+            message::push_property(properties, SPARES_PROPERTY, "true");
         }
     }
 }
@@ -186,13 +220,20 @@ impl Key {
 /// Fails if the revive queue or a name is invalid, the timer service rejects the due time, or the broker is shutting
 /// down.
 pub fn gather_check_point(shard: &Shard, revive_queue: i32, c: &CheckPoint) -> Result<Gathered, BrokerError> {
-    gather_check_point_with(shard, (revive_queue, Route::Timers), c, String::new())
+    let terms = Terms { popped_ms: c.pop_ms.saturating_sub(shard.skew_ms()), spares: false };
+    gather_check_point_with(shard, (revive_queue, Route::Timers), c, terms, String::new())
 }
 
 /// Appends a copy of a checkpoint with unacknowledged messages to its revive queue, so that the original's segment can
 /// be deleted. The caller must call `push_appends`.
-pub(super) fn gather_copy(shard: &Shard, queue: QueueKey, c: &CheckPoint) -> Result<Gathered, StoreError> {
+pub(super) fn gather_copy(
+    shard: &Shard,
+    queue: QueueKey,
+    c: &CheckPoint,
+    terms: Terms,
+) -> Result<Gathered, StoreError> {
     let (topic, mut text) = (shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?, String::new());
+    terms.write(&mut text);
     message::push_property(&mut text, prop::TIMER_ROLL_TIMES, "1");
     message::push_property(&mut text, prop::TIMER_DELIVER_MS, &shard.now_ms().to_string());
     message::push_property(&mut text, prop::TAGS, CHECK_POINT_TAG);
@@ -217,11 +258,14 @@ pub(super) fn gather_check_point_with(
     shard: &Shard,
     (revive_queue, route): (i32, Route),
     c: &CheckPoint,
-    properties: String,
+    terms: Terms,
+    mut properties: String,
 ) -> Result<Gathered, BrokerError> {
     let id = Key::of_check_point(c).check_point_id();
-    let deliver_ms = route.deliver_ms(shard, c.visible_ms().saturating_sub(LEAD_MS));
-    gather_revive(shard, revive_queue, CHECK_POINT_TAG, &id, deliver_ms, &fastjson::to_vec(c), properties)
+    let visible_ms = terms.popped_ms.saturating_add(c.invisible_ms);
+    let delay_ms = route.delay_ms(shard, visible_ms.saturating_sub(LEAD_MS));
+    terms.write(&mut properties);
+    gather_revive(shard, revive_queue, CHECK_POINT_TAG, &id, delay_ms, &fastjson::to_vec(c), properties)
 }
 
 /// Adds an acknowledgement of these offsets to the append group, to reach the revive topic at `visible_ms`. The caller
@@ -237,9 +281,20 @@ pub fn gather_ack(
     offsets: &[i64],
     visible_ms: i64,
 ) -> Result<Gathered, BrokerError> {
+    gather_ack_after(shard, revive_queue, key, offsets, visible_ms.saturating_sub(shard.now_ms()))
+}
+
+/// Like [`gather_ack`], with a delay in place of the wall-clock time.
+pub(super) fn gather_ack_after(
+    shard: &Shard,
+    revive_queue: i32,
+    key: &Key,
+    offsets: &[i64],
+    delay_ms: i64,
+) -> Result<Gathered, BrokerError> {
     let (body, tag) = key.ack(offsets);
     let id = key.id(body.offset, ACK_TAG);
-    gather_revive(shard, revive_queue, tag, &id, visible_ms, &fastjson::to_vec(&body), String::new())
+    gather_revive(shard, revive_queue, tag, &id, delay_ms, &fastjson::to_vec(&body), String::new())
 }
 
 fn gather_revive(
@@ -247,11 +302,11 @@ fn gather_revive(
     revive_queue: i32,
     tag: &str,
     id: &str,
-    deliver_ms: i64,
+    delay_ms: i64,
     body: &[u8],
     mut text: String,
 ) -> Result<Gathered, BrokerError> {
-    let (config, now_ms) = (shard.config(), shard.now_ms());
+    let (config, now) = (shard.config(), put::Now::of(shard));
     let revive = names::revive_topic(&config.cluster_name);
     let queues = shard.topics.borrow().get(&revive).map_or(0, |topic| topic.config.read_queue_nums);
     let queue = u32::try_from(revive_queue).ok().filter(|_| revive_queue < queues).ok_or_else(|| {
@@ -262,16 +317,22 @@ fn gather_revive(
         let remark = "consumerGroup and brokerName may not contain the characters 0x01 and 0x02";
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
+    // The timer service goes by the delay, which no clock step changes. Apache's revive service needs the date too.
+    if delay_ms > 0 {
+        message::push_property(&mut text, prop::TIMER_DELAY_MS, &delay_ms.to_string());
+    }
+    let deliver_ms = now.wall_ms.saturating_add(delay_ms);
     for (name, value) in
         [(prop::TIMER_DELIVER_MS, deliver_ms.to_string().as_str()), (prop::UNIQ_KEY, id), (prop::TAGS, tag)]
     {
         message::push_property(&mut text, name, value);
     }
     let decide = if tag == CHECK_POINT_TAG { TimerProperties::decide } else { TimerProperties::decide_without_limits };
-    let place = match decide(&TimerProperties::of(&text), &config, now_ms)? {
+    let place = match decide(&TimerProperties::of(&text), &config, now.wall_ms)? {
         TimerDecision::Now => (revive, queue),
         TimerDecision::Waits { out_ms } => {
             put::push_times(&mut text, out_ms, &revive, queue);
+            now.push_skew(&mut text);
             (names::WHEEL_TIMER_TOPIC.to_owned(), 0)
         }
     };

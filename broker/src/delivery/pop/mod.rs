@@ -4,14 +4,16 @@
 //! 5.5.0.
 //!
 //! - [`ask`]: on the connection's shard, chooses the queues and their order, and builds the response; see also
-//!   [`rests`].
+//!   [`rotation`], [`attempt_id`] and [`rests`].
 //! - [`take`]: on a queue's owner, runs one pop per group at a time, stores the checkpoint and advances the group's
 //!   offset.
 //! - [`lease`]: on a queue's owner, tracks the unacknowledged messages of unordered pops; [`lease_file`] persists them.
 //! - [`in_flight`]: on a queue's owner, enforces `popInflightMessageThreshold`.
 //! - [`settle`]: on a queue's owner, applies acknowledgements and changes of the invisible time.
+//! - [`release`]: gives back messages whose response was never written.
 //! - [`order`]: on a queue's owner, tracks ordered pops; [`order_file`] persists them.
-//! - [`park`]: on the connection's shard, holds pops that wait for messages.
+//! - [`park`]: on the connection's shard, holds pops that wait for messages; [`wake`] signals them.
+//! - [`pause`]: ends pops before their connection closes or the broker stops serving.
 //! - [`log`]: encodes the records of the revive topic, and routes them directly or through the timer service.
 //! - [`revive`]: consumes the revive topic, each queue on its owner; [`progress`] stores the offsets reached.
 //! - [`recover`]: restores the groups' offsets after a crash.
@@ -20,12 +22,16 @@
 //! - [`carry`]: copies messages out of an expiring segment; [`source`] locates the copies.
 //! - [`ended`]: drops the state of deleted topics and groups.
 //!
+//! A pop has two times. `pop_ms` is the wall-clock `popTime` that clients and Apache's broker read, and here it only
+//! identifies the pop. `popped_ms` is the same moment in steady time, on which every deadline and cutoff is based.
+//!
 //! Differences from Apache's broker:
 //!
 //! - An acknowledgement that names a retried message by its original topic applies to the retry topic as well.
 //! - An invalid revive queue, invisible time or message count is rejected.
 //! - A revived message is acknowledged in the revive topic, so a restart does not revive it twice.
 pub mod ask;
+mod attempt_id;
 pub(crate) mod carry;
 mod ended;
 pub(crate) mod handover;
@@ -36,22 +42,26 @@ pub mod log;
 pub mod order;
 mod order_file;
 pub mod park;
+pub(crate) mod pause;
 pub(crate) mod progress;
 pub mod recover;
+pub(crate) mod release;
 mod relocate;
 mod rests;
 pub(crate) mod retry;
 pub mod revive;
+mod rotation;
 pub(crate) mod settle;
 pub(crate) mod source;
 pub mod take;
+mod wake;
 
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::table_file::TableFile;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
+use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use hashbrown::{HashMap, HashSet};
 use in_flight::InFlight;
 use order::Orders;
 use park::Parked;
@@ -59,7 +69,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
-use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_proto::types::QueueKey;
 
 pub(crate) use ended::forget;
 pub use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
@@ -74,6 +84,7 @@ pub struct Pop {
     /// ends.
     busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
     parked: Parked,
+    pause: pause::Pause,
     /// The ordered pop state of this shard's queues.
     pub orders: Orders,
     /// Each group's in-flight messages on this shard's queues, for `popInflightMessageThreshold`.
@@ -86,11 +97,9 @@ pub struct Pop {
     /// While retention waits to delete a segment, the commit log offset at which that segment ends; otherwise 0. The
     /// revive queue readers store earlier checkpoints again if these still have unacknowledged messages.
     carry_before: Cell<u64>,
-    /// The retry and dead-letter topics whose configuration is known to be saved on disk, so that this shard can use
-    /// them without a call to shard 0.
-    saved_topics: RefCell<HashSet<TopicId>>,
-    /// A round-robin counter that spreads checkpoints over the revive queues, and pops over a topic's queues.
-    turn: Cell<u32>,
+    rotations: rotation::Rotations,
+    /// A round-robin counter that spreads checkpoints over the revive queues.
+    revive_turn: Cell<u32>,
     failures: SharedLogLimiter,
     popped: Cell<u64>,
     acked: Cell<u64>,
@@ -106,10 +115,10 @@ fn count(cell: &Cell<u64>, more: usize) {
 }
 
 impl Pop {
-    fn next_turn(&self) -> u32 {
-        let turn = self.turn.get();
-        self.turn.set(turn.wrapping_add(1));
-        turn
+    fn next_revive_queue(&self, queues: u32) -> i32 {
+        let turn = self.revive_turn.get();
+        self.revive_turn.set(turn.wrapping_add(1));
+        (turn % queues.max(1)) as i32
     }
 
     pub fn note_acked(&self, messages: usize) {
@@ -166,11 +175,11 @@ pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i
     pop.orders.acked_ahead(key, group).contains(&offset).then_some(true)
 }
 
-/// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `pop_ms`. Such a pop must
-/// not affect the group's offset.
-fn was_moved(shard: &Shard, key: QueueKey, group: &str, pop_ms: i64) -> bool {
+/// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `popped_ms`. Such a pop
+/// must not affect the group's offset.
+fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool {
     let (topics, generations) = (shard.topics.borrow(), shard.generations.borrow());
-    topics.by_id(key.topic).is_none_or(|topic| pop_ms < generations.moved_before_ms(&topic.name, group))
+    topics.by_id(key.topic).is_none_or(|topic| popped_ms < generations.moved_before_ms(&topic.name, group))
 }
 
 /// A lock guard that allows one pop at a time per queue and group.

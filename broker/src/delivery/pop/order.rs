@@ -2,12 +2,19 @@
 //! which of its messages are acknowledged. While any message of the batch is neither acknowledged nor visible again,
 //! the queue delivers only to a pop that repeats the attempt id. In-memory state that does not access the queue;
 //! persisted as `consumerOrderInfo.json`. Checked against Apache's broker 5.5.0.
+//!
+//! A consumer works through a batch in order, so only the first unacknowledged message can be known to have failed.
+//! That message alone is charged with an attempt, and the rest of the batch is then delivered one by one.
+mod batch;
+
 use crate::base::placement::{self, ShardId};
 use crate::base::unlogged::Unlogged;
+use crate::delivery::pop::attempt_id::AttemptId;
 use crate::metadata::snapshot::TopicTable;
+use batch::{OFFSETS_MAX, OrderedBatch, WITHHELD_MS};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
@@ -17,120 +24,14 @@ use uringmq_proto::types::QueueKey;
 /// order, because the group's offset does not record those acknowledgements.
 const KEPT_MS: i64 = 24 * 3_600_000;
 
-/// The maximum batch size: each message needs one bit of the `u64` acknowledgement mask.
-const OFFSETS_MAX: usize = 64;
-
-/// The batch delivered by a group's last ordered pop of a queue. If the previous batch had out-of-order
-/// acknowledgements, its remaining messages are included too, and the unacknowledged ones count as visible.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct OrderedBatch {
-    attempt: String,
-    pop_ms: i64,
-    invisible_ms: i64,
-    offsets: Vec<i64>,
-    /// Bit i is set if the message at `offsets[i]` is acknowledged.
-    acked: u64,
-    /// The number of earlier deliveries of each message, by queue offset.
-    counts: BTreeMap<i64, i32>,
-    /// When a message becomes visible again, by queue offset. Holds only messages whose invisible time was changed.
-    visible_ms: BTreeMap<i64, i64>,
-    /// The queue offsets of messages whose invisible time the consumer has set itself. The gRPC gateway's automatic
-    /// renewal must not override that time. Not persisted.
-    unrenewable: BTreeSet<i64>,
-    /// Offsets for which this pop does not count as a delivery attempt. Persisted as part of `counts`.
-    uncounted: BTreeSet<i64>,
-}
-
-impl OrderedBatch {
-    fn of(info: &OrderInfo) -> Self {
-        let first = info.offsets.first().copied().unwrap_or(0);
-        let rest = info.offsets.iter().skip(1).map(|offset| first.saturating_add(*offset));
-        OrderedBatch {
-            attempt: info.attempt.clone(),
-            pop_ms: info.pop_ms,
-            invisible_ms: info.invisible_ms,
-            offsets: info.offsets.first().copied().into_iter().chain(rest).collect(),
-            acked: info.acked as u64,
-            counts: info.counts.0.clone(),
-            visible_ms: info.visible_ms.0.clone(),
-            ..OrderedBatch::default()
-        }
-    }
-
-    fn stored(&self) -> OrderInfo {
-        let first = self.offsets.first().copied().unwrap_or(0);
-        let rest = self.offsets.iter().skip(1).map(|offset| offset - first);
-        // The stored form counts this pop for every offset, so an uncounted offset is stored with one delivery fewer.
-        // That is -1 if it had no earlier delivery.
-        let mut counts = self.counts.clone();
-        for offset in self.uncounted.iter().filter(|offset| self.offsets.contains(offset)) {
-            counts.insert(*offset, self.attempts(*offset) - 1);
-        }
-        OrderInfo {
-            attempt: self.attempt.clone(),
-            acked: self.acked as i64,
-            invisible_ms: self.invisible_ms,
-            last_ms: self.pop_ms,
-            offsets: self.offsets.first().copied().into_iter().chain(rest).collect(),
-            counts: counts.into_iter().collect(),
-            visible_ms: self.visible_ms.iter().map(|(offset, ms)| (*offset, *ms)).collect(),
-            pop_ms: self.pop_ms,
-        }
-    }
-
-    fn is_acked(&self, index: usize) -> bool {
-        index < OFFSETS_MAX && self.acked >> index & 1 != 0
-    }
-
-    /// Yields `(offset, is_acked)`, starting at the first unacknowledged message.
-    fn rest(&self) -> impl Iterator<Item = (i64, bool)> {
-        let all = self.offsets.iter().enumerate().map(|(index, offset)| (*offset, self.is_acked(index)));
-        all.skip_while(|(_, acked)| *acked)
-    }
-
-    fn has_acked_ahead(&self) -> bool {
-        self.rest().any(|(_, acked)| acked)
-    }
-
-    /// The number of delivery attempts of a message, including this pop.
-    fn attempts(&self, offset: i64) -> i32 {
-        let counts_now = self.offsets.contains(&offset) && !self.uncounted.contains(&offset);
-        self.counts.get(&offset).copied().unwrap_or(0).saturating_add(counts_now.into()).max(0)
-    }
-
-    /// If this batch redelivers part of `before`, merges in the rest of `before`, so that its out-of-order
-    /// acknowledgements are kept.
-    fn inherit(&mut self, before: &OrderedBatch) {
-        let Some(first) = self.offsets.first().copied() else { return };
-        if !before.has_acked_ahead() || first < before.next() {
-            return;
-        }
-        let mut all: BTreeMap<i64, bool> = self.offsets.iter().map(|offset| (*offset, false)).collect();
-        let left_out = before.rest().filter(|(offset, _)| *offset > first && !self.offsets.contains(offset));
-        for (offset, acked) in left_out.take(OFFSETS_MAX.saturating_sub(all.len())) {
-            all.insert(offset, acked);
-            if !acked {
-                self.visible_ms.insert(offset, self.pop_ms);
-                self.counts.insert(offset, before.attempts(offset));
-                self.uncounted.insert(offset);
-            }
-        }
-        self.acked = all.values().rev().fold(0, |bits, acked| (bits << 1) | u64::from(*acked));
-        self.offsets = all.into_keys().collect();
-    }
-
-    /// The time by which all unacknowledged messages are visible again, or `None` if all are acknowledged.
-    fn blocked_to_ms(&self) -> Option<i64> {
-        let usual = self.pop_ms.saturating_add(self.invisible_ms);
-        let left = self.offsets.iter().enumerate().filter(|(index, _)| !self.is_acked(*index));
-        left.map(|(_, offset)| self.visible_ms.get(offset).copied().unwrap_or(usual)).max()
-    }
-
-    /// The first unacknowledged offset, or the offset after the batch if all are acknowledged.
-    fn next(&self) -> i64 {
-        let left = self.offsets.iter().enumerate().find(|(index, _)| !self.is_acked(*index));
-        left.map_or_else(|| self.offsets.last().map_or(0, |last| last + 1), |(_, offset)| *offset)
-    }
+/// What the last batch of a queue requires of the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NextBatch {
+    Any,
+    /// The pop repeats the attempt id, and gets this many unacknowledged records again.
+    Repeated(usize),
+    /// A message of the last batch has failed.
+    Single,
 }
 
 /// The result of acknowledging a message of an ordered pop.
@@ -153,40 +54,65 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// The time until which the queue is blocked for a pop with this attempt id, or `None` if it is not blocked.
+    /// The steady time until which the queue is blocked for a pop with this attempt id, if it is blocked.
     pub fn blocked_to_ms(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, now_ms: i64) -> Option<i64> {
         let batches = self.batches.borrow();
         let last = batches.get(&(key, group.clone()))?;
-        if attempt.is_some_and(|attempt| !attempt.is_empty() && attempt == last.attempt) {
+        if last.attempt.matches(attempt) {
             return None;
         }
         last.blocked_to_ms().filter(|until| *until > now_ms)
+    }
+
+    /// How a pop with this attempt id, which reads from the offset `from`, must limit its batch.
+    pub(super) fn next_batch(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, from: i64) -> NextBatch {
+        let batches = self.batches.borrow();
+        let Some(last) = batches.get(&(key, group.clone())) else { return NextBatch::Any };
+        match last.in_flight().filter(|offset| *offset >= from).count() {
+            held @ 1.. if last.attempt.matches(attempt) => NextBatch::Repeated(held),
+            _ if last.has_failed(attempt, from) => NextBatch::Single,
+            _ => NextBatch::Any,
+        }
     }
 
     /// Records the batch that an ordered pop delivers. Returns the number of earlier deliveries of each redelivered
     /// offset, and the minimum over the batch (0 if any message is new).
     pub fn give(
         &self,
-        (key, group): (QueueKey, &Arc<str>),
+        of: (QueueKey, &Arc<str>),
         attempt: Option<&str>,
         (pop_ms, invisible_ms): (i64, i64),
         offsets: Vec<i64>,
     ) -> (BTreeMap<i64, i32>, i32) {
+        self.give_at(of, attempt, (pop_ms, invisible_ms), pop_ms, offsets)
+    }
+
+    /// Like [`Orders::give`], for a pop at the steady time `popped_ms`.
+    pub(super) fn give_at(
+        &self,
+        (key, group): (QueueKey, &Arc<str>),
+        attempt: Option<&str>,
+        (pop_ms, invisible_ms): (i64, i64),
+        popped_ms: i64,
+        offsets: Vec<i64>,
+    ) -> (BTreeMap<i64, i32>, i32) {
         let mut batches = self.batches.borrow_mut();
         let last = batches.entry((key, group.clone())).or_default();
-        let attempt = attempt.unwrap_or_default().to_owned();
-        let before = |offset: i64| match !attempt.is_empty() && attempt == last.attempt {
-            true => last.counts.get(&offset).copied().unwrap_or(0),
-            false => last.attempts(offset),
-        };
-        let counts = offsets.iter().map(|offset| (*offset, before(*offset)));
+        let counts = offsets.iter().map(|offset| (*offset, last.failures(*offset, attempt)));
         let counts: BTreeMap<i64, i32> = counts.filter(|(_, count)| *count > 0).collect();
         let least = match counts.len() == offsets.len() {
             true => counts.values().copied().min().unwrap_or(0),
             false => 0,
         };
-        let mut next =
-            OrderedBatch { attempt, pop_ms, invisible_ms, offsets, counts: counts.clone(), ..OrderedBatch::default() };
+        let mut next = OrderedBatch {
+            attempt: AttemptId::new(attempt.unwrap_or_default()),
+            pop_ms,
+            popped_ms,
+            invisible_ms,
+            offsets,
+            counts: counts.clone(),
+            ..OrderedBatch::default()
+        };
         next.inherit(last);
         *last = next;
         self.changed(key, group);
@@ -232,37 +158,41 @@ impl Orders {
         }
     }
 
+    /// Records that a message is spared an attempt. Returns false if it has been spared one before.
+    pub(super) fn spare(&self, key: QueueKey, group: &Arc<str>, offset: i64) -> bool {
+        self.batches.borrow_mut().get_mut(&(key, group.clone())).is_some_and(|last| last.spared.insert(offset))
+    }
+
     /// When a message of the pop at `pop_ms` becomes visible again. Returns `None` if that is not the last pop, or the
     /// message is acknowledged or may no longer be renewed.
     pub(super) fn renewed_to_ms(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<i64> {
         let batches = self.batches.borrow();
         let last = batches.get(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms)?;
         let is_renewed = !last.unrenewable.contains(&offset) && last.rest().any(|one| one == (offset, false));
-        is_renewed.then(|| last.visible_ms.get(&offset).copied().unwrap_or(pop_ms.saturating_add(last.invisible_ms)))
+        is_renewed.then(|| last.visible_at_ms(offset))
     }
 
     /// The offsets that are acknowledged while an earlier one is not. No pop or pull delivers them again.
     pub(crate) fn acked_ahead(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
-        self.rest(key, group, true)
+        self.offsets(key, group, |last| last.rest().filter_map(|(offset, acked)| acked.then_some(offset)).collect())
     }
 
     pub(super) fn unacked(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
-        self.rest(key, group, false)
+        self.offsets(key, group, |last| last.in_flight().collect())
     }
 
-    fn rest(&self, key: QueueKey, group: &Arc<str>, acked: bool) -> Vec<i64> {
+    fn offsets(&self, key: QueueKey, group: &Arc<str>, select: fn(&OrderedBatch) -> Vec<i64>) -> Vec<i64> {
         let batches = self.batches.borrow();
         if batches.is_empty() {
             return Vec::new();
         }
-        let rest = batches.get(&(key, group.clone())).into_iter().flat_map(OrderedBatch::rest);
-        rest.filter(|one| one.1 == acked).map(|one| one.0).collect()
+        batches.get(&(key, group.clone())).map(select).unwrap_or_default()
     }
 
-    /// Keeps only the batches for which `keeps(queue, group, pop_ms)` is true.
+    /// Keeps only the batches for which `keeps(queue, group, popped_ms)` is true.
     pub(crate) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
         for ((key, group), _) in
-            self.batches.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.pop_ms))
+            self.batches.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.popped_ms))
         {
             self.changed(key, &group);
         }
@@ -274,8 +204,8 @@ impl Orders {
         if let Some(last) = batches.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
             last.uncounted.extend(&last.offsets);
             last.unrenewable.extend(&last.offsets);
-            last.visible_ms.clear();
-            last.invisible_ms = visible_ms.saturating_sub(pop_ms);
+            last.visible_ms.retain(|_, ms| *ms == WITHHELD_MS);
+            last.invisible_ms = visible_ms.saturating_sub(last.popped_ms);
             self.changed(key, group);
         }
     }
@@ -331,7 +261,7 @@ impl Orders {
     pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
         let mut batches = self.batches.borrow_mut();
-        let is_needed = |last: &OrderedBatch| now_ms - last.pop_ms < KEPT_MS || last.has_acked_ahead();
+        let is_needed = |last: &OrderedBatch| now_ms - last.popped_ms < KEPT_MS || last.has_acked_ahead();
         batches.retain(|(key, _), last| topics.by_id(key.topic).is_some() && is_needed(last));
         let row = |((key, group), last): (&(QueueKey, Arc<str>), &OrderedBatch)| {
             let name = &topics.by_id(key.topic)?.name;
@@ -398,10 +328,11 @@ mod tests {
         let orders = Orders::default();
         give(&orders, "a", 100, &[0, 1]);
         assert_eq!(give(&orders, "a", 101, &[0, 1]), (vec![], 0));
-        assert_eq!(give(&orders, "b", 120, &[0, 1]), (vec![(0, 1), (1, 1)], 1));
-        assert_eq!(give(&orders, "c", 140, &[1, 2]), (vec![(1, 2)], 0));
-        assert_eq!(give(&orders, "", 160, &[1]), (vec![(1, 3)], 3));
-        assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 4)], 4), "an empty attempt id never matches");
+        assert_eq!(give(&orders, "b", 120, &[0, 1]), (vec![(0, 1)], 0), "only the first has failed");
+        orders.ack(KEY, &group(), 0, 120);
+        assert_eq!(give(&orders, "c", 140, &[1, 2]), (vec![(1, 1)], 0));
+        assert_eq!(give(&orders, "", 160, &[1]), (vec![(1, 2)], 2));
+        assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 3)], 3), "an empty attempt id never matches");
     }
 
     /// The state that a restart or a new master gets.
@@ -417,7 +348,7 @@ mod tests {
         give(&orders, "a", 100, &[0, 1, 2]);
         orders.ack(KEY, &group(), 1, 100);
         assert_eq!(give(&orders, "b", 120, &[0]), (vec![(0, 1)], 1));
-        assert_eq!(give(&reloaded(&reloaded(&orders)), "c", 140, &[0, 2]), (vec![(0, 2), (2, 1)], 1));
+        assert_eq!(give(&reloaded(&reloaded(&orders)), "c", 140, &[0, 2]), (vec![(0, 2)], 0));
     }
 
     #[test]

@@ -7,9 +7,10 @@ use crate::base::placement::ShardId;
 use crate::base::responses;
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_delivery_pop_park::*;
-use crate::delivery::pop::Pop;
-use crate::delivery::pop::ask::{Job, by_owner};
-use crate::delivery::pop::take::{self, Mode, PopAttempt, Taken, Target};
+use crate::delivery::pop::ask::{Job, Pass, by_owner};
+use crate::delivery::pop::take::{self, Mode, Target};
+pub use crate::delivery::pop::wake::notify_queue_changed;
+use crate::delivery::pop::{Pop, pause};
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
@@ -24,12 +25,12 @@ use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{Timer, spawn_local, yield_to_io};
 
 /// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
-/// The pause after `EMPTY_ATTEMPTS_MAX` consecutive attempts found nothing, although the queues' owners reported
-/// messages.
+/// The pause after `EMPTY_ATTEMPTS_MAX` consecutive attempts neither found nor skipped anything, although the queues'
+/// owners reported messages.
 const PAUSE_MS: i64 = 50;
 const EMPTY_ATTEMPTS_MAX: u32 = 2;
 
@@ -47,13 +48,12 @@ impl Waiter {
         }
     }
 
-    /// The reply at the long-polling deadline. A pop makes one last attempt, unless the broker is shutting down
-    /// (`stops`).
+    /// The reply at the long-polling deadline. A pop makes one last attempt, unless pops are paused (`stops`).
     async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
             Waiter::Pop(job) => match job.take(shard).await {
-                Ok((attempt, taken)) => Reply::Taken(attempt, taken),
+                Ok(pass) => Reply::Taken(pass),
                 Err(e) => Reply::Ready(refused(&e)),
             },
             Waiter::Notify(_) => Reply::Ready(notified(false, false)),
@@ -64,7 +64,7 @@ impl Waiter {
 enum Reply {
     Ready(Response),
     /// Messages were taken from the queues, but their records have not been read yet.
-    Taken(Arc<PopAttempt>, Taken),
+    Taken(Pass),
 }
 
 pub fn notified(has_message: bool, full: bool) -> Response {
@@ -111,6 +111,7 @@ impl QueueState {
 
 /// Serves the requests of a wait list until it is empty, and then removes the list.
 async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
+    let _counted = pause::count_task(&shard);
     let mut watching = Vec::new();
     let (mut try_first, mut empty_attempts) = (false, 0);
     loop {
@@ -131,7 +132,7 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
         let pause_ms = if state.available { PAUSE_MS } else { RECHECK_MS };
         let first_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
         let next_ms = first_ms.into_iter().chain(state.again_ms).min();
-        let wait_ms = next_ms.map_or(0, |until| until - shard.now_ms()).clamp(1, pause_ms);
+        let wait_ms = next_ms.map_or(0, |until| until - shard.steady_ms()).clamp(1, pause_ms);
         let timer = async {
             Timer::new(Duration::from_millis(wait_ms as u64)).await;
         };
@@ -142,15 +143,17 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
     unwatch(&shard, &list, &watching);
 }
 
-/// Responds to the waiters whose deadline has passed, or to all at shutdown. Drops waiters whose connection has closed.
+/// Responds to the waiters whose deadline has passed, or whose pops are paused. Drops those whose connection has
+/// closed.
 async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
-    let (now_ms, stops) = (shard.now_ms(), shard.stopping.is_closed());
+    let now_ms = shard.steady_ms();
+    let stops = |waiter: &Waiter| pause::applies_to(shard, waiter.job().origin.conn);
     let mut overdue = Vec::new();
     {
         let mut waiting = list.waiting.borrow_mut();
         for _ in 0..waiting.len() {
             let Some(waiter) = waiting.pop_front() else { break };
-            match stops || waiter.job().until_ms <= now_ms {
+            match stops(&waiter) || waiter.job().until_ms <= now_ms {
                 _ if shard.conns.get(waiter.job().origin.conn).is_none() => unpark(shard, waiter.job()),
                 true => overdue.push(waiter),
                 false => waiting.push_back(waiter),
@@ -158,20 +161,24 @@ async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
         }
     }
     for waiter in overdue {
-        let last = waiter.expired(shard, stops).await;
+        let last = waiter.expired(shard, stops(&waiter)).await;
         answer_waiter(shard, waiter, last);
     }
 }
 
-/// Tries to serve the first waiter, and returns whether it got a response. Only the list's own task removes waiters, so
-/// the first one stays the same across awaits.
+/// Tries to serve the first waiter, and returns whether it got a response or its scan advanced. Only the list's own
+/// task removes waiters, so the first one stays the same across awaits.
 async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
     let Some(waiter) = list.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
         Waiter::Pop(job) => match job.refresh(shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
             Ok(()) => match job.take(shard).await {
-                Ok((attempt, taken)) => (!taken.parts.is_empty()).then_some(Reply::Taken(attempt, taken)),
+                Ok(pass) if pass.is_scanning => {
+                    yield_to_io().await;
+                    return true;
+                }
+                Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
                 Err(e) => Some(Reply::Ready(refused(&e))),
             },
         },
@@ -232,7 +239,9 @@ async fn check_all_queues(
     for (owner, targets) in by_owner(shard, targets) {
         let (group, mode, attempt) = (job.group.name.clone(), job.mode, job.attempt.clone());
         let blocked_to = move |owner: &Shard, key| match mode {
-            Mode::Ordered => owner.get::<Pop>().orders.blocked_to_ms(key, &group, attempt.as_deref(), owner.now_ms()),
+            Mode::Ordered => {
+                owner.get::<Pop>().orders.blocked_to_ms(key, &group, attempt.as_deref(), owner.steady_ms())
+            }
             // `NOTIFICATION` ignores the in-flight threshold, as in the Apache broker.
             Mode::Pop if pops => take::pop_full_to_ms(owner, key, &group),
             Mode::Pop | Mode::Peek => None,
@@ -322,13 +331,6 @@ pub fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> us
     shard.get::<Pop>().parked.lists.borrow().get(&key).map_or(0, |list| list.waiting.borrow().len())
 }
 
-/// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
-pub fn notify_queue_changed(shard: &Shard, key: QueueKey) {
-    if let Some(queue) = shard.queues.get(key) {
-        shard.events.queue_changed(shard, &queue);
-    }
-}
-
 /// Wakes the pops that wait for `queue`, on every shard. Call on the queue's owner.
 pub fn wake_pollers(shard: &Shard, queue: &Queue) {
     for to in queue.pollers.take() {
@@ -371,13 +373,14 @@ fn unpark(shard: &Shard, job: &Job) {
 /// Responds to a waiter. Its messages are read in a separate task, so that a slow client does not block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
-    let (attempt, taken) = match reply {
+    let pass = match reply {
         Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
-        Reply::Taken(attempt, taken) => (attempt, taken),
+        Reply::Taken(pass) => pass,
     };
     let shard = shard.clone();
     spawn_local(async move {
-        let outcome = waiter.job().answer(&shard, &attempt, taken).await;
+        let _counted = pause::count_task(&shard);
+        let outcome = waiter.job().answer(&shard, pass).await;
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })
     .detach();

@@ -43,7 +43,7 @@ pub(super) struct RemainingCache {
 
 impl RemainingCache {
     pub fn expire(&self, now_ms: i64) {
-        if !(0..PERIOD_MS).contains(&(now_ms - self.since_ms.get())) {
+        if now_ms - self.since_ms.get() >= PERIOD_MS {
             self.since_ms.set(now_ms);
             self.known.borrow_mut().clear();
         }

@@ -6,7 +6,6 @@
 //! check each message.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, Control};
-use crate::delivery::pop::Pop;
 use crate::metadata::generations::Generation;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -141,13 +140,7 @@ pub(crate) async fn dead_letter_topic(shard: &Rc<Shard>, group: &str) -> Result<
 /// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if the original topic `first` has
 /// been deleted.
 async fn saved_topic(shard: &Rc<Shard>, name: String, first: Option<String>) -> Result<Arc<Topic>, BrokerError> {
-    let saved = &shard.get::<Pop>().saved_topics;
-    if let Some(topic) = shard.topic(&name).filter(|topic| saved.borrow().contains(&topic.id)) {
-        return Ok(topic);
-    }
-    let topic = shard.run_on(0, move |control| create(control, name, first)).await.ok_or_else(stopping)??;
-    saved.borrow_mut().insert(topic.id);
-    Ok(topic)
+    shard.run_on(0, move |control| create(control, name, first)).await.ok_or_else(stopping)?
 }
 
 async fn create(shard: Rc<Shard>, name: String, first: Option<String>) -> Result<Arc<Topic>, BrokerError> {

@@ -9,16 +9,17 @@
 //! restart are recognized by their keys.
 pub mod acting;
 mod copy;
+mod retried;
 mod table;
 
 pub use table::Open;
 
 use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::carry::wait_until;
-use crate::delivery::pop::log::{self, Entry, Key, Route};
+use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
 use crate::delivery::pop::{Pop, progress};
 use crate::delivery::system_queue::{self, Step};
-use crate::delivery::{append, timer};
+use crate::delivery::timer;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -31,10 +32,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use table::{Position, Table};
 use tracing::{error, info, warn};
-use uringmq_proto::body::pop::CheckPoint;
-use uringmq_proto::message::{self, prop};
+use uringmq_proto::message;
 use uringmq_proto::names;
-use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
@@ -46,8 +46,8 @@ const ROUND: Duration = Duration::from_millis(100);
 /// redeliver them after a crash, and they must not be revived again.
 const LOOK_BACK_MS: i64 = 30_000;
 const LOOK_BACK_ENTRIES: u64 = 256;
-/// How long the revival of a checkpoint is postponed when its messages cannot be read from tiered storage yet.
-const TIER_RETRY_MS: i64 = 1000;
+/// How long a checkpoint whose revival failed is postponed, so that it does not hold up the others.
+const RETRY_MS: i64 = 1000;
 
 /// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
 pub async fn start(shard: &Rc<Shard>) {
@@ -131,11 +131,14 @@ fn log_failure(shard: &Shard, queue: Option<u32>, e: &BrokerError) {
 /// Reads each revive queue to its end, and revives the checkpoints that are due.
 async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), BrokerError> {
     for reader in readers.iter_mut() {
-        reader.read().await?;
-        reader.carry().await?;
-        reader.commit_progress();
+        let outcome = async {
+            reader.read().await?;
+            reader.carry().await
+        }
+        .await;
+        reader.finish_step(outcome);
     }
-    let now_ms = shard.now_ms();
+    let now_ms = shard.steady_ms();
     let starting = readers.iter().any(|reader| reader.table.settled.is_some());
     if !starting && readers.iter().all(|reader| reader.table.due(now_ms).is_empty()) {
         return Ok(());
@@ -153,10 +156,12 @@ async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), Br
         return Ok(());
     }
     for reader in readers {
-        reader.read().await?;
-        reader.table.settled = None;
-        reader.revive(delivered_to).await?;
-        reader.commit_progress();
+        let outcome = reader.read().await;
+        if outcome.is_ok() {
+            reader.table.settled = None;
+            reader.revive(delivered_to.min(now_ms)).await;
+        }
+        reader.finish_step(outcome);
     }
     Ok(())
 }
@@ -188,8 +193,9 @@ impl ReviveReader {
             for entry in log::entries(&self.shard, self.key, from..to).await? {
                 let Some(bytes) = self.shard.stored_record(entry.phy, entry.bytes).await? else { continue };
                 let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-                oldest_ms = oldest_ms.min(record.store_timestamp_ms);
-                limit_ms = limit_ms.max(Some(record.store_timestamp_ms - LOOK_BACK_MS));
+                let stored_ms = self.shard.steady_of(record.store_timestamp_ms, entry.phy);
+                oldest_ms = oldest_ms.min(stored_ms);
+                limit_ms = limit_ms.max(Some(stored_ms - LOOK_BACK_MS));
                 // Only checkpoints that came through the timer service can be redelivered. Any other checkpoint
                 // reappears only when retention copies it, and that copy must not be ignored: it still has
                 // unacknowledged messages.
@@ -236,7 +242,7 @@ impl ReviveReader {
             }
             yield_to_io().await;
         }
-        let now_ms = self.shard.now_ms();
+        let now_ms = self.shard.steady_ms();
         self.table.forget_orphans(now_ms);
         Ok(())
     }
@@ -250,14 +256,16 @@ impl ReviveReader {
             false => self.shard.stored_record(entry.phy, entry.bytes).await?,
         };
         let record = bytes.as_deref().and_then(|bytes| match record::parse(bytes, false) {
-            Ok(Found::Record(record)) => Some((Entry::read(record.properties, record.body)?, Route::of(&record))),
+            Ok(Found::Record(record)) => Some((Entry::read(record.properties, record.body)?, record)),
             _ => None,
         });
         match record {
-            Some((read, route)) => {
-                let at = Position { queue_offset: self.next, log_offset: entry.phy.0, route };
-                self.table.take(at, read, self.shard.now_ms());
+            Some((Entry::CheckPoint(check_point), record)) => {
+                let at = Position { queue_offset: self.next, log_offset: entry.phy.0, route: Route::of(&record) };
+                let terms = Terms::of(&self.shard, &record, &check_point);
+                self.table.open(at, check_point, terms);
             }
+            Some((Entry::Ack(ack), _)) => self.table.ack(&ack, self.shard.steady_ms()),
             None => warn!(queue = self.queue, offset = self.next, "skipped unreadable revive queue entry"),
         }
         Ok(())
@@ -271,8 +279,9 @@ impl ReviveReader {
             if expiring.is_empty() {
                 return Ok(());
             }
-            let copies =
-                Vec::from_iter(expiring.iter().map(|(at, c)| (*at, log::gather_copy(&self.shard, self.key, c))));
+            let copies = Vec::from_iter(
+                expiring.iter().map(|(at, c, terms)| (*at, log::gather_copy(&self.shard, self.key, c, *terms))),
+            );
             self.shard.push_appends();
             for (from, copy) in copies {
                 let stored = copy?.stored().await?;
@@ -284,75 +293,46 @@ impl ReviveReader {
         }
     }
 
-    /// Commits the revive queue's offset, up to the first checkpoint that still has unacknowledged messages.
-    fn commit_progress(&self) {
+    /// Commits the revive queue's offset, up to the first checkpoint that still has unacknowledged messages. A failure
+    /// is only logged, so that the other queues go on.
+    fn finish_step(&self, outcome: Result<(), StoreError>) {
+        if let Err(e) = outcome {
+            return log_failure(&self.shard, Some(self.key.queue), &e.into());
+        }
         let at = self.table.open.first_key_value().map_or(self.next, |(at, _)| *at);
         progress::commit(&self.shard, self.key, at);
     }
 
     /// Revives the checkpoints whose messages are visible again by `now_ms`.
-    async fn revive(&mut self, now_ms: i64) -> Result<(), BrokerError> {
+    async fn revive(&mut self, now_ms: i64) {
+        let shard = &self.shard.clone();
         loop {
             let due = self.table.due(now_ms);
-            if due.is_empty() || self.shard.stopping.is_closed() {
-                return Ok(());
+            if due.is_empty() || shard.stopping.is_closed() {
+                return;
             }
-            let (shard, mut revivals, mut outcome) = (&self.shard, Vec::new(), Ok(()));
+            let mut revivals = Vec::new();
             for at in due {
                 match Revival::prepare(shard, self.table.open[&at].clone(), self.queue).await {
                     Ok(Some(revival)) => revivals.push(async move { (at, revival.run(shard).await) }),
                     Ok(None) => self.table.close(at),
-                    Err(e) => outcome = Err(e),
+                    Err(e) => self.postpone(at, &e),
                 }
             }
             for (at, revived) in join_all(revivals).await {
                 match revived {
                     Ok(()) => self.table.close(at),
-                    Err(e) if tier_cause(&e).is_some() => {
-                        tier_cause(&e)
-                            .filter(|cause| !cause.is_transient())
-                            .inspect(|_| log_failure(shard, Some(self.key.queue), &e));
-                        self.table.postpone(at, shard.now_ms().max(now_ms) + TIER_RETRY_MS);
-                    }
-                    Err(e) => outcome = Err(e),
+                    Err(e) => self.postpone(at, &e),
                 }
             }
-            outcome?;
+            yield_to_io().await;
         }
     }
-}
 
-fn retry_count(record: &Record<'_>, c: &CheckPoint) -> i32 {
-    record.reconsume_times.saturating_add(i32::from(!c.suspended))
-}
-
-/// The properties of a retry: those of the original message, plus the consumer group and the time of the first pop.
-fn retry_properties(record: &Record<'_>, c: &CheckPoint) -> String {
-    let first = message::property(record.properties, prop::FIRST_POP_TIME).filter(|_| record.reconsume_times > 0);
-    let first = first.map_or_else(|| c.pop_ms.to_string(), str::to_owned);
-    let mut text =
-        message::without(record.properties, &[prop::FIRST_POP_TIME, prop::ORIGIN_GROUP, prop::POP_CK, prop::CRC32]);
-    append::push_if_it_fits(&mut text, prop::FIRST_POP_TIME, &first);
-    append::push_if_it_fits(&mut text, prop::ORIGIN_GROUP, &c.group);
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::testing;
-
-    #[test]
-    fn a_retry_carries_its_group_and_first_pop_time() {
-        let c = CheckPoint { group: "g".into(), pop_ms: 100, ..CheckPoint::default() };
-        let text = |times, properties: &str| {
-            let bytes = testing::record("T", properties);
-            let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
-            retry_properties(&Record { reconsume_times: times, ..record }, &c)
-        };
-        let once = text(0, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}7\u{2}");
-        assert_eq!(once, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}100\u{2}ORIGIN_GROUP\u{1}g\u{2}");
-        let again = text(1, "1ST_POP_TIME\u{1}7\u{2}ORIGIN_GROUP\u{1}g\u{2}POP_CK\u{1}x\u{2}");
-        assert_eq!(again, "1ST_POP_TIME\u{1}7\u{2}ORIGIN_GROUP\u{1}g\u{2}");
+    fn postpone(&mut self, at: u64, e: &BrokerError) {
+        if !tier_cause(e).is_some_and(|cause| cause.is_transient()) {
+            log_failure(&self.shard, Some(self.key.queue), e);
+        }
+        self.table.postpone(at, self.shard.steady_ms() + RETRY_MS);
     }
 }

@@ -4,8 +4,9 @@
 use crate::base::error::BrokerError;
 use crate::control::confirm::{check_receipt, confirm};
 use crate::delivery::pop::lease::{Grant, Lease};
+use crate::delivery::pop::log::Terms;
 use crate::delivery::pop::order::Acked;
-use crate::delivery::pop::{Pop, ended, log, park, take, was_moved};
+use crate::delivery::pop::{Pop, ended, log, take, wake, was_moved};
 use crate::shard::Shard;
 use crate::shard::appends::Gathered;
 use std::rc::Rc;
@@ -42,7 +43,7 @@ impl Handle {
     }
 
     pub fn is_expired(&self, owner: &Shard, offset: i64) -> bool {
-        let now_ms = owner.now_ms();
+        let now_ms = owner.steady_ms();
         self.grant.visible_ms() <= now_ms && self.renewed_to_ms(owner, offset).is_none_or(|until| until <= now_ms)
     }
 }
@@ -82,7 +83,7 @@ pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) 
         let was_full = take::pop_full_to_ms(owner, key, &grant.group).is_some();
         pop.in_flight.settle(key, &grant.group, &offsets);
         if was_full && take::pop_full_to_ms(owner, key, &grant.group).is_none() {
-            park::notify_queue_changed(owner, key);
+            wake::notify_queue_changed(owner, key);
         }
     }
     if acks.iter().any(|(handle, _)| handle.is_ordered()) {
@@ -119,13 +120,8 @@ fn gather_acks(
 }
 
 fn gather_ack(owner: &Shard, grant: &Grant, offsets: &[i64]) -> Result<Gathered, BrokerError> {
-    log::gather_ack(
-        owner,
-        grant.revive_queue,
-        &grant.key(),
-        offsets,
-        grant.route().deliver_ms(owner, grant.visible_ms()),
-    )
+    let delay_ms = grant.route().delay_ms(owner, grant.visible_ms());
+    log::gather_ack_after(owner, grant.revive_queue, &grant.key(), offsets, delay_ms)
 }
 
 /// Acknowledges one message of an ordered pop, and advances the group's offset past the batch's acknowledged prefix.
@@ -137,7 +133,9 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
     }
     // If the batch is no longer tracked, accept only the message at the committed offset. A later offset could skip
     // unacknowledged messages.
-    if !pop.orders.knows(key, group) && (committed != Some(offset) || was_moved(owner, key, group, *pop_ms)) {
+    if !pop.orders.knows(key, group)
+        && (committed != Some(offset) || was_moved(owner, key, group, handle.grant.popped_ms()))
+    {
         return Ok(());
     }
     match pop.orders.ack(key, group, offset, *pop_ms) {
@@ -146,7 +144,7 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
                 owner.offsets.commit(key, group, next);
             }
             // The queue may be unblocked now, or sooner than its waiting pops expect.
-            park::notify_queue_changed(owner, key);
+            wake::notify_queue_changed(owner, key);
             pop.note_acked(1);
             Ok(())
         }
@@ -158,13 +156,23 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
     }
 }
 
+/// Whether a delivery counts as an attempt if its message is delivered again.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Charge {
+    Counted,
+    /// No application has tried the message.
+    Waived,
+    /// The consumer died, and may not have tried the message. Each message is spared only one such attempt, so that one
+    /// that crashes its consumers still becomes a dead letter.
+    SparedOnce,
+}
+
 /// A new invisible time for one message.
 #[derive(Clone, Copy)]
 pub(crate) struct Change {
     pub offset: i64,
     pub invisible_ms: i64,
-    /// The next delivery does not count as a further attempt.
-    pub suspend: bool,
+    pub charge: Charge,
     /// Set when the gRPC gateway extends the invisible time automatically for a consumer. Holds the pop time in the
     /// consumer's receipt handle. Such a renewal never overrides a change made by the consumer.
     pub renews_ms: Option<i64>,
@@ -192,7 +200,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let (key, pop, Change { offset, invisible_ms, renews_ms, .. }) = (handle.key, owner.get::<Pop>(), change);
     let unknown = || {
         let first_ms = renews_ms.unwrap_or(handle.grant.pop_ms);
-        let may_be_missing = handle.grant.pop_ms <= pop.leases.complete_after_ms();
+        let may_be_missing = handle.grant.popped_ms() <= pop.leases.complete_after_ms();
         may_be_missing.then(|| Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, offset) })
     };
     let old = handle.lease(owner, offset).or_else(unknown);
@@ -207,11 +215,14 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let pop_ms = owner.now_ms().max(old.grant.pop_ms.saturating_add(1));
     let broker = owner.config().broker_name.as_str().into();
     let is_direct = pop.leases.allows_direct(invisible_ms);
-    let grant =
-        Arc::new(Grant { broker, start_offset: offset, pop_ms, invisible_ms, is_direct, ..(*old.grant).clone() });
+    let grant = Grant { broker, start_offset: offset, pop_ms, invisible_ms, is_direct, ..(*old.grant).clone() };
+    // The old pop can be dated just ahead of the clock, at the cutoff of a reset. The new one must not precede that.
+    let cutoff_ms = owner.generations.borrow().void_before_ms(&grant.topic, &grant.group);
+    let grant = Arc::new(grant.popped_at(owner.steady_ms().max(cutoff_ms)));
     let holder_ms = if renews_ms.is_some() { old.holder_ms } else { pop_ms };
     let new = Lease { first_ms: old.first_ms, holder_ms, ..Lease::new(&grant, offset) };
-    let check_point = CheckPoint { suspended: change.suspend, ..grant.check_point([offset].into_iter()) };
+    let check_point =
+        CheckPoint { suspended: change.charge == Charge::Waived, ..grant.check_point([offset].into_iter()) };
     let system_error = |e: BrokerError| BrokerError::refused(code::SYSTEM_ERROR, e.to_string());
     // The new checkpoint is stored before the old one's acknowledgement, in the same submission to the writer. Wherever
     // a crash ends the log, one of the two checkpoints can still revive the message.
@@ -219,6 +230,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
         owner,
         (grant.revive_queue, grant.route()),
         &check_point,
+        Terms { spares: change.charge == Charge::SparedOnce, ..grant.terms() },
         log::lease_property(&new),
     )
     .map_err(system_error)?;
@@ -238,18 +250,24 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
 /// Changes the invisible time of a message of an ordered pop. The new handle keeps the original pop time.
 fn change_ordered(owner: &Shard, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     let (key, Grant { topic, group, pop_ms, .. }, offset) = (handle.key, &*handle.grant, change.offset);
-    let (orders, visible_ms) = (&owner.get::<Pop>().orders, owner.now_ms().saturating_add(change.invisible_ms));
+    let (orders, visible_ms) = (&owner.get::<Pop>().orders, owner.steady_ms().saturating_add(change.invisible_ms));
     if change.renews_ms.is_some() && handle.renewed_to_ms(owner, offset).is_none() {
         return Err(not_in_flight(offset));
     }
     if owner.offsets.get(key, group).is_some_and(|committed| offset < committed) {
         return Ok(Changed::default());
     }
-    if change.suspend && names::lite_parts(topic).is_some() {
+    if change.charge == Charge::Waived && names::lite_parts(topic).is_some() {
         orders.suspend(key, group, *pop_ms, visible_ms);
-    } else if orders.change(key, group, offset, *pop_ms, visible_ms) && (change.renews_ms.is_none() || change.suspend) {
-        orders.end_renewals(key, group, offset, change.suspend);
+    } else if orders.change(key, group, offset, *pop_ms, visible_ms) {
+        match change.charge {
+            Charge::Counted if change.renews_ms.is_some() => {}
+            Charge::Counted => orders.end_renewals(key, group, offset, false),
+            Charge::Waived => orders.end_renewals(key, group, offset, true),
+            Charge::SparedOnce => orders.end_renewals(key, group, offset, orders.spare(key, group, offset)),
+        }
     }
-    park::notify_queue_changed(owner, key);
-    Ok(Changed { pop_ms: *pop_ms, invisible_ms: visible_ms.saturating_sub(*pop_ms), revive_queue: ORDER_REVIVE_QUEUE })
+    wake::notify_queue_changed(owner, key);
+    let invisible_ms = visible_ms.saturating_sub(handle.grant.popped_ms());
+    Ok(Changed { pop_ms: *pop_ms, invisible_ms, revive_queue: ORDER_REVIVE_QUEUE })
 }

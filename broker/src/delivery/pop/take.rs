@@ -1,10 +1,13 @@
 //! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The
 //! pop reads from the group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
+mod start;
+
 use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_delivery_pop_take::*;
 use crate::control::{confirm, persist};
 use crate::delivery::pop::lease::{Grant, Lease};
+use crate::delivery::pop::order::NextBatch;
 use crate::delivery::pop::{Busy, Pop, count, log, retry};
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
@@ -15,14 +18,16 @@ use crate::shard::pulls::{Positions, PullAsk, PullStatus, ScanResult, SysFlags};
 use crate::shard::queue_info::entry_from;
 use crate::shard::sparse_reads::extents_of;
 use crate::shard::traffic::Count;
+use start::pop_offset;
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::names;
 use uringmq_proto::receipt::Source;
 use uringmq_proto::record::{self, Found};
-use uringmq_proto::types::{QueueKey, QueueOffset};
+use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
 
@@ -40,6 +45,7 @@ pub enum Mode {
 }
 
 /// The parameters of one pop attempt, shared by all the queues that it reads.
+#[derive(Clone)]
 pub struct PopAttempt {
     pub origin: Origin,
     pub mode: Mode,
@@ -53,6 +59,73 @@ pub struct PopAttempt {
     pub pop_ms: i64,
     pub invisible_ms: i64,
     pub revive_queue: i32,
+}
+
+/// A [`PopAttempt`] with its steady time.
+pub(crate) struct Attempt {
+    pop: PopAttempt,
+    popped_ms: i64,
+}
+
+impl Deref for Attempt {
+    type Target = PopAttempt;
+
+    fn deref(&self) -> &PopAttempt {
+        &self.pop
+    }
+}
+
+impl Attempt {
+    pub fn now(shard: &Shard, pop: PopAttempt) -> Self {
+        Attempt { pop, popped_ms: shard.steady_ms() }
+    }
+
+    /// Dates the pop at the steady time `cutoff_ms`, if that is later.
+    pub fn raise_to(&mut self, cutoff_ms: i64) {
+        let ahead_ms = (cutoff_ms - self.popped_ms).max(0);
+        self.popped_ms += ahead_ms;
+        self.pop.pop_ms += ahead_ms;
+    }
+
+    /// The checkpoint of an unordered pop's read from the offset `start`.
+    pub fn grant(&self, shard: &Shard, target: &Target, start: i64) -> Grant {
+        Grant {
+            topic: target.topic.name.clone(),
+            queue: target.queue,
+            group: self.group.name.clone(),
+            broker: shard.config.borrow().broker_name.as_str().into(),
+            start_offset: start,
+            pop_ms: self.pop_ms,
+            invisible_ms: self.invisible_ms,
+            revive_queue: self.revive_queue,
+            skew_ms: self.pop_ms - self.popped_ms,
+            is_direct: false,
+        }
+    }
+}
+
+/// How far a pop has got. It is passed from queue to queue.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress {
+    /// The number of messages that the response may still take.
+    pub wanted: usize,
+    /// The size of the records taken so far.
+    pub bytes: usize,
+    /// A read skipped all that it saw and ended before its queue did, so another attempt should follow at once.
+    pub is_scanning: bool,
+}
+
+impl Progress {
+    pub fn wanting(wanted: usize) -> Self {
+        Progress { wanted, bytes: 0, is_scanning: false }
+    }
+
+    /// Counts `part`. If it ends with a suspect, a message that may be what makes its consumers fail, the response is
+    /// complete. Two suspects in one response would fail together every time, and both become dead letters.
+    fn add(&mut self, part: &Part, has_suspect: bool) {
+        self.bytes += bytes_of(&part.positions);
+        self.wanted = if has_suspect { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
+    }
 }
 
 /// A queue to be popped.
@@ -110,18 +183,19 @@ impl Taken {
 
 /// Takes up to `want` messages from the target queues, in the given order. Call on their owner.
 pub async fn take(shard: Rc<Shard>, attempt: Arc<PopAttempt>, targets: Vec<Target>, want: usize) -> Taken {
-    take_more(shard, attempt, targets, want, 0).await
+    let popped_ms = attempt.pop_ms.saturating_sub(shard.skew_ms());
+    let attempt = Arc::new(Attempt { pop: PopAttempt::clone(&attempt), popped_ms });
+    take_more(shard, attempt, targets, Progress::wanting(want)).await.0
 }
 
-/// Like [`take`], for a response that already holds `bytes` bytes. Skips a queue whose messages would exceed the frame
+/// Like [`take`], for a response that may already hold messages. Skips a queue whose messages would exceed the frame
 /// size.
 pub(crate) async fn take_more(
     shard: Rc<Shard>,
-    attempt: Arc<PopAttempt>,
+    attempt: Arc<Attempt>,
     targets: Vec<Target>,
-    want: usize,
-    bytes: usize,
-) -> Taken {
+    mut progress: Progress,
+) -> (Taken, Progress) {
     shard.caught_up().await;
     let is_new = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
@@ -131,10 +205,10 @@ pub(crate) async fn take_more(
     let (mut taken, mut locked) = (Taken::default(), Vec::new());
     for target in targets {
         shard.assert_owns(target.key());
-        let (left, parts) = (want - taken.count().min(want), taken.parts.len());
-        let outcome = match left {
+        let parts = taken.parts.len();
+        let outcome = match progress.wanted {
             0 => pop_rest(&shard, &attempt, &target).await,
-            left => take_one(&shard, &attempt, &target, (left, bytes + taken.bytes()), &mut taken.parts).await,
+            _ => take_one(&shard, &attempt, &target, &mut progress, &mut taken.parts).await,
         };
         locked.extend((attempt.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
         match outcome {
@@ -150,17 +224,17 @@ pub(crate) async fn take_more(
         && let Err(error) = confirm::confirm(&shard).await
     {
         for key in locked {
-            shard.get::<Pop>().orders.suspend(key, &attempt.group.name, attempt.pop_ms, attempt.pop_ms);
+            shard.get::<Pop>().orders.suspend(key, &attempt.group.name, attempt.pop_ms, attempt.popped_ms);
         }
         (taken.parts, taken.failed) = (Vec::new(), Some(error));
     }
     if sets_start {
         persist::save_start(&shard).await;
     }
-    taken
+    (taken, progress)
 }
 
-fn pull_of(attempt: &PopAttempt, key: QueueKey, offset: i64, want: usize) -> PullAsk {
+fn pull_of(attempt: &Attempt, key: QueueKey, offset: i64, want: usize) -> PullAsk {
     PullAsk {
         origin: attempt.origin,
         key,
@@ -177,14 +251,14 @@ fn pull_of(attempt: &PopAttempt, key: QueueKey, offset: i64, want: usize) -> Pul
 }
 
 /// The number of messages from the group's offset to the end of the queue.
-async fn pop_rest(shard: &Rc<Shard>, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
+async fn pop_rest(shard: &Rc<Shard>, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let offset = pop_offset(shard, attempt, target).await?;
     Ok(remaining(shard, target.key(), offset))
 }
 
 /// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
-fn blocked(shard: &Shard, attempt: &PopAttempt, key: QueueKey) -> Option<i64> {
-    shard.get::<Pop>().orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.pop_ms)
+fn blocked(shard: &Shard, attempt: &Attempt, key: QueueKey) -> Option<i64> {
+    shard.get::<Pop>().orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.popped_ms)
 }
 
 /// If the group exceeds `popInflightMessageThreshold` on this queue, returns when its first in-flight message becomes
@@ -194,7 +268,7 @@ pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<
     match config.pop_limits_in_flight {
         true => {
             let limit = usize::try_from(config.pop_in_flight_max).unwrap_or(0);
-            shard.get::<Pop>().in_flight.full_to_ms(key, group, limit, shard.now_ms())
+            shard.get::<Pop>().in_flight.full_to_ms(key, group, limit, shard.steady_ms())
         }
         false => None,
     }
@@ -203,7 +277,7 @@ pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<
 /// The time in ms until an ordered pop can get more messages from this queue, or `None` if the group has consumed them
 /// all.
 pub fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
-    let now_ms = shard.now_ms();
+    let now_ms = shard.steady_ms();
     let free_ms = shard.get::<Pop>().orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
     (remaining(shard, key, shard.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
 }
@@ -212,13 +286,12 @@ fn remaining(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
     shard.queues.get(key).map_or(0, |queue| (queue.cq.max().0 as i64 - offset).max(0))
 }
 
-/// Takes up to `want` messages from one queue, for a response that already holds `bytes` bytes. Returns the number of
-/// messages remaining in the queue, or 0 if an order lock blocks it.
+/// Takes messages from one queue. Returns the number of messages remaining in it, or 0 if an order lock blocks it.
 async fn take_one(
     shard: &Rc<Shard>,
-    attempt: &PopAttempt,
+    attempt: &Attempt,
     target: &Target,
-    (want, bytes): (usize, usize),
+    progress: &mut Progress,
     parts: &mut Vec<Part>,
 ) -> Result<i64, BrokerError> {
     let (key, group) = (target.key(), &attempt.group.name);
@@ -235,20 +308,29 @@ async fn take_one(
             shard.get::<Pop>().orders.forget(key, group);
             offset = to;
         }
-        shard.offsets.record_pull(key, group, None, (attempt.pop_ms, attempt.origin.conn.serial));
+        shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
     }
     match attempt.mode {
         Mode::Ordered if blocked(shard, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(remaining(shard, key, offset)),
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
+    let next_batch = match attempt.mode {
+        Mode::Ordered => shard.get::<Pop>().orders.next_batch(key, group, attempt.attempt.as_deref(), offset),
+        Mode::Pop | Mode::Peek => NextBatch::Any,
+    };
+    let want = match next_batch {
+        NextBatch::Any => progress.wanted,
+        NextBatch::Repeated(held) => progress.wanted.min(held),
+        NextBatch::Single => 1,
+    };
     let first = offset;
     for _ in 0..READS_MAX {
         offset = align_to_record(shard, key, offset).await?;
         let pull = pull_of(attempt, key, offset, want);
         let mut scan = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &scan.positions, scan.next);
-        drop_foreign_retries(shard, attempt, target, &mut scan).await?;
+        let has_last_attempt = screen_retries(shard, attempt, target, offset, &mut scan).await?;
         let only_skipped =
             scan.status == PullStatus::NoMatchedMessage && attempt.filter.all && attempt.by_properties.is_none();
         if is_outdated(shard, attempt, target) {
@@ -261,12 +343,17 @@ async fn take_one(
             );
         let (start, next, status) = (offset, scan.next, scan.status);
         if status == PullStatus::Found {
-            if bytes > 0 && bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
+            if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            record_taken(shard, attempt, target, start, scan, parts).await?;
+            if let Some(part) = record_taken(shard, attempt, target, start, scan).await? {
+                let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
+                progress.add(&part, has_last_attempt || (has_failed && next_batch == NextBatch::Single));
+                parts.push(part);
+            }
         }
         let moves = outside || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
+        progress.is_scanning |= moves && next > start && remaining(shard, key, next) > 0;
         if moves || status == PullStatus::Found {
             offset = next;
             match attempt.mode {
@@ -286,78 +373,87 @@ async fn take_one(
 
 /// Whether this pop is outdated, because the group's offset was reset, or the topic or group was deleted, since it
 /// began.
-fn is_outdated(shard: &Shard, attempt: &PopAttempt, target: &Target) -> bool {
+fn is_outdated(shard: &Shard, attempt: &Attempt, target: &Target) -> bool {
     let group = &attempt.group.name;
-    let is_void = || attempt.pop_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
+    let is_void = || attempt.popped_ms < shard.generations.borrow().void_before_ms(&target.topic.name, group);
     (attempt.mode != Mode::Peek && shard.offsets.reset_waits(target.key(), group))
         || (attempt.mode == Mode::Pop && is_void())
 }
 
-/// Removes other groups' messages from `scan`. Several groups may share a retry topic, because V1 names are ambiguous.
-async fn drop_foreign_retries(
+/// Checks the messages that `scan` found in a retry topic. Removes those of other groups, which may share the topic
+/// because V1 names are ambiguous. An unordered pop's scan ends after the first message that is on its last attempt;
+/// returns whether there is one.
+async fn screen_retries(
     shard: &Shard,
-    attempt: &PopAttempt,
+    attempt: &Attempt,
     target: &Target,
+    start: i64,
     scan: &mut ScanResult,
-) -> Result<(), StoreError> {
-    if target.source != Source::RetryV1 || scan.status != PullStatus::Found {
-        return Ok(());
+) -> Result<bool, StoreError> {
+    if target.source == Source::Topic || scan.status != PullStatus::Found {
+        return Ok(false);
     }
     let records = shard.stored_records(extents_of(&scan.positions).into_iter()).await;
+    let mut has_last_attempt = false;
     for (position, stored) in std::mem::take(&mut scan.positions).into_iter().zip(records) {
         if let Some(bytes) = stored?
             && let Ok(Found::Record(record)) = record::parse(&bytes, false)
-            && !retry::is_for(shard, &record, &attempt.group.name)
         {
-            scan.messages -= 1;
-        } else {
-            scan.positions.push(position);
+            if !retry::is_for(shard, &record, &attempt.group.name) {
+                continue;
+            }
+            if attempt.mode == Mode::Pop && record.reconsume_times == attempt.group.config.retry_max_times {
+                has_last_attempt = true;
+                scan.next = start + i64::from(position.2) + 1;
+            }
+        }
+        scan.positions.push(position);
+        if has_last_attempt {
+            break;
         }
     }
+    scan.messages = scan.positions.len() as u64;
     if scan.positions.is_empty() {
         scan.status = PullStatus::NoMatchedMessage;
     }
-    Ok(())
+    Ok(has_last_attempt)
 }
 
-/// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and adds them to `parts`.
+/// Records the found messages as delivered, in a checkpoint or in the ordered pop state. Returns them, unless they must
+/// not be sent.
 async fn record_taken(
     shard: &Shard,
-    attempt: &PopAttempt,
+    attempt: &Attempt,
     target: &Target,
     start: i64,
     scan: ScanResult,
-    parts: &mut Vec<Part>,
-) -> Result<(), BrokerError> {
+) -> Result<Option<Part>, BrokerError> {
     let (source, queue) = (target.source, target.queue);
     let (positions, messages) = (scan.positions, scan.messages);
     let mut part = Part { source, queue, start, positions, messages, counts: None };
     if attempt.mode == Mode::Ordered {
         let (of, offsets) = ((target.key(), &attempt.group.name), part.offsets().collect());
-        let counts = shard.get::<Pop>().orders.give(
+        let counts = shard.get::<Pop>().orders.give_at(
             of,
             attempt.attempt.as_deref(),
             (attempt.pop_ms, attempt.invisible_ms),
+            attempt.popped_ms,
             offsets,
         );
         part.counts = Some(counts);
         count(&shard.get::<Pop>().popped, part.positions.len());
     }
     if attempt.mode == Mode::Pop {
-        let grant = Arc::new(Grant {
-            topic: target.topic.name.clone(),
-            queue,
-            group: attempt.group.name.clone(),
-            broker: shard.config.borrow().broker_name.as_str().into(),
-            start_offset: start,
-            pop_ms: attempt.pop_ms,
-            invisible_ms: attempt.invisible_ms,
-            revive_queue: attempt.revive_queue,
-            is_direct: shard.get::<Pop>().leases.allows_direct(attempt.invisible_ms),
-        });
+        let is_direct = shard.get::<Pop>().leases.allows_direct(attempt.invisible_ms);
+        let grant = Arc::new(Grant { is_direct, ..attempt.grant(shard, target, start) });
         let check_point = grant.check_point(part.offsets());
-        let gathered =
-            log::gather_check_point_with(shard, (attempt.revive_queue, grant.route()), &check_point, String::new())?;
+        let gathered = log::gather_check_point_with(
+            shard,
+            (attempt.revive_queue, grant.route()),
+            &check_point,
+            grant.terms(),
+            String::new(),
+        )?;
         shard.push_appends();
         let leases = &shard.get::<Pop>().leases;
         part.offsets().for_each(|offset| leases.put(target.key(), Lease::new(&grant, offset)));
@@ -368,7 +464,7 @@ async fn record_taken(
             // The checkpoint is not replicated, and this broker may be about to lose the master role, so do not return
             // the messages. A new master without the checkpoint would deliver them again immediately. They are not lost
             // if it does have the checkpoint, because it then revives them.
-            return Ok(());
+            return Ok(None);
         }
         count(&shard.get::<Pop>().popped, part.positions.len());
         if shard.config.borrow().pop_limits_in_flight {
@@ -378,8 +474,7 @@ async fn record_taken(
     }
     let consumer = (attempt.mode != Mode::Peek).then_some(&attempt.group.name);
     shard.count_found(target.topic.id, consumer, Count::of(messages, bytes_of(&part.positions)));
-    parts.push(part);
-    Ok(())
+    Ok(Some(part))
 }
 
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
@@ -388,43 +483,5 @@ async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i6
     match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.compacted().is_some()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),
-    }
-}
-
-/// Returns the group's offset. The group's first pop stores an initial offset for every queue that it covers, even if
-/// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
-/// meanwhile.
-async fn pop_offset(shard: &Shard, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
-    let (key, group) = (target.key(), &attempt.group.name);
-    if let Some(offset) = shard.offsets.get(key, group) {
-        return Ok(offset);
-    }
-    let start = start_offset(shard, attempt, target).await?;
-    // Another pop or a reset may have stored an offset during the read.
-    let stored = shard.offsets.get(key, group);
-    if stored.is_none() && attempt.mode != Mode::Peek {
-        shard.offsets.set(key, group, start);
-    }
-    Ok(stored.unwrap_or(start))
-}
-
-/// The queue offset at which a group that has no consumer offset would start now.
-async fn start_offset(shard: &Shard, attempt: &PopAttempt, target: &Target) -> Result<i64, BrokerError> {
-    let key = target.key();
-    let Some(queue) = shard.queues.get(key) else { return Ok(0) };
-    let (min, max) = (queue.cq.min().0, queue.cq.max().0);
-    let was_former_consumer = shard.generations.borrow().was_former_consumer(&target.topic.name, &attempt.group.name);
-    if attempt.from_min || was_former_consumer || target.source != Source::Topic {
-        return Ok(queue.min() as i64);
-    }
-    // Start at the last message, unless the message at offset 0 still counts as in memory by the Apache broker's rule.
-    let mut first = Vec::new();
-    if min == 0 && max > 0 && shard.config.borrow().pop_from_first_in_memory {
-        queue.cq.read(QueueOffset(0), 1, &mut first).await.map_err(|e: StoreError| BrokerError::from(e))?;
-    }
-    let config = shard.config.borrow();
-    match first.first() {
-        Some(entry) if shard.is_hot(&config, entry.phy) => Ok(0),
-        _ => Ok(max.saturating_sub(1) as i64),
     }
 }

@@ -136,7 +136,7 @@ pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
     Ok(json_answer(&LiteClientInfo {
         client_id: h.client_id.to_owned(),
         group: h.group.to_owned(),
-        last_access_time: client.map_or(-1, |client| client.heard_ms),
+        last_access_time: client.map_or(-1, |client| client.heard_ms + shard.skew_ms()),
         last_consume_time: 0,
         lite_topic_count: client.map_or(-1, |client| client.queues.len() as i64),
         lite_topic_set: client.map(|client| client.queues.iter().take(most).map(ToString::to_string).collect()),

@@ -5,8 +5,9 @@ use crate::base::responses;
 use crate::delivery::lite::registry::Members;
 use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid};
 use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
-use crate::delivery::pop::take::{self, Mode, PopAttempt, Target};
-use crate::handlers::pop::{MESSAGES_MAX, readable, until_ms};
+use crate::delivery::pop::take::{self, Attempt, Mode, PopAttempt, Progress, Target};
+use crate::delivery::pop::{pause, release};
+use crate::handlers::pop::{MESSAGES_MAX, deadline_ms, readable};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
@@ -21,15 +22,14 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::names::perm;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Source};
-use uringmq_runtime::yield_if_needed;
+use uringmq_runtime::{yield_if_needed, yield_to_io};
 
 const WHAT: &str = "pop lite message";
 /// How often a long-polling pop checks that its connection, topic and group still exist.
 const RECHECK_MS: i64 = 2000;
 /// The minimum delay before a queue is polled again when it has messages but returned none.
 const PAUSE_MS: i64 = 50;
-/// The maximum delay before a queue that is blocked by unacknowledged messages is polled again. The cap guards against
-/// adjustments of the system clock.
+/// The maximum delay before a queue that is blocked by unacknowledged messages is polled again.
 const BLOCKED_MS_MAX: i64 = 60_000;
 /// No more queues are popped once the response reaches this size. Each queue may add a maximum-size message, and a
 /// frame holds 16 MiB.
@@ -42,6 +42,8 @@ const REQUEST_BYTES_MAX: usize = 8192;
 struct PoppedMessages {
     body: Vec<u8>,
     counts: Vec<String>,
+    /// The queues that the records are from.
+    targets: Vec<Target>,
 }
 
 /// Handles `POP_LITE_MESSAGE`.
@@ -58,13 +60,22 @@ pub async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 }
 
 async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Response, BrokerError> {
-    let until_ms = until_ms(shard, WHAT, h.born_ms, h.poll_ms)?;
-    with_members(shard, h, |members| members.hear(h.client_id, shard.now_ms()));
+    let _counted = pause::count_task(shard);
+    let waiters = &shard.get::<Lite>().waiters;
+    let until_ms = deadline_ms(shard, h.poll_ms);
+    with_members(shard, h, |members| members.hear(h.client_id, shard.steady_ms()));
+    with_members(shard, h, |members| members.repeat(h.client_id, h.attempt_id));
     if h.poll_ms <= 0 {
         shard.hear_from_all().await;
     }
     loop {
-        let attempt = Arc::new(check(shard, origin, h)?);
+        let broadcasts = waiters.broadcasts();
+        let is_paused =
+            shard.run_on(origin.conn.shard, move |s| async move { pause::applies_to(&s, origin.conn) }).await;
+        let attempt = Arc::new(Attempt::now(shard, check(shard, origin, h)?));
+        if is_paused != Some(false) {
+            return Ok(answer(code::POLLING_TIMEOUT, &attempt, PoppedMessages::default()));
+        }
         let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let (reserved, popped) = match next.is_some_and(|at| at <= Instant::now()) {
             true => {
@@ -72,14 +83,19 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
             }
             false => (None, PoppedMessages::default()),
         };
-        let left_ms = until_ms.saturating_sub(shard.now_ms());
+        let left_ms = until_ms.saturating_sub(shard.steady_ms());
         if !popped.body.is_empty() {
+            if !is_connected(shard, origin).await {
+                for target in &popped.targets {
+                    release::ordered(shard, &attempt, target.key()).await;
+                }
+            }
             return Ok(answer(code::SUCCESS, &attempt, popped));
         }
         if h.poll_ms <= 0 || left_ms <= 0 || shard.stopping.is_closed() {
             return Ok(answer(code::POLLING_TIMEOUT, &attempt, popped));
         }
-        if shard.get::<Lite>().waiters.are_too_many(shard, h) {
+        if waiters.are_too_many(shard, h) {
             return Ok(answer(code::POLLING_FULL, &attempt, popped));
         }
         drop(reserved);
@@ -91,14 +107,15 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
         let time = due.map_or(longest, |at| at.saturating_duration_since(Instant::now()).min(longest));
-        shard.get::<Lite>().waiters.wait(shard, h, time).await;
-        // Stop if the client has disconnected. Messages popped for it would never be acknowledged, and would block
-        // their ordered queue for the invisible time.
-        let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
-        if open.await != Some(true) || shard.stopping.is_closed() {
-            return Ok(answer(code::POLLING_TIMEOUT, &attempt, popped));
+        if waiters.broadcasts() == broadcasts {
+            waiters.wait(shard, h, time).await;
         }
     }
+}
+
+async fn is_connected(shard: &Rc<Shard>, origin: Origin) -> bool {
+    let open = shard.run_on(origin.conn.shard, move |s| async move { s.conns.get(origin.conn).is_some() });
+    open.await == Some(true)
 }
 
 fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Members) -> T) -> Option<T> {
@@ -154,52 +171,72 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<PopAtt
 async fn take_due(
     shard: &Rc<Shard>,
     h: &PopLiteMessage<'_>,
-    attempt: &Arc<PopAttempt>,
+    attempt: &Arc<Attempt>,
 ) -> Result<PoppedMessages, BrokerError> {
-    let (mut all, begun, want) = (PoppedMessages::default(), Instant::now(), h.max_msg_num as usize);
-    while all.counts.len() < want && all.body.len() < BODY_BYTES_ENOUGH {
+    let (mut all, begun) = (PoppedMessages::default(), Instant::now());
+    let mut progress = Progress::wanting(h.max_msg_num as usize);
+    while progress.wanted > 0 && all.body.len() < BODY_BYTES_ENOUGH {
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
         let Some(topic) = shard.topic(&queue) else { continue };
         let target = Target { source: Source::Topic, topic, queue: 0 };
-        let (attempt, key, left) = (attempt.clone(), target.key(), (want - all.counts.len(), all.body.len()));
+        let (attempt, key) = (attempt.clone(), target.key());
         let taken = shard.run_on(shard.owner(key), move |owner| async move {
-            (take_one(&owner, &attempt, target, left).await, take::pop_again_in_ms(&owner, key, &attempt.group.name))
+            (
+                take_one(&owner, &attempt, target, Progress { is_scanning: false, ..progress }).await,
+                take::pop_again_in_ms(&owner, key, &attempt.group.name),
+            )
         });
         let (popped, again_in_ms) = taken.await.ok_or_else(stopping)?;
         if let Some(in_ms) = again_in_ms {
-            let at = Instant::now() + Duration::from_millis(in_ms.clamp(PAUSE_MS, BLOCKED_MS_MAX) as u64);
+            let is_scanning = popped.as_ref().is_ok_and(|(_, progress)| progress.is_scanning);
+            let pause_ms = if is_scanning { 0 } else { PAUSE_MS };
+            let at = Instant::now() + Duration::from_millis(in_ms.clamp(pause_ms, BLOCKED_MS_MAX) as u64);
             let wake = |client: Option<&str>| shard.get::<Lite>().waiters.wake(h.consumer_group, client);
             with_members(shard, h, |members| members.look_at(&queue, at, wake));
         }
         match popped {
-            Ok(popped) => {
+            Ok((popped, further)) => {
+                progress = further;
+                all.targets.extend(popped.targets);
                 all.body.extend(popped.body);
                 all.counts.extend(popped.counts);
             }
             Err(e) if all.body.is_empty() => return Err(e),
             Err(_) => break, // the queue is rescheduled, so a later pop reports the error
         }
-        yield_if_needed().await;
+        match progress.is_scanning {
+            true => yield_to_io().await,
+            false => yield_if_needed().await,
+        }
+    }
+    if let Some(id) = attempt.attempt.as_ref().filter(|id| !id.is_empty() && !all.targets.is_empty()) {
+        let queues = all.targets.iter().map(|target| target.topic.name.clone()).collect();
+        with_members(shard, h, |members| members.record_attempt(h.client_id, id, queues));
     }
     Ok(all)
 }
 
-/// Pops up to `want` messages from one queue and reads their records. Runs on the queue's owner shard.
+/// Pops messages from one queue and reads their records. Runs on the queue's owner shard.
 async fn take_one(
     owner: &Rc<Shard>,
-    attempt: &Arc<PopAttempt>,
+    attempt: &Arc<Attempt>,
     target: Target,
-    (want, bytes): (usize, usize),
-) -> Result<PoppedMessages, BrokerError> {
-    let taken = take::take_more(owner.clone(), attempt.clone(), vec![target], want, bytes).await;
+    progress: Progress,
+) -> Result<(PoppedMessages, Progress), BrokerError> {
+    let (taken, progress) = take::take_more(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {
-        for (offset, _) in read_part(owner, part, &mut popped.body).await? {
+        let read = read_part(owner, part, &mut popped.body).await;
+        if read.is_err() {
+            release::ordered(owner, attempt, target.key()).await;
+        }
+        popped.targets.push(target.clone());
+        for (offset, _) in read? {
             let before = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset));
             popped.counts.push(before.map_or_else(|| "0".to_owned(), |count| format!("0 qo0%{offset} {count}")));
         }
     }
     owner.count_response_bytes(popped.body.len());
-    taken.failed.map_or(Ok(popped), Err)
+    taken.failed.map_or(Ok((popped, progress)), Err)
 }

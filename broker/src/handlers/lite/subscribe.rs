@@ -1,7 +1,7 @@
 //! Handles `LITE_SUBSCRIPTION_CTL`, and sends `NOTIFY_UNSUBSCRIBE_LITE` to a client that loses an exclusive lite topic.
 //! Runs on the control shard.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{self, Control};
+use crate::control::{self, Control, confirm};
 use crate::delivery::lite::{Lite, find_group, invalid, look_again, queue_name};
 use crate::delivery::pop::park;
 use crate::handlers::client::body;
@@ -38,7 +38,7 @@ pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
             changes.subscription_set.len()
         )));
     }
-    let _turn = shard.get::<Lite>().subscribing.take().await;
+    let turn = shard.get::<Lite>().subscribing.take().await;
     for change in &changes.subscription_set {
         yield_to_io().await; // each change may scan all groups
         if [&change.client_id, &change.group, &change.topic].iter().any(|name| name.trim().is_empty()) {
@@ -56,6 +56,12 @@ pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
                 registry.retain(|_, _| true);
             }
         }
+    }
+    drop(turn);
+    let may_reset_offsets =
+        |change: &SubscriptionChange| matches!(change.action, Some(Action::PartialAdd | Action::PartialRemove));
+    if changes.subscription_set.iter().any(may_reset_offsets) {
+        confirm::confirm(shard).await?;
     }
     Ok(Response::ok())
 }
@@ -149,7 +155,7 @@ fn register(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Q
     let wildcard_changed = {
         let mut registry = shard.get::<Lite>().registry.borrow_mut();
         let members = registry.members_or_new(&change.topic, &change.group);
-        members.join(&id, conn, shard.now_ms());
+        members.join(&id, conn, shard.steady_ms());
         queues.iter().for_each(|queue| members.add(&id, queue));
         members.set_wildcard(rules.wildcard)
     };

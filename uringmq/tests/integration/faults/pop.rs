@@ -401,18 +401,15 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     assert_eq!(client.pop(&Pop { attempt: "two", ..pop }).code, 210, "the queue is still blocked");
     clock.elapse(INVISIBLE_S).expect("set");
     let answer = client.pop(&Pop { attempt: "two", ..pop }.held());
-    assert_eq!(
-        (bodies(&answer.messages), answer.counts.as_str()),
-        (vec!["m003".into(), "m005".into()], "0 qo1%1 1;0 1 0")
-    );
+    assert_eq!((bodies(&answer.messages), answer.counts.as_str()), (vec!["m003".into()], "0 qo1%1 1;0 1 1"));
     answer.messages.iter().for_each(|popped| client.acked("g", popped));
     let rest = client.pop(&Pop { attempt: "three", count: 32, ..pop }).messages;
-    assert_eq!(bodies(&rest), ["m007", "m009", "m011"]);
+    assert_eq!(bodies(&rest), ["m005", "m007", "m009", "m011"]);
     // Acknowledging the batch unblocks the queue and wakes a held pop.
     let mut waiter = server.client();
     let opaque = waiter.ask_pop(&Pop { attempt: "four", ..pop }.held());
     client.sent("ordered", 1, "", b"more");
-    let rest = client.pop(&Pop { attempt: "three", count: 3, ..pop }).messages;
+    let rest = client.pop(&Pop { attempt: "three", count: 4, ..pop }).messages;
     rest.iter().for_each(|popped| client.acked("g", popped));
     assert_eq!(waiter.popped(opaque, "g").bodies(), ["more"]);
     server.check_healthy("ordered pops");

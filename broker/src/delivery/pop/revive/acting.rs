@@ -2,10 +2,11 @@
 //! and acknowledgements to the revive topic, so it reads them from both the revive queues and the timer queue. It
 //! collects the checkpoints that the master is not known to have processed, and applies every acknowledgement in the
 //! log to them. Runs on shard 0.
-use super::{Open, Position, Table, queue_keys, retry_count, retry_properties};
+use super::retried::{retry_count, retry_edits};
+use super::{Open, Position, Table, queue_keys};
 use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
-use crate::delivery::pop::log::{Entry, Route};
+use crate::delivery::pop::log::{Entry, Route, Terms};
 use crate::delivery::pop::{Pop, count, progress, retry, source};
 use crate::delivery::system_queue;
 use crate::shard::Shard;
@@ -26,13 +27,15 @@ pub struct Unsettled {
     table: Table,
     records: u64,
     left_out: u64,
+    skew_ms: i64,
 }
 
 impl Unsettled {
     /// Starts the search by reading the unprocessed records of the revive queues.
     pub async fn begin(shard: &Rc<Shard>) -> Result<Self, StoreError> {
         let revive_topic = names::revive_topic(&shard.config().cluster_name);
-        let mut found = Unsettled { revive_topic, table: Table::default(), records: 0, left_out: 0 };
+        let mut found =
+            Unsettled { revive_topic, table: Table::default(), records: 0, left_out: 0, skew_ms: shard.skew_ms() };
         for key in queue_keys(shard) {
             let from = shard.run_on(shard.owner(key), move |owner| async move { progress::next(&owner, key) });
             let from = from.await.ok_or_else(stopping)?;
@@ -59,9 +62,11 @@ impl Unsettled {
         match Entry::read(record.properties, record.body) {
             Some(Entry::CheckPoint(_)) if !opens => {}
             Some(Entry::CheckPoint(_)) if self.table.open.len() >= OPEN_MAX => self.left_out += 1,
-            Some(entry) => {
-                self.table.take(Position { queue_offset: self.records, log_offset: 0, route: Route::Timers }, entry, 0)
+            Some(Entry::CheckPoint(c)) => {
+                let terms = Terms::read(record, || c.pop_ms.saturating_sub(self.skew_ms));
+                self.table.open(Position { queue_offset: self.records, log_offset: 0, route: Route::Timers }, c, terms);
             }
+            Some(Entry::Ack(ack)) => self.table.ack(&ack, 0),
             None => {}
         }
         // Drop acknowledgements that matched no checkpoint. None is missed: in the timer queue they follow their
@@ -98,7 +103,8 @@ impl Open {
             let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
             let bytes = escape::read(shard, &entry).await?;
             let record = escape::parsed(&bytes)?;
-            let (properties, reconsume_times) = (&retry_properties(&record, c), retry_count(&record, c));
+            let (properties, reconsume_times) =
+                (&retry_edits(&record, self).apply(record.properties), retry_count(&record, self));
             escape::send(shard, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
             count(&shard.get::<Pop>().revived, 1);
             self.left.remove(0);

@@ -1,8 +1,9 @@
 //! Stores the unacknowledged messages of a checkpoint in the retry topic, and ends their leases. Runs on the owner of
 //! their queue.
-use super::{Open, log_failure, retry_count};
+use super::retried::{retry_count, retry_edits};
+use super::{Open, log_failure};
 use crate::base::error::{BrokerError, stopping, tier_failed};
-use crate::delivery::append::{self, Edits, NewCopy, Source, To};
+use crate::delivery::append::{self, NewCopy, Source, To};
 use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
 use crate::delivery::{escape, timer};
@@ -11,7 +12,6 @@ use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
@@ -26,16 +26,6 @@ const TIER_WAIT: Duration = Duration::from_millis(50);
 
 fn still_fetching() -> StoreError {
     tier_failed(TierError::Unavailable("a popped message has not been fetched yet".into()))
-}
-
-/// A retry has the properties of its message, plus the consumer group and the time of the first pop.
-pub(super) fn retry_edits(record: &Record<'_>, group: &str, pop_ms: i64) -> Edits {
-    let first = message::property(record.properties, prop::FIRST_POP_TIME).filter(|_| record.reconsume_times > 0);
-    let mut edits = Edits::removing(&[prop::POP_CK]);
-    edits.set(prop::FIRST_POP_TIME, first.unwrap_or(&pop_ms.to_string()));
-    edits.set(prop::ORIGIN_GROUP, group);
-    edits.keep_if_they_fit(&[prop::ORIGIN_GROUP, prop::FIRST_POP_TIME]);
-    edits
 }
 
 pub(super) struct Revival {
@@ -82,21 +72,22 @@ impl Revival {
         }
         // A message without a lease was acknowledged, or got a new invisible time, since the revive queue was read, so
         // skip it. That does not hold for a deleted group, whose leases were all dropped.
-        if pop.leases.has_tracked(c.pop_ms) && owner.groups.borrow().get(&c.group).is_some() {
+        if pop.leases.has_tracked(open.terms.popped_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
         }
         let mut retries = Vec::with_capacity(messages.len());
         for (_, bytes) in &messages {
             let (Some(retry), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else { continue };
-            let source = Record { reconsume_times: retry_count(&record, c), born_host: owner.store_host, ..record };
-            let edits = retry_edits(&record, &c.group, c.pop_ms);
+            let source = Record { reconsume_times: retry_count(&record, open), born_host: owner.store_host, ..record };
+            let edits = retry_edits(&record, open);
             let copy = NewCopy::new(&owner, Source::Queued(source), To::Topic(retry.clone()), edits);
             retries.extend(append::unless_obsolete(copy)?);
         }
         let mut gathered =
             retries.into_iter().map(|copy| copy.durable(true).gather()).collect::<Result<Vec<_>, _>>()?;
         let copies = gathered.len();
-        gathered.push(log::gather_ack(&owner, self.revive_queue, &open.key, &open.left, c.visible_ms())?);
+        let delay_ms = log::Route::Direct.delay_ms(&owner, open.visible_ms());
+        gathered.push(log::gather_ack_after(&owner, self.revive_queue, &open.key, &open.left, delay_ms)?);
         owner.push_appends();
         let stored = async {
             for one in gathered {
@@ -133,7 +124,7 @@ pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
 }
 
 async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
-    let (leases, due_ms) = (&owner.get::<Pop>().leases, due_ms.min(owner.now_ms()));
+    let (leases, due_ms) = (&owner.get::<Pop>().leases, due_ms.min(owner.steady_ms()));
     let mut pages = leases.pages();
     while let Some(page) = pages.next_page().await {
         for (key, lease) in page.iter().filter(|(_, lease)| lease.grant.visible_ms() < due_ms) {
@@ -141,11 +132,11 @@ async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
                 continue;
             };
             let check_point = grant.check_point([lease.offset].into_iter());
-            let open = Open { check_point, key: grant.key(), left: vec![lease.offset] };
+            let open = Open { check_point, terms: grant.terms(), key: grant.key(), left: vec![lease.offset] };
             // Revive the message here if its checkpoint could not do so once the lease is gone: the missing lease would
             // be taken for an acknowledgement, or only the lease locates the message's copy. Otherwise just drop the
             // lease.
-            let needs_lease = leases.has_tracked(grant.pop_ms) || lease.carried.is_some();
+            let needs_lease = leases.has_tracked(grant.popped_ms()) || lease.carried.is_some();
             if needs_lease && let Some(revival) = Revival::prepare(owner, open, grant.revive_queue).await? {
                 revival.run(owner).await?;
             } else {

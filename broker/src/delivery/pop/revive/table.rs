@@ -1,6 +1,6 @@
 //! Tracks the open checkpoints of one revive queue: those that still have unacknowledged messages. No I/O.
 use crate::delivery::escape::Item;
-use crate::delivery::pop::log::{self, Entry, Key, Route};
+use crate::delivery::pop::log::{self, Key, Route, Terms};
 use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,15 +28,16 @@ pub(super) struct Position {
 #[derive(Clone)]
 pub struct Open {
     pub(super) check_point: CheckPoint,
+    pub(super) terms: Terms,
     pub(super) key: Key,
     /// The queue offsets of the unacknowledged messages.
     pub(super) left: Vec<i64>,
 }
 
 impl Open {
-    /// When the checkpoint's messages become visible again.
+    /// The steady time at which the checkpoint's messages become visible again.
     pub fn visible_ms(&self) -> i64 {
-        self.check_point.visible_ms()
+        self.terms.popped_ms.saturating_add(self.check_point.invisible_ms)
     }
 
     /// Identifies this checkpoint in the set of items that an acting slave has processed.
@@ -53,7 +54,7 @@ impl Open {
             None if shard.config.borrow().pop_revive_needs_group => return None,
             None => shard.generations.borrow().topic(&c.topic).ms,
         };
-        let topic = shard.topic(&c.topic).filter(|_| c.pop_ms >= void_before_ms)?;
+        let topic = shard.topic(&c.topic).filter(|_| self.terms.popped_ms >= void_before_ms)?;
         Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
     }
 }
@@ -79,15 +80,10 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn take(&mut self, at: Position, entry: Entry, now_ms: i64) {
-        match entry {
-            Entry::CheckPoint(_) if self.relocated.remove(&at.queue_offset) => {}
-            Entry::CheckPoint(check_point) => self.open(at, check_point),
-            Entry::Ack(ack) => self.ack(&ack, now_ms),
+    pub(super) fn open(&mut self, at: Position, check_point: CheckPoint, terms: Terms) {
+        if self.relocated.remove(&at.queue_offset) {
+            return;
         }
-    }
-
-    fn open(&mut self, at: Position, check_point: CheckPoint) {
         let key = Key::of_check_point(&check_point);
         if self.by_key.contains_key(&key) || self.settled.as_ref().is_some_and(|settled| settled.contains(&key)) {
             return;
@@ -97,7 +93,7 @@ impl Table {
             Route::Direct => Vec::new(),
             Route::Timers => self.orphans.extract_if(.., |(_, of, _)| *of == key).flat_map(|orphan| orphan.2).collect(),
         };
-        self.insert(at, Open { check_point, key, left });
+        self.insert(at, Open { check_point, terms, key, left });
         self.settle(at.queue_offset, &early);
     }
 
@@ -115,13 +111,13 @@ impl Table {
 
     /// Returns a batch of open checkpoints stored before `log_offset`, with their queue offsets. Each lists only its
     /// unacknowledged messages.
-    pub(super) fn stored_before(&self, log_offset: u64) -> Vec<(u64, CheckPoint)> {
+    pub(super) fn stored_before(&self, log_offset: u64) -> Vec<(u64, CheckPoint, Terms)> {
         let rest = |Open { check_point, left, .. }: &Open| {
             let diffs = left.iter().map(|offset| (offset - check_point.start_offset) as i32).collect();
             CheckPoint { diffs, count: left.len() as i32, ..check_point.clone() }
         };
         let first = self.open.iter().take_while(|(_, open)| self.by_key[&open.key].log_offset < log_offset);
-        first.take(COPIES_MAX).map(|(at, open)| (*at, rest(open))).collect()
+        first.take(COPIES_MAX).map(|(at, open)| (*at, rest(open), open.terms)).collect()
     }
 
     /// Moves the checkpoint at the queue offset `from` to the position of its new copy.
@@ -140,7 +136,7 @@ impl Table {
         }
     }
 
-    fn ack(&mut self, ack: &AckBody, now_ms: i64) {
+    pub(super) fn ack(&mut self, ack: &AckBody, now_ms: i64) {
         let offsets = log::offsets_of(ack);
         let key = Key::of_ack(ack);
         match self.by_key.get(&key) {
@@ -178,13 +174,23 @@ impl Table {
     }
 
     pub(super) fn forget_orphans(&mut self, now_ms: i64) {
-        self.orphans.retain(|(since, ..)| (0..ORPHAN_MS).contains(&(now_ms - since)));
+        self.orphans.retain(|(since, ..)| now_ms - since < ORPHAN_MS);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use log::Entry;
+
+    impl Table {
+        fn take(&mut self, at: Position, entry: Entry, now_ms: i64) {
+            match entry {
+                Entry::CheckPoint(c) => self.open(at, c.clone(), Terms { popped_ms: c.pop_ms, spares: false }),
+                Entry::Ack(ack) => self.ack(&ack, now_ms),
+            }
+        }
+    }
 
     fn at(queue_offset: u64) -> Position {
         Position { queue_offset, log_offset: queue_offset, route: Route::Timers }

@@ -1,0 +1,45 @@
+//! Decides where a group's pops begin in a queue. Runs on the queue's owner.
+use super::{Attempt, Mode, Target};
+use crate::base::error::BrokerError;
+use crate::shard::Shard;
+use uringmq_proto::receipt::Source;
+use uringmq_proto::types::QueueOffset;
+use uringmq_store::StoreError;
+
+/// Returns the group's offset. The group's first pop stores an initial offset for every queue that it covers, even if
+/// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
+/// meanwhile.
+pub(super) async fn pop_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
+    let (key, group) = (target.key(), &attempt.group.name);
+    if let Some(offset) = shard.offsets.get(key, group) {
+        return Ok(offset);
+    }
+    let start = start_offset(shard, attempt, target).await?;
+    // Another pop or a reset may have stored an offset during the read.
+    let stored = shard.offsets.get(key, group);
+    if stored.is_none() && attempt.mode != Mode::Peek {
+        shard.offsets.set(key, group, start);
+    }
+    Ok(stored.unwrap_or(start))
+}
+
+/// The queue offset at which a group that has no consumer offset would start now.
+async fn start_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
+    let key = target.key();
+    let Some(queue) = shard.queues.get(key) else { return Ok(0) };
+    let (min, max) = (queue.cq.min().0, queue.cq.max().0);
+    let was_former_consumer = shard.generations.borrow().was_former_consumer(&target.topic.name, &attempt.group.name);
+    if attempt.from_min || was_former_consumer || target.source != Source::Topic {
+        return Ok(queue.min() as i64);
+    }
+    // Start at the last message, unless the message at offset 0 still counts as in memory by the Apache broker's rule.
+    let mut first = Vec::new();
+    if min == 0 && max > 0 && shard.config.borrow().pop_from_first_in_memory {
+        queue.cq.read(QueueOffset(0), 1, &mut first).await.map_err(|e: StoreError| BrokerError::from(e))?;
+    }
+    let config = shard.config.borrow();
+    match first.first() {
+        Some(entry) if shard.is_hot(&config, entry.phy) => Ok(0),
+        _ => Ok(max.saturating_sub(1) as i64),
+    }
+}

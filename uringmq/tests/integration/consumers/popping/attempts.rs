@@ -1,0 +1,152 @@
+//! A message is charged only with attempts that an application could have made.
+use super::{change_with, fill, pop, settings};
+use crate::common::lite::{ack_ext, handle, pop_ext};
+use crate::common::{Client, Message, Pop, Popped, Server, eventually};
+use crate::faults::lite;
+use crate::faults::restart::wait_for_end;
+use std::collections::BTreeSet;
+use uringmq_proto::codes::request;
+
+/// The number of failures of a response's last message, from `orderCountInfo`.
+fn failures(counts: &str) -> i32 {
+    counts.rsplit(' ').next().unwrap().parse().unwrap()
+}
+
+fn places(popped: &[Popped]) -> BTreeSet<(i32, i64)> {
+    popped.iter().map(|popped| (popped.queue, popped.offset)).collect()
+}
+
+#[test]
+fn a_failed_fifo_batch_returns_one_by_one_and_only_its_first_is_charged() {
+    let mut server = Server::start("popping-poison", &settings(2));
+    let mut client = server.client();
+    fill(&mut client, "T", 1, 20);
+    let failing = |attempt| Pop { attempt, invisible_ms: 0, ..pop("T", 10) };
+    assert_eq!(client.pop(&failing("batch")).messages.len(), 10);
+    for (attempt, count) in [("a", 1), ("a", 1), ("b", 2)] {
+        let answer = client.pop(&failing(attempt));
+        assert_eq!((answer.bodies(), failures(&answer.counts)), (vec!["0".into()], count));
+    }
+    assert!(server.stop().success());
+    server.start_stopped();
+    let mut client = server.client();
+    for offset in 0..10 {
+        let answer = client.pop(&Pop { attempt: &offset.to_string(), ..pop("T", 10) });
+        assert_eq!(answer.bodies(), [offset.to_string()]);
+        assert_eq!(failures(&answer.counts), if offset == 0 { 3 } else { 0 });
+        client.acked("g", &answer.messages[0]);
+    }
+    assert_eq!(client.pop(&failing("next")).messages.len(), 10);
+}
+
+#[test]
+fn a_failed_lite_batch_returns_one_by_one_and_only_its_first_is_charged() {
+    let server = Server::start("popping-poison-lite", &settings(2));
+    let mut client = lite::prepare(&server);
+    (0..3).for_each(|offset| lite::send(&mut client, "a", offset));
+    lite::subscribe(&mut client, lite::ME, "a");
+    let failing = pop_ext(lite::ME, "32", "0", "30000");
+    assert_eq!(client.ok(request::POP_LITE_MESSAGE, &failing, b"").get("orderCountInfo"), Some("0;0;0"));
+    for (offset, counts) in [("0", "0 qo0%0 1"), ("1", "0"), ("2", "0")] {
+        let answer = client.ok(request::POP_LITE_MESSAGE, &failing, b"");
+        assert_eq!(answer.get("orderCountInfo"), Some(counts));
+        assert_eq!(Message::all(&answer.body)[0].body, format!("a{offset}").as_bytes());
+        client.ok(request::ACK_MESSAGE, &ack_ext("P", "g", "a", offset, &handle(&answer)), b"");
+    }
+}
+
+#[test]
+fn failed_fifo_messages_of_two_queues_come_in_separate_responses() {
+    let server = Server::start("popping-suspects", &settings(2));
+    let mut client = server.client();
+    fill(&mut client, "T", 2, 1);
+    assert_eq!(client.pop(&Pop { attempt: "a", invisible_ms: 0, ..pop("T", 32) }).messages.len(), 2);
+    assert_eq!(["b", "c", "d"].map(|attempt| client.pop(&Pop { attempt, ..pop("T", 32) }).messages.len()), [1, 1, 0]);
+}
+
+#[test]
+fn plain_retries_make_their_last_attempts_in_separate_responses() {
+    let server = Server::start("popping-last", &settings(2));
+    let mut client = server.client();
+    let group = br#"{"groupName":"g","consumeEnable":true,"retryMaxTimes":2}"#;
+    client.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group);
+    fill(&mut client, "T", 1, 3);
+    for retries in [3, 6] {
+        assert_eq!(client.pop(&Pop { invisible_ms: 0, ..pop("T", 32) }).messages.len(), 3);
+        wait_for_end(&mut client, "%RETRY%g_T", 0, retries);
+    }
+    for body in ["0", "1", "2"] {
+        assert_eq!(client.pop(&pop("T", 32)).bodies(), [body]);
+    }
+}
+
+#[test]
+fn a_message_is_spared_only_one_attempt() {
+    let server = Server::start("popping-spared", &settings(2));
+    let mut client = server.client();
+    for (topic, attempts) in [("Plain", [""; 4]), ("Fifo", ["a", "b", "c", "d"])] {
+        fill(&mut client, topic, 1, 1);
+        let counts = attempts.map(|attempt| {
+            let answer = client.pop(&Pop { attempt, ..pop(topic, 1) }.held());
+            assert_eq!(change_with(&mut client, &answer.messages[0], 0, "spare").code, 0);
+            if attempt.is_empty() { answer.messages[0].message.reconsume_times } else { failures(&answer.counts) }
+        });
+        assert_eq!(counts, [0, 0, 1, 2], "{topic}");
+    }
+}
+
+#[test]
+fn a_repeated_attempt_id_gets_the_lost_batches_on_any_connection() {
+    for shards in [1, 4] {
+        let server = Server::start(&format!("popping-repeated-{shards}"), &settings(shards));
+        let mut client = server.client();
+        fill(&mut client, "T", 8, 2);
+        let repeated = Pop { attempt: "a", ..pop("T", 5) };
+        let lost = client.pop_all(&repeated, 5);
+        fill(&mut client, "T", 8, 5);
+        for _ in 0..8 {
+            let answer = server.client().pop(&repeated);
+            assert_eq!(places(&answer.messages), places(&lost));
+            assert!(!answer.counts.contains("qo"), "no attempt is counted: {}", answer.counts);
+        }
+    }
+}
+
+#[test]
+fn a_repeated_attempt_id_gets_the_lost_lite_batch() {
+    let server = Server::start("popping-repeated-lite", &settings(2));
+    let mut client = lite::prepare(&server);
+    lite::send(&mut client, "a,b,c", 0);
+    lite::subscribe(&mut client, lite::ME, "a,b,c");
+    let ext = [pop_ext(lite::ME, "1", "3600000", "30000"), vec![("attemptId", "a")]].concat();
+    let [lost, again] = [(); 2].map(|()| client.ok(request::POP_LITE_MESSAGE, &ext, b""));
+    assert_eq!((&again.body, again.get("orderCountInfo")), (&lost.body, Some("0")));
+}
+
+/// The consumer reads nothing, so the broker cannot write the last of its large responses.
+#[test]
+fn a_pop_whose_connection_closes_before_the_response_is_no_attempt() {
+    const QUEUES: i32 = 12;
+    let server = Server::start("popping-closed", &settings(1));
+    let mut client = server.client();
+    client.create_topic("T", QUEUES);
+    let groups = [("plain", "", ""), ("fifo", "lost", "next")];
+    let mut deaf = server.client();
+    let mut park = |client: &mut Client, queue, group, attempt| {
+        deaf.ask_pop(&Pop { queue, group, attempt, poll_ms: 600_000, ..pop("T", 1) });
+        assert!(eventually(|| client.polling("T", group, queue) == 1));
+    };
+    for (group, attempt, _) in groups {
+        (0..QUEUES).for_each(|queue| park(&mut client, queue, group, attempt));
+    }
+    for queue in 0..QUEUES {
+        client.sent("T", queue, "", &vec![b'x'; 2 << 20]);
+    }
+    assert!(eventually(|| groups.iter().all(|(group, ..)| client.polling("T", group, QUEUES - 1) == 0)));
+    drop(deaf);
+    for (group, _, attempt) in groups {
+        let answer = client.pop(&Pop { group, attempt, ..pop("T", 1) }.held());
+        assert_eq!(answer.code, 0, "{group}");
+        assert_eq!((answer.messages[0].message.reconsume_times, answer.counts.contains("qo")), (0, false));
+    }
+}
