@@ -94,6 +94,10 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
     let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
     debug!(broker = header.broker_name, id = header.broker_id, addr = header.broker_addr, "broker registered");
     server.send_notices(registered.notice);
+    // A broker that is new suggests that the whole cluster is starting, so no others are awaited.
+    if req.cmd.ext.get(REPEATED).is_none() {
+        server.warm_up.end(server);
+    }
     let mut response = Response::ok();
     if let Some((master, ha)) = registered.master {
         response = response.with("masterAddr", master).with("haServerAddr", ha);
@@ -174,7 +178,12 @@ pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> H
     {
         keep_zone(&mut route, zone);
     }
-    now(Response::ok().body(route.encode(req.cmd.version, header.accept_standard_json_only)))
+    let response = Response::ok().body(route.encode(req.cmd.version, header.accept_standard_json_only));
+    if req.cmd.ext.get(ABSENT_QUEUES).is_none() {
+        return now(response);
+    }
+    let absent = fastjson::to_vec(&server.table.borrow().absent_queues(header.topic));
+    now(response.with(ABSENT_QUEUES, String::from_utf8_lossy(&absent).into_owned()).with(UPTIME_MS, server.now_ms()))
 }
 
 pub fn cluster_info(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {

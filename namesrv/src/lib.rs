@@ -8,6 +8,7 @@ mod handlers;
 pub mod kv;
 pub mod requests;
 pub mod route_table;
+mod warm_up;
 mod watch;
 
 #[doc(hidden)]
@@ -147,6 +148,7 @@ pub struct Namesrv {
     transport: Arc<Transport>,
     saver: Rc<Saver>,
     started: Instant,
+    warm_up: warm_up::WarmUp,
     requests: Cell<u64>,
 }
 
@@ -165,6 +167,7 @@ impl Namesrv {
             transport,
             saver: Rc::default(),
             started: Instant::now(),
+            warm_up: Default::default(),
             requests: Cell::new(0),
         })
     }
@@ -249,7 +252,10 @@ fn respond_when_saved(req: &Request<'_>) -> impl FnOnce(&Result<(), String>) + '
 }
 
 impl Service for Namesrv {
-    fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, _: &[u8]) {
+    fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
+        if cmd.code == request::GET_ROUTEINFO_BY_TOPIC && self.warm_up.hold(conn, frame) {
+            return;
+        }
         self.requests.set(self.requests.get() + 1);
         let admitted = match requests::who(cmd.code) {
             requests::Who::Anyone => Ok(()),
@@ -311,6 +317,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
             .detach();
         }
     };
+    spawn(Box::pin(hold_routes(server.clone(), gate.clone())));
     spawn(Box::pin(listener::accept(bound, balancer.clone(), gate.clone())));
     spawn(Box::pin(listener::serve(balancer, 0, conns.clone(), server.clone(), limits, gate.clone())));
     spawn(Box::pin(scan_until_closed(server.clone(), gate.clone())));
@@ -323,6 +330,12 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
 
 async fn sleep(time: Duration) {
     Timer::new(time).await;
+}
+
+async fn hold_routes(server: Rc<Namesrv>, gate: Rc<Gate>) {
+    server.warm_up.begin();
+    or(sleep(warm_up::TIME), gate.closed()).await;
+    server.warm_up.end(&*server);
 }
 
 async fn scan_until_closed(server: Rc<Namesrv>, gate: Rc<Gate>) {

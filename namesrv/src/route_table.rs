@@ -8,6 +8,7 @@
 //!   broker has registered a different number of topics, so a broker that queries first still sends its full table.
 //! - An unregistration is ignored if a newer registration has replaced its connection or its broker id.
 //! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed.
+mod absent_queues;
 mod lookup;
 mod missing;
 #[cfg(test)]
@@ -128,6 +129,7 @@ pub struct RouteTable {
     /// `deleteTopicWithBrokerRegistration`.
     gathered: HashMap<String, BTreeSet<String>>,
     missing: missing::Missing,
+    absent: absent_queues::AbsentQueues,
 }
 
 impl RouteTable {
@@ -161,6 +163,9 @@ impl RouteTable {
         }
         let group = self.join(reg);
         self.write_topics(reg, part, &key, &group);
+        if reg.id == MASTER_ID && matches!(part, None | Some(Part::Last)) {
+            self.absent.forget(reg.name);
+        }
         let former = self.live.get(&key);
         let topics = reg.body.topic_config_serialize_wrapper.topic_config_table.len();
         let live = BrokerLiveInfo {
@@ -324,6 +329,7 @@ impl RouteTable {
     /// the notifications to send.
     pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
         self.missing.expire();
+        self.absent.expire();
         let late = |live: &BrokerLiveInfo| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
         (conns, self.remove_all(late))
@@ -344,6 +350,9 @@ impl RouteTable {
     fn remove(&mut self, key: &BrokerKey, name: &str) -> Option<MinIdNotice> {
         self.live.remove(key);
         self.filter_servers.remove(key);
+        if self.brokers.get(name)?.broker_addrs.get(&MASTER_ID) == Some(&key.addr) {
+            self.record_absent_queues(name);
+        }
         let broker = self.brokers.get_mut(name)?;
         let min_before = broker.broker_addrs.keys().next().copied();
         let held = broker.broker_addrs.iter().find(|(_, addr)| **addr == key.addr).map(|(id, _)| *id);
@@ -447,6 +456,7 @@ impl RouteTable {
     /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         self.missing.delete_topic(topic);
+        self.absent.delete_topic(topic);
         let Some(cluster) = cluster else {
             self.topics.remove(topic);
             self.mappings.remove(topic);

@@ -33,6 +33,7 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
+use uringmq_proto::headers::route::REPEATED;
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
@@ -63,6 +64,8 @@ pub struct Registration {
     uses_discovery: Cell<bool>,
     /// Whether [`start`] has been called. The broker registers with no NameServer before that.
     has_started: Cell<bool>,
+    /// Whether any NameServer has accepted a registration since the start.
+    has_registered: Cell<bool>,
     /// The time that startup already spent waiting for NameServers before the first registration.
     waited: Cell<Duration>,
     conns: Rc<Conns>,
@@ -410,6 +413,7 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
                     }
                     due = Instant::now() + pause;
                 }
+                registration.has_registered.set(true);
                 if server.succeeded() {
                     info!(namesrv = %server.at, "registered");
                 }
@@ -418,7 +422,7 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
                 debug!(namesrv = %server.at, error = %e, "registration abandoned: shutting down")
             }
             Err(e) => {
-                if server.failed() {
+                if server.failed(e.is_unreachable()) {
                     warn!(namesrv = %server.at, error = %e, "cannot register with NameServer; retrying");
                 } else {
                     debug!(namesrv = %server.at, error = %e, "cannot register with NameServer");
@@ -495,6 +499,7 @@ async fn register_part(
         ("bodyCrc32", Value::from(record::body_crc(body))),
     ]);
     ext.extend(part.map(|part| (Part::FIELD, Value::from(part.name()))));
+    ext.extend(shard.get::<Control>().registration.has_registered.get().then(|| (REPEATED, Value::from(true))));
     if config.slave_acting_master {
         ext.push(("heartbeatTimeoutMillis", Value::from(config.broker_not_active_ms)));
     }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use uringmq_proto::body::on_call::MissingBroker;
 
-const KEPT: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const KEPT: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of missing brokers that are remembered. Beyond it, the oldest entry is dropped.
-const BROKERS_MAX: usize = 256;
+pub(super) const BROKERS_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Absence {
@@ -83,6 +83,7 @@ impl RouteTable {
     pub(crate) fn forget_missing(&mut self, name: &str) -> usize {
         let count = self.missing.brokers.extract_if(.., |absence| absence.name == name).count();
         self.missing.expire();
+        self.absent.forget(name);
         count
     }
 }

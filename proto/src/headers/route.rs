@@ -1,6 +1,14 @@
 //! Headers for NameServer requests.
 use crate::headers::header;
 
+/// UringMQ only. If `GET_ROUTEINFO_BY_TOPIC` has this field, so has the response: a JSON object with the number of
+/// writable queues that the topic had on each broker group whose master has left.
+pub const ABSENT_QUEUES: &str = "absentQueues";
+/// Accompanies [`ABSENT_QUEUES`] in a response: how long the NameServer has run. It knows of no earlier absence.
+pub const UPTIME_MS: &str = "uptimeMs";
+/// UringMQ only. A field of `REGISTER_BROKER`: the broker has registered before, since it started.
+pub const REPEATED: &str = "repeated";
+
 header! {
     /// Header of `PUT_KV_CONFIG`.
     pub struct PutKvConfig<'c> {

@@ -20,6 +20,9 @@ use uringmq_runtime::Timer;
 /// The backoff after the first failure. It doubles up to `PAUSE_LAST`.
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_LAST: Duration = Duration::from_secs(8);
+/// The pause between attempts to connect. It does not grow, because a restarted NameServer awaits its brokers only
+/// briefly before it serves routes.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The changes not yet registered with a NameServer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +80,12 @@ pub enum LinkError {
     Refused { code: i32, remark: String },
     #[error(transparent)]
     Body(#[from] serde_json::Error),
+}
+
+impl LinkError {
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self, LinkError::Call(CallError::Connect { .. }))
+    }
 }
 
 impl Server {
@@ -139,16 +148,17 @@ impl Server {
         self.health.replace(Health::Up) != Health::Up
     }
 
-    /// Records a failed registration and schedules a full registration with exponential backoff. Returns true for the
-    /// first of consecutive failures.
-    pub fn failed(&self) -> bool {
+    /// Records a failed registration and schedules a full registration after a pause. Returns true for the first of
+    /// consecutive failures.
+    pub fn failed(&self, is_unreachable: bool) -> bool {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
         }
         *self.pending.borrow_mut() = PendingChanges::Everything;
         let failures = self.failures.get();
         self.failures.set(failures.saturating_add(1));
-        self.not_before.set(Some(Instant::now() + pause_after(failures)));
+        let pause = if is_unreachable { RECONNECT_PAUSE } else { pause_after(failures) };
+        self.not_before.set(Some(Instant::now() + pause));
         self.health.replace(Health::Down) != Health::Down || failures == 0
     }
 
@@ -237,8 +247,8 @@ mod tests {
         assert_eq!(server.take_pending(), PendingChanges::Everything, "a new one knows nothing");
         assert!(server.succeeded() && !server.succeeded());
         server.queue(&names(&["a"]));
-        assert!(server.failed(), "the first of a row");
-        assert!(!server.failed());
+        assert!(server.failed(false), "the first of a row");
+        assert!(!server.failed(false));
         assert_eq!(server.take_pending(), PendingChanges::Everything);
         assert_eq!(server.health.get(), Health::Down);
         assert!(server.succeeded(), "it is back");
