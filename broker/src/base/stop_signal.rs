@@ -26,6 +26,8 @@ pub fn can_ignore_panic() -> bool {
 pub struct StopHandle {
     requested: Arc<AtomicBool>,
     again: Arc<AtomicBool>,
+    /// Whether the receiver has work that the requester should wait for.
+    pub(crate) is_busy: Arc<AtomicBool>,
     wake_tx: flume::Sender<()>,
     wake_rx: flume::Receiver<()>,
 }
@@ -39,7 +41,7 @@ impl Default for StopHandle {
 impl StopHandle {
     pub fn new() -> Self {
         let (wake_tx, wake_rx) = flume::unbounded();
-        StopHandle { requested: Arc::default(), again: Arc::default(), wake_tx, wake_rx }
+        StopHandle { requested: Arc::default(), again: Arc::default(), is_busy: Arc::default(), wake_tx, wake_rx }
     }
 
     /// Requests a graceful shutdown. Returns true if this is the first request.

@@ -56,6 +56,11 @@ impl Host {
         self.cut_off.load(Ordering::Relaxed)
     }
 
+    /// While this is set, the broker goes on taking the service's requests after `shutdown`, for some seconds at most.
+    pub fn delay_shutdown(&self, delays: bool) {
+        self.shutdown.is_busy.store(delays, Ordering::SeqCst);
+    }
+
     /// Opens a port. In controller mode it stays open while the broker restarts for a new role. Blocking.
     pub fn listen(&mut self, addr: SocketAddr) -> std::io::Result<Bound> {
         self.ports.listen(addr, || listener::bind(addr))

@@ -141,6 +141,7 @@ requests! {
     FORWARD_FOR_CLIENT       => Local,   Light, sync, SUPER, forwarding::accept_link;
     PREPARE_HAND_OVER        => Control, Light, task, NODE, succession::prepare;
     READ_COMMIT_LOG          => Control, Light, task, NODE, h::replicas::read_commit_log;
+    END_POPS                 => Local,   Light, task, LEAVE, forwarding::pops::end;
     DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;
     GET_TIER_STATUS          => Control, Light, task, INSPECT, h::tier::tier_status;
     MANAGE_TIER              => Control, Light, task, OPERATE, h::tier::manage_tier;

@@ -20,11 +20,7 @@ use uringmq_store::{StoreError, checkpoint, queue_ends};
 /// new master until then.
 pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownContext) {
     let forwards = shard.config().controller_mode;
-    if forwards {
-        departure.begin(shard).await;
-    } else if let Some(embedded) = &departure.embedded {
-        embedded.request();
-    }
+    departure.begin(shard).await;
     state_log::hand_over(shard).await;
     shard
         .run_on_all(move |s| async move {

@@ -1,4 +1,5 @@
-//! Controller mode: the order of a planned change of master, and of a restart for a new role. Runs on shard 0.
+//! The order in which a broker stops serving its clients: for an exit, and in controller mode for a planned change of
+//! master or a restart in a new role. Runs on shard 0.
 use crate::base::error::BrokerError;
 use crate::base::poll;
 use crate::base::stop_signal::StopHandle;
@@ -8,7 +9,7 @@ use crate::handlers::replicas;
 use crate::handlers::request::Request;
 use crate::replication::controller::Replicas;
 use crate::replication::sync_set;
-use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting};
+use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting, pops};
 use crate::server::inherited::{Kind, RestartSockets, Socket};
 use crate::shard::Shard;
 use futures_util::future::join_all;
@@ -26,6 +27,10 @@ const APPENDS_MAX: Duration = Duration::from_millis(100);
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
 /// The grace period in which the gateway tells its clients to reconnect and their calls finish.
 const GUEST_NOTICE: Duration = Duration::from_millis(30);
+/// How long the gateway may take to finish its receives and to renew the messages that its clients hold.
+const GUEST_STOP_MAX: Duration = Duration::from_secs(6);
+/// How long pops in progress have to respond.
+const POPS_MAX: Duration = Duration::from_millis(500);
 /// The time allowed for a restarted broker to register with the NameServers.
 const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
@@ -36,6 +41,7 @@ async fn quiesce(shard: &Rc<Shard>) {
     let shard = shard.clone();
     let settled = async move {
         let shard = &shard;
+        pops::finish_all(shard, POPS_MAX).await;
         shard.barrier().await;
         let appended =
             |s: Rc<Shard>| async move { poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0).await };
@@ -114,15 +120,35 @@ pub(super) struct ShutdownContext {
 }
 
 impl ShutdownContext {
-    /// Begins shutdown: a master resigns in favour of an in-sync slave, and client requests are diverted from the
-    /// store.
+    /// Begins shutdown: pops finish. In controller mode, a master also resigns in favour of an in-sync slave, and
+    /// client requests are diverted from the store.
     pub async fn begin(&self, shard: &Rc<Shard>) {
-        if !shard.is_slave() && !self.stop.should_restart() && shard.marks.in_sync() > 1 && shard.holds_lease() {
+        let forwards = shard.config().controller_mode;
+        let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
+        if forwards && is_exiting_master && shard.marks.in_sync() > 1 && shard.holds_lease() {
             info!("handing over to another member of the SyncStateSet");
             quiesce(shard).await;
             uringmq_runtime::timeout(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
+        } else if !forwards || is_exiting_master {
+            // No other broker will take the gateway's last requests.
+            self.stop_embedded().await;
+            pops::finish_all(shard, POPS_MAX).await;
         }
-        shard.run_on_all(|each| async move { parting::begin(&each) }).await;
+        if forwards {
+            shard.run_on_all(|each| async move { parting::begin(&each) }).await;
+        }
+    }
+
+    /// Stops the in-process service and waits for it, unless that has been done.
+    async fn stop_embedded(&self) {
+        let Some(embedded) = self.embedded.as_ref().filter(|embedded| !embedded.requested()) else { return };
+        if self.stop.should_restart() {
+            embedded.request_restart();
+        } else {
+            embedded.request();
+        }
+        sleep(GUEST_NOTICE).await;
+        poll::until(GUEST_STOP_MAX, || !embedded.is_busy.load(Ordering::SeqCst)).await;
     }
 
     /// Stops NameServer registration. A restarting broker keeps its routes. An exiting master unregisters only after
@@ -144,10 +170,7 @@ impl ShutdownContext {
         let (restarts, ids) = (self.stop.should_restart(), 0..shard.shards);
         let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };
         join_all(ids.clone().map(|id| shard.run_on(id, flush))).await;
-        if let Some(embedded) = &self.embedded {
-            embedded.request();
-            sleep(GUEST_NOTICE).await;
-        }
+        self.stop_embedded().await;
         let finish = move |each: Rc<Shard>| async move { parting::finish(&each, restarts).await };
         self.keep(join_all(ids.map(|id| shard.run_on(id, finish))).await.into_iter().flatten().flatten());
     }

@@ -8,6 +8,7 @@ use super::rules;
 use crate::base::poll;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
+use futures_lite::future;
 use hashbrown::HashMap;
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -142,12 +143,24 @@ impl Link {
         count
     }
 
+    /// Has the master respond to the forwarded pops now, and waits for that. Earlier releases refuse the request.
+    async fn end_pops(&self) {
+        let has_pops = || self.exchange.sent.borrow().values().any(|held| rules::is_pop(held.code));
+        if has_pops()
+            && self.exchange.client.conn.is_open()
+            && calls::call(&self.conn.0, request::END_POPS, &[]).await.is_ok()
+        {
+            poll::until(SETTLE_MAX, || !self.conn.0.is_open() || !has_pops()).await;
+        }
+    }
+
     /// Closes the connection to the master. Requests that are safe to resend return to the front of the client's queue;
     /// those with an unknown outcome fail.
     pub async fn close(self, shard: &Shard) {
         let Exchange { client, sent, returned } = &*self.exchange;
         let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));
-        poll::until(SETTLE_MAX, || !self.conn.0.is_open() || has_only_polls()).await;
+        let settled = poll::until(SETTLE_MAX, || !self.conn.0.is_open() || has_only_polls());
+        future::zip(settled, uringmq_runtime::timeout(SETTLE_MAX, self.end_pops())).await;
         let (mut again, lost): (Vec<_>, Vec<_>) = sent.take().into_values().partition(|held| rules::is_poll(held.code));
         for held in lost {
             let remark = "the master did not respond to this forwarded request, which may have taken effect";

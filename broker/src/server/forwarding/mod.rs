@@ -5,12 +5,14 @@ mod client;
 mod link;
 mod outage;
 pub(super) mod parting;
+pub(super) mod pops;
 mod rules;
 mod task;
 
 pub(super) use outage::HOLD_MAX;
 
 use crate::base::error::BrokerError;
+use crate::delivery::pop::pause;
 use crate::handlers::request::{Answer, Request, Row};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -120,7 +122,11 @@ impl Forwarding {
 /// Sets the forwarding mode on all shards. Has no effect during shutdown.
 pub(super) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
     let switch = move |each: Rc<Shard>| async move {
-        Some(Forwarding::of(&each)).filter(|state| !state.is_stopping.get()).inspect(|state| state.switch(mode));
+        let state = Forwarding::of(&each);
+        if !state.is_stopping.get() {
+            pause::set(&each, mode != Mode::Serve);
+            state.switch(mode);
+        }
     };
     shard.run_on_all(switch).await;
 }

@@ -29,13 +29,14 @@ pub(super) fn is_for_master(row: &Row, cmd: &Command<'_>, own: OwnReads) -> bool
     }
 }
 
-/// Whether the request may long-poll. When a forwarding connection to the master closes, such requests are resent
-/// instead of awaited.
+/// Whether the request may long-poll. It is resent if its forwarding connection closes before the response.
 pub(super) fn is_poll(code: i32) -> bool {
-    matches!(
-        code,
-        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::POP_MESSAGE | code::POP_LITE_MESSAGE | code::NOTIFICATION
-    )
+    is_pop(code) || matches!(code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::NOTIFICATION)
+}
+
+/// Whether the request hides the messages that it returns.
+pub(super) fn is_pop(code: i32) -> bool {
+    matches!(code, code::POP_MESSAGE | code::POP_LITE_MESSAGE)
 }
 
 /// Whether the request is safe during shutdown, because it neither changes metadata nor reads the store.
@@ -43,6 +44,7 @@ pub(super) fn is_served_while_stopping(code: i32) -> bool {
     matches!(
         code,
         code::FORWARD_FOR_CLIENT
+            | code::END_POPS
             | code::NOTIFY_BROKER_ROLE_CHANGED
             | code::GET_TOPIC_CONFIG
             | code::GET_CONSUMER_LIST_BY_GROUP

@@ -1,7 +1,7 @@
 //! The per-client task that forwards queued requests to the master.
 use super::client::Client;
 use super::link::Link;
-use super::{Forwarding, HOLD_MAX, Mode};
+use super::{Forwarding, HOLD_MAX, Mode, NOT_MASTER, rules};
 use crate::replication::calls::SyncError;
 use crate::replication::controller::Replicas;
 use crate::shard::Shard;
@@ -92,7 +92,7 @@ fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
             !shard.config.borrow().forward_to_master || state.outage.should_fail_fast(target(shard).as_deref(), now)
         }
     };
-    drop_abandoned(client);
+    drop_abandoned(shard, client);
     let due = client.queue.borrow().iter().take_while(|held| ends_all || now >= held.since + HOLD_MAX).count();
     let due = Vec::from_iter(client.queue.borrow_mut().drain(..due));
     due.into_iter().for_each(|held| state.serve_here(shard, client, held));
@@ -101,10 +101,14 @@ fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
 }
 
 /// Drops the queued requests of a disconnected client, except one-way requests. The client will resend them elsewhere,
-/// so these copies would arrive out of order.
-fn drop_abandoned(client: &Client) {
+/// so these copies would arrive out of order. Refuses the queued pops of a client that has sent `END_POPS`.
+fn drop_abandoned(shard: &Shard, client: &Client) {
     if !client.conn.is_open() {
         client.queue.borrow_mut().retain(|held| held.origin.oneway);
+    } else if client.conn.is_leaving() {
+        let (pops, others) = client.queue.take().into_iter().partition(|held| rules::is_pop(held.code));
+        client.queue.replace(others);
+        pops.into_iter().for_each(|pop| pop.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER));
     }
 }
 
@@ -122,7 +126,7 @@ fn record_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
 /// Forwards the client's requests until the link fails or goes idle, or the client disconnects.
 async fn forward(shard: &Shard, client: &Client, link: &Link) {
     while link.is_usable() {
-        drop_abandoned(client);
+        drop_abandoned(shard, client);
         shard.get::<Replicas>().forwarded.fetch_add(link.send_queue() as u64, Ordering::Relaxed);
         if !client.conn.is_open()
             || (uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_none() && link.is_idle())

@@ -404,6 +404,7 @@ pub const BROKER: &[Request] = &[
     head(31006, &[may("draining", Bool, "false")]),
     head(31007, &[]),
     head(31008, &[must("action", Text, "verify")]),
+    head(31009, &[may("consumerGroup", Text, "g")]),
     head(
         31022,
         &[
