@@ -1,5 +1,6 @@
 //! Starts the gRPC gateway inside a broker's process.
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
 use uringmq_broker::config::{BrokerConfig, HostPort};
@@ -39,6 +40,18 @@ impl Broker for Hosted {
     fn is_cut_off(&self) -> bool {
         self.0.is_cut_off()
     }
+
+    fn is_restarting(&self) -> bool {
+        self.0.shutdown.should_restart()
+    }
+
+    fn holders_path(&self) -> Option<PathBuf> {
+        Some(self.0.config.load().store_root.join("config/grpcHolders.json"))
+    }
+
+    fn on_gateway_stopped(&self) {
+        self.0.delay_shutdown(false);
+    }
 }
 
 impl Gateway {
@@ -71,6 +84,7 @@ impl Gateway {
                         None
                     }
                 };
+            host.delay_shutdown(true);
             uringmq_gateway::start(settings_of(host), socket, self.watch, async move { stop.wait().await })
                 .map_err(|error| format!("failed to start the gRPC gateway: {error}"))
         })

@@ -14,6 +14,10 @@ const TRANSIT_MAX: Duration = Duration::from_secs(5);
 struct Activity {
     open_calls: usize,
     last_call: Option<Instant>,
+    /// When a receive last had messages for this connection.
+    last_delivery: Option<Instant>,
+    /// When the peer confirmed that it has all earlier responses.
+    confirmed: Option<Instant>,
     has_had_telemetry: bool,
     end: Option<End>,
 }
@@ -82,14 +86,35 @@ impl Peer {
         lock(&self.activity).end.is_some_and(|end| end != End::Finished)
     }
 
-    /// Whether a response that was sent at this time may have been lost with the connection.
-    pub fn may_have_lost(&self, sent: Instant) -> bool {
+    /// Whether a response that was sent at this time counts as having arrived.
+    pub fn has_received(&self, sent: Instant) -> bool {
         let activity = lock(&self.activity);
         match activity.end {
-            None | Some(End::Finished) => false,
-            Some(End::Broken) => activity.last_call < Some(sent + TRANSIT_MAX),
-            Some(End::Aborted) => true,
+            None | Some(End::Broken) => {
+                activity.confirmed >= Some(sent) || activity.last_call >= Some(sent + TRANSIT_MAX)
+            }
+            Some(End::Finished) => true,
+            Some(End::Aborted) => false,
         }
+    }
+
+    /// Whether a response that was sent at this time may have been lost with the connection.
+    pub fn may_have_lost(&self, sent: Instant) -> bool {
+        self.is_closed() && !self.has_received(sent)
+    }
+
+    pub fn record_delivery(&self) {
+        lock(&self.activity).last_delivery = Some(Instant::now());
+    }
+
+    pub fn may_have_messages_in_transit(&self) -> bool {
+        let last_delivery = lock(&self.activity).last_delivery;
+        last_delivery.is_some_and(|sent| !self.has_received(sent))
+    }
+
+    /// Records that all responses so far have arrived.
+    pub fn confirm_receipt(&self) {
+        lock(&self.activity).confirmed = Some(Instant::now());
     }
 
     pub fn mark_used(&self) {
@@ -111,6 +136,10 @@ impl Peer {
 
     pub fn count_sent(&self, period: usize) {
         self.unsent[period].fetch_sub(1, Relaxed);
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.unsent.iter().any(|count| count.load(Relaxed) > 0)
     }
 
     /// Starts a new check period. Returns true if a response stayed unsent throughout the previous period.

@@ -1,11 +1,12 @@
 //! The settings and broker resources that the gateway is started with.
+use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_remoting::local::LocalConnector;
 use uringmq_remoting::memory::Pool;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
 
-/// The broker's settings that can change at run time.
+/// The broker that hosts the gateway, with its settings that can change at run time.
 pub trait Broker: Send + Sync {
     fn name_servers(&self) -> Vec<String>;
     fn message_bytes_max(&self) -> usize;
@@ -15,6 +16,16 @@ pub trait Broker: Send + Sync {
     fn is_cut_off(&self) -> bool {
         false
     }
+    /// Whether the broker stops only to restart at once, for a new role.
+    fn is_restarting(&self) -> bool {
+        false
+    }
+    /// The file in which a stopping gateway lists the messages that push consumers hold, for its next start.
+    fn holders_path(&self) -> Option<PathBuf> {
+        None
+    }
+    /// Called when a stopping gateway no longer needs the broker.
+    fn on_gateway_stopped(&self) {}
 }
 
 pub struct Settings {

@@ -6,6 +6,7 @@ use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
 use crate::clients::client::handle::Subject;
+use crate::clients::client::receives::Receive;
 use crate::clients::client::renewal;
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
@@ -27,6 +28,8 @@ const POLL_MARGIN_MS: i64 = 1000;
 const LATE_MAX: Duration = Duration::from_secs(10);
 /// The remark suffix with which a broker rejects a pop if it takes a `bornTime` of 0 literally.
 const TOO_LATE: &str = "is timeout too much";
+/// How long a stopping gateway delays its empty response, because clients repeat the call at once.
+const STOPPING_PAUSE: Duration = Duration::from_millis(50);
 const ATTEMPT_ID_BYTES_MAX: usize = 255;
 const PIECE_BYTES: usize = 64 * 1024;
 /// The estimated memory of a waiting call, excluding its filter.
@@ -50,14 +53,18 @@ struct Batch {
     client: Arc<Client>,
     messages: Vec<Popped>,
     frame: Frame,
+    receive: Receive,
 }
 
 impl Drop for Batch {
     fn drop(&mut self) {
         if !self.messages.is_empty() {
-            let (client, handles) =
-                (self.client.clone(), self.messages.drain(..).map(|popped| popped.handle).collect());
-            tokio::spawn(async move { renewal::release(&client, handles, false).await });
+            let (client, receive) = (self.client.clone(), self.receive.clone());
+            let handles = self.messages.drain(..).map(|popped| popped.handle).collect();
+            tokio::spawn(async move {
+                renewal::release_unsent(&client, handles).await;
+                drop(receive);
+            });
         }
     }
 }
@@ -156,6 +163,9 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         return refuse(Code::BadRequest, format!("attempt_id has more than {ATTEMPT_ID_BYTES_MAX} bytes"));
     }
     let client = call.client()?;
+    if let Some(id) = attempt_id {
+        renewal::release_attempt(&client, id).await;
+    }
     if request.auto_renew && client.renewals.count() >= RENEWED_MAX {
         return refuse(Code::TooManyRequests, format!("the client has {RENEWED_MAX} messages that it has not settled"));
     }
@@ -165,6 +175,14 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     let route = call.cluster.route(topic).await?;
     let target = route.readable(broker).inspect_err(|_| call.cluster.invalidate_route(topic))?;
     let group = call.cluster.group(target.address, group_name, false).await?;
+    let is_lite = group.lite_parent.is_some();
+    let kind = match (is_lite, request.auto_renew) {
+        (true, true) => ClientType::LitePushConsumer,
+        (true, false) => ClientType::LiteSimpleConsumer,
+        (false, true) => ClientType::PushConsumer,
+        (false, false) => ClientType::SimpleConsumer,
+    };
+    session::subscribe(&client, kind, group_name, &filter).await;
     let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, request.batch_size.min(BATCH_MAX));
     // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
     let born_ms = 0;
@@ -192,21 +210,17 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         order: group.is_ordered,
         attempt_id,
     };
-    let is_lite = group.lite_parent.is_some();
-    let kind = match (is_lite, request.auto_renew) {
-        (true, true) => ClientType::LitePushConsumer,
-        (true, false) => ClientType::LiteSimpleConsumer,
-        (false, true) => ClientType::PushConsumer,
-        (false, false) => ClientType::SimpleConsumer,
+    let Some(mut receive) = Receive::begin(&client) else {
+        Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
+        return refuse(Code::MessageNotFound, "no new message");
     };
-    session::subscribe(&client, kind, group_name, &filter);
     let (code, mut ext) =
         if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
     let timeout = Duration::from_millis(poll_ms as u64) + LATE_MAX;
-    let mut asked = client.ask(target.address, Request::new(code, &ext, timeout)).await;
+    let mut asked = receive.pop(&client, target.address, group_name, Request::new(code, &ext, timeout)).await;
     if asked.as_ref().is_ok_and(|frame| frame.head.remark.as_ref().is_some_and(|text| text.ends_with(TOO_LATE))) {
         ext.iter_mut().filter(|field| field.0 == "bornTime").for_each(|field| field.1 = now_ms().into());
-        asked = client.ask(target.address, Request::new(code, &ext, timeout)).await;
+        asked = receive.pop(&client, target.address, group_name, Request::new(code, &ext, timeout)).await;
     }
     if asked.as_ref().is_ok_and(|frame| matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND))
     {
@@ -226,9 +240,10 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         return refuse(Code::MessageNotFound, "no match message");
     }
     if request.auto_renew {
-        messages.iter().for_each(|popped| renewal::begin(&client, popped.handle.clone(), &call.caller.peer));
+        renewal::begin(&client, messages.iter().map(|popped| popped.handle.clone()), &call.caller.peer, attempt_id);
     }
-    Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame })))
+    call.caller.peer.record_delivery();
+    Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame, receive })))
 }
 
 /// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and messages that

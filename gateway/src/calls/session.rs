@@ -139,13 +139,23 @@ pub async fn register_producer_topic(client: &Client, topic: &str) {
     }
 }
 
-/// Records a subscription, so that the next heartbeat registers the consumer in its group. Some clients list no topics
-/// in their settings, and some do not resend their settings after a gateway restart.
-pub fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
-    if !client.role().is_some_and(|role| role.subscriptions.iter().any(|known| known.topic == filter.topic)) {
-        let empty = Role::empty(kind, Some(group.to_owned()), &client.cluster);
-        extend(client, empty, |role| role.subscriptions.push(filter.clone()));
+/// Registers the filter of a receive with the brokers, if it is new. Some clients list no topics in their settings,
+/// and some do not resend their settings after a gateway restart or a change of their filter.
+pub async fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
+    if client.role().is_some_and(|role| role.subscriptions.iter().any(|known| is_same_filter(known, filter))) {
+        return;
     }
+    let replace = |role: &mut Role| {
+        role.subscriptions.retain(|known| known.topic != filter.topic);
+        role.subscriptions.push(filter.clone());
+    };
+    if let Some(role) = extend(client, Role::empty(kind, Some(group.to_owned()), &client.cluster), replace) {
+        let _ = Box::pin(register(client, &role)).await; // The pop that follows reports the same error.
+    }
+}
+
+fn is_same_filter(one: &SubscriptionData, other: &SubscriptionData) -> bool {
+    one.topic == other.topic && one.sub_string == other.sub_string && one.expression_type == other.expression_type
 }
 
 pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
@@ -157,8 +167,9 @@ pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) 
 }
 
 /// Cleans up after a client that was removed from the client table. Closing its broker connections ends its group
-/// memberships and pending pops.
+/// memberships, and the pops that a broker has not ended on request.
 pub async fn end(client: Arc<Client>) {
+    client.receives.end().await;
     client.links.close();
     renewal::release_all(&client).await;
     if let Some(role) = client.role().filter(|role| role.is_lite()) {

@@ -46,6 +46,11 @@ impl Caller {
         })
     }
 
+    /// The identity of a client from before a restart. It makes no calls.
+    pub fn restored(peer: Arc<Peer>, client_id: String, language: u8, user: Option<Arc<User>>) -> Self {
+        Caller { peer, client_id, language, user, needs_policy: true, deadline: None }
+    }
+
     /// Returns the time left until the call's deadline, if it has one.
     pub fn remaining(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))

@@ -4,6 +4,7 @@ pub mod commands;
 mod expiry;
 pub mod handle;
 mod presence;
+pub mod receives;
 pub mod renewal;
 
 use super::caller::Caller;
@@ -19,8 +20,10 @@ use acks::Acks;
 use commands::Commands;
 use futures_util::FutureExt;
 use presence::Presence;
+use receives::Receives;
 use renewal::Renewals;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 use uringmq_proto::body::heartbeat::SubscriptionData;
@@ -61,8 +64,11 @@ impl Role {
 pub struct Client {
     pub id: String,
     pub language: u8,
+    /// The address of the first call, by which the local broker knows the client.
+    pub address: SocketAddr,
     pub cluster: Arc<Cluster>,
     pub links: Links,
+    pub receives: Receives,
     pub renewals: Renewals,
     pub commands: Commands,
     acks: Acks,
@@ -86,6 +92,7 @@ impl Client {
             Client {
                 id: caller.client_id.clone(),
                 language: caller.language,
+                address: caller.peer.address,
                 links: Links::new(
                     &cluster.settings,
                     &cluster.budgets,
@@ -93,6 +100,7 @@ impl Client {
                     Some(listener),
                 ),
                 cluster: cluster.clone(),
+                receives: Receives::default(),
                 renewals: Renewals::default(),
                 commands: Commands::default(),
                 acks: Acks::default(),
@@ -122,6 +130,10 @@ impl Client {
 
     pub fn is_gone(&self) -> bool {
         lock(&self.presence).is_gone()
+    }
+
+    pub fn user_name(&self) -> Option<String> {
+        lock(&self.user).as_ref().map(|user| user.name().to_owned())
     }
 
     pub fn role(&self) -> Option<Arc<Role>> {

@@ -1,6 +1,7 @@
 //! The gateway's table of gRPC clients.
 pub mod caller;
 pub mod client;
+pub mod holders_file;
 pub mod transaction_id;
 
 use crate::base::fault::Outcome;

@@ -4,8 +4,9 @@ pub mod group;
 pub mod link;
 pub mod links;
 pub mod route;
+mod route_lookup;
 
-use crate::api::{Code, MessageType, now_ms};
+use crate::api::{Code, MessageType};
 use crate::base::budget::Budgets;
 use crate::base::fault::{Fault, Outcome};
 use crate::base::settings::Settings;
@@ -15,11 +16,13 @@ use group::Group;
 use link::{Frame, Request};
 use links::Links;
 use route::Route;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 use uringmq_proto::body::{self, topic::TopicConfig};
 use uringmq_proto::codes::request;
+use uringmq_proto::command::Value;
+use uringmq_proto::headers::route::ABSENT_QUEUES;
 use uringmq_remoting::local::Party;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
@@ -32,6 +35,8 @@ const FAILOVER_POLL: Duration = Duration::from_millis(50);
 pub struct Cluster {
     pub settings: Arc<Settings>,
     pub budgets: Arc<Budgets>,
+    /// Whether the gateway is stopping, and so begins no more pops.
+    pub is_stopping: AtomicBool,
     /// The gateway's own connections for metadata lookups, which are signed with the broker's credentials.
     links: Links,
     routes: Cache<Route>,
@@ -45,12 +50,12 @@ impl Cluster {
     pub fn new(settings: Settings) -> Arc<Self> {
         let (budgets, settings) = (Arc::new(Budgets::new(settings.pools.clone())), Arc::new(settings));
         let links = Links::new(&settings, &budgets, Party::Server, None);
-        let (routes, groups, name_server, avoided) = Default::default();
-        Arc::new(Cluster { settings, budgets, links, routes, groups, name_server, avoided })
+        let (is_stopping, routes, groups, name_server, avoided) = Default::default();
+        Arc::new(Cluster { settings, budgets, is_stopping, links, routes, groups, name_server, avoided })
     }
 
     pub async fn route(self: &Arc<Self>, topic: &str) -> Outcome<Arc<Route>> {
-        self.routes.get(topic, |old| Box::pin(self.clone().fetch_route(topic.to_owned(), old))).await
+        self.routes.get(topic, |old| Box::pin(route_lookup::fetch(self.clone(), topic.to_owned(), old))).await
     }
 
     /// A route that passes `check`. A cached route that fails is fetched again, since the topic may have changed.
@@ -115,9 +120,9 @@ impl Cluster {
         write(&self.avoided).retain(|(_, since)| since.elapsed() < AVOIDED);
     }
 
-    async fn look_up(&self, address: &str, code: i32, field: &str, name: &str) -> Outcome<Frame> {
-        let (link, ext) = (self.links.to(address), [(field, name.into())]);
-        let asked = link.ask(Request::new(code, &ext, LOOKUP_MAX), self.settings.transport.credentials()).await;
+    async fn look_up(&self, address: &str, code: i32, ext: &[(&str, Value<'_>)]) -> Outcome<Frame> {
+        let link = self.links.to(address);
+        let asked = link.ask(Request::new(code, ext, LOOKUP_MAX), self.settings.transport.credentials()).await;
         // A refusal of the gateway's credentials is not the client's fault.
         asked?.ok().map_err(|fault| match fault.code {
             Code::Unauthorized => Fault::internal(format!("{address} refuses this gateway: {}", fault.message)),
@@ -126,7 +131,7 @@ impl Cluster {
     }
 
     async fn fetch_group(self: Arc<Self>, address: String, name: String) -> Outcome<Group> {
-        match self.look_up(&address, request::GET_SUBSCRIPTIONGROUP_CONFIG, "group", &name).await {
+        match self.look_up(&address, request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", name.as_str().into())]).await {
             Ok(found) => body::parse(&found.body).map(Group::new).map_err(Fault::internal),
             Err(fault) if fault.code == Code::ConsumerGroupNotFound => Err(Fault::new(
                 fault.code,
@@ -136,24 +141,14 @@ impl Cluster {
         }
     }
 
-    async fn fetch_route(self: Arc<Self>, topic: String, old: Option<Arc<Route>>) -> Outcome<Route> {
-        let data = body::parse(&self.ask_name_servers(&topic).await?.body).map_err(Fault::internal)?;
-        let mut route = Route::new(&data, old.as_ref().map_or(now_ms() as usize, |old| old.next_index()));
-        route.kind = match (self.fetch_type(&topic, &route).await, old) {
-            (Ok(kind), _) => kind,
-            (Err(_), Some(old)) => old.kind,
-            (Err(fault), None) => return Err(fault),
-        };
-        Ok(route)
-    }
-
     /// Fetches a topic's route. All NameServers are tried before the topic counts as missing, because a NameServer that
     /// has just restarted may not know it yet.
     async fn ask_name_servers(&self, topic: &str) -> Outcome<Frame> {
         let (servers, first) = (self.settings.broker.name_servers(), self.name_server.load(Relaxed));
         let mut why = Fault::internal("this broker has no NameServer (namesrvAddr)");
+        let ext = [("topic", topic.into()), (ABSENT_QUEUES, true.into())];
         for index in (0..servers.len()).map(|step| (first + step) % servers.len()) {
-            match self.look_up(&servers[index], request::GET_ROUTEINFO_BY_TOPIC, "topic", topic).await {
+            match self.look_up(&servers[index], request::GET_ROUTEINFO_BY_TOPIC, &ext).await {
                 Ok(found) => {
                     self.name_server.store(index, Relaxed);
                     return Ok(found);
@@ -178,7 +173,7 @@ impl Cluster {
         addresses.extend(slaves.find(|address| **address == self.settings.address));
         let mut why = Fault::new(Code::TopicNotFound, format!("the topic {topic} has no broker"));
         for address in addresses {
-            match self.look_up(address, request::GET_TOPIC_CONFIG, "topic", topic).await {
+            match self.look_up(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())]).await {
                 Ok(found) => {
                     let config: TopicConfig = body::parse(&found.body).map_err(Fault::internal)?;
                     return Ok(route::type_named(config.attributes.get("message.type").map(String::as_str)));

@@ -2,12 +2,16 @@
 use crate::api::{Code, MessageType};
 use crate::base::fault::{Fault, Outcome};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::names::perm;
 use uringmq_proto::sharding;
 
 /// A master and its slaves.
+#[derive(Clone)]
 pub struct BrokerGroup {
     pub name: String,
     /// The replicas' addresses by broker id.
@@ -22,12 +26,23 @@ impl BrokerGroup {
     }
 }
 
+/// A broker group's part of the queues that sharding keys are mapped to.
+#[derive(Clone, Copy)]
+pub(super) struct Share {
+    pub queues: usize,
+    /// When a NameServer last named the group, as present or as absent.
+    pub listed: Instant,
+}
+
 pub struct Route {
     /// Sorted by name.
     pub groups: Vec<BrokerGroup>,
     /// The topic's message type, or `None` if it accepts every type (`MIXED`).
     pub kind: Option<MessageType>,
-    round_robin: AtomicUsize,
+    /// By broker name. It includes groups that are down, because otherwise their absence would move keys.
+    pub(super) shares: BTreeMap<String, Share>,
+    /// Rotates sends over the queues. If anything else advanced it, sends could always skip the same queues.
+    pub(super) sends: Arc<AtomicUsize>,
 }
 
 /// The master and queue that a request is sent to.
@@ -49,7 +64,7 @@ pub fn type_named(name: Option<&str>) -> Option<MessageType> {
 }
 
 impl Route {
-    pub fn new(data: &TopicRouteData, round_robin: usize) -> Self {
+    pub fn new(data: &TopicRouteData) -> Self {
         let mut groups = BTreeMap::new();
         for queues in &data.queue_datas {
             let brokers = data.broker_datas.iter().find(|brokers| brokers.broker_name == queues.broker_name);
@@ -62,11 +77,10 @@ impl Route {
             });
             groups.extend(group.map(|group| (&queues.broker_name, group)));
         }
-        Route { groups: groups.into_values().collect(), kind: None, round_robin: round_robin.into() }
-    }
-
-    pub fn next_index(&self) -> usize {
-        self.round_robin.fetch_add(1, Relaxed)
+        let groups: Vec<BrokerGroup> = groups.into_values().collect();
+        let share = |group: &BrokerGroup| Share { queues: group.write_queues, listed: Instant::now() };
+        let shares = groups.iter().map(|group| (group.name.clone(), share(group))).collect();
+        Route { groups, kind: None, shares, sends: Arc::new(random().into()) }
     }
 
     /// The groups that have a master, with its address.
@@ -91,42 +105,58 @@ impl Route {
         }
     }
 
-    /// Returns the queue for a sharding key. Broker groups without a master are still counted, because otherwise a
-    /// failover would remap keys and break their order.
+    /// Returns the queue for a sharding key. Fails while that queue is unavailable, since another would break the order.
     pub fn queue_of(&self, key: &str) -> Outcome<Target<'_>> {
-        nth_queue(self.groups.iter(), |count| sharding::queue_of(key, count))
+        let shares = self.shares.iter().map(|(name, share)| (name, share.queues));
+        let (broker, queue) = nth_queue(shares, |count| sharding::queue_of(key, count))?;
+        match self.masters().find(|(group, _)| group.name == *broker && queue < group.write_queues) {
+            Some((_, address)) => Ok(Target { broker, address, queue: queue as i32 }),
+            None => {
+                let why = format!(
+                    "the message's queue is on {broker}, which has no master; \
+                     if it is retired, run `uringmq admin forgetBroker`"
+                );
+                Err(Fault::new(Code::HaNotAvailable, why))
+            }
+        }
     }
 
     /// Picks a writable queue round-robin among the masters whose address `is_wanted` accepts.
     pub fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
-        let groups = self.masters().filter(|(_, address)| is_wanted(address)).map(|(group, _)| group);
-        nth_queue(groups, |count| self.next_index() % count)
+        let masters = self.masters().filter(|(_, address)| is_wanted(address));
+        let counts = masters.map(|master| (master, master.0.write_queues));
+        let ((group, address), queue) = nth_queue(counts, |count| self.sends.fetch_add(1, Relaxed) % count)?;
+        Ok(Target { broker: &group.name, address, queue: queue as i32 })
     }
 
     /// Returns a pop target for all queues (id -1) of the named broker. If `broker` is empty, picks a readable broker
-    /// round-robin.
+    /// at random: with a shared rotation, consumers that take turns would each get the same broker every time.
     pub fn readable(&self, broker: &str) -> Outcome<Target<'_>> {
         let groups =
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker.is_empty() || group.name == broker));
-        let chosen = groups.clone().nth(if broker.is_empty() { self.next_index() % groups.count().max(1) } else { 0 });
+        let chosen = groups.clone().nth(if broker.is_empty() { random() % groups.count().max(1) } else { 0 });
         let target = chosen.map(|(group, address)| Target { broker: &group.name, address, queue: -1 });
         target
             .ok_or_else(|| Fault { is_unsent: self.lacks_master(), ..Fault::new(Code::Forbidden, "no readable queue") })
     }
 }
 
-fn nth_queue<'a>(
-    groups: impl Iterator<Item = &'a BrokerGroup> + Clone,
+fn random() -> usize {
+    RandomState::new().hash_one(0u8) as usize
+}
+
+/// Numbers the queues of all `groups` consecutively, and returns the group and the queue id that `choose` picks.
+fn nth_queue<T>(
+    groups: impl Iterator<Item = (T, usize)> + Clone,
     choose: impl FnOnce(usize) -> usize,
-) -> Outcome<Target<'a>> {
-    let count: usize = groups.clone().map(|group| group.write_queues).sum();
+) -> Outcome<(T, usize)> {
+    let count: usize = groups.clone().map(|(_, queues)| queues).sum();
     let mut index = if count == 0 { 0 } else { choose(count) };
-    for group in groups {
-        match (index.checked_sub(group.write_queues), group.master()) {
-            (Some(rest), _) => index = rest,
-            (None, Some(address)) => return Ok(Target { broker: &group.name, address, queue: index as i32 }),
-            (None, None) => break,
+    for (group, queues) in groups {
+        if index < queues {
+            return Ok((group, index));
         }
+        index -= queues;
     }
     Err(Fault::new(Code::Forbidden, "no writable queue"))
 }

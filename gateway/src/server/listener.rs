@@ -3,16 +3,19 @@ use super::authority::AnyAuthority;
 use super::framing::Unsent;
 use super::{Gateway, dispatch, server_name};
 use crate::base::peer::{CALLS_MAX, Peer};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use h2::{Ping, PingPong};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 use tokio_rustls::rustls;
 use tracing::{debug, warn};
 use uringmq_net::tokio::{Acceptor, Incoming, Stream};
@@ -29,6 +32,7 @@ const WINDOW_BYTES: u32 = 1 << 20;
 /// How often each connection is checked for unread responses and for idleness.
 const PERIOD: Duration = Duration::from_secs(10);
 const IDLE_PERIODS_MAX: u32 = 12;
+const FLUSH_POLL: Duration = Duration::from_millis(2);
 
 /// Accepts connections until `stop` completes, and distributes them round-robin over `threads`.
 pub(super) async fn accept(
@@ -37,8 +41,6 @@ pub(super) async fn accept(
     gateway: Arc<Gateway>,
     mut stop: BoxFuture<'static, ()>,
 ) {
-    // Dropping the sender signals all connections to shut down.
-    let (_serving, stopped) = watch::channel(());
     let log_failure = |error: &io::Error| warn!(%error, "failed to accept a gRPC connection");
     let acceptor = Acceptor { listener, pause: ACCEPT_PAUSE, log_failure };
     for thread in threads.iter().cycle() {
@@ -48,10 +50,10 @@ pub(super) async fn accept(
         };
         match (socket.into_std(), ConnectionPermit::take()) {
             (Ok(socket), Ok(permit)) => {
-                let (gateway, stopped) = (gateway.clone(), stopped.clone());
+                let gateway = gateway.clone();
                 thread.spawn(async move {
                     gateway.metrics.connections.fetch_add(1, Relaxed);
-                    if let Err(error) = serve(socket, from, &gateway, stopped).await {
+                    if let Err(error) = serve(socket, from, &gateway).await {
                         debug!(%from, %error, "gRPC connection failed");
                     }
                     gateway.metrics.connections.fetch_sub(1, Relaxed);
@@ -94,12 +96,20 @@ fn log_handshake(from: SocketAddr, error: &io::Error) {
     }
 }
 
-async fn serve(
-    socket: std::net::TcpStream,
-    from: SocketAddr,
-    gateway: &Arc<Gateway>,
-    mut stopped: watch::Receiver<()>,
-) -> io::Result<()> {
+/// Completes once the gateway is closing its connections, and this peer has received the messages that were sent to it.
+async fn await_closing(mut is_closing: watch::Receiver<bool>, peer: &Peer, pings: Option<PingPong>) {
+    drop(is_closing.wait_for(|is_closing| *is_closing).await);
+    let Some(mut pings) = pings.filter(|_| peer.may_have_messages_in_transit()) else { return };
+    // A ping would overtake responses that are still queued.
+    while peer.has_unsent() {
+        sleep(FLUSH_POLL).await;
+    }
+    if pings.ping(Ping::opaque()).await.is_ok() {
+        peer.confirm_receipt();
+    }
+}
+
+async fn serve(socket: std::net::TcpStream, from: SocketAddr, gateway: &Arc<Gateway>) -> io::Result<()> {
     let open = async {
         let (socket, peer) = greet(TcpStream::from_std(socket)?, from, &gateway.cluster.settings.transport).await?;
         let mut http = h2::server::Builder::new();
@@ -115,6 +125,7 @@ async fn serve(
     let (mut period, mut idle_periods, mut is_closing) = (tokio::time::interval(PERIOD), 0, false);
     // A pause of this process counts as one period.
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut closing = pin!(await_closing(gateway.is_closing.subscribe(), &peer, connection.ping_pong()).fuse());
     loop {
         let calls = async {
             while let Some((request, respond)) = connection.accept().await.transpose()? {
@@ -127,7 +138,7 @@ async fn serve(
                 peer.close();
                 return ended.map_err(io::Error::other);
             }
-            _ = stopped.changed(), if !is_closing => is_closing = true,
+            () = &mut closing => is_closing = true,
             _ = period.tick() => {
                 if peer.is_stalled() && gateway.cluster.budgets.responses.is_half_full() {
                     warn!(%from, "closed a gRPC connection that does not read its responses (memoryLimitBytes)");

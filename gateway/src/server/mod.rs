@@ -5,11 +5,12 @@ mod framing;
 mod listener;
 mod metrics;
 mod server_name;
+mod stopping;
 
 use crate::base::settings::Settings;
 use crate::calls::session;
-use crate::clients::Clients;
 use crate::clients::client::renewal;
+use crate::clients::{Clients, holders_file};
 use crate::cluster::Cluster;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
@@ -29,6 +30,8 @@ struct Gateway {
     cluster: Arc<Cluster>,
     clients: Arc<Clients>,
     metrics: metrics::GatewayMetrics,
+    /// Tells the connections to close. Each one stays subscribed until its client has received its messages.
+    is_closing: tokio::sync::watch::Sender<bool>,
 }
 
 /// Starts the gateway's threads, which run until the process ends. Once `stop` completes, the gateway accepts no new
@@ -44,21 +47,32 @@ pub fn start(
     let count = if socket.is_some() { settings.threads.max(1) } else { 1 };
     let threads = (0..count).map(|_| start_thread(cpus)).collect::<io::Result<Vec<_>>>()?;
     let runtime = threads[0].clone();
-    let gateway =
-        Arc::new(Gateway { cluster: Cluster::new(settings), clients: Arc::default(), metrics: Default::default() });
+    let gateway = Arc::new(Gateway {
+        cluster: Cluster::new(settings),
+        clients: Arc::default(),
+        metrics: Default::default(),
+        is_closing: Default::default(),
+    });
     watch.start();
     runtime.spawn(metrics::answer(gateway.clone(), watch, socket.is_some()));
-    if let Some(socket) = socket {
-        let _inside = runtime.enter();
-        socket.set_nonblocking(true)?;
-        runtime.spawn(listener::accept(
-            tokio::net::TcpListener::from_std(socket)?,
-            threads,
-            gateway.clone(),
-            Box::pin(stop),
-        ));
-        runtime.spawn(run_periodic_tasks(gateway));
+    let broker = &gateway.cluster.settings.broker;
+    let Some(socket) = socket else {
+        broker.on_gateway_stopped();
+        return Ok(());
+    };
+    if let Some(path) = broker.holders_path()
+        && let Err(error) = holders_file::restore(&gateway.clients, &gateway.cluster, &path)
+    {
+        warn!(%error, ?path, "failed to restore the messages that push consumers hold; some may be redelivered");
     }
+    let _inside = runtime.enter();
+    socket.set_nonblocking(true)?;
+    let socket = tokio::net::TcpListener::from_std(socket)?;
+    runtime.spawn(run_periodic_tasks(gateway.clone()));
+    runtime.spawn(async move {
+        listener::accept(socket, threads, gateway.clone(), Box::pin(stop)).await;
+        stopping::stop(&gateway).await;
+    });
     Ok(())
 }
 
@@ -84,7 +98,6 @@ fn start_thread(cpus: CpuSet) -> io::Result<Handle> {
 
 async fn run_periodic_tasks(gateway: Arc<Gateway>) {
     loop {
-        tokio::time::sleep(TICK).await;
         gateway.cluster.sweep();
         gateway.clients.remove_gone().into_iter().for_each(|client| drop(tokio::spawn(session::end(client))));
         for client in gateway.clients.all() {
@@ -92,5 +105,6 @@ async fn run_periodic_tasks(gateway: Arc<Gateway>) {
             renewal::tick(&client);
             tokio::task::coop::consume_budget().await;
         }
+        tokio::time::sleep(TICK).await;
     }
 }

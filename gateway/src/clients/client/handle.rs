@@ -6,6 +6,7 @@ use crate::api::Code;
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::cluster::link::{Frame, Request};
 use std::sync::Arc;
+use std::time::Duration;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::headers::pop::{AckMessage, ChangeInvisibleTime};
@@ -33,6 +34,16 @@ pub struct Handle {
     pub text: String,
     /// The pop time of the original handle, which the client still holds. Set only after a renewal.
     pub first_pop_ms: Option<i64>,
+}
+
+/// Whether a delivery counts against the group's retry limit if the message comes again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    Counted,
+    Uncounted,
+    /// Uncounted only once for each message, so that one which kills its consumers still becomes a dead letter.
+    /// Apache's broker and earlier releases count it.
+    Spared,
 }
 
 pub fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
@@ -92,21 +103,22 @@ impl Handle {
     /// Changes the invisible time and returns the replacement handle. With `suspend`, the next delivery does not count
     /// as another attempt.
     pub async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
-        self.replace(client, invisible_ms, suspend, None).await
+        let attempt = if suspend { Attempt::Uncounted } else { Attempt::Counted };
+        self.replace(client, invisible_ms, attempt, None).await
     }
 
     /// Changes the invisible time on the gateway's own initiative. The broker rejects this if the client has already
     /// acknowledged or changed the message through any gateway.
-    pub async fn renew(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
+    pub async fn renew(&self, client: &Client, invisible: Duration, attempt: Attempt) -> Outcome<Handle> {
         let first_pop_ms = self.first_pop_ms.unwrap_or(self.receipt()?.pop_ms);
-        self.replace(client, invisible_ms, suspend, Some(first_pop_ms)).await
+        self.replace(client, invisible.as_millis() as i64, attempt, Some(first_pop_ms)).await
     }
 
     async fn replace(
         &self,
         client: &Client,
         invisible_ms: i64,
-        suspend: bool,
+        attempt: Attempt,
         first_pop_ms: Option<i64>,
     ) -> Outcome<Handle> {
         let (receipt, topic) = self.receipt_and_topic()?;
@@ -118,10 +130,11 @@ impl Handle {
             offset: receipt.queue_offset,
             lite_topic: self.lite_topic.as_deref(),
             invisible_ms,
-            suspend,
+            suspend: attempt == Attempt::Uncounted,
         };
         let mut ext = header.ext();
         ext.push(expiry::strict());
+        ext.extend((attempt == Attempt::Spared).then(|| ("spare", true.into())));
         ext.extend(first_pop_ms.map(|ms| ("renews", ms.into())));
         let changed = self.ask(client, receipt.broker_name, request::CHANGE_MESSAGE_INVISIBLETIME, &ext).await?;
         let new = Receipt {

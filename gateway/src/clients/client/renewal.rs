@@ -1,56 +1,80 @@
 //! Keeps a push consumer's messages invisible while it processes them. Each renewal produces a new receipt handle, but
 //! the consumer keeps using the original, so original handles are mapped to current handles.
 use super::Client;
-use super::handle::Handle;
+use super::handle::{Attempt, Handle, Subject};
 use crate::api::Code;
 use crate::base::budget::Charge;
 use crate::base::fault::Outcome;
 use crate::base::lock;
 use crate::base::peer::Peer;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use hashbrown::HashMap;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tracing::debug;
 
-const BYTES_EACH: usize = 512;
-/// A handle is renewed this long before it expires, or after a third of its invisible time if that is later.
-const AHEAD_MS: i64 = 10_000;
-/// The invisible time set on a message that is released for redelivery.
-const RELEASED_MS: i64 = 1000;
+const BYTES_EACH: usize = 768;
+/// The invisible time of a message that is released because its consumer or its call has ended.
+const RELEASED: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent `CHANGE_MESSAGE_INVISIBLETIME` requests in one round for a client.
 const AT_ONCE: usize = 64;
 
-struct Renewed {
-    handle: Handle,
+/// A message that a push consumer has not settled.
+struct Held {
+    subject: Arc<Subject>,
+    lite_topic: Option<String>,
     delivered: Instant,
-    /// The local time at which `handle` was received. The times inside the handle come from the broker's clock.
-    issued: Instant,
     /// The connection that the message was sent on. If the message may have been lost with it, renewal stops.
     delivered_on: Arc<Peer>,
+    /// How long after `delivered` the message is renewed.
+    renewed_for: Duration,
+    slot: Arc<Slot>,
     _charge: Charge,
 }
 
-/// A message's renewal state. It is locked during any broker request about the message, and `None` once renewal has
+impl Held {
+    fn time_left(&self) -> Duration {
+        self.renewed_for.saturating_sub(self.delivered.elapsed())
+    }
+
+    /// Whether the message stays with its consumer when the gateway stops.
+    fn outlasts_stop(&self) -> bool {
+        !self.time_left().is_zero() && self.delivered_on.has_received(self.delivered)
+    }
+}
+
+struct Current {
+    handle: Handle,
+    /// When the invisible time ends. The times inside the handle come from the broker's clock.
+    expires: Instant,
+    /// Whether the message will return at `expires`, because the consumer may never have received it.
+    is_given_up: bool,
+}
+
+/// A message's current handle. It is locked during any broker request about the message, and `None` once renewal has
 /// ended.
-type Slot = Arc<tokio::sync::Mutex<Option<Renewed>>>;
+type Slot = tokio::sync::Mutex<Option<Current>>;
+type Locked = OwnedMutexGuard<Option<Current>>;
 
 #[derive(Default)]
 pub struct Renewals {
-    by_first_handle: Mutex<HashMap<String, Slot>>,
+    by_first_handle: Mutex<HashMap<String, Held>>,
+    /// The messages of each receive, by its attempt id.
+    by_attempt: Mutex<HashMap<String, Vec<Weak<Slot>>>>,
 }
 
 /// Exclusive access to a message's current receipt handle. The handle is not renewed while the claim exists.
 pub struct Claim<'a> {
     renewals: &'a Renewals,
     given: Handle,
-    slot: Option<OwnedMutexGuard<Option<Renewed>>>,
+    slot: Option<Locked>,
 }
 
 impl Claim<'_> {
     pub fn handle(&self) -> &Handle {
-        self.slot.as_deref().and_then(Option::as_ref).map_or(&self.given, |renewed| &renewed.handle)
+        self.slot.as_deref().and_then(Option::as_ref).map_or(&self.given, |current| &current.handle)
     }
 
     /// Stops renewing the message, unless `outcome` is an error that the client may retry. Returns `outcome` unchanged.
@@ -70,7 +94,7 @@ impl Renewals {
     }
 
     pub async fn claim(&self, given: Handle) -> Claim<'_> {
-        let slot = lock(&self.by_first_handle).get(&given.text).cloned();
+        let slot = lock(&self.by_first_handle).get(&given.text).map(|held| held.slot.clone());
         let slot = match slot {
             Some(slot) => Some(slot.lock_owned().await),
             None => None,
@@ -79,68 +103,165 @@ impl Renewals {
     }
 }
 
-pub fn begin(client: &Client, handle: Handle, delivered_on: &Arc<Peer>) {
-    let (first, _charge) = (handle.text.clone(), client.cluster.budgets.held.charge(BYTES_EACH));
-    let now = Instant::now();
-    let renewed = Renewed { handle, delivered: now, issued: now, delivered_on: delivered_on.clone(), _charge };
-    lock(&client.renewals.by_first_handle).insert(first, Arc::new(Some(renewed).into()));
+fn invisible_time(client: &Client) -> Duration {
+    Duration::from_millis(client.cluster.settings.renewed_invisible_ms as u64)
 }
 
-/// Drops expired handles, and spawns a task that renews the handles that are about to expire.
+/// How long before its end an invisible time is renewed. A broker can be away for that long without a redelivery.
+fn lead_time(client: &Client) -> Duration {
+    invisible_time(client) * 2 / 3
+}
+
+fn hold(client: &Client, first: String, current: Current, peer: &Arc<Peer>, renewed_for: Duration) -> Weak<Slot> {
+    let held = Held {
+        subject: current.handle.subject.clone(),
+        lite_topic: current.handle.lite_topic.clone(),
+        delivered: Instant::now(),
+        delivered_on: peer.clone(),
+        renewed_for,
+        slot: Arc::new(Some(current).into()),
+        _charge: client.cluster.budgets.held.charge(BYTES_EACH),
+    };
+    let slot = Arc::downgrade(&held.slot);
+    lock(&client.renewals.by_first_handle).insert(first, held);
+    slot
+}
+
+/// Starts renewing the messages of one receive, which are about to be sent to `peer`.
+pub fn begin(client: &Client, handles: impl Iterator<Item = Handle>, peer: &Arc<Peer>, attempt_id: Option<&str>) {
+    let expires = Instant::now() + invisible_time(client);
+    let renewed_for = Duration::from_millis(client.cluster.settings.renew_max_ms as u64);
+    let slots = Vec::from_iter(handles.map(|handle| {
+        hold(client, handle.text.clone(), Current { handle, expires, is_given_up: false }, peer, renewed_for)
+    }));
+    if let Some(id) = attempt_id.filter(|id| !id.is_empty()) {
+        lock(&client.renewals.by_attempt).entry_ref(id).or_default().extend(slots);
+    }
+}
+
+/// Drops expired handles, and spawns a task that renews the handles that are due.
 pub fn tick(client: &Arc<Client>) {
-    let (settings, now, mut due) = (&client.cluster.settings, Instant::now(), Vec::new());
-    let ms_since = |then| now.duration_since(then).as_millis() as i64;
-    let invisible_ms = settings.renewed_invisible_ms;
-    lock(&client.renewals.by_first_handle).retain(|_, slot| {
-        let Ok(guard) = slot.clone().try_lock_owned() else { return true };
-        let Some(renewed) = guard.as_ref().filter(|renewed| ms_since(renewed.issued) < invisible_ms) else {
-            return false;
-        };
-        let is_wanted = ms_since(renewed.delivered) < settings.renew_max_ms
-            && !renewed.delivered_on.may_have_lost(renewed.delivered);
-        if is_wanted && invisible_ms - ms_since(renewed.issued) <= AHEAD_MS.min(invisible_ms * 2 / 3) {
-            due.push(guard);
+    let now = Instant::now();
+    let mut due = Vec::new();
+    lock(&client.renewals.by_first_handle).retain(|_, held| {
+        let Ok(locked) = held.slot.clone().try_lock_owned() else { return true };
+        let Some(current) = locked.as_ref().filter(|current| current.expires > now) else { return false };
+        let left = current.expires - now;
+        if left <= lead_time(client) && !current.is_given_up && !held.time_left().is_zero() {
+            due.push(match held.delivered_on.may_have_lost(held.delivered) {
+                true => (locked, left, Attempt::Spared),
+                false => (locked, invisible_time(client), Attempt::Counted),
+            });
         }
         true
     });
+    lock(&client.renewals.by_attempt).retain(|_, slots| slots.iter().any(|slot| slot.strong_count() > 0));
     if due.is_empty() {
         return;
     }
     let client = client.clone();
     tokio::spawn(async move {
-        let renew = |mut guard: OwnedMutexGuard<Option<Renewed>>| {
-            let client = &client;
-            async move {
-                let Some(renewed) = guard.as_mut() else { return };
-                match renewed.handle.renew(client, invisible_ms, false).await {
-                    Ok(handle) => (renewed.issued, renewed.handle) = (Instant::now(), handle),
-                    // For example, the message was acknowledged through another gateway.
-                    Err(fault) if fault.code == Code::InvalidReceiptHandle => *guard = None,
-                    Err(fault) => debug!(client = ?client.id, fault.message, "failed to renew a receipt handle"),
-                }
-            }
-        };
-        futures_util::stream::iter(due).for_each_concurrent(AT_ONCE, renew).await;
+        let renew = |(locked, time, attempt)| renew(&client, locked, time, attempt);
+        stream::iter(due).for_each_concurrent(AT_ONCE, renew).await;
     });
 }
 
-/// Releases messages for redelivery after a short delay. The delivery counts as an attempt only if `were_seen` is set.
-pub async fn release(client: &Client, handles: Vec<Handle>, were_seen: bool) {
-    let give = |handle| async move {
-        let claim = client.renewals.claim(handle).await;
-        if let Err(fault) = claim.handle().renew(client, RELEASED_MS, !were_seen).await {
-            debug!(client = ?client.id, fault.message, "failed to release a message; it stays invisible longer");
+async fn renew(client: &Client, mut locked: Locked, time: Duration, attempt: Attempt) {
+    let Some(current) = locked.as_mut() else { return };
+    match current.handle.renew(client, time, attempt).await {
+        Ok(handle) => {
+            *current = Current { handle, expires: Instant::now() + time, is_given_up: attempt != Attempt::Counted };
         }
-        let _ = claim.settle(Ok(())); // Cannot fail, because `settle` returns its argument.
-    };
-    futures_util::stream::iter(handles).for_each_concurrent(AT_ONCE, give).await;
+        // For example, the message was acknowledged through another gateway.
+        Err(fault) if fault.code == Code::InvalidReceiptHandle => *locked = None,
+        Err(fault) => debug!(client = ?client.id, fault.message, "failed to renew a receipt handle"),
+    }
 }
 
-/// Releases all auto-renewed messages of a terminated client for redelivery.
-pub async fn release_all(client: &Client) {
-    let (slots, mut handles) = (std::mem::take(&mut *lock(&client.renewals.by_first_handle)), Vec::new());
-    for slot in slots.into_values() {
-        handles.extend(slot.lock().await.take().map(|renewed| renewed.handle));
+async fn release(client: &Client, handle: &Handle, after: Duration, attempt: Attempt) {
+    if let Err(fault) = handle.renew(client, after, attempt).await {
+        debug!(client = ?client.id, fault.message, "failed to release a message; it stays invisible longer");
     }
-    release(client, handles, true).await;
+}
+
+async fn release_slots(client: &Client, slots: Vec<Arc<Slot>>, after: Duration, attempt: Attempt) {
+    let release_one = |slot: Arc<Slot>| async move {
+        let Some(current) = slot.lock().await.take() else { return };
+        release(client, &current.handle, after, attempt).await;
+    };
+    stream::iter(slots).for_each_concurrent(AT_ONCE, release_one).await;
+}
+
+/// Releases the messages of a response that could not be sent.
+pub async fn release_unsent(client: &Client, handles: Vec<Handle>) {
+    let release_one = |handle| async move {
+        let claim = client.renewals.claim(handle).await;
+        release(client, claim.handle(), RELEASED, Attempt::Uncounted).await;
+        let _ = claim.settle(Ok(())); // Cannot fail, because `settle` returns its argument.
+    };
+    stream::iter(handles).for_each_concurrent(AT_ONCE, release_one).await;
+}
+
+/// Releases the messages of earlier receives with this attempt id. A client repeats an id only if it got no messages.
+pub async fn release_attempt(client: &Client, attempt_id: &str) {
+    let Some(slots) = lock(&client.renewals.by_attempt).remove(attempt_id) else { return };
+    let slots = slots.iter().filter_map(Weak::upgrade).collect();
+    Box::pin(release_slots(client, slots, Duration::ZERO, Attempt::Uncounted)).await;
+}
+
+/// Releases the messages of a consumer that has ended. It may only have prefetched them.
+pub async fn release_all(client: &Client) {
+    let slots = lock(&client.renewals.by_first_handle).drain().map(|(_, held)| held.slot).collect();
+    release_slots(client, slots, RELEASED, Attempt::Spared).await;
+}
+
+/// Keeps the consumer's messages invisible for at least `time`, because the gateway is stopping.
+pub async fn prolong(client: &Client, time: Duration) {
+    let time = time.max(invisible_time(client));
+    let kept = |held: &Held| held.outlasts_stop().then(|| held.slot.clone());
+    let slots = Vec::from_iter(lock(&client.renewals.by_first_handle).values().filter_map(kept));
+    let renew = |slot: Arc<Slot>| async move { renew(client, slot.lock_owned().await, time, Attempt::Counted).await };
+    stream::iter(slots).for_each_concurrent(AT_ONCE, renew).await;
+}
+
+/// A held message, in the form that passes from a stopping gateway to its next start.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Saved {
+    group: String,
+    topic: String,
+    lite_topic: Option<String>,
+    first_handle: String,
+    handle: String,
+    first_pop_ms: Option<i64>,
+    renewed_for_ms: u64,
+}
+
+pub fn save(client: &Client) -> Vec<Saved> {
+    let saved = |(first, held): (&String, &Held)| {
+        let (handle, first_pop_ms) = match held.slot.try_lock().as_deref() {
+            Ok(Some(Current { handle, .. })) => (handle.text.clone(), handle.first_pop_ms),
+            Ok(None) => return None,
+            // A request is replacing the current handle. A UringMQ broker also finds the message by its first.
+            Err(_) => (first.clone(), None),
+        };
+        Some(Saved {
+            group: held.subject.group.clone(),
+            topic: held.subject.topic.clone(),
+            lite_topic: held.lite_topic.clone(),
+            first_handle: first.clone(),
+            handle,
+            first_pop_ms,
+            renewed_for_ms: held.time_left().as_millis() as u64,
+        })
+    };
+    lock(&client.renewals.by_first_handle).iter().filter(|(_, held)| held.outlasts_stop()).filter_map(saved).collect()
+}
+
+/// Resumes the renewal of a saved message. It is due at once, and the broker refuses it if the handle has expired.
+pub fn restore(client: &Client, saved: Saved, peer: &Arc<Peer>) {
+    let Saved { group, topic, lite_topic, first_handle, handle, first_pop_ms, renewed_for_ms } = saved;
+    let handle = Handle { subject: Arc::new(Subject { group, topic }), lite_topic, text: handle, first_pop_ms };
+    let current = Current { handle, expires: Instant::now() + lead_time(client), is_given_up: false };
+    hold(client, first_handle, current, peer, Duration::from_millis(renewed_for_ms));
 }

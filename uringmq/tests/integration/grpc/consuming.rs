@@ -162,7 +162,7 @@ fn the_messages_of_a_push_consumer_that_has_gone_come_back_before_their_time() {
         }
         drop((grpc, stream));
         let again = other.receive_all(&ask("g", "t"), 1).remove(0);
-        assert_eq!((&system(&again).message_id, system(&again).delivery_attempt()), (&id, 2));
+        assert_eq!((&system(&again).message_id, system(&again).delivery_attempt()), (&id, 1));
     }
 }
 

@@ -1,0 +1,52 @@
+//! Ends a client's receives in good order. If its broker connections were just closed, the messages of a response in
+//! transit would stay invisible.
+use super::Client;
+use crate::base::fault::Outcome;
+use crate::cluster::link::{Frame, Request};
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use uringmq_proto::codes::request;
+
+/// How long the end of a client's receives is awaited. Apache's broker and earlier releases do not end a pop early.
+const END_MAX: Duration = Duration::from_secs(1);
+
+/// Whether the client's receives must end. Each receive in progress subscribes to it.
+#[derive(Default)]
+pub struct Receives(watch::Sender<bool>);
+
+impl Receives {
+    /// Ends the receives in progress, and waits until their messages are sent or released. No other can begin.
+    pub async fn end(&self) {
+        self.0.send_replace(true);
+        let _ = timeout(END_MAX, self.0.closed()).await; // On timeout, messages return after their invisible time.
+    }
+}
+
+/// A receive, from its pop until its messages are sent or released.
+#[derive(Clone)]
+pub struct Receive(watch::Receiver<bool>);
+
+impl Receive {
+    /// Returns `None` if the client has ended, or the gateway is stopping.
+    pub fn begin(client: &Client) -> Option<Self> {
+        let must_end = client.receives.0.subscribe();
+        let may_begin = !*must_end.borrow() && !client.cluster.is_stopping.load(Ordering::SeqCst);
+        may_begin.then_some(Receive(must_end))
+    }
+
+    /// Sends a pop and awaits its response. Asks the broker to respond early if the receive must end.
+    pub async fn pop(&mut self, client: &Client, address: &str, group: &str, pop: Request<'_>) -> Outcome<Frame> {
+        let mut response = pin!(client.ask(address, pop));
+        tokio::select! {
+            biased;
+            frame = &mut response => return frame,
+            _ = self.0.changed() => {}
+        }
+        // `ask` queues the request immediately, and only the pop's response matters.
+        drop(client.ask(address, Request::new(request::END_POPS, &[("consumerGroup", group.into())], END_MAX)));
+        response.await
+    }
+}

@@ -1,0 +1,157 @@
+//! Pops over TLS and gRPC, whose connections close when their broker changes its role or stops.
+use crate::common::{Client, Message, Node, eventually, free_port, pause, test_dir, until};
+use crate::failover::group::Group;
+use crate::grpc::{ask, body, port_of, unique, wait};
+use crate::several::{master, name_server};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use uringmq_gateway::api::{Content, ReceiveMessageRequest, ReceiveMessageResponse};
+use uringmq_proto::codes::request::POP_MESSAGE;
+use uringmq_security::Transport;
+
+/// The consumer groups, named after their transport.
+const GROUPS: [&str; 2] = ["tls", "grpc"];
+
+/// What the clients share. Each client returns when its connection fails. Nothing is acknowledged, and no invisible
+/// time ends during a test, so a pop that is cut off leaves its messages missing.
+#[derive(Default)]
+struct Traffic {
+    is_over: AtomicBool,
+    next: AtomicUsize,
+    sent: Mutex<BTreeSet<usize>>,
+    received: [Mutex<BTreeSet<usize>>; 2],
+}
+
+impl Traffic {
+    fn runs(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn repeat(&self, client: fn(&Self, SocketAddr) -> Option<()>, server: SocketAddr) {
+        while self.runs() {
+            client(self, server);
+            pause();
+        }
+    }
+
+    fn produce(&self, broker: SocketAddr) -> Option<()> {
+        let mut client = Client::connect_with(broker, &Default::default()).ok()?;
+        while self.runs() {
+            let number = self.next.fetch_add(1, Ordering::Relaxed);
+            if client.try_send("t", 0, number.to_string().as_bytes())?.code == 0 {
+                self.sent.lock().unwrap().insert(number);
+            }
+            pause();
+        }
+        Some(())
+    }
+
+    fn pop_by_tls(&self, broker: SocketAddr) -> Option<()> {
+        let mut client = Client::connect_with(broker, &Transport::for_client(None, true).unwrap()).ok()?;
+        let queue = [("consumerGroup", GROUPS[0]), ("topic", "t"), ("queueId", "-1"), ("initMode", "0")];
+        let terms = [("maxMsgNums", "32"), ("invisibleTime", "600000"), ("pollTime", "2000"), ("bornTime", "0")];
+        while self.runs() {
+            client.ask(POP_MESSAGE, 0, &[queue, terms].concat(), b"");
+            for got in Message::all(&client.receive()?.body) {
+                self.received[0].lock().unwrap().insert(String::from_utf8(got.body).unwrap().parse().unwrap());
+            }
+        }
+        Some(())
+    }
+
+    fn receive_by_grpc(&self, gateway: SocketAddr) -> Option<()> {
+        let client = wait(uringmq_gateway::client::Client::connect(gateway, &unique(), &Transport::default())).ok()?;
+        let long_polling_timeout = Some(uringmq_gateway::api::Duration::of_ms(2000));
+        let request = ReceiveMessageRequest { long_polling_timeout, ..ask(GROUPS[1], "t") };
+        while self.runs() {
+            let mut stream = wait(client.start("ReceiveMessage", &request)).ok()?;
+            let mut numbers = Vec::<usize>::new();
+            while let Some(ReceiveMessageResponse { content }) = wait(stream.next()).ok()? {
+                if let Some(Content::Message(got)) = content {
+                    numbers.push(body(&got).parse().unwrap());
+                }
+            }
+            self.received[1].lock().unwrap().extend(numbers);
+        }
+        Some(())
+    }
+
+    /// Waits for more sends, and then until both groups have all messages so far.
+    fn assert_all_arrive(&self) {
+        let sent = || self.sent.lock().unwrap().clone();
+        let before = sent().len();
+        let sent = until("more sends", || Some(sent()).filter(|sent| sent.len() > before + 20));
+        for (group, received) in GROUPS.iter().zip(&self.received) {
+            let missing = || &sent - &*received.lock().unwrap();
+            assert!(eventually(|| missing().is_empty()), "{group} lacks {:?}", missing());
+        }
+    }
+}
+
+/// Stops the clients when it is dropped, also by a panic.
+struct Ending<'a>(&'a Traffic);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+fn ports(broker: &Node) -> (SocketAddr, SocketAddr) {
+    (broker.addr, port_of(broker))
+}
+
+/// Makes four changes, while clients use the remoting and gRPC ports of each broker.
+fn assert_nothing_is_hidden(ports: &[(SocketAddr, SocketAddr)], mut change: impl FnMut(usize)) {
+    let traffic = &Traffic::default();
+    std::thread::scope(|scope| {
+        let _ending = Ending(traffic);
+        for &(broker, gateway) in ports {
+            scope.spawn(move || traffic.repeat(Traffic::produce, broker));
+            scope.spawn(move || traffic.repeat(Traffic::pop_by_tls, broker));
+            scope.spawn(move || traffic.repeat(Traffic::receive_by_grpc, gateway));
+        }
+        traffic.assert_all_arrive();
+        for round in 0..4 {
+            change(round);
+            traffic.assert_all_arrive();
+        }
+    });
+}
+
+#[test]
+fn planned_changes_of_master_hide_no_message() {
+    let mut group = Group::start("planned-elections", 0, "");
+    for _ in 0..2 {
+        group.set_more(&format!("allAckInSyncStateSet=true\ngrpcPort={}", free_port()));
+        group.add();
+    }
+    group.in_sync(&[1, 2]);
+    group.client_of_master().create_topic("t", 1);
+    assert_nothing_is_hidden(&Vec::from_iter(group.brokers.iter().map(ports)), |round| {
+        let (master, _) = group.master();
+        if round == 2 {
+            assert!(group.brokers[master].stop().success());
+            group.brokers[master].start();
+        } else {
+            group.elect(1 - master);
+        }
+        group.in_sync(&[1, 2]);
+    });
+}
+
+#[test]
+fn clean_stops_of_a_lone_broker_hide_no_message() {
+    let dir = test_dir("planned-stops");
+    let mut names = name_server(&dir, "names", [127, 0, 0, 1], free_port());
+    names.start();
+    let mut broker = master(&dir, "a", &[names.addr.to_string()], &format!("grpcPort={}", free_port()));
+    broker.start();
+    broker.client().create_topic("t", 1);
+    assert_nothing_is_hidden(&[ports(&broker)], |_| {
+        assert!(broker.stop().success());
+        broker.start();
+    });
+}
