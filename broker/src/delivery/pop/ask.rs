@@ -230,7 +230,8 @@ impl Job {
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
     /// a slow client.
     pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<Pass, BrokerError> {
-        let reader = || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1));
+        let reader =
+            || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1), self.mode == Mode::Peek);
         let turn = shard.get::<Pop>().rotations.next_turn(reader());
         let ranked = self.by_priority(turn.pop);
         let retry_first = {

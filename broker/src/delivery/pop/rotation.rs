@@ -9,8 +9,8 @@ use uringmq_proto::types::TopicId;
 
 const COUNTERS_MAX: usize = 4096;
 
-/// Topic, group and requested queue id.
-pub(super) type Reader = (TopicId, Arc<str>, i32);
+/// Topic, group, requested queue id, and whether the request only peeks.
+pub(super) type Reader = (TopicId, Arc<str>, i32, bool);
 
 #[derive(Clone, Copy)]
 pub(super) struct Turn {

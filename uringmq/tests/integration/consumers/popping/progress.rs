@@ -16,6 +16,8 @@ fn a_consumer_of_two_topics_reads_all_their_queues_equally() {
                 let attempt = if is_ordered { number.to_string() } else { String::new() };
                 let popped = client.pop(&Pop { attempt: &attempt, ..pop(topic, 1) }).messages.remove(0);
                 client.acked("g", &popped);
+                let peek = [("consumerGroup", "g"), ("topic", topic), ("queueId", "-1"), ("maxMsgNums", "1")];
+                client.ok(request::PEEK_MESSAGE, &peek, b"");
                 *served.entry((topic, popped.queue)).or_insert(0) += 1;
             }
             assert_eq!(Vec::from_iter(served.into_values()), [3; 16], "{topics:?}");

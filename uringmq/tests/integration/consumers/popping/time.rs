@@ -1,7 +1,7 @@
 //! A step of the broker's clock, or a wrong clock at a client, changes no duration.
 use super::{HOUR_S, NOTHING, change_with, fill, pop, settings};
 use crate::common::{Client, Pop, Server, eventually, now_ms};
-use crate::faults::clock;
+use crate::faults::{clock, lite};
 use uringmq_proto::codes::{request, response};
 
 const DAY_S: i64 = 24 * HOUR_S;
@@ -115,4 +115,22 @@ fn deleting_a_group_after_a_step_back_ends_its_earlier_pops_and_no_later_ones() 
     clock.elapse(HOUR_S + 1).unwrap();
     await_revivals(&mut client);
     assert_eq!(client.pop(&pop("T", 32)).bodies(), ["1"]);
+}
+
+/// The lite topics of "P" expire after 10 minutes, and those of "Brief" after one.
+#[test]
+fn lite_topics_expire_by_elapsed_time() {
+    for step_s in [DAY_S, -DAY_S] {
+        let settings = format!("{}\nminLiteTTl=0\nliteTtlCheckInterval=100", settings(2));
+        let (server, clock) = clock::start(&format!("popping-lite-expiry{step_s}"), &settings);
+        let mut client = lite::prepare(&server);
+        client.create_topic_with("Brief", "1", "+message.type=LITE,+lite.topic.expiration=1");
+        client.sent("Brief", 0, &lite::of_lite("a"), b"brief");
+        lite::send(&mut client, "a", 0);
+        assert_eq!(client.bounds("%LMQ%$Brief$a", 0).1, 1);
+        clock.set(step_s).unwrap();
+        clock.elapse(120).unwrap();
+        assert!(eventually(|| client.bounds("%LMQ%$Brief$a", 0).1 == 0));
+        assert_eq!(client.bounds("%LMQ%$P$a", 0).1, 1);
+    }
 }
