@@ -250,16 +250,6 @@ pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'
     }
 }
 
-/// Adds an optional property to the copy of a message, unless the properties would then exceed their limit. The message
-/// matters more than the property: it could not be stored with it, and would be lost.
-pub(crate) fn push_if_it_fits(properties: &mut String, name: &str, value: &str) {
-    let bytes = properties.len();
-    message::push_property(properties, name, value);
-    if properties.len() > PROPERTIES_BYTES_MAX {
-        properties.truncate(bytes);
-    }
-}
-
 /// Submits one message to the writer immediately, and waits until it is stored.
 pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
     let gathered = gather(shard, &m)?;

@@ -17,7 +17,7 @@ pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) 
     shard.steady_of(store_ms, entry.phy).saturating_add(waits_ms)
 }
 
-/// Replaces each entry's `tags_code` with its [`due_ms`]. Reads a record only if a former delay could change the result.
+/// Replaces each entry's `tags_code` with its [`due_ms`]. Reads a record only if a former delay could matter.
 pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
     let delay_ms = delay_ms(shard, level).unwrap_or(0);
     let latest_ms = shard.steady_ms().saturating_add(delay_ms);

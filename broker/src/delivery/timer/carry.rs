@@ -1,10 +1,9 @@
 //! Copies pending timers and recalls out of an expiring segment: stores them again in the timer topic, with the same
 //! key and delivery time. Also turns the delayed messages of such a segment into timers.
 use super::carried::{self, LEVEL, ORDER};
-use super::fire::rolled_edits;
 use super::follow::master_delivered;
 use super::put::Now;
-use super::times::{Times, times_of};
+use super::times::{Times, rolled_edits, times_of};
 use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};

@@ -2,7 +2,7 @@
 use super::carried::{self, LEVEL, ORDER};
 use super::near::Waiting;
 use super::put::{Now, SKEW};
-use super::times::{Times, times_of};
+use super::times::{Times, rolled_edits, times_of};
 use super::{count, dates, log_failure, log_skip, sleep, sleep_or, stops, sweep};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
@@ -215,19 +215,6 @@ fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
         edits.set_if_it_fits(prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
         edits.set_if_it_fits(prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
     }
-    edits
-}
-
-/// The edits for a timer that is stored in the timer topic again.
-pub(super) fn rolled_edits(record: &Record<'_>, now: Now, precision_ms: i64) -> Edits {
-    let property = |name| message::property(record.properties, name);
-    let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
-    let mut edits = Edits::removing(&[]);
-    if let Ok(times) = times_of(record, precision_ms) {
-        times.write(&mut edits, now, precision_ms);
-    }
-    edits.set_if_it_fits(prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
-    edits.keep_if_they_fit(&[ORDER]);
     edits
 }
 

@@ -1,6 +1,6 @@
 //! Converts the wall times in a timer's properties to the steady time on which the wheel runs. Each record states the
 //! skew with which it was written, so its slot depends on nothing else, and all replicas agree on it.
-use super::carried::LEVEL;
+use super::carried::{LEVEL, ORDER};
 use super::put::{Now, SKEW, TimerProperties, steady_slot};
 use crate::delivery::append::Edits;
 use uringmq_proto::message::{self, prop};
@@ -88,6 +88,19 @@ pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, 
         times.date = None;
     }
     Ok(times)
+}
+
+/// The edits for a timer that is stored in the timer topic again.
+pub(super) fn rolled_edits(record: &Record<'_>, now: Now, precision_ms: i64) -> Edits {
+    let property = |name| message::property(record.properties, name);
+    let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
+    let mut edits = Edits::removing(&[]);
+    if let Ok(times) = times_of(record, precision_ms) {
+        times.write(&mut edits, now, precision_ms);
+    }
+    edits.set_if_it_fits(prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
+    edits.keep_if_they_fit(&[ORDER]);
+    edits
 }
 
 #[cfg(test)]

@@ -163,6 +163,25 @@ fn a_promoted_slave_with_another_clock_keeps_durations_and_follows_its_own_for_d
 }
 
 #[test]
+fn a_changed_level_gives_a_waiting_message_the_shorter_delay_also_after_a_step() {
+    let (mut server, clock) = start("clock-levels", &format!("{SETTINGS}\nmessageDelayLevel=2h 30m 30m"));
+    let mut client = server.client();
+    clock.set(HOUR).unwrap();
+    for (level, body) in (1..).zip(["lowered", "raised", "removed"]) {
+        send(&mut client, body, "DELAY", level);
+    }
+    assert!(server.stop().success());
+    clock.set(0).unwrap();
+    server.settings = server.settings.replace("2h 30m 30m", "30m 2h");
+    server.start_stopped();
+    let mut client = server.client();
+    clock.elapse(1500).unwrap();
+    assert_delivered(&mut client, &[]);
+    clock.elapse(1800).unwrap();
+    assert_delivered(&mut client, &["lowered", "raised", "removed"]);
+}
+
+#[test]
 fn a_timer_survives_a_month_of_downtime() {
     let (mut server, clock) = start("clock-downtime", "deleteWhen=;\nfileReservedTime=1000");
     let mut client = server.client();
