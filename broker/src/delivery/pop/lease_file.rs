@@ -73,7 +73,7 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         for (phy, bytes) in chunk {
             let Some(bytes) = shard.stored_record(*phy, *bytes).await? else { continue };
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            changes.extend(changes_of(&record).unwrap_or_default());
+            changes.extend(changes_of(shard, &record).unwrap_or_default());
         }
         apply_on_all(shard, changes).await;
     }
@@ -108,7 +108,7 @@ async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<(PhyOff
     Ok((records, floor == from && from <= shard.marks.readable()))
 }
 
-fn changes_of(record: &Record<'_>) -> Option<Vec<Change>> {
+fn changes_of(shard: &Shard, record: &Record<'_>) -> Option<Vec<Change>> {
     let revive_queue = log::queue_of_original(record)?;
     if let Some(lease) = message::property(record.properties, log::LEASE_PROPERTY) {
         let mut lease: Lease = serde_json::from_str(lease).ok()?;
@@ -120,7 +120,8 @@ fn changes_of(record: &Record<'_>) -> Option<Vec<Change>> {
     Some(match Entry::read(record.properties, record.body)? {
         Entry::Ack(ack) => vec![Change::Acked(ack)],
         Entry::CheckPoint(c) => {
-            let grant = Arc::new(Grant::of(&c, revive_queue));
+            let popped_ms = log::Terms::of(shard, record, &c).popped_ms;
+            let grant = Arc::new(Grant::of(&c, revive_queue).popped_at(popped_ms));
             c.offsets().take(CHUNK).map(|offset| Change::Begun(Lease::new(&grant, offset))).collect()
         }
     })

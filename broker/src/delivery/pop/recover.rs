@@ -85,8 +85,9 @@ async fn scan(
             let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await? else { continue };
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
             before |= shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms;
-            let moved_ms = |c: &CheckPoint| shard.generations.borrow().moved_before_ms(&c.topic, &c.group);
-            if let Some(check_point) = check_point_in(&record).filter(|c| c.pop_ms >= since_ms.max(moved_ms(c))) {
+            let Some(check_point) = check_point_in(&record) else { continue };
+            let moved_ms = shard.generations.borrow().moved_before_ms(&check_point.topic, &check_point.group);
+            if log::Terms::of(shard, &record, &check_point).popped_ms >= since_ms.max(moved_ms) {
                 add_popped(popped, &check_point);
             }
         }
