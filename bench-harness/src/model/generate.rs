@@ -60,6 +60,8 @@ fn subset<T>(rng: &mut Rng, all: impl Iterator<Item = T>, most: usize) -> Vec<T>
 pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
     let mut rng = Rng::with_seed(seed);
     let pairs = Group::ALL.iter().flat_map(|group| Topic::ALL.iter().map(move |topic| (*group, *topic)));
+    // All other modes pop, so pulling gets a second chance.
+    let modes = Mode::ALL.iter().copied().filter(|mode| *mode != Mode::Lite).chain([Mode::Pull]);
     let mut g = Generator {
         pairs: match rng.u32(..8) {
             0 => vec![(Group::Readers, Topic::Chat)],
@@ -67,8 +69,12 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
             3 | 4 => vec![(Group::Shop, Topic::EuOrders), (Group::Shop, Topic::Orders)],
             _ => subset(&mut rng, pairs.filter(|(group, topic)| group.can_read(*topic)), 3),
         },
-        modes: subset(&mut rng, Mode::ALL.iter().copied().filter(|mode| *mode != Mode::Lite), 3),
-        filters: if rng.u32(..3) == 0 { subset(&mut rng, Filter::ALL.iter().copied(), 3) } else { vec![Filter::All] },
+        modes: subset(&mut rng, modes, 3),
+        filters: match rng.u32(..6) {
+            0 | 1 => Filter::ALL.to_vec(),
+            2 => vec![pick(&mut rng, Filter::ALL)],
+            _ => vec![Filter::All],
+        },
         kinds: [subset(&mut rng, SendKind::ALL.iter().copied(), 3), vec![SendKind::Plain]].concat(),
         verdicts: [subset(&mut rng, Verdict::ALL.iter().copied(), 4), vec![Verdict::Ack]].concat(),
         rng: rng.fork(),
@@ -77,7 +83,7 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
         postponed: Vec::new(),
     };
     let disturbances = subset(&mut rng, DISTURBANCES.iter().copied(), 10);
-    let has_members = rng.bool();
+    let has_members = rng.bool() || g.filters.len() > 1;
     for (group, topic) in g.pairs.clone() {
         g.push(|g| Op::Topic(topic, g.queues()));
         g.push(|g| g.put_group(group));
@@ -267,10 +273,13 @@ mod tests {
         let ops = "delete-topic,delete-group,decide,recall,drain,reset,lag,expire,restart,kill,\
                    join,leave,crash,lose,work,clock,decide-again,a||b";
         let wanted = (ops.split(',').map(str::to_owned))
-            .chain(Mode::ALL.iter().map(|mode| format!(" {mode};")))
             .chain(SendKind::ALL.iter().map(|kind| format!(" {kind} queue")))
             .chain(Verdict::ALL.iter().map(Verdict::to_string));
         assert_eq!(Vec::from_iter(wanted.filter(|words| !text.contains(words))), [""; 0]);
+        for mode in Mode::ALL {
+            let mut ops = (1..=24).flat_map(|seed| sequence(seed, SHARDS).ops);
+            assert!(ops.any(|op| matches!(op, Op::Group(_, used, _) if used == *mode)), "no group with {mode}");
+        }
     }
 
     fn later_shards(sequence: &Sequence) -> impl Iterator<Item = u32> {

@@ -253,7 +253,7 @@ pub(super) enum Op {
     /// Receives and acknowledges every outstanding message that the group can read.
     Drain(Group),
     Reset(Group, Topic, ResetTo),
-    /// Compares the group's lag with the model's.
+    /// Compares the group's lag and conflicts with the model's.
     Lag(Group),
     /// Fills the current commit log segment.
     Roll,

@@ -136,6 +136,12 @@ impl Admin {
         Ok(rows.filter_map(|row| row["lag"].as_u64()).sum::<u64>() as usize)
     }
 
+    /// Returns what the broker has found wrong with the group's members, which `lag` and `doctor` show.
+    pub(crate) fn conflicts(&mut self, group: Group) -> Result<String, BenchError> {
+        let report = self.0.succeed(request::GET_BROKER_REPORT, &[("consumerGroup", group.name().into())], b"")?;
+        Ok(report.get("memberConflicts").unwrap_or_default().to_owned())
+    }
+
     fn lite_lag(&mut self, group: Group, queue: u32) -> Result<usize, BenchError> {
         let ext = [("consumerGroup", group.name().into()), ("topic", Queue::of(Topic::Chat, queue).0.into())];
         let stats: ConsumeStats = self.query(request::GET_CONSUME_STATS, &ext)?;

@@ -21,7 +21,7 @@ pub(crate) struct Profile {
     pub(super) group: Group,
     pub(super) mode: Mode,
     pub(super) filter: Filter,
-    pub(super) client_id: String,
+    pub(crate) client_id: String,
     /// The version of the subscriptions, which is the time of the client's start.
     pub(super) version: i64,
 }

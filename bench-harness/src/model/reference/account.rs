@@ -3,7 +3,7 @@ use super::attempts::Attempts;
 use super::events::*;
 use super::fairness::Fairness;
 use super::log::Log;
-use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
+use crate::model::ops::{Filter, Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A pending delivery: one that the broker must or may still make to the group.
@@ -409,6 +409,15 @@ impl GroupState {
             Some((id, _)) => self.fault(Symptom::DeadLetters, format!("lacks the dead letter of message {id}")),
             None => Ok(()),
         }
+    }
+
+    /// Members with different filters lose messages, so the broker's `conflicts` must name each by its client id.
+    pub(crate) fn check_conflicts(&self, members: &[(&str, Filter)], conflicts: &str) -> Result<(), Fault> {
+        let disagree = members.windows(2).any(|pair| pair[0].1 != pair[1].1);
+        let Some((id, filter)) = members.iter().find(|(id, _)| disagree && !conflicts.contains(id)) else {
+            return Ok(());
+        };
+        self.fault(Symptom::Unreported, format!("has members that disagree, but no report names {id} on {filter}"))
     }
 
     /// Checks the `reported` lag against the number of pending deliveries. Duplicates after a kill may add to the lag,

@@ -103,6 +103,7 @@ pub(crate) enum Symptom {
     DeadLetters,
     WrongOffset,
     WrongLag,
+    Unreported,
     NotExpired,
     Refused,
     /// A request timed out, which an overloaded machine can cause too.

@@ -289,6 +289,15 @@ fn a_member_gets_what_its_own_filter_accepts() {
 }
 
 #[test]
+fn members_must_be_named_if_they_disagree() {
+    let outcome = |filter, conflicts| {
+        symptom(Model::new().account(GROUP).check_conflicts(&[("one", Filter::A), ("two", filter)], conflicts))
+    };
+    assert_eq!([outcome(Filter::A, ""), outcome(Filter::B, "one and two")], [None; 2]);
+    assert_eq!([outcome(Filter::B, ""), outcome(Filter::B, "one")], [Some(Unreported); 2]);
+}
+
+#[test]
 fn another_members_filter_may_skip_a_retry_only_in_a_pop_and_when_it_is_due() {
     for (mode, when_due) in [(Mode::Pop, None), (Mode::Pull, Some(NotDelivered))] {
         let mut h = History { filter: Filter::B, ..History::after(mode, Verdict::Fail) };

@@ -138,10 +138,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub(super) fn compare_lag(&mut self, group: Group, is_drained: bool) -> Result<Result<(), Fault>, Stop> {
+    pub(super) fn compare_report(&mut self, group: Group, is_drained: bool) -> Result<Result<(), Fault>, Stop> {
         self.members_of(group).into_iter().try_for_each(|id| self.heartbeat(id, None))?;
         self.topics_of(group).into_iter().try_for_each(|topic| self.audit(topic))?;
-        Ok(self.model.account(group).check_lag(self.admin.lag(group)?, is_drained))
+        let lag = self.model.account(group).check_lag(self.admin.lag(group)?, is_drained);
+        Ok(lag.and(self.compare_conflicts(group)?))
     }
 
     pub(super) fn reset(&mut self, group: Group, topic: Topic, to: ResetTo) -> Result<(), Stop> {

@@ -2,12 +2,13 @@
 use super::{Run, Stop};
 use crate::model::clients::{self, Consumer, Handle, Profile};
 use crate::model::ops::{Exit, Filter, Group, MemberId, Mode, Offsets, Topic, Verdict};
-use crate::model::reference::{Lease, Source};
+use crate::model::reference::{Fault, Lease, Source};
 use crate::model::subject::Addresses;
 use crate::support::error::BenchError;
 
 pub(super) struct Member {
     pub(super) consumer: Box<dyn Consumer>,
+    client_id: String,
     pub(super) mode: Mode,
     pub(super) filter: Filter,
     pub(super) held: Vec<(Lease, Handle)>,
@@ -49,8 +50,10 @@ impl Run<'_> {
     }
 
     fn connect(&mut self, id: MemberId, mode: Mode, filter: Filter) -> Result<(), BenchError> {
-        let consumer = clients::consumer(self.addresses, Profile::new(id.group, mode, filter))?;
-        self.members.insert(id, Member { consumer, mode, filter, held: Vec::new() });
+        let profile = Profile::new(id.group, mode, filter);
+        let client_id = profile.client_id.clone();
+        let consumer = clients::consumer(self.addresses, profile)?;
+        self.members.insert(id, Member { consumer, client_id, mode, filter, held: Vec::new() });
         Ok(())
     }
 
@@ -87,11 +90,19 @@ impl Run<'_> {
         Ok(())
     }
 
+    pub(super) fn compare_conflicts(&mut self, group: Group) -> Result<Result<(), Fault>, Stop> {
+        let conflicts = self.admin.conflicts(group)?;
+        let members = self.members_of(group).into_iter().map(|id| &self.members[&id]);
+        let filters = Vec::from_iter(members.map(|member| (member.client_id.as_str(), member.filter)));
+        Ok(self.model.account(group).check_conflicts(&filters, &conflicts))
+    }
+
     pub(super) fn exit(&mut self, id: MemberId, exit: Exit) -> Result<(), Stop> {
         // A long invisible time is shortened first, so that the message returns during the run.
         if self.members[&id].held.iter().any(|(lease, _)| self.outlasts_run(lease)) {
             self.settle(id, &[Verdict::Extend])?;
         }
+        self.has_orphans |= self.members[&id].mode.is_push() && self.members[&id].holds_messages();
         if exit == Exit::Leave {
             self.member(id).consumer.leave()?;
         }

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 const ROUND: Duration = Duration::from_millis(500);
 /// How long to keep watching for wrong deliveries after the last due time. Reviving a popped message takes up to 2 s.
 const AFTERMATH_MS: i64 = 2500;
+/// How long a clean restart may reserve messages for a push consumer that never returns.
+const RESERVED_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy)]
 pub(super) struct Options {
@@ -75,6 +77,9 @@ struct Run<'a> {
     rolled: Option<(u64, i64)>,
     /// When the last timer, delay or short invisible time ends.
     horizon_ms: i64,
+    has_restarted: bool,
+    /// Whether a push consumer has ended while it held messages.
+    has_orphans: bool,
 }
 
 /// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, or after a signal;
@@ -98,6 +103,8 @@ pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Optio
         dead_letters: BTreeMap::new(),
         rolled: None,
         horizon_ms: 0,
+        has_restarted: false,
+        has_orphans: false,
     };
     let mut performed = Vec::new();
     let steps = sequence.ops.iter().try_for_each(|op| {
@@ -192,11 +199,12 @@ impl Run<'_> {
             Op::Settle(id, ref verdicts) => self.settle(id, verdicts)?,
             Op::Drain(group) => self.eventually(|run| run.drain(group))?,
             Op::Reset(group, topic, to) => self.reset(group, topic, to)?,
-            Op::Lag(group) => self.eventually(|run| run.compare_lag(group, false))?,
+            Op::Lag(group) => self.eventually(|run| run.compare_report(group, false))?,
             Op::Roll => self.rolled = Some((self.producer.roll()?, steady_ms())),
             Op::Expire => self.expire()?,
             Op::Restart(shards) => {
                 self.subject.stop().map_err(crashed)?;
+                self.has_restarted = true;
                 self.start(shards)?;
             }
             Op::Kill(shards) => {
@@ -230,7 +238,8 @@ impl Run<'_> {
     /// time, so it grows with the machine's load.
     fn eventually(&mut self, mut check: impl FnMut(&mut Self) -> Result<Result<(), Fault>, Stop>) -> Result<(), Stop> {
         let until_due = Duration::from_millis((self.horizon_ms - steady_ms()).max(0) as u64);
-        for _ in 0..(until_due + self.options.patience).div_duration_f64(ROUND) as u64 {
+        let reserved = if self.has_restarted && self.has_orphans { RESERVED_MAX } else { Duration::ZERO };
+        for _ in 0..(until_due + reserved + self.options.patience).div_duration_f64(ROUND) as u64 {
             if check(self)?.is_ok() {
                 return Ok(());
             }
@@ -254,7 +263,7 @@ impl Run<'_> {
             for &group in &groups {
                 state = state.and(run.drain(group)?);
                 if state.is_ok() {
-                    state = run.compare_lag(group, true)?;
+                    state = run.compare_report(group, true)?;
                 }
             }
             Ok(state)
