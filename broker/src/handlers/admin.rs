@@ -246,7 +246,7 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "brokerVersion", VERSION);
     put(table, "brokerVersionDesc", VERSION_NAME);
     put(table, "bootTimestamp", started_ms);
-    put(table, "runtime", up_time((now_ms - started_ms).max(0) as u64 / 1000));
+    put(table, "runtime", up_time(shard.get::<History>().uptime().as_secs()));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
     put(table, "wantedReplicas", config.wanted_replicas());
     put(table, "ioBackend", config.io.selection.backend.name());

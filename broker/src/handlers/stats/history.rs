@@ -133,6 +133,10 @@ impl Default for History {
 }
 
 impl History {
+    pub fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     pub fn until_next_tick(&self) -> Duration {
         let uptime = self.started.elapsed();
         TICK * (tick_of(uptime) + 1) - uptime
