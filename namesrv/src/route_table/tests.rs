@@ -442,3 +442,18 @@ fn random_operations_leave_the_tables_consistent() {
         }
     }
 }
+
+#[test]
+fn the_writable_queues_of_a_master_are_reported_while_a_slave_acts_for_it() {
+    let mut topics = body(1, &["T1", "closed"]);
+    topics.topic_config_serialize_wrapper.topic_config_table.get_mut("closed").unwrap().perm = perm::READ;
+    let mut table = table(Rules { support_acting_master: true, ..Rules::default() });
+    table.register(&acting(0, "m:1", A, &topics), 0);
+    table.register(&acting(1, "s:1", B, &topics), 0);
+    table.connection_closed(A);
+    table.register(&acting(1, "s:1", B, &topics), 0);
+    assert_eq!((perm_of(&table, "T1"), table.absent_queues("T1")), (Some(perm::READ), BTreeMap::from([("b", 8)])));
+    assert!(table.absent_queues("closed").is_empty());
+    table.register(&acting(0, "m:1", C, &topics), 0);
+    assert!(table.absent_queues("T1").is_empty());
+}

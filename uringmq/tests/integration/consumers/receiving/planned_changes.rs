@@ -1,7 +1,7 @@
 //! Pops over TLS and gRPC, whose connections close when their broker changes its role or stops.
 use crate::common::{Client, Message, Node, eventually, free_port, pause, test_dir, until};
 use crate::failover::group::Group;
-use crate::grpc::{ask, body, port_of, unique, wait};
+use crate::grpc::{Grpc, ask, ask_renewed, body, port_of, unique, wait};
 use crate::several::{master, name_server};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -154,4 +154,24 @@ fn clean_stops_of_a_lone_broker_hide_no_message() {
         assert!(broker.stop().success());
         broker.start();
     });
+}
+
+#[test]
+fn a_push_consumer_keeps_its_message_when_the_broker_of_its_gateway_changes_its_role() {
+    let settings = "allAckInSyncStateSet=true\ngrpcPort=0\ndefaultInvisibleTimeMills=3600000";
+    let group = Group::start("planned-holder", 2, settings);
+    group.in_sync(&[1, 2]);
+    group.client_of_master().create_topic("t", 1);
+    group.client_of_master().sent("t", 0, "", b"job");
+    let (gateway, holder) = (&group.brokers[0], Grpc::connect(&group.brokers[0]));
+    holder.await_route("t", 1);
+    holder.receive_all(&ask_renewed("g", "t"), 1);
+    group.elect(1);
+    assert!(eventually(|| gateway.log().matches("gRPC port is open").count() > 1));
+    group.in_sync(&[1, 2]);
+    let other = Grpc::connect(gateway);
+    assert_eq!(other.try_receive(&ask("g", "t")).1, []);
+    // Only a gateway that still knows the holder can release the message.
+    super::terminate(&holder.again_at(port_of(gateway)));
+    assert!(eventually(|| other.try_receive(&ask("g", "t")).1.iter().any(|got| body(got) == "job")));
 }

@@ -1,6 +1,7 @@
 //! Routes and the queues of message groups, while NameServers and brokers come and go.
-use crate::common::{Node, eventually, free_port, test_dir, uringmq};
+use crate::common::{Node, eventually, free_port, test_dir};
 use crate::grpc::{Grpc, ON, ask, message, system};
+use crate::operating::try_admin;
 use crate::several::{master, name_server, route};
 use std::collections::BTreeSet;
 use uringmq_gateway::api::{Code, ReceiveMessageRequest};
@@ -38,7 +39,7 @@ fn send_keys(grpc: &Grpc, a: &Node) -> Vec<(Code, Option<usize>)> {
 
 /// Runs `uringmq admin`, and returns its warnings.
 fn admin(names: &Node, line: &str) -> String {
-    let output = uringmq().arg("admin").args(line.split(' ')).args(["-n", &names.addr.to_string()]).output().unwrap();
+    let output = try_admin(names.addr, line);
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
