@@ -325,6 +325,8 @@ public final class Pairs {
                 }
             }
             long end = atMaster.haStatus().getMasterCommitLogMaxOffset();
+            // No response waits until an Apache slave has the records of the state log.
+            Checks.await("the log at the slave", 90, () -> atSlave.haStatus().getHaClientRuntimeInfo().getMaxOffset() >= end);
             for (long start = 0; start < end; start += SEGMENT_BYTES) {
                 String name = String.format("commitlog/%020d", start);
                 int bytes = (int) Math.min(SEGMENT_BYTES, end - start);

@@ -188,7 +188,7 @@ public final class Stores {
         // those delivered in the half second before a kill come again.
         try (Clients clients = new Clients(nameServer, address, leg); AutoCloseable end = chain.kill ? broker::kill : broker::stop) {
             if (chain.name.equals(REPLICATED) && make == Broker.Make.OURS) {
-                checks.check(where, "the state log is on", clients.wire::followStateLog);
+                checks.check(where, "a slave follows the state log", clients.wire::followStateLog);
             }
             if (leg > 1) {
                 new Checking(ledger, clients, address, leg, chain.kill, chain.extended).all(checks, where);

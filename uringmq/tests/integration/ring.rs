@@ -1,5 +1,6 @@
 //! Tests `asyncFlushAck=MEMORY`, which acknowledges a send once it is in a shared-memory ring buffer, across a clean
 //! stop, a kill and a simulated reboot.
+use crate::common::state::count_in_log;
 use crate::common::{Client, Message, Pair, Process, Pull, Server, eventually, halves, stays, test_dir, uringmq};
 use crate::faults::full_disk::{Disk, Frozen};
 use crate::operating::{Http, PROM};
@@ -68,6 +69,7 @@ fn killed(name: &str) -> (Server, TempDir) {
     let mut server = Server::start(name, &settings);
     let mut client = server.client();
     let sent = BODIES.map(|body| client.sent(TOPIC, 0, "", body));
+    assert!(eventually(|| count_in_log(&server, "only in the ring") > 0), "the log has the first record whole");
     kill_before_write(&mut server, &rings(&dir)[0], offset_of(&sent[1].msg_id));
     (server, dir)
 }

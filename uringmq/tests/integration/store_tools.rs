@@ -147,7 +147,7 @@ fn an_intact_store_passes_the_check_and_is_not_modified() {
     assert_eq!(report["records"], MESSAGES as u64 + 1 + 5 + 5 + 2 + state_records(&root));
     assert_eq!(
         report["index_items"].as_u64().unwrap(),
-        lines(&tool(&["dump"], &root)).len() as u64 + 3 * MESSAGES as u64
+        lines(&tool(&["dump"], &root)).len() as u64 - state_records(&root) + 3 * MESSAGES as u64
     );
     let remarks = report["remarks"].to_string();
     assert!(remarks.contains("5 records of deleted topic Gone"), "{remarks}");
@@ -563,7 +563,7 @@ fn queue_extensions_are_checked_and_a_rebuild_works_without_them() {
     let store = server.store();
     let (code, faults, report) = check(&store);
     assert_eq!((code, faults.len()), (0, 0), "{report}");
-    assert_eq!(lines(&tool(&["stat", "--json"], &store))[0]["extension_files"].as_u64(), Some(1));
+    assert_eq!(lines(&tool(&["stat", "--json"], &store))[0]["extension_files"], 2, "of Plain and the state log");
     // Corrupt the size, the tags code and the store time of the third 20-byte extension unit in turn.
     let file = store.join("consumequeue_ext/Plain/0/00000000000000000000");
     let bytes = fs::read(&file).unwrap();

@@ -1,12 +1,15 @@
 //! What a lone broker keeps over a restart.
 use crate::common::halves::{self, COMMIT, HALF};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, log_records, queue_count, shards};
-use crate::common::{Client, Pop, Popped, Server, eventually};
+use crate::common::{Client, Pop, Popped, Server, eventually, test_dir};
 use crate::failover::state::deliveries::{self, Deliveries};
 use crate::failover::state::holders::Holders;
+use crate::faults::full_disk::Disk;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use uringmq_proto::codes::request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 use uringmq_proto::names::{TRANS_CHECK_MAX_TIME_TOPIC, TRANS_CONSUMER};
 
 const READERS: GroupQueue<'_> = GroupQueue { group: "readers", topic: "T", queue: 0 };
@@ -158,6 +161,51 @@ fn a_run_without_the_state_log_outdates_its_records() {
     let mut client = after_kill(&mut server);
     assert_eq!(READERS.offset(&mut client), Some(2));
     assert!(READERS.lock(&mut client, "second"));
+}
+
+#[test]
+fn state_outlives_the_segment_of_its_records() {
+    let settings = "mappedFileSizeCommitLog=1048576\ncommitLogBytesMax=4194304\ncleanResourceInterval=100";
+    let (mut server, mut client) = start("expired", settings);
+    client.sent("T", 0, "", b"first");
+    assert!(READERS.lock(&mut client, "first"));
+    for offset in [0, 1] {
+        assert_success("a commit", READERS.commit(&mut client, offset));
+    }
+    for _ in 0..7 {
+        client.sent("T", 0, "", &vec![7; 600_000]);
+    }
+    assert!(eventually(|| client.bounds("T", 0).0 > 0));
+    let mut client = after_kill(&mut server);
+    assert_eq!(READERS.offset(&mut client), Some(1));
+    assert!(!READERS.lock(&mut client, "second"));
+}
+
+#[test]
+fn consumers_and_operators_go_on_while_the_log_has_no_space() {
+    let Some(disk) = Disk::mount(&test_dir("restarts-full-disk")) else { return };
+    let settings = format!(
+        "storePathRootDir={}\nmappedFileSizeCommitLog=4194304\ncleanResourceInterval=600000",
+        disk.0.join("store").display()
+    );
+    let (mut server, mut client) = start("full", &settings);
+    client.create_topic("Filler", 1);
+    client.sent("T", 0, "", b"first");
+    let mut ballast = std::fs::File::create(disk.0.join("ballast")).expect("the ballast");
+    assert!((0..1000).any(|_| ballast.write_all(&vec![7; 1 << 18]).is_err()));
+    // Leave space for the tables, but not for a segment.
+    ballast.set_len(ballast.metadata().expect("its size").len() - (1 << 20)).expect("shortened");
+    ballast.sync_all().expect("a sync");
+    for bytes in [1 << 18, 1 << 14, 1 << 10, 1] {
+        assert!((0..1000).any(|_| client.send("Filler", 0, "", &vec![7; bytes]).code == SERVICE_NOT_AVAILABLE));
+    }
+    assert!(READERS.lock(&mut client, "first"));
+    let popped = pop_in_order(&mut client, "first").expect("a message");
+    client.acked("readers", &popped);
+    client.delete_topic("Filler");
+    assert!(server.log().contains("failed to write the state log"), "{}", server.log());
+    let mut client = after_kill(&mut server);
+    assert_eq!((queue_count(&mut client, "Filler"), READERS.offset(&mut client)), (None, Some(1)));
 }
 
 #[test]
