@@ -1,5 +1,5 @@
-//! Lets a request that changes metadata or offsets wait for the commit log and the replicas, as a send does. Such changes
-//! become records in the commit log (the state log), which `replication/state_log` writes.
+//! Lets a request that changes metadata or offsets wait for the commit log and the replicas, as a send does. Such
+//! changes become records in the commit log (the state log), which `replication/state_log` writes.
 use crate::base::error::{BrokerError, stopping};
 use crate::config::FlushDiskType;
 use crate::control::Control;
@@ -76,8 +76,8 @@ impl LogQueue {
 #[derive(Default)]
 pub(crate) struct Replicated(Cell<bool>);
 
-/// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose slaves
-/// all poll its tables, as Apache's do.
+/// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose
+/// slaves all poll its tables, as Apache's do.
 pub(crate) fn is_replicated(shard: &Shard) -> bool {
     shard.private::<Replicated>().0.get()
 }

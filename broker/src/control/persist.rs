@@ -337,7 +337,8 @@ pub(crate) async fn save_or_warn(shard: &Rc<Shard>) {
     }
 }
 
-/// Saves the consumer offsets every `flushConsumerOffsetInterval`, or earlier on request, until shutdown.
+/// Saves the consumer offsets every `flushConsumerOffsetInterval`, or earlier on request, until shutdown. While the
+/// state log is in use, it saves them instead, together with its position.
 pub async fn save_offsets_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
     let (mut shortest, mut longest) = (Duration::ZERO, OFFSETS_FIRST.min(period));
@@ -352,7 +353,9 @@ pub async fn save_offsets_periodically(shard: Rc<Shard>) {
         }
         let begun = Instant::now();
         generations::follow_clock(&shard).await;
-        save_or_warn(&shard).await;
+        if !shard.has_state_log.get() {
+            save_or_warn(&shard).await;
+        }
         (shortest, longest) = (begun.elapsed() * PAUSE_FACTOR, period);
     }
 }

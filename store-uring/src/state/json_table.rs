@@ -172,8 +172,8 @@ pub async fn load_or<I: Io, T>(
     }
 }
 
-/// Returns the CRC-32 of a table that another program wrote. Returns `None` if [`save`] wrote it, or if it is missing or
-/// unreadable.
+/// Returns the CRC-32 of a table that another program wrote. Returns `None` if [`save`] wrote it, or if it is missing
+/// or unreadable.
 pub async fn foreign_crc<I: Io>(io: &I, path: &Path) -> Result<Option<u32>, StoreError> {
     let Some(Ok(text)) = read_or_fault(io, path).await? else { return Ok(None) };
     let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;

@@ -156,7 +156,9 @@ async fn save_periodically(shard: Rc<Shard>) {
         if shard.stopping.is_closed() {
             return;
         }
-        save(&shard).await;
+        if shard.has_state_log.get() {
+            save(&shard).await;
+        }
     }
 }
 
@@ -168,6 +170,7 @@ pub(crate) async fn save(shard: &Rc<Shard>) {
     };
     if let Err(error) = saved.await {
         warn!(%error, "failed to save the position in the state log");
+        persist::save_or_warn(shard).await;
     }
 }
 

@@ -81,7 +81,8 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     let _turn = state.file.saving.take().await;
     let position = state.position.borrow().clone();
     if position == state.file.saved.borrow().position {
-        return Ok(());
+        // Offsets also change without a record: at a slave, or while the log has no space.
+        return Ok(persist::save_offsets(shard).await?);
     }
     sync_log(shard).await?;
     control.tables_saved().await?;
