@@ -18,7 +18,7 @@ use crate::shard::queue_info::groups_of_topic;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::names;
-use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
 /// The reset timestamp that means the end of the queue.
@@ -173,10 +173,7 @@ async fn skip(
     }
     let ended = Ended::Skipped { group: group.clone(), topics: voided.iter().map(|topic| topic.id).collect() };
     let (name, next_ms) = (group.clone(), generations::next(shard).ms);
-    let before_ms = match (0..=shard.now_ms()).contains(&time_ms) {
-        true => shard.steady_of(time_ms, PhyOffset(u64::MAX)).min(next_ms),
-        false => next_ms,
-    };
+    let before_ms = if time_ms < 0 { next_ms } else { shard.clock.steady_of_date(time_ms).min(next_ms) };
     let void = move |table: &mut Generations| {
         voided.iter().for_each(|topic| table.record_skip(topic.name.clone(), name.clone(), before_ms));
     };

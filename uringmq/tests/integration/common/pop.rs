@@ -19,8 +19,7 @@ pub struct Pop<'a> {
     pub count: i32,
     pub invisible_ms: i64,
     pub poll_ms: i64,
-    /// When the poll time starts. The broker drops a pop that arrives 500 ms after its poll time is over. 0 means "on
-    /// arrival", which holds however long the machine stalls and whatever the broker's clock says.
+    /// When the client created the request. Apache's broker starts the poll time then, or on arrival if it is 0.
     pub born_ms: i64,
     /// Where a new group starts: 0 for the minimum offset, 1 for the maximum offset.
     pub init_mode: i32,

@@ -255,7 +255,7 @@ impl Run {
     }
 
     fn pop(&mut self, line: &str, topic: &str, group: &str, more: &[&str]) {
-        // A broker drops a pop that arrives after its poll time. So a short poll starts on arrival, which 0 stands for.
+        // Apache drops a pop that arrives after its poll time. So a short poll starts on arrival, which 0 stands for.
         let poll_ms = more.iter().find_map(|field| field.strip_prefix("pollTime=")?.parse::<i64>().ok());
         let born = if poll_ms >= Some(20_000) { now_ms() } else { 0 }.to_string();
         let mut fields = vec![

@@ -65,9 +65,11 @@ fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
     assert_eq!((smaller.bodies(), smaller.counts.as_str()), (vec!["0".to_owned()], "0 qo0%0 1;0 0 1"));
     let mut client = restart(&mut server);
     client.acked("g", &smaller.messages[0]);
-    let rest = client.pop(&ordered("c"));
-    assert_eq!(rest.bodies(), ["2", "4"]);
-    client.batch_ack("g", &rest.messages);
+    for (attempt, body) in [("c", "2"), ("d", "4")] {
+        let next = client.pop(&ordered(attempt));
+        assert_eq!(next.bodies(), [body]);
+        client.batch_ack("g", &next.messages);
+    }
     assert_eq!(client.committed("g", "T", 0), Some(5));
 }
 
