@@ -10,6 +10,7 @@ mod features;
 mod names;
 mod renamed_enums;
 mod replicated;
+mod stepped;
 mod store;
 
 use crate::common::{Process, Server, binary, now_ms, uringmq};
