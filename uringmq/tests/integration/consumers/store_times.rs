@@ -1,5 +1,4 @@
 //! Store times and retention through clock steps.
-use crate::common::state::count_in_log;
 use crate::common::{Client, Pull, eventually, now_ms, props, stays};
 use crate::faults::clock;
 
@@ -26,7 +25,7 @@ fn a_corrected_clock_leaves_store_times_and_searches_right() {
         let sent_ms = now_ms();
         let after_ms = send(&mut client, "after");
         assert!((sent_ms - 1..=now_ms() + 1).contains(&(after_ms - 1_200_000)), "{after_ms} at {sent_ms}");
-        assert!(eventually(|| count_in_log(&server, "the wall clock stepped") >= 2));
+        assert!(eventually(|| server.log().matches("the wall clock stepped").count() >= 2));
         assert!(server.stop().success());
         server.start_stopped();
 

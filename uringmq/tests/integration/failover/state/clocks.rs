@@ -35,6 +35,6 @@ fn waits_keep_their_length_between_masters_whose_clocks_differ() {
     }
     clocks[0].elapse(1810).unwrap();
     assert!(eventually(|| bodies(&mut client, "Waiting").len() == 2), "{:?}", bodies(&mut client, "Waiting"));
-    assert!(eventually(|| client.pop(&pop).bodies() == ["held"]));
+    assert!(eventually(|| bodies(&mut client, "%RETRY%g_Popped") == ["held"]));
     group.no_panic();
 }
