@@ -28,7 +28,7 @@ fn no_timer() -> BrokerError {
 
 /// Handles `GET_TIMER_CHECK_POINT` on shard 0.
 pub fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let check = shard.get::<Timers>().check().ok_or_else(no_timer)?;
+    let check = shard.get::<Timers>().polled_check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(check.encode().to_vec()).into())
 }
 

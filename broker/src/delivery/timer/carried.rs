@@ -37,6 +37,16 @@ struct Saved {
     skew_ms: i64,
     #[serde(default)]
     misplaced_to: u64,
+    #[serde(default)]
+    lag: Lag,
+}
+
+/// Up to the slot `until_ms`, a timer's `TIMER_OUT_MS` can be `ms` before its slot, because the clock was set back.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Lag {
+    ms: i64,
+    until_ms: i64,
 }
 
 #[derive(Default)]
@@ -50,6 +60,7 @@ pub(super) struct Carried {
     misplaced_to: Cell<u64>,
     /// Every enqueued timer that waits for a date is before this commit log offset.
     dates_to: Cell<u64>,
+    lag: Cell<Lag>,
     /// Held while timers are copied, which retention and a clock step can ask for at the same time.
     pub copying: AsyncLock,
     file: TableFile,
@@ -80,6 +91,20 @@ impl Carried {
         self.dates_to.set(self.dates_to.get().max(phy.0 + 1));
         if shift_ms(skew_ms) != shift_ms(self.skew_ms.get()) {
             self.misplace_before(phy.0 + 1);
+        }
+    }
+
+    /// How far the `TIMER_OUT_MS` of a timer from the slot `read_ms` on can be before its slot.
+    pub fn lag_ms(&self, read_ms: i64) -> i64 {
+        if read_ms <= self.lag.get().until_ms { self.lag.get().ms } else { 0 }
+    }
+
+    /// Call for each timer, with the skew in its record.
+    pub fn observe_lag(&self, skew_ms: i64, slot_ms: i64, read_ms: i64) {
+        if shift_ms(skew_ms) < 0 {
+            let ms = self.lag_ms(read_ms).max(shift_ms(skew_ms).saturating_neg());
+            self.lag.set(Lag { ms, until_ms: self.lag.get().until_ms.max(slot_ms) });
+            self.file.mark_changed();
         }
     }
 
@@ -134,6 +159,7 @@ pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), St
     let Some(saved) = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await? else {
         return Ok(());
     };
+    timers.carried.lag.set(saved.lag);
     timers.carried.skew_ms.set(saved.skew_ms);
     timers.carried.misplaced_to.set(saved.misplaced_to.min(log_end.0));
     let entries = system_queue::step(shard, queue_of(shard)?.1, saved.newest_copy).await?.into_entries();
@@ -155,6 +181,7 @@ pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
             newest_copy: carried.newest_copy.get(),
             skew_ms: carried.skew_ms.get(),
             misplaced_to: carried.misplaced_to.get(),
+            lag: carried.lag.get(),
         }))
     };
     carried.file.save(shard, FILE, text).await.map(drop)

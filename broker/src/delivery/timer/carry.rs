@@ -212,7 +212,13 @@ pub(crate) fn gather_delayed(shard: &Shard, stored: &[u8], due_ms: i64) -> Resul
     let mut edits =
         Edits::removing(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DEL_UNIQKEY]);
     let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
-    let times = Times { out_ms: put::slot_of(due_ms, precision_ms), due_ms, stored_ms: shard.steady_ms(), date: None };
+    let times = Times {
+        out_ms: put::slot_of(due_ms, precision_ms),
+        due_ms,
+        stored_ms: shard.steady_ms(),
+        skew_ms: 0,
+        date: None,
+    };
     edits.set(LEVEL, &(i64::from(record.queue_id) + 1).to_string());
     times.write(&mut edits, Now::of(shard), precision_ms);
     edits.set_if_it_fits(ORDER, &record.phy_offset.to_string());

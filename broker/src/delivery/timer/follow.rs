@@ -176,6 +176,7 @@ impl<'s> Batch<'s> {
             Ok(times) => times,
             Err(why) => return log_skip(self.shard, entry.phy, why),
         };
+        timers.carried.observe_lag(times.skew_ms, times.out_ms, timers.saved.get().read_ms);
         if let Some(date) = times.date {
             timers.carried.observe_skew(self.shard.skew_ms());
             timers.carried.observe_date(entry.phy, date.skew_ms);

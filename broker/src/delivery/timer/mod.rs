@@ -208,6 +208,14 @@ impl Timers {
         known.then(|| self.saved.get())
     }
 
+    /// [`Timers::check`] for a slave that polls. It may take the read time for steady or for wall time, so that time is
+    /// before every waiting timer on both clocks.
+    pub(crate) fn polled_check(&self) -> Option<TimerCheck> {
+        let check = self.check()?;
+        let lag_ms = self.carried.lag_ms(check.read_ms).max(-put::shift_ms(self.carried.skew_ms.get()));
+        Some(TimerCheck { read_ms: check.read_ms.saturating_sub(lag_ms), ..check })
+    }
+
     /// The pending message counts per topic, for the `GET_TIMER_METRICS` response.
     pub fn metrics(&self) -> TimerMetrics {
         self.counts.table_less(self.near.borrow().done_counts())
@@ -622,6 +630,14 @@ pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> 
 /// Logs the timer totals. Called once at shutdown.
 pub fn log_totals(shard: &Shard) {
     let t = shard.get::<Timers>();
+    let skew_ms = put::shift_ms(shard.skew_ms());
+    if skew_ms != 0 && t.store.get().is_some() {
+        warn!(
+            skew_ms,
+            waiting = t.waiting(),
+            "the clock has stepped; Apache's broker or an older release would shift the timers of this store"
+        );
+    }
     if t.enqueued.get() + t.delivered.get() + t.skipped.get() > 0 {
         info!(
             enqueued = t.enqueued.get(),

@@ -13,6 +13,8 @@ pub(super) struct Times {
     pub out_ms: i64,
     pub due_ms: i64,
     pub stored_ms: i64,
+    /// The skew in the record.
+    pub skew_ms: i64,
     /// `None` for a timer that waits for a duration.
     pub date: Option<Date>,
 }
@@ -29,7 +31,7 @@ impl Date {
     fn steady(self, stored_ms: i64, precision_ms: i64) -> Times {
         let out_ms = steady_slot(self.out_ms, self.skew_ms, precision_ms);
         let due_ms = self.due_ms.saturating_sub(self.skew_ms).max(out_ms.saturating_add(1));
-        Times { out_ms, due_ms, stored_ms, date: Some(self) }
+        Times { out_ms, due_ms, stored_ms, skew_ms: self.skew_ms, date: Some(self) }
     }
 }
 

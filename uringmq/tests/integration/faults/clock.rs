@@ -22,7 +22,7 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
 
 /// Sends a waiting message to the topic `T`, and returns its recall handle, if any.
 fn send(client: &mut Client, body: &str, property: &str, value: i64) -> String {
-    let text = props(&[("UNIQ_KEY", body), (property, &value.to_string())]);
+    let text = props(&[("UNIQ_KEY", &body.replace(' ', "-")), (property, &value.to_string())]);
     client.ok(310, &send_ext("T", "0", &text, "0"), body.as_bytes()).get("recallHandle").unwrap_or_default().to_owned()
 }
 
@@ -179,6 +179,26 @@ fn a_changed_level_gives_a_waiting_message_the_shorter_delay_also_after_a_step()
     assert_delivered(&mut client, &[]);
     clock.elapse(1800).unwrap();
     assert_delivered(&mut client, &["lowered", "raised", "removed"]);
+}
+
+/// A promoted Apache slave skips the timers whose wall time is before the read time that it has polled.
+#[test]
+fn the_polled_read_time_is_before_a_timer_from_a_clock_that_was_behind() {
+    let (mut server, clock) = start("clock-polled", SETTINGS);
+    let mut client = server.client();
+    clock.set(-HOUR).unwrap();
+    let due_ms = now_ms() - HOUR * 1000 / 2;
+    send(&mut client, "timer", "TIMER_DELAY_SEC", HOUR / 2);
+    await_pending_timers(&mut client, "T", 1);
+    assert!(server.stop().success());
+    assert!(server.log().contains("would shift the timers"));
+    clock.set(0).unwrap();
+    server.start_stopped();
+    let mut client = server.client();
+    let mut read_ms = || i64::from_be_bytes(client.ok(60, &[], b"").body[..8].try_into().unwrap());
+    assert!(stays(|| read_ms() < due_ms));
+    clock.elapse(HOUR / 2 + 10).unwrap();
+    assert!(eventually(|| read_ms() > due_ms + HOUR * 1000));
 }
 
 #[test]
