@@ -24,7 +24,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -338,11 +338,15 @@ impl GlommioFile {
     /// Makes a system call on the descriptor that glommio has no operation for. `call` returns 0 for success.
     async fn system_call(&self, call: impl FnOnce(RawFd) -> i32 + Send + 'static) -> io::Result<()> {
         let checked = move |descriptor| if call(descriptor) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+        self.with_descriptor(checked).await
+    }
+
+    async fn with_descriptor(&self, call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let descriptor = self.kind.descriptor();
         match &self.kind {
-            Kind::Plain(file) => file.change(move |file| checked(file.as_raw_fd())).await,
-            _ if self.blocking => checked(descriptor),
-            _ => blocking::in_order(move || checked(descriptor)).await,
+            Kind::Plain(file) => file.change(move |file| call(file.as_raw_fd())).await,
+            _ if self.blocking => call(descriptor),
+            _ => blocking::in_order(move || call(descriptor)).await,
         }
     }
 
@@ -455,6 +459,10 @@ impl File for GlommioFile {
 
     /// On a filesystem without fallocate the file is only lengthened, and gets its blocks when they are written.
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
+        // An allocation that fails takes all free blocks first, and would make the saves of small files fail too.
+        let added = bytes.saturating_sub(self.len().await?);
+        // SAFETY: the caller keeps the file open until the call returns.
+        self.with_descriptor(move |file| super::space::require(unsafe { BorrowedFd::borrow_raw(file) }, added)).await?;
         let allocated = match &self.kind {
             Kind::Direct(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
             Kind::Buffered(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
