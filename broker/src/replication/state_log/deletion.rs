@@ -7,6 +7,7 @@ use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
 use crate::replication::{outdated, qualify};
 use crate::shard::Shard;
+use crate::shard::queue_info::{Wanted, facts_of};
 use crate::writer::checkpoint::write_checkpoint;
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::types::{PhyOffset, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
 
@@ -41,8 +42,23 @@ pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion:
 /// Applies a logged deletion of topics. Messages from log offset `begins` on belong to recreated topics, and are kept.
 pub(super) async fn apply(shard: &Rc<Shard>, topics: Vec<Arc<str>>, begins: u64) -> Result<(), StoreError> {
     unlist(shard, &topics).await;
-    let topics: Arc<HashSet<_>> = Arc::new(topics.into_iter().collect());
-    empty_queues(shard, move |topic| if topics.contains(topic) { begins } else { 0 }).await
+    let deleted: Arc<HashSet<_>> = Arc::new(topics.iter().cloned().collect());
+    empty_queues(shard, move |topic| if deleted.contains(topic) { begins } else { 0 }).await?;
+    // On a slave, the first message of a recreated lite topic may be on its way.
+    if shard.is_slave() { Ok(()) } else { forget_unused_lites(shard, &topics).await }
+}
+
+/// Removes the lite topics among `topics` that have no queue. The replay of their offsets has registered them again.
+async fn forget_unused_lites(shard: &Rc<Shard>, topics: &[Arc<str>]) -> Result<(), StoreError> {
+    let lites = ids_of(shard, topics.iter().map(|name| &**name).filter(|name| names::lite_parts(name).is_some()));
+    let keys = lites.iter().map(|id| QueueKey { topic: *id, queue: 0 }).collect();
+    let queues = facts_of(shard, keys, None, Wanted::default()).await?;
+    let unused = queues.into_iter().filter(|(_, facts)| facts.max == 0);
+    let unused: Vec<_> = unused.filter_map(|(key, _)| shard.topics.borrow().by_id(key.topic).cloned()).collect();
+    let control = shard.get::<Control>();
+    control.topics.borrow_mut().delete(unused.iter().map(|topic| &*topic.name), shard.now_ms());
+    control.publish_topics(shard);
+    Ok(())
 }
 
 /// Hides deleted topics from clients, and removes their consumer offsets and ordered pop state. The topics keep their
