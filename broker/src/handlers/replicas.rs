@@ -6,7 +6,7 @@ use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
 use crate::replication::acting::hand_over;
 use crate::replication::controller::Replicas;
-use crate::replication::{Replication, forward, healing, state_log};
+use crate::replication::{Replication, forward, healing, master_clock, state_log};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -59,6 +59,7 @@ pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
         if req.cmd.ext.get(COMPRESSED).is_none() {
             return Ok(response);
         }
+        let response = master_clock::add_to(shard, response);
         let response = response.with(generations::FIELD, shard.generations.borrow().version());
         return Ok(if control.resets.is_empty() { response } else { response.with(forward::HAS_RESETS, true) });
     }

@@ -15,6 +15,7 @@ pub(crate) mod healing;
 mod history;
 pub mod link;
 pub mod master;
+pub(crate) mod master_clock;
 mod outdated;
 mod pace;
 pub mod piece;

@@ -15,7 +15,7 @@ use crate::delivery::timer;
 use crate::metadata::error::DecodeError;
 use crate::metadata::{groups, modes, topics};
 use crate::replication::calls::{self, CopyError, SyncError, TIMEOUT, ask, call, call_within};
-use crate::replication::{forward, qualify};
+use crate::replication::{forward, master_clock, qualify};
 use crate::shard::Shard;
 use deletions::Deletions;
 use std::rc::Rc;
@@ -108,7 +108,9 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
     if due {
         delete_orphans(shard, new_ids, stored).await;
         let timeout = seen.backoff.scale(TIMEOUT);
+        let sent_ms = shard.steady_ms();
         let (mut offsets, mut header) = calls::offsets(conn, timeout).await?;
+        master_clock::follow(shard, &header, sent_ms).await;
         if let Some(version) = header.get(generations::FIELD).and_then(|text| text.parse().ok())
             && seen.deletions.copy_generations(shard, conn, version, timeout).await?
         {

@@ -5,15 +5,15 @@ use crate::base::error::{BrokerError, stopping};
 use crate::control::{Control, confirm, slave_commits};
 use crate::delivery::timer::{self, Timers};
 use crate::replication::calls::{self, CopyError, SyncError};
-use crate::replication::{forward, qualify};
-use crate::shard::{Shard, clock_file};
+use crate::replication::{forward, master_clock, qualify};
+use crate::shard::Shard;
 use crate::writer::Writer;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::request::FOLLOW_STATE_LOG;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::command::{Command, OwnedCommand, Response};
+use uringmq_proto::command::{Command, Response};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_store::timer_check::TimerCheck;
 
@@ -24,9 +24,6 @@ const WANTS_SNAPSHOT: &str = "wantsSnapshot";
 const SNAPSHOT: &str = "snapshotOffset";
 const NEXT: &str = "nextOffset";
 const LOG_END: &str = "commitLogOffset";
-/// Response fields: the master's steady time, and the steps of the wall clock in its log. Release 79e0e642 lacks them.
-const STEADY_MS: &str = "steadyMs";
-const CLOCK_STEPS: &str = "clockSteps";
 
 const POLL: Duration = Duration::from_millis(5);
 /// How long a slave that has received the state log records waits for the master's confirm offset to cover them. It
@@ -57,13 +54,8 @@ pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Re
     let is_saved = position::is_saved_as_followed(shard) || position::save(shard).await.is_ok();
     let next = state.position.borrow().next.filter(|_| is_saved && queue.is_running.get() && !queue.is_failing.get());
     let next = next.ok_or(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into()))?;
-    let steps = serde_json::to_string(&shard.clock.steps()).expect("numbers");
-    Ok(Response::ok()
-        .with(STEADY_MS, shard.steady_ms())
-        .with(CLOCK_STEPS, steps)
-        .with(SNAPSHOT, state.last_snapshot.get())
-        .with(NEXT, next)
-        .with(LOG_END, queue.logged_to.get()))
+    let response = master_clock::add_to(shard, Response::ok());
+    Ok(response.with(SNAPSHOT, state.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
 }
 
 /// A slave's state for one connection to its master's broker port.
@@ -128,7 +120,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         Err(SyncError::Refused { answered, .. }) if answered != code::SYSTEM_BUSY => return Ok(false),
         response => response?,
     };
-    follow_clock(shard, &response, sent_ms).await;
+    master_clock::follow(shard, &response, sent_ms).await;
     let [snapshot, next, log_end] =
         [SNAPSHOT, NEXT, LOG_END].map(|name| calls::offset_field(&response, FOLLOW_STATE_LOG, name));
     let (state, snapshot, next, log_end) = (StateLog::of(shard), snapshot?, next?, log_end?);
@@ -160,16 +152,6 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
             shard.run_on(shard.writer_shard, release).await.ok_or_else(stopping)?;
         }
         shard.sleep(POLL).await;
-    }
-}
-
-/// Adopts the master's steady time from its response to a request that was sent at `sent_ms`.
-async fn follow_clock(shard: &Shard, response: &OwnedCommand, sent_ms: i64) {
-    let steps = response.get(CLOCK_STEPS).and_then(|text| serde_json::from_str(text).ok());
-    let master_ms = response.get(STEADY_MS).and_then(|text| text.parse().ok());
-    if let Some((steps, master_ms)) = steps.zip(master_ms) {
-        shard.clock.follow(&steps, master_ms, sent_ms..=shard.steady_ms());
-        clock_file::save(shard).await;
     }
 }
 

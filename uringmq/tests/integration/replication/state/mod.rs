@@ -1,4 +1,5 @@
 //! Tests replication through the state log between a master and a slave without a controller.
+mod clock;
 mod cost;
 
 use super::WAITING;
