@@ -19,6 +19,10 @@ impl Member {
         !self.held.is_empty()
     }
 
+    pub(super) fn holds_ordered_retry(&self) -> bool {
+        self.mode.is_ordered() && self.held.iter().any(|(lease, _)| lease.delivery.source == Source::Retry)
+    }
+
     pub(super) fn reconnect(&mut self, addresses: Addresses) -> Result<(), BenchError> {
         self.consumer.reconnect(addresses)
     }

@@ -240,9 +240,8 @@ impl Run<'_> {
         let until_due = Duration::from_millis((self.horizon_ms - steady_ms()).max(0) as u64);
         let reserved = if self.has_restarted && self.has_orphans { RESERVED_MAX } else { Duration::ZERO };
         for _ in 0..(until_due + reserved + self.options.patience).div_duration_f64(ROUND) as u64 {
-            if check(self)?.is_ok() {
-                return Ok(());
-            }
+            let Err(fault) = check(self)? else { return Ok(()) };
+            self.trace(format_args!("  waiting, because of {fault}"));
             sleep(ROUND);
             check_interrupt()?;
             self.producer.serve_checks()?;

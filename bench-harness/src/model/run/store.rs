@@ -1,7 +1,7 @@
 //! The operations that fill and expire the log, and the audit that finds where messages were stored.
-use super::{Run, Stop};
+use super::{ROUND, Run, Stop};
 use crate::model::clients::{Outgoing, Queue};
-use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic};
+use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic, Verdict};
 use crate::model::reference::{Fault, Promise, Symptom};
 use crate::model::subject::DELAY_LEVEL_MS;
 use crate::model::time::steady_ms;
@@ -96,8 +96,17 @@ impl Run<'_> {
         let Some((start, closed_ms)) = self.rolled.take() else { return Ok(()) };
         self.audit_all()?;
         self.model.expired(start, closed_ms);
+        let age =
+            |run: &Self| run.subject.age_segments(start).map_err(BenchError::io("changing the time of a segment"));
+        // A retry in an ordered batch may keep its segment. It is acknowledged once the broker has had time to meet it.
+        let holders = self.members.iter().filter(|(_, member)| member.holds_ordered_retry());
+        for id in Vec::from_iter(holders.map(|(id, _)| *id)) {
+            age(self)?;
+            std::thread::sleep(2 * ROUND);
+            self.settle(id, &[Verdict::Ack])?;
+        }
         self.eventually(|run| {
-            run.subject.age_segments(start).map_err(BenchError::io("changing the time of a segment"))?;
+            age(run)?;
             run.compare_starts(start)
         })
     }
