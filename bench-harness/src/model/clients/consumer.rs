@@ -33,7 +33,9 @@ impl Profile {
 
     /// Sends the heartbeat of a remoting consumer.
     pub(super) fn join(&self, link: &mut Link, topics: &[Topic]) -> Result<(), BenchError> {
-        let subscription = |topic: &str, filter: Filter| json!({"topic": topic, "subString": filter.name(), "subVersion": self.version});
+        let version = self.version;
+        let subscription =
+            |topic: &str, filter: Filter| json!({"topic": topic, "subString": filter.name(), "subVersion": version});
         let mut subscriptions = Vec::from_iter(topics.iter().map(|topic| subscription(topic.name(), self.filter)));
         let group = self.group.name();
         let is_pull = self.mode == Mode::Pull;
