@@ -166,8 +166,7 @@ async fn drain(shard: &Rc<Shard>, retries: &Topic, group: &Name, how: Move) -> R
         let group = group.clone();
         let moved = shard.run_on(shard.owner(key), move |owner| async move {
             for _ in 0..STEPS_MAX {
-                let is_locked = owner.get::<Pop>().orders.blocked_to_ms(key, &group, None, owner.steady_ms()).is_some();
-                let is_read = is_locked || has_held_pull(&owner, key, &group) || owner.stopping.is_closed();
+                let is_read = has_held_pull(&owner, key, &group) || owner.stopping.is_closed();
                 if is_read || !relocate::step(&owner, (key, &group), how, &mut Tally::default()).await? {
                     break;
                 }

@@ -29,8 +29,8 @@ pub(super) enum Move {
     Forward(PhyOffset),
 }
 
-/// Moves the next batch of retries. Returns false if there are none, a pop is reading the queue, or the group's offset
-/// changed meanwhile.
+/// Moves the next batch of retries. Returns false if there are none, a pop is reading or holding the queue, or the
+/// group's offset changed meanwhile.
 pub(super) async fn step(
     owner: &Rc<Shard>,
     (key, group): (QueueKey, &Arc<str>),
@@ -44,6 +44,10 @@ pub(super) async fn step(
         return Ok(false);
     }
     let Some(_busy) = Busy::take(owner, key, group) else { return Ok(false) };
+    // An ordered pop advances the offset only on acknowledgement, which would not apply to a copy.
+    if owner.get::<Pop>().orders.blocked_to_ms(key, group, None, owner.steady_ms()).is_some() {
+        return Ok(false);
+    }
     let mut entries = Vec::new();
     owner.entries(&queue, from, count, &mut entries).await?;
     entries.retain(|entry| !matches!(how, Move::Forward(end) if entry.phy >= end && !is_address(entry.phy)));
