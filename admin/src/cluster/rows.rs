@@ -5,7 +5,7 @@ use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use uringmq_monitor::conflicts::Conflict;
+use uringmq_monitor::conflicts::{Conflict, Kind};
 use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic};
 use uringmq_proto::names::dlq_topic;
 
@@ -300,9 +300,12 @@ pub(crate) fn group_details(reports: &[Report], conflicts: Vec<Conflict>, name: 
         subscribes: member.subscribes.clone(),
     });
     let mut seen = BTreeSet::new();
+    // Members that a strict group refuses differ too, but they skip nothing.
+    let is_strict = conflicts.iter().any(|conflict| conflict.kind == Kind::Refused);
+    let applies = |finding: &findings::Finding| !is_strict || finding.remedy != findings::remedy(Kind::Subscriptions);
     let of_members =
         conflicts.into_iter().map(|it| findings::Finding { remedy: findings::remedy(it.kind), cause: it.text });
-    let all = of_members.chain(reports.iter().flat_map(findings::of));
+    let all = of_members.chain(reports.iter().flat_map(findings::of).filter(applies));
     let findings = all.filter(|finding| seen.insert(finding.cause.clone())).collect();
     Some(GroupDetails {
         topics: lags(reports, &Scope::Group(name.to_owned())),
