@@ -280,7 +280,7 @@ fn check_pulls_before_first_offset(pair: &mut Pair, first: i64) {
 }
 
 /// The maximum offset of the master's commit log.
-fn master_log_end(client: &mut Client) -> i64 {
+pub fn master_log_end(client: &mut Client) -> i64 {
     number(client, 907, "masterCommitLogMaxOffset")
 }
 

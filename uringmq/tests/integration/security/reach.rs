@@ -1,7 +1,10 @@
 //! Authorization applies to the data that a request actually accesses, whichever topic or group its header names.
 use super::{NO_PERMISSION, add_user, assert_refused, login, secured};
 use crate::common::halves::{self, COMMIT, ROLLBACK, send_half};
+use crate::common::state::log_offset;
+use crate::common::until;
 use crate::common::{Client, Pop, Pull, Sent, props, send_ext};
+use crate::replication::master_log_end;
 
 const MINE: [&str; 2] = ["Topic:mine Pub,Sub", "Group:team Sub"];
 
@@ -69,11 +72,13 @@ fn an_imitation_of_a_record_inside_a_message_is_no_message() {
     add_user(&mut root, "app", &MINE);
     let mut app = login(server.broker, "app");
     let half = send_half(&mut app, "mine", 0, "payments", "k", &[]);
-    let mut imitation = app.ok(33, &[("offset", "0")], b"").body;
-    // The next record's body starts after its 88-byte header.
-    let inside = imitation.len() as i64 + 88;
-    imitation[28..36].copy_from_slice(&inside.to_be_bytes());
-    app.sent("mine", 0, "", &imitation);
+    let mut imitation = app.ok(33, &[("offset", &half.phy.to_string())], b"").body;
+    // A body starts after its record's 88-byte header. A state record can take the offset that the send aims at.
+    let inside = until("an imitation that names its own offset", || {
+        let start = master_log_end(&mut root);
+        imitation[28..36].copy_from_slice(&(start + 88).to_be_bytes());
+        (log_offset(&app.sent("mine", 0, "", &imitation)) == start as u64).then_some(start + 88)
+    });
     let offset = inside.to_string();
     assert_eq!(root.ok(33, &[("offset", &offset)], b"").body, imitation, "it is well formed");
     assert_eq!(app.call(33, &[("offset", &offset)], b"").code, 1);
