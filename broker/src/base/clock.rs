@@ -69,6 +69,7 @@ impl Clock {
         self.timeline.rcu(|former| {
             let mut timeline = Timeline::clone(former);
             edit(&mut timeline, self.position.phy.load(Ordering::Relaxed));
+            timeline.version += u64::from(timeline != **former);
             timeline
         })
     }
@@ -97,6 +98,11 @@ impl Clock {
     /// Notes that the records below `phy` have their store times.
     pub fn stamped_to(&self, phy: u64) {
         self.position.phy.fetch_max(phy, Ordering::Relaxed);
+    }
+
+    /// Notes that this run has ended the log at `phy`.
+    pub fn stop(&self, phy: PhyOffset) {
+        self.change(|timeline, _| timeline.stopped_phy = Some(phy.0));
     }
 
     /// The store time for the next records. It goes back only at a recorded step.

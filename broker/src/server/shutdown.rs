@@ -12,7 +12,9 @@ use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::{StoreError, checkpoint, queue_ends};
 
 /// Shuts down in this order: listeners and requests, the writer, consume queues and index, metadata tables, and the
@@ -67,6 +69,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
     timer::log_totals(shard);
     shard.run_on_all(|s| async move { pop::log_totals(&s) }).await;
     state_log::save(shard).await;
+    shard.clock.stop(PhyOffset(shard.marks.written.load(Ordering::Acquire)));
     let mut clean = true;
     if let Err(e) = write_checkpoint(shard).await {
         error!(error = %e, "failed to flush derived files; the next start will rebuild them");

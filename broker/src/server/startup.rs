@@ -7,7 +7,7 @@ mod shard_thread;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_server_startup::*;
 
-use crate::base::clock::{Clock, LogEnd};
+use crate::base::clock::Clock;
 use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
@@ -181,7 +181,7 @@ fn try_run(
     let root = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let in_store = |error| RunError::OpenStore { root, source: Box::new(error) };
     let reserve = Reserve::for_rings(shards + 1);
-    let (opened, timers, timeline) = open_store(&config, &store, cpus[0]).map_err(in_store)?;
+    let (opened, timers, timeline, log_end) = open_store(&config, &store, cpus[0]).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
     let cores = Cores::place(&config, &cpus, shards);
     let spare_cpus = embedded::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);
@@ -217,7 +217,7 @@ fn try_run(
             failed: false.into(),
             watch: replicas.as_ref().map(|(of, _)| of.disk.clone()).unwrap_or_default(),
         }),
-        clock: Arc::new(Clock::start(timeline, log_end(&opened), config.role != BrokerRole::Slave)),
+        clock: Arc::new(Clock::start(timeline, log_end, config.role != BrokerRole::Slave)),
         config: Arc::new(config),
         users,
         marks: Arc::new(Marks {
@@ -317,12 +317,6 @@ fn try_run(
     // Keep the controller session until here. On a restart it is passed on, so the controller still sees the broker as
     // alive.
     result.map(|()| replicas.map(|(replicas, _)| replicas.end()).unwrap_or_default())
-}
-
-fn log_end(opened: &Opened) -> LogEnd {
-    // Recovery scans from the checkpoint, and the clock is saved before each checkpoint.
-    let saved_phy = opened.end.0.saturating_sub(if opened.clean { 0 } else { opened.report.scanned_bytes });
-    LogEnd { phy: opened.end.0, last_store_ms: opened.last_store_timestamp_ms, saved_phy }
 }
 
 /// Returns the back end and the number of shards. By default, io_uring gets only as many of the `wanted` shards as

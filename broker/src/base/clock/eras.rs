@@ -23,6 +23,8 @@ pub(super) struct Era {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Eras {
     first_skew_ms: i64,
+    /// How far the readings of an era have been found ahead of its end, because a step was not recorded.
+    overrun_ms: i64,
     /// The later eras, oldest first.
     steps: Vec<Era>,
 }
@@ -34,6 +36,15 @@ impl Eras {
 
     pub fn skew_ms(&self) -> i64 {
         self.steps.last().map_or(self.first_skew_ms, |era| era.skew_ms)
+    }
+
+    pub fn skews_ms(&self) -> impl Iterator<Item = i64> {
+        self.all().map(|(era, _)| era.skew_ms)
+    }
+
+    /// A damaged record can have any store time, so `ms` is limited to keep sums from overflowing.
+    pub fn note_overrun(&mut self, ms: i64) {
+        self.overrun_ms = self.overrun_ms.max(ms.min(i64::MAX / 4));
     }
 
     /// Each era, with the steady time by which it had ended.
@@ -95,14 +106,18 @@ impl Eras {
         candidates.max().expect("the first era begins at offset 0").1
     }
 
-    /// The steady time of a date that a user gave. One from before the last step may be a store time of a clock that
-    /// was wrong, or the true time. The earlier meaning counts, so that a search skips nothing.
+    /// The steady time of a date that a user gave. Unless the clock has shown it since its last step, it may be the
+    /// true time or a store time of a clock that was wrong. The earliest meaning counts, so that a search skips nothing.
     pub fn steady_of_date(&self, date_ms: i64, now_ms: i64) -> i64 {
         let by_present_ms = date_ms.saturating_sub(self.skew_ms());
-        if self.steps.last().is_none_or(|era| by_present_ms >= era.noticed_ms) {
+        if self.steps.last().is_none_or(|era| (era.noticed_ms..=now_ms + AHEAD_MS).contains(&by_present_ms)) {
             return by_present_ms;
         }
-        by_present_ms.min(self.steady_of(date_ms, u64::MAX, || now_ms))
+        let shown = self.all().filter_map(|(era, end_ms)| {
+            let steady_ms = date_ms.saturating_sub(era.skew_ms);
+            (era.after_ms..=end_ms?).contains(&steady_ms).then_some(steady_ms)
+        });
+        shown.fold(by_present_ms, i64::min)
     }
 
     /// The lowest reading since the steady time `from_ms`.
@@ -114,12 +129,14 @@ impl Eras {
     /// The highest reading that a record from `phy` on can have at the steady time `now_ms`.
     pub fn highest_from(&self, phy: u64, now_ms: i64) -> i64 {
         let ended = self.all().zip(&self.steps).filter(|(_, next)| next.phy > phy);
-        ended.map(|((era, _), next)| next.noticed_ms + era.skew_ms).fold(now_ms + self.skew_ms(), i64::max)
+        ended
+            .map(|((era, _), next)| next.noticed_ms + era.skew_ms + self.overrun_ms)
+            .fold(now_ms + self.skew_ms(), i64::max)
     }
 
     /// The sum of the backward steps, which bounds how far a reading can be below an earlier one.
     pub fn setback_ms(&self) -> i64 {
-        self.sizes_ms().map(|size_ms| (-size_ms).max(0)).sum()
+        self.sizes_ms().map(|size_ms| (-size_ms).max(0)).sum::<i64>() + self.overrun_ms
     }
 }
 
@@ -132,7 +149,7 @@ mod tests {
     /// A clock that is wrong by `error_ms` from hour 10 and offset 100 until hour 12 and offset 200.
     fn corrected(error_ms: i64) -> Eras {
         let era = |phy, skew_ms, at_ms| Era { phy, skew_ms, after_ms: at_ms, noticed_ms: at_ms };
-        Eras { first_skew_ms: 0, steps: vec![era(100, error_ms, 10 * HOUR), era(200, 0, 12 * HOUR)] }
+        Eras { first_skew_ms: 0, overrun_ms: 0, steps: vec![era(100, error_ms, 10 * HOUR), era(200, 0, 12 * HOUR)] }
     }
 
     #[test]

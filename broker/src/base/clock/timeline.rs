@@ -20,6 +20,9 @@ pub(super) struct Sample {
 pub(crate) struct LogEnd {
     pub phy: u64,
     pub last_store_ms: i64,
+    /// When the checkpoint was last written. Unlike store times, it does not stay ahead after an earlier release saw a
+    /// wrong clock.
+    pub checkpoint_ms: i64,
     /// The steps that concern the records below this offset were saved.
     pub saved_phy: u64,
 }
@@ -32,9 +35,13 @@ pub(crate) struct LogSteps {
     pub(super) eras: Eras,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Timeline {
+    /// Counts the changes, to tell the newer of two saved copies.
+    pub version: u64,
+    /// The end of the log at a clean stop. If it has grown since, another program has run on the store.
+    pub(super) stopped_phy: Option<u64>,
     boot_id: Option<String>,
     /// The steady time of that boot.
     origin_ns: i64,
@@ -47,19 +54,16 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// Continues a saved timeline. Within one boot, the machine knows how much time has passed. Otherwise the wall
-    /// clock is believed, unless it claims that time ran backward.
+    /// Continues a saved timeline. Within one boot, the machine knows how much time has passed.
     pub(super) fn resume(saved: Option<Self>, boot_id: Option<String>, now: Sample, end: LogEnd) -> Self {
-        let (own, log) = Default::default();
-        let mut timeline =
-            saved.unwrap_or(Timeline { boot_id: None, origin_ns: 0, reached_ms: 0, is_master: false, own, log });
+        let mut timeline = saved.unwrap_or_default();
+        timeline.version += 1;
         timeline.own.lower_to(end.phy);
         timeline.log.eras.lower_to(end.phy);
         let is_same_boot = boot_id.is_some() && timeline.boot_id == boot_id;
         if !is_same_boot || timeline.steady_ms(now.boot_ns) < timeline.reached_ms {
             timeline.boot_id = boot_id;
-            timeline.origin_ns = now.wall_ns - now.boot_ns - timeline.own.skew_ms() * NS_PER_MS;
-            timeline.catch_up(now, end);
+            timeline.anchor(now, end);
         } else if end.saved_phy < end.phy
             && let Some(skew_ms) = timeline.new_skew_ms(now)
         {
@@ -70,32 +74,45 @@ impl Timeline {
             timeline.step(Era { phy: end.phy, skew_ms, after_ms: noticed_ms, noticed_ms });
         }
         timeline.observe(now, end.phy, timeline.steady_ms(now.boot_ns));
+        if timeline.stopped_phy.take().is_some_and(|phy| phy < end.phy) {
+            // That program wrote wall times wherever this one has steady times.
+            let skew_ms = timeline.own.skew_ms();
+            let mut eras = timeline.log.eras.clone();
+            eras.shift(skew_ms);
+            timeline.follow(LogSteps { id: None, eras }, skew_ms);
+        }
         timeline
     }
 
-    /// How far steady time is behind what the store has already seen.
-    fn behind_ms(&self, now: Sample, end: LogEnd) -> Option<i64> {
-        let last_ms = self.log.eras.steady_of(end.last_store_ms, end.phy.saturating_sub(1), || i64::MAX / 2);
-        let behind_ms = last_ms.max(self.reached_ms) - self.steady_ms(now.boot_ns);
-        // A damaged record can have any store time.
-        (behind_ms >= STEP_MIN_MS && last_ms < i64::MAX / 2 / NS_PER_MS).then_some(behind_ms)
+    fn last_record_ms(&self, end: LogEnd) -> i64 {
+        self.log.eras.steady_of(end.last_store_ms, end.phy.saturating_sub(1), || i64::MAX / 2)
     }
 
-    fn catch_up(&mut self, now: Sample, end: LogEnd) {
-        self.origin_ns += self.behind_ms(now, end).unwrap_or(0) * NS_PER_MS;
+    /// Sets steady time after a reboot, by the shortest downtime that explains the wall clock. The reboot may have
+    /// undone a step back, and time never runs backward.
+    fn anchor(&mut self, now: Sample, end: LogEnd) {
+        let checkpoint_ms = self.own.steady_of(end.checkpoint_ms, end.phy, || i64::MAX / 2);
+        let seen_ms = self.last_record_ms(end).min(checkpoint_ms).max(self.reached_ms);
+        let skew_max_ms = now.wall_ns / NS_PER_MS - seen_ms;
+        let possible = self.own.skew_ms()..skew_max_ms + STEP_MIN_MS;
+        let skew_ms = self.own.skews_ms().filter(|skew_ms| possible.contains(skew_ms)).max().unwrap_or(skew_max_ms);
+        self.origin_ns = now.wall_ns - now.boot_ns - skew_ms * NS_PER_MS;
         self.reached_ms = self.steady_ms(now.boot_ns);
-        if let Some(skew_ms) = self.new_skew_ms(now) {
+        if skew_ms != self.own.skew_ms() {
             self.own.push(Era { phy: end.phy, skew_ms, after_ms: self.reached_ms, noticed_ms: self.reached_ms });
         }
     }
 
     pub(super) fn take_role(&mut self, is_master: bool, now: Sample, end: LogEnd) {
         self.is_master = is_master;
-        if is_master && self.log.id.is_none() {
-            self.log.id = Some(fastrand::u32(..));
-            self.catch_up(now, end);
+        if is_master {
+            self.log.id.get_or_insert_with(|| fastrand::u32(..));
         }
-        self.continue_log(now, end.phy, self.behind_ms(now, end).is_some());
+        let ahead_ms = self.last_record_ms(end).saturating_sub(self.steady_ms(now.boot_ns));
+        if is_master && ahead_ms >= STEP_MIN_MS {
+            self.log.eras.note_overrun(ahead_ms);
+        }
+        self.continue_log(now, end.phy, ahead_ms >= STEP_MIN_MS);
     }
 
     /// On a master, notes that its own clock writes the log from `phy` on.
@@ -171,7 +188,13 @@ mod tests {
     }
 
     fn fresh(wall_ms: i64, is_master: bool) -> Timeline {
-        start(None, "first", at(0, wall_ms), LogEnd { phy: 0, last_store_ms: 0, saved_phy: 0 }, is_master)
+        start(
+            None,
+            "first",
+            at(0, wall_ms),
+            LogEnd { phy: 0, last_store_ms: 0, checkpoint_ms: 0, saved_phy: 0 },
+            is_master,
+        )
     }
 
     fn age_ms(timeline: &Timeline, now: Sample, store_ms: i64, phy: u64) -> i64 {
@@ -183,7 +206,7 @@ mod tests {
     fn a_step_that_a_crash_left_unsaved_changes_no_age() {
         for error_ms in [HOUR, -HOUR] {
             let now = at(9000, T + 9000 + error_ms);
-            let end = LogEnd { phy: 300, last_store_ms: T + 2000 + error_ms, saved_phy: 0 };
+            let end = LogEnd { phy: 300, last_store_ms: T + 2000 + error_ms, checkpoint_ms: T, saved_phy: 0 };
             let timeline = start(Some(fresh(T, true)), "first", now, end, true);
             assert_eq!(age_ms(&timeline, now, T + 1000, 100), 8000);
             assert_eq!(age_ms(&timeline, now, end.last_store_ms, 200), 7000);
@@ -192,7 +215,7 @@ mod tests {
 
     #[test]
     fn after_a_reboot_the_wall_clock_counts_unless_it_went_back() {
-        let end = LogEnd { phy: 300, last_store_ms: T + 2000, saved_phy: 300 };
+        let end = LogEnd { phy: 300, last_store_ms: T + 2000, checkpoint_ms: T + 2500, saved_phy: 300 };
         for saved in [None, Some(fresh(T, true))] {
             for (wall_ms, age) in [(T + HOUR, HOUR - 1000), (5, 1000)] {
                 let now = at(5, wall_ms);
@@ -204,12 +227,43 @@ mod tests {
     }
 
     #[test]
+    fn a_reboot_that_corrects_the_clock_is_no_downtime() {
+        let mut timeline = fresh(T, true);
+        timeline.observe(at(3000, T + 3000 - 240 * HOUR), 300, T + 2900);
+        let end = LogEnd { phy: 300, last_store_ms: T + 2000, checkpoint_ms: T + 4000 - 240 * HOUR, saved_phy: 300 };
+        let now = at(5, T + 60_000);
+        assert_eq!(age_ms(&start(Some(timeline), "second", now, end, true), now, T + 1000, 100), 59_000);
+    }
+
+    #[test]
+    fn store_times_that_an_earlier_release_left_ahead_age_nothing() {
+        let end = LogEnd { phy: 300, last_store_ms: T + 240 * HOUR, checkpoint_ms: T + 2000, saved_phy: 300 };
+        let timeline = start(None, "first", at(5, T + 9000), end, true);
+        let records = [(T + 1000, 100), (end.last_store_ms, 200)];
+        assert_eq!(records.map(|(store_ms, phy)| age_ms(&timeline, at(12, 0), store_ms, phy)), [8007, 7]);
+        assert_eq!(timeline.log.eras.highest_from(0, T + 9007), end.last_store_ms);
+    }
+
+    #[test]
+    fn steady_time_returns_to_wall_time_once_another_program_has_written() {
+        let mut timeline = fresh(T, true);
+        timeline.observe(at(3000, T + 3000 + HOUR), 200, T + 2900);
+        timeline.stopped_phy = Some(300);
+        let now = at(9000, T + 9000 + HOUR);
+        for (phy, skew_ms) in [(300, HOUR), (400, 0)] {
+            let end = LogEnd { phy, last_store_ms: T + 4000 + HOUR, checkpoint_ms: T + 5000 + HOUR, saved_phy: phy };
+            let resumed = start(Some(timeline.clone()), "first", now, end, true);
+            assert_eq!((resumed.own.skew_ms(), age_ms(&resumed, now, T + 1000, 100)), (skew_ms, 8000));
+        }
+    }
+
+    #[test]
     fn a_promoted_slave_keeps_the_ages_whatever_the_two_clocks_did() {
         let (mut master, mut slave) = (fresh(T, true), fresh(T + 5 * HOUR, false));
         slave.follow(master.log.clone(), -5 * HOUR);
         master.observe(at(1500, T + 1500 - HOUR), 200, T + 1400);
         let now = at(9000, T + 9000 + 5 * HOUR);
-        let end = LogEnd { phy: 300, last_store_ms: T + 2000 - HOUR, saved_phy: 300 };
+        let end = LogEnd { phy: 300, last_store_ms: T + 2000 - HOUR, checkpoint_ms: T, saved_phy: 300 };
         let mut promoted = start(Some(slave), "first", now, end, true);
         promoted.apply(master.log, now, 300);
         let records = [(T + 1000, 100), (end.last_store_ms, 200), (T + 9000 + 5 * HOUR, 300)];

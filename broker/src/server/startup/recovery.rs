@@ -1,7 +1,7 @@
 //! Recovers the store before the shards start.
 use super::executor;
 use crate::Io;
-use crate::base::clock::Timeline;
+use crate::base::clock::{LogEnd, Timeline};
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
@@ -11,6 +11,7 @@ use crate::shard::clock_file;
 use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_store::commit_log::replay::replay;
+use uringmq_store::io::Io as _;
 use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
@@ -20,7 +21,7 @@ pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
     cpu: usize,
-) -> Result<(Opened, TimerFiles, Option<Timeline>), OpenError> {
+) -> Result<(Opened, TimerFiles, Option<Timeline>, LogEnd), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
     fresh_start::carry_out(&config)?;
     // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
@@ -38,6 +39,7 @@ pub(super) fn open_store(
                 cancel_truncation(&io, &store).await?;
             }
             store.topic_forms = control::topic_forms(&io, &config).await?;
+            let checkpoint_ms = io.metadata(&store.root.join("checkpoint")).await.map_or(0, |found| found.modified_ms);
             let replayed = replay(&io, &store).await?;
             let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
             let timers = timer::stored_files(&io, &config, opened.clean).await?;
@@ -49,11 +51,18 @@ pub(super) fn open_store(
                 min = %opened.min, end = %opened.end, clean = opened.clean, queues = opened.queues.len(),
                 scanned = opened.report.scanned_bytes, ms = started.elapsed().as_millis() as u64, "store open"
             );
-            Ok((opened, timers, clock_file::load(&io, &store.root).await?))
+            let end = log_end(&opened, checkpoint_ms);
+            Ok((opened, timers, clock_file::load(&io, &store.root).await?, end))
         })
         .map_err(OpenError::SpawnExecutor)?
         .join()
         .map_err(OpenError::RunExecutor)?
+}
+
+fn log_end(opened: &Opened, checkpoint_ms: i64) -> LogEnd {
+    // Recovery scans from the checkpoint, and the clock is saved before each checkpoint.
+    let saved_phy = opened.end.0.saturating_sub(if opened.clean { 0 } else { opened.report.scanned_bytes });
+    LogEnd { phy: opened.end.0, last_store_ms: opened.last_store_timestamp_ms, checkpoint_ms, saved_phy }
 }
 
 /// Cancels a scheduled truncation, because only a slave can get the removed bytes back from a master.

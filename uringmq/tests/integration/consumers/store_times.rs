@@ -17,6 +17,7 @@ fn a_corrected_clock_leaves_store_times_and_searches_right() {
         let mut client = server.client();
         client.create_topic("T", 1);
         let before_ms = send(&mut client, "before");
+        let backup = std::fs::read(server.store().join("config/clock.json")).unwrap();
         clock.set(error_s).unwrap();
         clock.elapse(600).unwrap();
         let wrong_ms = [(); 3].map(|()| send(&mut client, "wrong"))[0];
@@ -27,11 +28,13 @@ fn a_corrected_clock_leaves_store_times_and_searches_right() {
         assert!((sent_ms - 1..=now_ms() + 1).contains(&(after_ms - 1_200_000)), "{after_ms} at {sent_ms}");
         assert!(eventually(|| server.log().matches("the wall clock stepped").count() >= 2));
         assert!(server.stop().success());
+        std::fs::write(server.store().join("config/clock.json"), backup).unwrap();
         server.start_stopped();
 
         let mut client = server.client();
         let dates = [before_ms, before_ms + 500_000, after_ms, after_ms + 1];
         assert_eq!(dates.map(|date_ms| client.search("T", 0, date_ms, "")), [0, 1, 4, 5], "{error_s}");
+        assert_eq!(client.search("T", 0, wrong_ms, ""), i64::from(error_s > 0), "the earlier of its meanings");
         for (store_ms, body) in [(before_ms, "before"), (wrong_ms, "wrong"), (after_ms, "after")] {
             let time = store_ms.to_string();
             let (_, found) = client.query("T", "all", &[("beginTimestamp", &time), ("endTimestamp", &time)]);
