@@ -5,16 +5,25 @@ use uringmq_proto::settings::listed::{Fault, Settings};
 use uringmq_proto::settings::reader::Reader;
 use uringmq_proto::settings::{ConfigError, ValueSource};
 
-type Convert = fn(&str) -> Result<String, String>;
+/// A property, its key, and its value in the form of that key.
+type Alias = (&'static str, &'static str, Result<String, String>);
 
-/// Each property, its key, and the conversion of its value.
-const ALIASES: [(&str, &str, Convert); 5] = [
-    ("rocketmq.broker.diskSpaceWarningLevelRatio", "diskSpaceWarningLevelRatio", percent),
-    ("rocketmq.broker.diskSpaceCleanForciblyRatio", "diskSpaceCleanForciblyRatio", percent),
-    ("rocketmq.namesrv.addr", "namesrvAddr", |text| Ok(text.to_owned())),
-    ("rocketmq.namesrv.domain", "rmqAddressServerDomain", |text| Ok(text.to_owned())),
-    ("rocketmq.namesrv.domain.subgroup", "rmqAddressServerSubGroup", |text| Ok(text.to_owned())),
-];
+/// Returns the properties that are set.
+fn aliases(config: &BrokerConfig) -> Vec<Alias> {
+    let fractions = [
+        ("rocketmq.broker.diskSpaceWarningLevelRatio", "diskSpaceWarningLevelRatio", &config.disk_full_property),
+        ("rocketmq.broker.diskSpaceCleanForciblyRatio", "diskSpaceCleanForciblyRatio", &config.disk_force_property),
+    ];
+    let texts = [
+        ("rocketmq.namesrv.addr", "namesrvAddr", &config.namesrv_addr_property),
+        ("rocketmq.namesrv.domain", "rmqAddressServerDomain", &config.address_server_property),
+        ("rocketmq.namesrv.domain.subgroup", "rmqAddressServerSubGroup", &config.address_server_group_property),
+    ];
+    let is_set = |(_, _, text): &(&str, &str, &String)| !text.is_empty();
+    let fractions = fractions.into_iter().filter(is_set).map(|(property, key, text)| (property, key, percent(text)));
+    let texts = texts.into_iter().filter(is_set).map(|(property, key, text)| (property, key, Ok(text.clone())));
+    fractions.chain(texts).collect()
+}
 
 fn percent(text: &str) -> Result<String, String> {
     let fraction = text.parse::<f64>().ok().filter(|fraction| (0.0..=1.0).contains(fraction));
@@ -23,22 +32,18 @@ fn percent(text: &str) -> Result<String, String> {
         .ok_or_else(|| "is not a fraction from 0 to 1".to_owned())
 }
 
-/// Returns the value that a property gives its key, or `None` if the property is not set.
-fn value_of(
-    config: &BrokerConfig,
-    (property, key, convert): (&'static str, &str, Convert),
-) -> Result<Option<String>, Fault> {
-    let Some(text) = Settings::get(config, property).filter(|text| !text.is_empty()) else { return Ok(None) };
-    let value = convert(&text).map_err(|why| (property, why))?;
+/// Returns the value that a property gives its key, if the key accepts it.
+fn value_of(config: &BrokerConfig, (property, key, value): Alias) -> Result<String, Fault> {
+    let value = value.map_err(|why| (property, why))?;
     config.clone().put_within_limit(key, &value).map_err(|why| (property, why))?;
-    Ok(Some(value))
+    Ok(value)
 }
 
 /// Sets the keys that only their properties give. [`check`] reports an invalid value afterwards, with its source.
 pub(super) fn apply(reader: &mut Reader<BrokerConfig>) -> Result<(), ConfigError> {
-    for alias @ (property, key, _) in ALIASES {
+    for alias @ (property, key, _) in aliases(reader.config()) {
         if !reader.is_given(key)
-            && let Ok(Some(value)) = value_of(reader.config(), alias)
+            && let Ok(value) = value_of(reader.config(), alias)
         {
             reader.set(key, &value, ValueSource::Flag(property))?;
         }
@@ -47,5 +52,5 @@ pub(super) fn apply(reader: &mut Reader<BrokerConfig>) -> Result<(), ConfigError
 }
 
 pub(super) fn check(config: &BrokerConfig) -> Result<(), Fault> {
-    ALIASES.into_iter().try_for_each(|alias| value_of(config, alias).map(drop))
+    aliases(config).into_iter().try_for_each(|alias| value_of(config, alias).map(drop))
 }
