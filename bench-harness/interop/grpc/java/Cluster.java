@@ -18,6 +18,7 @@ import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
+import org.apache.rocketmq.remoting.exception.RemotingTimeoutException;
 import org.apache.rocketmq.remoting.protocol.body.BrokerReplicasInfo.ReplicasInfo;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
@@ -96,11 +97,20 @@ final class Cluster {
     /** Waits until the slave is in the SyncStateSet, and has copied the topic and the group. */
     private static void awaitReplica(String name, String controller, String master, String slave) throws Exception {
         DefaultMQAdminExt admin = Remoting.admin();
-        await("two replicas in sync", slave, () -> replicas(controller).getInSyncReplicas().size() == 2);
+        await("two replicas in sync", slave, () -> hasTwoInSync(controller));
         equal("the first master", master, replicas(controller).getMasterAddress());
         long timeout = REQUEST_TIMEOUT.toMillis();
         await("the slave has the topic and the group", slave, () -> admin.getAllTopicConfig(slave, timeout).getTopicConfigTable().containsKey(name)
             && admin.getAllSubscriptionGroup(slave, timeout).getSubscriptionGroupTable().containsKey(name));
+    }
+
+    /** The client's fixed 3 s include loading its classes, so the first poll can time out on a busy host. */
+    private static boolean hasTwoInSync(String controller) throws Exception {
+        try {
+            return replicas(controller).getInSyncReplicas().size() == 2;
+        } catch (RemotingTimeoutException unanswered) {
+            return false;
+        }
     }
 
     private static ReplicasInfo replicas(String controller) throws Exception {
