@@ -6,7 +6,8 @@ use crate::faults::clock;
 use crate::faults::retry::send_back;
 use crate::faults::timers::{await_pending_timers, statistic};
 
-const SETTINGS: &str = "messageDelayLevel=10m\nchannelExpiredTimeout=36000000000\ntransactionTimeOut=36000000";
+const SETTINGS: &str =
+    "brokerName=broker-a\nmessageDelayLevel=10m\nchannelExpiredTimeout=36000000000\ntransactionTimeOut=36000000";
 const WAITS: [(&str, &str); 2] = [("DELAY", "1"), ("TIMER_DELAY_SEC", "600")];
 
 #[track_caller]
@@ -15,9 +16,9 @@ fn await_all(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
     client.pull_all(topic, 0, 0, count)
 }
 
-/// Takes the two messages that wait for `topic` through their delivery, a send-back, the dead-letter topic and a POP
-/// retry. Returns the copies of each stage.
-fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Vec<Message>; 4] {
+/// Takes the two messages that wait for `topic` through their delivery, a send-back, the dead-letter topic, a POP
+/// retry, and the move of the send-backs when their group begins to pop. Returns the copies of each stage.
+fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Vec<Message>; 5] {
     clock.elapse(601).unwrap();
     let due = await_all(client, topic, 2);
     for message in &due {
@@ -28,7 +29,14 @@ fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Ve
     clock.elapse(1202).unwrap();
     let [retried, dead, revived] =
         ["%RETRY%g", "%DLQ%g", &format!("%RETRY%h_{topic}")].map(|to| await_all(client, to, 2));
-    [due, retried, dead, revived]
+    let moved_to = format!("%RETRY%g_{topic}");
+    let pop = Pop { invisible_ms: 600_000, ..Pop::of(topic, "g") };
+    let has_moved = eventually(|| {
+        client.pop(&pop);
+        client.bounds(&moved_to, 0).1 > 0
+    });
+    assert!(has_moved, "{moved_to} is empty");
+    [due, retried, dead, revived, await_all(client, &moved_to, 2)]
 }
 
 #[test]
