@@ -13,6 +13,7 @@ mod immediate;
 mod kill;
 mod lagging;
 mod limits;
+mod one_fault;
 mod operating;
 mod parsers;
 mod release;
