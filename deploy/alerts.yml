@@ -19,6 +19,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damage in its commit log; check its disk and its log output."
+      - alert: UringMQFinding
+        expr: uringmq_finding{level=~"Fault|Incomplete"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.finding }}; `uringmq doctor` shows the cause and the remedy."
       - alert: UringMQDiskFilling
         expr: uringmq_disk_used_ratio > 0.8
         for: 10m

@@ -4,6 +4,7 @@
 mod compat;
 pub mod config;
 pub mod conflicts;
+pub mod findings;
 pub mod logs;
 pub mod metrics;
 pub mod priority;

@@ -3,6 +3,7 @@ use super::{Broker, Cluster, findings, parse};
 use crate::time::{now_ms, show_span};
 use serde::Serialize;
 use uringmq_monitor::conflicts::{Conflict, Kind};
+use uringmq_monitor::findings::{Level, parse as parse_finding};
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::on_call::MissingBroker;
 use uringmq_proto::body::route::ClusterInfo;
@@ -152,8 +153,13 @@ fn of_replicas(subject: &str, node: &Node, wanted: i32) -> Option<Check> {
 }
 
 fn of_runtime_info(cluster: &Cluster, node: &Node, broker: &Broker, subject: &str) -> Vec<Check> {
-    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"").ok();
-    let table = answer.and_then(|answer| parse::<KvTable>(&answer).ok()).map(|info| info.table);
+    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"");
+    let table = match answer.and_then(|answer| parse::<KvTable>(&answer)) {
+        Ok(info) => info.table,
+        Err(failure) => {
+            return vec![Check::warn(subject, format!("its findings are not checked: {}", failure.text), "Try again.")];
+        }
+    };
     let check = |(key, value): (String, String)| match key.strip_prefix("commitLogDiskRatio_") {
         Some(dir) if value.starts_with('-') => {
             Some(Check::fail(subject, format!("commit log directory {dir} is unavailable"), "Mount its disk again."))
@@ -169,9 +175,19 @@ fn of_runtime_info(cluster: &Cluster, node: &Node, broker: &Broker, subject: &st
         }
         None if key == "ioBackend" => Some(Check::ok(subject, format!("runs on {value}"))),
         None if key.starts_with("ioFallback.") => Some(Check::warn(subject, value, "")),
-        _ => None,
+        _ => of_finding(subject, &key, &value),
     };
-    table.into_iter().flatten().filter_map(check).collect()
+    table.into_iter().filter_map(check).collect()
+}
+
+fn of_finding(subject: &str, key: &str, value: &str) -> Option<Check> {
+    let (level, text) = parse_finding(key, value)?;
+    let state = match level {
+        Level::Fine => State::Ok,
+        Level::Warning => State::Warn,
+        _ => State::Fail,
+    };
+    Some(Check::new(state, subject, text.to_owned(), ""))
 }
 
 fn of_tier(subject: &str, status: TierStatus) -> Option<Check> {

@@ -3,6 +3,7 @@ pub(crate) mod clock;
 pub mod descriptors;
 pub(crate) mod disk_watch;
 pub mod error;
+pub(crate) mod findings;
 pub(crate) mod lease;
 pub mod machine;
 pub(crate) mod off_shard;

@@ -8,6 +8,7 @@ mod shard_thread;
 pub use crate::compat::renamed_types::in_server_startup::*;
 
 use crate::base::clock::Clock;
+use crate::base::findings::Findings;
 use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
@@ -74,6 +75,7 @@ struct ShardContext {
     wires: Wires,
     marks: Arc<Marks>,
     clock: Arc<Clock>,
+    findings: Arc<Findings>,
     on_disk: Arc<OnDisk>,
     balancer: ConnectionBalancer,
     fast_spread: ConnectionBalancer,
@@ -131,6 +133,7 @@ fn try_run(
     let started = Instant::now();
     machine::small_pages();
     let BrokerRun { mut config, beside, stop, ready } = run;
+    let findings = Arc::new(Findings::default());
     let cpus = allowed_cpus(&config);
     config.rebuild_added_properties();
     // Under a CPU quota, the available parallelism is less than the number of cores.
@@ -219,6 +222,7 @@ fn try_run(
         }),
         clock: Arc::new(Clock::start(timeline, log_end, config.role != BrokerRole::Slave)),
         config: Arc::new(config),
+        findings,
         users,
         marks: Arc::new(Marks {
             min: AtomicU64::new(opened.min.0),

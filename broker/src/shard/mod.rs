@@ -40,6 +40,7 @@ pub use crate::compat::in_shard::*;
 pub use traffic::Counters;
 
 use crate::base::clock::Clock;
+use crate::base::findings::Findings;
 use crate::base::lease::MasterLease;
 use crate::base::placement::{self, ShardId};
 use crate::base::reply;
@@ -144,6 +145,7 @@ pub struct Shard {
     pub(crate) rosters: rosters::Rosters,
     pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
     pub marks: Arc<Marks>,
+    pub(crate) findings: Arc<Findings>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) clock_file: clock_file::ClockFile,
     /// The lease that a master in controller mode needs to acknowledge writes. `None` on other brokers.

@@ -57,6 +57,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         shard.get::<AdminState>().expiring.borrow().add_metrics(&mut server_status.metrics);
         shard.get::<AdminState>().expired.borrow().add_metrics(&mut server_status.metrics);
         Healing::of(&shard).add_metrics(&mut server_status.metrics);
+        shard.findings.add_metrics(&mut server_status.metrics);
         carry::add_metrics(&shard, &mut server_status.metrics);
         crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
         members::add_metrics(&shard, &mut server_status.metrics).await;

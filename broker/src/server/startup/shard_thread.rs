@@ -130,6 +130,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         rosters: Default::default(),
         generations,
         marks: parts.marks.clone(),
+        findings: parts.findings.clone(),
         clock: parts.clock.clone(),
         clock_file: Default::default(),
         lease: parts.replicas.as_ref().filter(|_| config.role != BrokerRole::Slave).map(|(of, _)| of.lease.clone()),

@@ -2,6 +2,7 @@
 //! common requests. It does not depend on the server's internals.
 #[path = "../../../../remoting/tests/integration/common/client.rs"]
 mod client;
+pub mod findings;
 pub mod halves;
 mod launch;
 pub mod lite;

@@ -1,0 +1,21 @@
+//! Reads what a broker has found out about itself.
+use super::{Client, until};
+use serde_json::Value;
+use std::net::SocketAddr;
+use uringmq_proto::codes::request::GET_BROKER_RUNTIME_INFO;
+
+/// The broker's finding of this kind as `LEVEL: TEXT`; empty if it has none. Waits for a broker that is restarting.
+pub fn finding(broker: SocketAddr, kind: &str) -> String {
+    let info: Value = until("the runtime info", || {
+        let mut client = Client::try_connect(broker)?;
+        let asked = client.ask(GET_BROKER_RUNTIME_INFO, 0, &[], b"");
+        let response = std::iter::from_fn(|| client.receive()).find(|response| response.opaque == asked)?;
+        serde_json::from_slice(&response.body).ok()
+    });
+    info["table"][format!("finding.{kind}")].as_str().unwrap_or_default().to_owned()
+}
+
+/// Waits until the finding contains `part`, and returns it.
+pub fn await_finding(broker: SocketAddr, kind: &str, part: &str) -> String {
+    until(&format!("a finding {kind} with {part:?}"), || Some(finding(broker, kind)).filter(|text| text.contains(part)))
+}
