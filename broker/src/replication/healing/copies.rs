@@ -30,7 +30,7 @@ pub(super) fn segment_end(shard: &Shard, at: u64) -> u64 {
 
 /// Returns `address/epoch` of the master whose log this log is known to match. Replicas exchange bytes only if their
 /// values are equal.
-async fn lineage(shard: &Rc<Shard>) -> Option<String> {
+pub(in crate::replication) async fn lineage(shard: &Rc<Shard>) -> Option<String> {
     let master = if shard.is_slave() { calls::followed_master(shard)?.broker } else { shard.store_host.to_string() };
     let epoch =
         |s: Rc<Shard>| async move { s.get::<Replication>().switch.as_ref().map_or(0, |it| it.view.borrow().epoch) };
@@ -61,7 +61,7 @@ pub(crate) async fn read_for_peer(shard: &Rc<Shard>, asked: &ReadCommitLog<'_>) 
 }
 
 /// The other replicas' addresses, from the NameServers.
-pub(super) async fn peers(shard: &Shard) -> Vec<String> {
+pub(in crate::replication) async fn peers(shard: &Shard) -> Vec<String> {
     let replicas = shard.get::<Control>().registration.replicas_of(&shard.config().broker_name).await;
     replicas.unwrap_or_default().into_values().filter(|address| *address != shard.store_host.to_string()).collect()
 }

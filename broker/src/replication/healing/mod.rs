@@ -1,5 +1,5 @@
 //! Repairs damage in the commit log from the other replicas, whose logs are identical to it. Runs on shard 0.
-mod copies;
+pub(super) mod copies;
 pub(crate) mod fresh_start;
 mod mend;
 mod peer_wait;
