@@ -248,6 +248,15 @@ cluster_100() {
     | awk '{ print; fflush() } /^seed .* failovers$/ { n = $3 } END { if (n < 100) { print "FAILED: fewer than 100 failovers"; exit 1 } }'
 }
 
+# FAULTS faults of one node, 200 by default. Each run has 50, because every fault reads the whole log back, and a seed draws one layout.
+cluster_flaws() {
+  local files=damage-file,truncate-file,delete-file,roll-back-file,damage-file left
+  for ((left = ${FAULTS:-200}; left > 0; left -= 50)); do
+    cluster h 1800 "$files,change-setting,clone-store,$files,nearly-full,change-setting,$files,stutter,change-setting,swap-address" \
+      --faults $((left < 50 ? left : 50)) --shards 1,1,2,8 --producers 1 --pause-ms 50 --queues 2 --state-pause-ms 300 --set minInSyncReplicas=2 || return
+  done
+}
+
 # cluster_upgrade COMMIT LETTER: builds that release once, and upgrades a cluster from it under load.
 cluster_upgrade() {
   local old=$CACHE/uringmq-$1 tree=$LOGS/$1
@@ -350,6 +359,7 @@ run_stage() {
     cluster-clock) stage cluster-clock cluster b 85 clock,replace-controller,kill,pause,clock,replace-broker,partition ;;
     cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
     cluster-100) stage cluster-100 cluster_100 ;;
+    cluster-flaws) stage cluster-flaws cluster_flaws ;;
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
     cluster-upgrade) stage cluster-upgrade cluster_upgrade 79e0e642 e ;;
     cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade 42f71ec f ;;
@@ -381,7 +391,7 @@ FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
+CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
 
 LONG_PARTS=(rust clusters full epoll soaks alone)
 

@@ -4,6 +4,8 @@
 //! [`workloads`] exercise all other state, which [`judge`] verifies. Requires root and iproute2; some faults also need
 //! mkfs.ext4 and loop devices, or a C compiler.
 //!
+//! [`flaws`] give one node a wrong file, setting, address or disk, and verify that it heals.
+//!
 //! The main thread injects the faults one at a time. The seed determines the brokers' [`layout`] and which faults
 //! occur, but not the timing of their effects.
 mod args;
@@ -13,6 +15,7 @@ mod clocks;
 mod damage;
 mod disk;
 mod elect;
+mod flaws;
 mod history;
 mod judge;
 mod layout;
@@ -20,6 +23,7 @@ mod nemesis;
 mod net;
 mod nodes;
 mod operation;
+mod payload;
 mod power;
 mod readback;
 mod replace;
@@ -38,13 +42,16 @@ use crate::support::error::BenchError;
 use crate::support::peer::{Caller, mix, now_ms};
 use crate::support::process::catch_interrupts;
 pub(crate) use args::ClusterArgs;
+use args::Nemesis;
 use check::{Replica, Rules, check};
 use client::{Controls, Plan, TOPIC};
+use flaws::Trials;
 use history::{ClusterState, Event, History};
 use layout::BROKERS;
 use nemesis::{Fault, Kind};
 use nodes::{NodeId, Nodes, Role};
 use operation::{Action, Workload};
+use payload::Originals;
 use rng::SeededRng;
 use std::fs;
 use std::sync::Arc;
@@ -67,7 +74,7 @@ pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
     let _claim = setup::claim(&args.dir)?;
     let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;
-    let history = Arc::new(History::create(&args.dir.join(setup::HISTORY))?);
+    let history = Arc::new(History::create(&args.dir.join(setup::HISTORY), Originals::new(args.size as usize))?);
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
     run.attempt(|run| run.faults(SeededRng(mix(seed))))?;
@@ -90,6 +97,7 @@ struct Run {
     clients: Option<JoinHandle<Result<(), BenchError>>>,
     /// Violations detected outside the history, such as a node that exited unexpectedly.
     wrong: Vec<String>,
+    trials: Trials,
 }
 
 impl Run {
@@ -107,11 +115,10 @@ impl Run {
             queues: args.queues,
             producers: args.producers,
             pause: Duration::from_millis(args.pause_ms),
-            size: args.size as usize,
         };
         let (of_clients, to_clients) = (history.clone(), controls.clone());
         let clients = thread::spawn(move || on_executor(None, move || client::run(plan, of_clients, to_clients)));
-        Ok(Run { args, nodes, history, controls, clients: Some(clients), wrong: Vec::new() })
+        Ok(Run { args, nodes, history, controls, clients: Some(clients), wrong: Vec::new(), trials: Trials::default() })
     }
 
     /// Polls the cluster state until `good` holds. Returns `Ok(false)` on timeout, and an error if the run is
@@ -152,6 +159,9 @@ impl Run {
             caller.close().await;
             Ok(())
         })?;
+        if self.args.has_flaws() {
+            flaws::age(&mut self.nodes, master, &self.history)?;
+        }
         let brokers = NodeId::all(Role::Broker).map(|id| self.nodes.at(id)).collect();
         let (selected, pause) = (self.args.workloads(), Duration::from_millis(self.args.state_pause_ms));
         println!("state that is checked besides messages: {selected:?}");
@@ -182,12 +192,14 @@ impl Run {
                     .filter(is_wanted)
                     .any(|action| self.history.has_succeeded(workload, *action, since_ms))
             };
-            wait::require(&format!("progress of {workload:?}"), || has(true) && has(false))?;
+            wait::require(&format!("progress of {workload:?} after {}", self.history.last_fault()), || {
+                has(true) && has(false)
+            })?;
         }
         Ok(())
     }
 
-    /// Injects one fault after another until the time limit or the failover count is reached, or the group fails to
+    /// Injects one fault after another until the time limit or the wanted count is reached, or the group fails to
     /// recover.
     fn faults(&mut self, mut rng: SeededRng) -> Result<(), BenchError> {
         if let Some(old) = &self.nodes.setting().old {
@@ -197,19 +209,27 @@ impl Run {
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();
         let mut round = 0;
-        while match self.args.failovers {
-            Some(wanted) => Instant::now() < end && self.history.live().failovers < wanted,
-            None => Instant::now() < end || round < kinds.len(),
+        while match (self.args.faults, self.args.failovers) {
+            (Some(wanted), _) => round < wanted,
+            (None, Some(wanted)) => Instant::now() < end && self.history.live().failovers < wanted,
+            (None, None) => Instant::now() < end || round < kinds.len(),
         } {
-            self.serve(Duration::from_millis(1000 + rng.below(2000)))?;
+            let nemesis = kinds[round % kinds.len()];
+            let pause_ms = if matches!(nemesis, Nemesis::Flaw(_)) { 0 } else { 1000 + rng.below(2000) };
+            self.serve(Duration::from_millis(pause_ms))?;
             wait::require("a master", || self.history.live().master.is_some())?;
             let Some(master) = self.history.live().master else { continue };
             // The first round targets the master, so that even a short run hits the master with every kind of fault.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
-            let mut fault = Fault::choose(&mut rng, kinds[round % kinds.len()], master, masters_only);
-            fault.target = self.nodes.successor(fault.target);
             round += 1;
-            self.inject(&fault)?;
+            match nemesis {
+                Nemesis::Passing(kind) => {
+                    let mut fault = Fault::choose(&mut rng, kind, master, masters_only);
+                    fault.target = self.nodes.successor(fault.target);
+                    self.inject(&fault)?;
+                }
+                Nemesis::Flaw(flaw) => self.trials.run(flaw, &mut self.nodes, &self.history, rng.fork())?,
+            }
         }
         for kind in kinds.iter().skip(round).filter(|kind| !kinds[..round].contains(kind)) {
             println!("not tested, because the run ended first: {}", kind.word());
@@ -276,7 +296,7 @@ impl Run {
             self.wrong.extend(secrets::leaks(&self.nodes.store(broker))?);
         }
         let end = readback::settled(&self.nodes)?;
-        let replicas = readback::replicas(&self.nodes, self.args.queues)?;
+        let replicas = readback::replicas(&self.nodes, self.args.queues, self.history.clone())?;
         // The files are read last, because with `asyncFlushAck=MEMORY` they follow the end that a broker reports.
         self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
         if self.nodes.setting().layout.has_tier(&self.args.set) {
@@ -294,6 +314,8 @@ impl Run {
         let window_ms = i64::from(self.args.window_secs) * 1000;
         let rules = Rules { nothing_lost: !self.args.asynchronous, window_ms };
         report::print_failovers(&events, seed);
+        self.trials.print();
+        self.wrong.splice(..0, self.trials.violations.drain(..));
         let mut all = self.wrong.clone();
         for workload in self.args.workloads() {
             let findings = judge::judge(&events, workload);

@@ -1,9 +1,13 @@
 //! The flags of `bench cluster`.
+use super::flaws::Flaw;
 use super::nemesis::Kind;
+use super::nodes::Role;
 use super::operation::Workload;
 use crate::model::ops::SHARDS;
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClusterArgs {
@@ -23,9 +27,12 @@ pub(crate) struct ClusterArgs {
     /// limit)
     #[arg(long)]
     pub(super) failovers: Option<u32>,
+    /// Run until this many faults were injected, however long that takes
+    #[arg(long, conflicts_with = "failovers")]
+    pub(super) faults: Option<usize>,
     /// Kinds of faults, injected repeatedly in this order
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause,partition,one-way,slow")]
-    pub(super) nemesis: Vec<Kind>,
+    pub(super) nemesis: Vec<Nemesis>,
     /// Random seed for the faults, the shards, the tier and the acknowledgement mode; printed in the output
     #[arg(long)]
     pub(super) seed: Option<u64>,
@@ -71,11 +78,61 @@ pub(crate) struct ClusterArgs {
     pub(super) disk_mib: u32,
 }
 
+/// A value of `--nemesis`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Nemesis {
+    /// A fault that the rig ends.
+    Passing(Kind),
+    /// A fault from which the node must heal.
+    Flaw(Flaw),
+}
+
+impl Nemesis {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Nemesis::Passing(kind) => kind.word(),
+            Nemesis::Flaw(flaw) => flaw.word(),
+        }
+    }
+}
+
+impl ValueEnum for Nemesis {
+    fn value_variants<'a>() -> &'a [Nemesis] {
+        static ALL: LazyLock<Vec<Nemesis>> = LazyLock::new(|| {
+            let passing = Kind::value_variants().iter().copied().map(Nemesis::Passing);
+            passing.chain(Flaw::value_variants().iter().copied().map(Nemesis::Flaw)).collect()
+        });
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Nemesis::Passing(kind) => kind.to_possible_value(),
+            Nemesis::Flaw(flaw) => flaw.to_possible_value(),
+        }
+    }
+}
+
 impl ClusterArgs {
+    pub(super) fn has(&self, kind: Kind) -> bool {
+        self.nemesis.contains(&Nemesis::Passing(kind))
+    }
+
+    pub(super) fn has_flaws(&self) -> bool {
+        self.nemesis.iter().any(|nemesis| matches!(nemesis, Nemesis::Flaw(_)))
+    }
+
+    pub(super) fn needs_disk(&self, role: Role) -> bool {
+        self.nemesis.iter().any(|nemesis| match nemesis {
+            Nemesis::Passing(kind) => kind.needs_disk(role),
+            Nemesis::Flaw(flaw) => *flaw == Flaw::NearlyFull && role == Role::Broker,
+        })
+    }
+
     pub(super) fn workloads(&self) -> Vec<Workload> {
         if self.messages_only || self.asynchronous {
             Vec::new()
-        } else if self.nemesis.contains(&Kind::Clock) {
+        } else if self.has(Kind::Clock) {
             Workload::UNTIMED.to_vec()
         } else {
             [&Workload::UNTIMED[..], &Workload::TIMED].concat()

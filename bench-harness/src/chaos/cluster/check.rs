@@ -1,7 +1,7 @@
 //! Checks the history against the final state of the replicas. The checker sends no requests and reads no files. Its
 //! invariants:
 //!
-//! - No acknowledged message is lost, or stored at a position other than the acknowledged one.
+//! - No acknowledged message is lost, altered, or stored at a position other than the acknowledged one.
 //! - No two brokers acknowledge messages in the same epoch. The evidence is the epoch that each broker reports, the
 //!   epoch that contains the message's log offset, and the master that the controllers named.
 //! - All replicas have the same messages at the same queue offsets, and the same epochs. No message is stored twice,
@@ -91,6 +91,7 @@ pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules
     same_replicas(replicas, master, &mut verdict);
     let positions = positions(last, &mut verdict);
     sends(events, last, &positions, rules, &mut verdict);
+    alterations(events, &mut verdict);
     epochs(events, last, &mut verdict);
     consumed(events, last, rules, &mut verdict);
     check_offset_regressions(events, rules, &mut verdict);
@@ -171,6 +172,19 @@ fn sends(events: &[Event], last: &Replica, positions: &HashMap<u64, (u32, i64)>,
         }
     }
     verdict.lost_at_ms.sort();
+}
+
+fn alterations(events: &[Event], verdict: &mut Verdict) {
+    let mut fault = "no fault";
+    for event in events {
+        match event {
+            Event::Fault { what, .. } | Event::Detail { what, .. } => fault = what,
+            Event::Altered { broker, how, .. } => {
+                verdict.violation(format!("after {fault}: at broker {broker}, {how}"))
+            }
+            _ => {}
+        }
+    }
 }
 
 fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {

@@ -3,6 +3,7 @@
 //! on one executor, outside the nodes' namespaces.
 use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
+use super::payload::{self, id_of};
 use crate::chaos::kill::write_body;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
@@ -27,7 +28,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(100);
 const ROUTES_EVERY: Duration = Duration::from_millis(200);
 /// Retry delay after a failed request, or while no master is known.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
-/// A consumer's pause at the end of its queue.
+/// A consumer's shortest pause at the end of its queue. It is longer with slow producers.
 const END_PAUSE: Duration = Duration::from_millis(20);
 const COMMIT_EVERY_MS: i64 = 200;
 
@@ -40,8 +41,6 @@ pub(super) struct Plan {
     pub(super) producers: u32,
     /// Pause between two sends of a producer.
     pub(super) pause: Duration,
-    /// Largest body, in bytes.
-    pub(super) size: usize,
 }
 
 impl Plan {
@@ -249,8 +248,8 @@ impl Clients {
     /// Sends message `id`. Returns the outcome and the broker that stored the message, which differs from `link.broker`
     /// if the request was forwarded.
     async fn send(&self, link: &Link, id: u64, queue: u32, body: &mut Vec<u8>) -> (Outcome, usize) {
-        write_body(body, id, self.plan.size);
-        let properties = format!("UNIQ_KEY\u{1}{id:032X}\u{2}WAIT\u{1}true\u{2}");
+        write_body(body, id, self.history.originals.size);
+        let properties = payload::properties(id);
         let message = Outgoing { topic: TOPIC, half: false, queue, properties: &properties, body, batch: false };
         let answered = async { link.caller.send(&message).await.ok() };
         let Some(answer) = or(answered, self.deposed(link.caller.peer())).await else {
@@ -301,6 +300,7 @@ impl Clients {
             let found: Vec<(i64, u64)> = pulled
                 .records(true)
                 .map_while(Result::ok)
+                .inspect(|record| self.history.check_delivery(broker, record))
                 .map(|record| (record.queue_offset, id_of(record.body)))
                 .collect();
             let at_end = found.is_empty();
@@ -314,16 +314,11 @@ impl Clients {
                 self.history.add(Event::Commit { at_ms: committed_ms, queue, broker, offset: committed });
             }
             if at_end {
-                Timer::new(END_PAUSE).await;
+                Timer::new(self.plan.pause.clamp(END_PAUSE, ROUTES_EVERY)).await;
             }
         }
         Some(())
     }
-}
-
-/// Returns the message id at the start of `body`. A body that is too short yields 0, which no message uses.
-pub(super) fn id_of(body: &[u8]) -> u64 {
-    body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id))
 }
 
 fn master_of(body: &[u8]) -> Option<SocketAddr> {

@@ -1,5 +1,4 @@
 //! Removes acknowledged records from the store of a killed broker, to simulate a power failure or a lost disk.
-use super::nodes::SEGMENT_BYTES;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -9,12 +8,13 @@ pub(super) fn shorten_log(store: &Path, end: u64) -> io::Result<()> {
     for entry in fs::read_dir(store.join("commitlog"))? {
         let entry = entry?;
         let Ok(start) = entry.file_name().to_string_lossy().parse::<u64>() else { continue };
+        let bytes = entry.metadata()?.len();
         if start >= end {
             fs::remove_file(entry.path())?;
-        } else if end - start < SEGMENT_BYTES {
+        } else if end - start < bytes {
             let segment = File::options().write(true).open(entry.path())?;
             segment.set_len(end - start)?;
-            segment.set_len(SEGMENT_BYTES)?;
+            segment.set_len(bytes)?;
         }
     }
     Ok(())

@@ -155,6 +155,18 @@ impl Disk {
         Ok(())
     }
 
+    /// Allocates space until `percent` of the disk is used.
+    pub(super) fn fill_to(&self, percent: u64) -> Result<(), BenchError> {
+        let (root, _) = self.open()?;
+        let fill = || {
+            let space = nix::sys::statvfs::fstatvfs(&root)?;
+            let blocks = space.blocks_available().saturating_sub(space.blocks() * (100 - percent) / 100).max(1);
+            let file = File::create(self.mount.join(FILLER))?;
+            Ok(nix::fcntl::posix_fallocate(file.as_raw_fd(), 0, (blocks * space.fragment_size()) as i64)?)
+        };
+        fill().map_err(self.error())
+    }
+
     pub(super) fn empty(&self) {
         let _ = fs::remove_file(self.mount.join(FILLER)); // The file exists only if the disk was filled.
     }

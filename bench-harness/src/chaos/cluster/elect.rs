@@ -6,7 +6,7 @@ use super::{replace, wait};
 use crate::model::clients::Link;
 use crate::support::error::BenchError;
 use std::time::Duration;
-use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
+use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember, ReplicasInfo};
 use uringmq_proto::codes::request;
 
 const CALL_MAX: Duration = Duration::from_secs(3);
@@ -33,15 +33,33 @@ fn member_id(group: &ReplicasInfo, address: &str) -> Option<i64> {
     group.in_sync_replicas.iter().find(|member| member.broker_address == address).map(|member| member.broker_id)
 }
 
+/// The same, if it is alive. A broker that has lost its identity leaves a dead id at its address.
+fn live_member_id(group: &ReplicasInfo, address: &str) -> Option<i64> {
+    let mut members = group.in_sync_replicas.iter();
+    members.find(|member| member.alive && member.broker_address == address).map(|member| member.broker_id)
+}
+
+pub(super) fn is_member(nodes: &Nodes, broker: NodeId) -> bool {
+    leader(nodes).is_some_and(|(_, group)| live_member_id(&group, &nodes.at(broker).to_string()).is_some())
+}
+
+/// The controllers as their leader sees them; none if there is no leader.
+pub(super) fn controllers(nodes: &Nodes) -> Vec<ControllerMember> {
+    let response = leader(nodes).and_then(|(mut link, _)| link.succeed(request::CONTROLLER_GET_MEMBERS, &[], b"").ok());
+    response.and_then(|response| uringmq_proto::body::parse(&response.body).ok()).unwrap_or_default()
+}
+
+/// Asks once for the election of a broker, and returns whether it is the master.
+pub(super) fn request(nodes: &Nodes, broker: NodeId) -> bool {
+    let Some((mut link, group)) = leader(nodes) else { return false };
+    let Some(id) = live_member_id(&group, &nodes.at(broker).to_string()) else { return false };
+    let ext = [("brokerName", GROUP_NAME.into()), ("brokerId", id.into()), ("designateElect", "true".into())];
+    group.master_broker_id == Some(id) || link.succeed(request::CONTROLLER_ELECT_MASTER, &ext, b"").is_ok()
+}
+
 /// Elects a broker as soon as it is in the SyncStateSet.
 pub(super) fn member(nodes: &Nodes, broker: NodeId) -> Result<(), BenchError> {
-    let address = nodes.at(broker).to_string();
-    wait::require(&format!("{broker} to be in sync and elected"), || {
-        let Some((mut link, group)) = leader(nodes) else { return false };
-        let Some(id) = member_id(&group, &address) else { return false };
-        let ext = [("brokerName", GROUP_NAME.into()), ("brokerId", id.into()), ("designateElect", "true".into())];
-        group.master_broker_id == Some(id) || link.succeed(request::CONTROLLER_ELECT_MASTER, &ext, b"").is_ok()
-    })
+    wait::require(&format!("{broker} to be in sync and elected"), || request(nodes, broker))
 }
 
 /// Waits until a slave is no longer in the SyncStateSet.

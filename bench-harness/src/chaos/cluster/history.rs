@@ -2,6 +2,7 @@
 //! observed master. Events are kept in memory for the checker, and written as JSON lines to a file that remains after
 //! the run.
 use super::operation::{Action, Operation, Workload};
+use super::payload::Originals;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use serde::Serialize;
@@ -10,6 +11,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::Mutex;
+use uringmq_proto::record::Record;
 
 /// An entry in the history. Times are Unix milliseconds, and brokers are numbered from 0. In client events, `epoch` is
 /// the latest epoch that the broker reported when the client connected.
@@ -65,6 +67,17 @@ pub(super) enum Event {
         of_master: bool,
         impact: Impact,
     },
+    /// The full description of the current fault, once its file or setting is drawn.
+    Detail {
+        at_ms: i64,
+        what: String,
+    },
+    /// A consumer received a message that differs from what was sent.
+    Altered {
+        at_ms: i64,
+        broker: usize,
+        how: String,
+    },
     /// The fault ended. `took_ms` is the time until all brokers were back in the SyncStateSet, or `None` on timeout.
     Healed {
         at_ms: i64,
@@ -114,7 +127,15 @@ pub(super) struct ClusterState {
     pub(super) active_ms: i64,
 }
 
+impl ClusterState {
+    /// The broker that acknowledged the last send, if that began after `since_ms`.
+    pub(super) fn served_by(&self, since_ms: i64) -> Option<usize> {
+        self.acknowledged.filter(|(at_ms, _)| *at_ms > since_ms).map(|(_, broker)| broker)
+    }
+}
+
 pub(super) struct History {
+    pub(super) originals: Originals,
     inner: Mutex<Inner>,
 }
 
@@ -130,7 +151,7 @@ struct Inner {
 }
 
 impl History {
-    pub(super) fn create(path: &Path) -> Result<History, BenchError> {
+    pub(super) fn create(path: &Path, originals: Originals) -> Result<History, BenchError> {
         let file = File::create(path).map_err(BenchError::io(path.display().to_string()))?;
         let inner = Inner {
             file: BufWriter::new(file),
@@ -140,7 +161,7 @@ impl History {
             live: ClusterState::default(),
             failed: None,
         };
-        Ok(History { inner: Mutex::new(inner) })
+        Ok(History { originals, inner: Mutex::new(inner) })
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
@@ -188,6 +209,43 @@ impl History {
                 inner.push(Event::Master { at_ms: now_ms(), epoch, broker });
             }
         });
+    }
+
+    pub(super) fn check_delivery(&self, broker: usize, record: &Record<'_>) {
+        if let Err(how) = self.originals.check(record) {
+            self.add(Event::Altered { at_ms: now_ms(), broker, how });
+        }
+    }
+
+    /// The queue, queue offset and id of each acknowledged message.
+    pub(super) fn acknowledged(&self) -> Vec<(u32, i64, u64)> {
+        let place = |event: &Event| match event {
+            Event::Send { id, queue, outcome: Outcome::Acknowledged { offset, .. }, .. } => {
+                Some((*queue, *offset, *id))
+            }
+            _ => None,
+        };
+        self.with(|inner| inner.events.iter().filter_map(place).collect())
+    }
+
+    /// The longest time without an acknowledged send between `since_ms` and now.
+    pub(super) fn longest_outage_ms(&self, since_ms: i64) -> i64 {
+        let time = |event: &Event| match event {
+            Event::Send { done_ms, outcome: Outcome::Acknowledged { .. }, .. } if *done_ms > since_ms => Some(*done_ms),
+            _ => None,
+        };
+        let mut times = vec![since_ms];
+        self.with(|inner| times.extend(inner.events.iter().filter_map(time)));
+        times.push(now_ms());
+        times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    }
+
+    pub(super) fn last_fault(&self) -> String {
+        let described = |event: &Event| match event {
+            Event::Fault { what, .. } | Event::Detail { what, .. } => Some(what.clone()),
+            _ => None,
+        };
+        self.with(|inner| inner.events.iter().rev().find_map(described)).unwrap_or_else(|| "no fault".to_owned())
     }
 
     pub(super) fn live(&self) -> ClusterState {

@@ -21,12 +21,14 @@ pub(super) const CONTROLLERS: usize = 3;
 /// brokers' `controllerAddr` belongs to a member.
 const CONTROLLER_SLOTS: usize = 2 * CONTROLLERS;
 const NAMESRVS: usize = 2;
-const BROKER_PORT: u16 = 10911;
+pub(super) const BROKER_PORT: u16 = 10911;
 /// A broker's main port and its fast (VIP channel) port.
 pub(super) const CLIENT_PORTS: [u16; 2] = [BROKER_PORT, BROKER_PORT - 2];
-const CONTROLLER_PORT: u16 = 9877;
+pub(super) const CONTROLLER_PORT: u16 = 9877;
 const NAMESRV_PORT: u16 = 9876;
-pub(super) const SEGMENT_BYTES: u64 = 16 << 20;
+/// The last address bytes of a second group's broker and controller.
+pub(super) const SPARE_HOSTS: [u8; 2] = [41, 42];
+pub(super) const SECOND_DIR: &str = "second-group";
 const STOP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ pub(super) enum Role {
 
 impl Role {
     /// The `uringmq` subcommand that runs this role.
-    fn word(self) -> &'static str {
+    pub(super) fn word(self) -> &'static str {
         match self {
             Role::Broker => "broker",
             Role::Controller => "controller",
@@ -117,8 +119,11 @@ pub(super) struct Setting {
     /// A directory on tmpfs, with a subdirectory for each node. It is removed at the end of the run.
     pub(super) shared_memory: PathBuf,
     pub(super) layout: Layout,
+    pub(super) segment_bytes: u64,
     /// Lines appended to every broker's configuration, after the harness's defaults.
     pub(super) more: String,
+    /// Lines of every controller's configuration.
+    pub(super) of_controllers: &'static str,
     /// Lines of every node's configuration.
     pub(super) common: String,
     /// Whether each node gets its own adjustable clock.
@@ -135,6 +140,8 @@ pub(super) struct OldRelease {
 
 struct Node {
     id: NodeId,
+    /// The last byte of its present address.
+    host: u8,
     server: Option<Server>,
 }
 
@@ -144,6 +151,8 @@ pub(super) struct Nodes {
     setting: Setting,
     /// The current controller members, whose ids are `n{number}` for each number in the range.
     pub(super) members: Range<usize>,
+    /// The offset from which every broker must have the log.
+    pub(super) log_start: u64,
     pub(super) net: Net,
     /// The disks that the selected faults need.
     disks: Vec<(NodeId, Disk)>,
@@ -154,8 +163,8 @@ pub(super) struct Nodes {
 impl Nodes {
     /// Writes the configurations; starts nothing.
     pub(super) fn new(setting: Setting, net: Net, disks: Vec<(NodeId, Disk)>) -> Result<Nodes, BenchError> {
-        let nodes = NodeId::all_nodes().into_iter().map(|id| Node { id, server: None }).collect();
-        let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, net, disks, clocks: Vec::new() };
+        let nodes = NodeId::all_nodes().into_iter().map(|id| Node { id, host: id.host(), server: None }).collect();
+        let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, log_start: 0, net, disks, clocks: Vec::new() };
         // Anyone can write to the parent, so a directory or link that exists is not used.
         let shared_memory = &nodes.setting.shared_memory;
         remove(shared_memory)?;
@@ -228,7 +237,19 @@ impl Nodes {
     }
 
     pub(super) fn at(&self, id: NodeId) -> SocketAddr {
-        self.net.at(id.host(), id.role.port())
+        self.net.at(self.host(id), id.role.port())
+    }
+
+    fn host(&self, id: NodeId) -> u8 {
+        self.nodes.iter().find(|node| node.id == id).expect("every node is in the list").host
+    }
+
+    /// Kills a node if it runs, and starts it at another address. The clients know only its first one.
+    pub(super) fn relocate(&mut self, id: NodeId, host: u8) -> Result<(), BenchError> {
+        self.kill(id);
+        self.node(id).host = host;
+        self.configure(id)?;
+        self.start(id)
     }
 
     fn list(&self, role: Role, joined: &str) -> String {
@@ -238,14 +259,16 @@ impl Nodes {
     }
 
     fn configuration(&self, id: NodeId) -> String {
-        let (address, dir) = (self.net.address(id.host()), self.dir(id));
+        let (address, dir) = (self.net.address(self.host(id)), self.dir(id));
+        let Setting { segment_bytes, of_controllers, .. } = self.setting;
         match id.role {
             Role::Namesrv => format!("listenPort={NAMESRV_PORT}\n"),
             Role::Controller => {
                 let peers: Vec<String> = self.members.clone().map(|number| self.peer(number)).collect();
                 let own = self.members.clone().find(|number| NodeId::controller(*number) == id);
                 format!(
-                    "controllerDLegerGroup=chaos\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{}\ncontrollerStorePath={}\n",
+                    "controllerDLegerGroup=chaos\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{}\ncontrollerStorePath={}\n\
+                     {of_controllers}",
                     peers.join(";"),
                     own.expect("only members are configured"),
                     dir.join("store").display()
@@ -253,7 +276,7 @@ impl Nodes {
             }
             Role::Broker => format!(
                 "enableControllerMode=true\ncontrollerAddr={}\nnamesrvAddr={}\nbrokerName={GROUP_NAME}\nbrokerIP1={address}\n\
-                 brokerIP2={address}\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\nmappedFileSizeCommitLog={SEGMENT_BYTES}\n\
+                 brokerIP2={address}\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\nmappedFileSizeCommitLog={segment_bytes}\n\
                  maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nslaveReadEnable=true\ncleanFileForciblyEnable=false\n\
                  asyncFlushRingDir={}\n{}\n{}\n",
                 self.list(Role::Controller, ";"),
@@ -275,25 +298,30 @@ impl Nodes {
         if self.is_running(id) {
             return Ok(());
         }
-        let log = self.setting.dir.join(format!("{}-{}.log", id.role.word(), id.index));
         let through = self.clocks.iter().filter(|(of, _)| *of == id).flat_map(|(_, clock)| clock.command_prefix());
         let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
         let old_bin = self.setting.old.as_ref().filter(|old| old.nodes.contains(&id)).map(|old| &old.bin);
-        let command = format!(
-            "ip netns exec {} {} {} {} -c {} >>{} 2>&1",
-            self.net.space(id.host()),
-            through.join(" "),
-            shown(old_bin.unwrap_or(&self.setting.bin)),
-            id.role.word(),
-            shown(&self.conf(id)),
-            shown(&log)
-        );
-        let server = Server::start(&command)?;
+        let bin = old_bin.unwrap_or(&self.setting.bin);
+        let server = self.launch(self.host(id), &through.join(" "), bin, id.role, &self.conf(id))?;
         if let Some(disk) = self.disk(id) {
             disk.admit(server.pid())?;
         }
         self.node(id).server = Some(server);
         Ok(())
+    }
+
+    /// Starts a process in the namespace of `host`, after the command prefix `through`. Its log is next to `conf`.
+    pub(super) fn launch(
+        &self,
+        host: u8,
+        through: &str,
+        bin: &Path,
+        role: Role,
+        conf: &Path,
+    ) -> Result<Server, BenchError> {
+        let [bin, log, conf] = [bin, &conf.with_extension("log"), conf].map(shown);
+        let (space, role) = (self.net.space(host), role.word());
+        Server::start(&format!("ip netns exec {space} {through} {bin} {role} -c {conf} >>{log} 2>&1"))
     }
 
     pub(super) fn is_running(&self, id: NodeId) -> bool {

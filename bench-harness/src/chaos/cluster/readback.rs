@@ -1,9 +1,10 @@
 //! Reads each replica's final state after all faults are healed: its messages (by pulls), its epochs and its commit log
 //! bytes.
 use super::check::{Queue, Replica};
-use super::client::{TOPIC, id_of};
+use super::client::TOPIC;
+use super::history::History;
 use super::layout::BROKERS;
-use super::nodes::{NodeId, Nodes, SEGMENT_BYTES};
+use super::nodes::{NodeId, Nodes};
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, PullRequest};
@@ -12,6 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::{request, response};
@@ -58,7 +60,7 @@ async fn epochs(broker: SocketAddr) -> Result<EpochCache, BenchError> {
 }
 
 /// Reads the epochs and all messages of the test topic from every broker.
-pub(super) fn replicas(nodes: &Nodes, queues: u32) -> Result<Vec<Replica>, BenchError> {
+pub(super) fn replicas(nodes: &Nodes, queues: u32, history: Arc<History>) -> Result<Vec<Replica>, BenchError> {
     let brokers: Vec<SocketAddr> = NodeId::all(super::nodes::Role::Broker).map(|id| nodes.at(id)).collect();
     on_executor(None, move || async move {
         let mut all = Vec::new();
@@ -71,7 +73,7 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32) -> Result<Vec<Replica>, Bench
                 *end = i64::MAX;
             }
             for queue in 0..queues {
-                replica.queues.push(read_queue(broker, queue).await?);
+                replica.queues.push(read_queue(broker, queue, &history).await?);
             }
             all.push(replica);
         }
@@ -79,7 +81,7 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32) -> Result<Vec<Replica>, Bench
     })
 }
 
-async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError> {
+async fn read_queue(broker: SocketAddr, queue: u32, history: &History) -> Result<Queue, BenchError> {
     let caller = Caller::dial(broker).await?;
     let (start, end) = (caller.min_offset(TOPIC, queue).await?, caller.max_offset(TOPIC, queue).await?);
     let mut read = Queue { start, ids: Vec::new() };
@@ -93,7 +95,7 @@ async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError>
             if record.queue_offset != offset {
                 return Err(wrong(format!("received the record for offset {}", record.queue_offset)));
             }
-            read.ids.push(id_of(record.body));
+            read.ids.push(history.originals.check(&record).map_err(wrong)?);
             offset += 1;
         }
         if offset == before {
@@ -111,9 +113,9 @@ async fn read_queue(broker: SocketAddr, queue: u32) -> Result<Queue, BenchError>
 /// Compares each broker's commit log with broker 0's up to offset `end`, and describes the first difference in each
 /// segment.
 pub(super) fn differing_logs(nodes: &Nodes, end: u64) -> Result<Vec<String>, BenchError> {
-    let mut faults = Vec::new();
-    for start in (0..end).step_by(SEGMENT_BYTES as usize) {
-        let bytes = (end - start).min(SEGMENT_BYTES) as usize;
+    let (mut faults, segment_bytes) = (Vec::new(), nodes.setting().segment_bytes);
+    for start in (nodes.log_start..end).step_by(segment_bytes as usize) {
+        let bytes = (end - start).min(segment_bytes) as usize;
         let name = format!("commitlog/{start:020}");
         let read = |broker: usize| {
             let path = nodes.store(broker).join(&name);
@@ -122,7 +124,9 @@ pub(super) fn differing_logs(nodes: &Nodes, end: u64) -> Result<Vec<String>, Ben
         let first = read(0)?;
         for broker in 1..BROKERS {
             let other = read(broker)?;
-            if let Some(at) = first.iter().zip(&other).position(|(a, b)| a != b) {
+            if first != other
+                && let Some(at) = first.iter().zip(&other).position(|(a, b)| a != b)
+            {
                 faults.push(format!("the logs of brokers 0 and {broker} differ at {}", start + at as u64));
             }
         }

@@ -15,10 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) fn oldest_controller(nodes: &mut Nodes) -> Result<(), BenchError> {
     let (old, new) = (nodes.members.start, nodes.members.end);
     nodes.members = old + 1..new + 1;
-    let place = NodeId::controller(new);
-    remove_store(nodes, place)?;
-    nodes.configure(place)?;
-    nodes.start(place)?;
+    store(nodes, NodeId::controller(new))?;
     admin(nodes, &["replaceController", "-i", &format!("n{old}"), "-p", &nodes.peer(new)])?;
     nodes.kill(NodeId::controller(old));
     Ok(())
@@ -26,18 +23,39 @@ pub(super) fn oldest_controller(nodes: &mut Nodes) -> Result<(), BenchError> {
 
 /// Removes a killed broker's store and id, and starts an empty broker at its address.
 pub(super) fn broker(nodes: &mut Nodes, id: NodeId) -> Result<(), BenchError> {
-    let (replicas, address) = (admin(nodes, &["getSyncStateSet", "-b", GROUP_NAME])?, nodes.at(id).to_string());
-    let old = replicas.as_array().into_iter().flatten().find(|replica| replica["address"] == address.as_str());
-    let old = old.ok_or_else(|| BenchError::Wrong(format!("the controllers do not know {id}: {replicas}")))?;
-    admin(nodes, &["cleanBrokerMetadata", "--brokerName", GROUP_NAME, "-b", &old["id"].to_string()])?;
-    remove_store(nodes, id)?;
-    nodes.configure(id)?;
-    nodes.start(id)
+    let address = nodes.at(id).to_string();
+    if forget_brokers(nodes, |replica, _| replica["address"] == address.as_str())? == 0 {
+        return Err(BenchError::Wrong(format!("the controllers do not know {id}")));
+    }
+    store(nodes, id)
 }
 
-fn remove_store(nodes: &Nodes, id: NodeId) -> Result<(), BenchError> {
+/// Removes the former ids of brokers that have joined the SyncStateSet under a new one.
+pub(super) fn forget_former_ids(nodes: &Nodes) -> Result<(), BenchError> {
+    let is_former = |replica: &Value, all: &[Value]| {
+        replica["inSync"] == false
+            && all.iter().any(|new| new["inSync"] == true && new["address"] == replica["address"])
+    };
+    forget_brokers(nodes, is_former).map(drop)
+}
+
+/// Removes the ids of the replicas that `is_gone` selects from all, and returns their number.
+fn forget_brokers(nodes: &Nodes, is_gone: impl Fn(&Value, &[Value]) -> bool) -> Result<usize, BenchError> {
+    let replicas = admin(nodes, &["getSyncStateSet", "-b", GROUP_NAME])?;
+    let all = replicas.as_array().map_or(&[][..], Vec::as_slice);
+    let gone = Vec::from_iter(all.iter().filter(|replica| is_gone(replica, all)));
+    for replica in &gone {
+        admin(nodes, &["cleanBrokerMetadata", "--brokerName", GROUP_NAME, "-b", &replica["id"].to_string()])?;
+    }
+    Ok(gone.len())
+}
+
+/// Starts a stopped node with an empty store and a current configuration.
+pub(super) fn store(nodes: &mut Nodes, id: NodeId) -> Result<(), BenchError> {
     nodes.lose_shared_memory(id)?;
-    remove(&nodes.dir(id).join("store"))
+    remove(&nodes.dir(id).join("store"))?;
+    nodes.configure(id)?;
+    nodes.start(id)
 }
 
 /// Retries a `uringmq admin` subcommand until it succeeds or times out, and returns its JSON output.

@@ -9,6 +9,11 @@ impl SeededRng {
         self.0 % end.max(1)
     }
 
+    /// Returns a generator whose draws, however many, do not change the later ones of this one.
+    pub(super) fn fork(&mut self) -> SeededRng {
+        SeededRng(!self.below(u64::MAX))
+    }
+
     pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len() as u64) as usize]
     }

@@ -4,9 +4,9 @@ use super::disk::{self, Disk};
 use super::layout::{Choices, Layout, TIER_URL};
 use super::nemesis::Kind;
 use super::net::Net;
-use super::nodes::{NodeId, Nodes, OldRelease, Role, Setting, node_dir, remove};
+use super::nodes::{NodeId, Nodes, OldRelease, Role, SECOND_DIR, SPARE_HOSTS, Setting, node_dir, remove};
 use super::rng::SeededRng;
-use super::{secrets, workloads};
+use super::{flaws, secrets, workloads};
 use crate::support::error::BenchError;
 use crate::support::keys::{check_known, has_key};
 use crate::support::login;
@@ -14,12 +14,16 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 pub(super) const HISTORY: &str = "history.jsonl";
+const SEGMENT_BYTES: u64 = 16 << 20;
 const TIER_DIR: &str = "brokers-tier";
 
 /// Removes the data of an earlier run, and creates the nodes' network namespaces, disks and configuration files.
 pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, BenchError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(BenchError::Process("network namespaces need root".to_owned()));
+    }
+    if args.asynchronous && args.has_flaws() {
+        return Err(BenchError::Process("--async allows losses, but a fault in --nemesis allows none".to_owned()));
     }
     let dir = absolute(&args.dir)?;
     let bin = match &args.bin {
@@ -28,7 +32,7 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
     };
     check_known(&bin, &args.set)?;
     let old = args.upgrade_from.as_deref().map(old_release).transpose()?;
-    let hosts: Vec<u8> = NodeId::all_nodes().into_iter().map(NodeId::host).collect();
+    let hosts: Vec<u8> = NodeId::all_nodes().into_iter().map(NodeId::host).chain(SPARE_HOSTS).collect();
     let net = Net::make(&args.prefix, args.subnet.0, &hosts)?;
     for id in NodeId::all_nodes() {
         disk::unmount(&node_dir(&dir, id));
@@ -42,7 +46,7 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
     let choices = Choices {
         shards: &args.shards,
         tier_dir: has_key(oldest_bin, TIER_URL)?.then_some(&tier_dir),
-        needs_sync_flush: args.nemesis.contains(&Kind::PowerCutAll),
+        needs_sync_flush: args.has(Kind::PowerCutAll),
         set: &args.set,
     };
     let layout = Layout::draw(rng, &choices);
@@ -57,10 +61,16 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
         login::sign_as(secrets::operator())?;
         more.extend([secrets::settings(), workloads::settings()]);
     }
+    let (mut segment_bytes, mut of_controllers) = (SEGMENT_BYTES, "");
+    if args.has_flaws() {
+        more += &flaws::broker_settings(args.needs_disk(Role::Broker));
+        (segment_bytes, of_controllers) = (flaws::SEGMENT_BYTES, flaws::CONTROLLER_SETTINGS);
+    }
     more.extend(args.set.iter().map(|line| format!("{line}\n")));
     let shared_memory = PathBuf::from(format!("/dev/shm/uringmq-cluster-{}", args.prefix));
-    let clocks = args.nemesis.contains(&Kind::Clock);
-    Nodes::new(Setting { bin, old, dir, shared_memory, layout, more, common, clocks }, net, disks)
+    let clocks = args.has(Kind::Clock);
+    let setting = Setting { bin, old, dir, shared_memory, layout, segment_bytes, more, of_controllers, common, clocks };
+    Nodes::new(setting, net, disks)
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, BenchError> {
@@ -76,8 +86,9 @@ fn old_release(bin: &Path) -> Result<OldRelease, BenchError> {
 
 /// The files and directories that a run replaces.
 fn own_paths(dir: &Path) -> Vec<PathBuf> {
-    let of_node = |id| ["", "log", "conf", "img"].map(|extension| node_dir(dir, id).with_extension(extension));
-    NodeId::all_nodes().into_iter().flat_map(of_node).chain([dir.join(TIER_DIR)]).collect()
+    let extensions = ["", "log", "conf", "img", "earlier", "faulty"];
+    let of_node = |id| extensions.map(|extension| node_dir(dir, id).with_extension(extension));
+    NodeId::all_nodes().into_iter().flat_map(of_node).chain([dir.join(TIER_DIR), dir.join(SECOND_DIR)]).collect()
 }
 
 /// Reserves `dir` for as long as the returned file is open. Only a directory with a history has data of an earlier run,
@@ -102,11 +113,11 @@ pub(super) fn claim(dir: &Path) -> Result<File, BenchError> {
 fn make_disks(args: &ClusterArgs, dir: &Path) -> Result<Vec<(NodeId, Disk)>, BenchError> {
     let mut disks = Vec::new();
     for id in NodeId::all_nodes() {
-        if !args.nemesis.iter().any(|kind| kind.needs_disk(id.role)) {
+        if !args.needs_disk(id.role) {
             continue;
         }
         let mut disk = Disk::make(&node_dir(dir, id), args.disk_mib)?;
-        if args.nemesis.contains(&Kind::SlowDisk) {
+        if args.has(Kind::SlowDisk) {
             disk.allow_throttling(&format!("{}{}", args.prefix, id.host()))?;
         }
         disks.push((id, disk));

@@ -34,6 +34,12 @@ pub(super) fn sleep(time: Duration) -> Result<(), BenchError> {
     until(time, || false).map(drop)
 }
 
+/// Waits until a new send is acknowledged.
+pub(super) fn served(history: &History) -> Result<(), BenchError> {
+    let begun = now_ms();
+    require("the group to serve", || history.live().served_by(begun).is_some())
+}
+
 /// Waits until all brokers are in the SyncStateSet and a new send is acknowledged.
 pub(super) fn recovered(history: &History) -> Result<(), BenchError> {
     let begun = now_ms();

@@ -176,3 +176,11 @@ fn an_upgrade_keeps_the_last_commit() {
         assert_eq!(reports(&events, &replicas).len(), violations);
     }
 }
+
+#[test]
+fn an_altered_delivery_is_reported_with_the_last_fault() {
+    let (mut events, replicas) = good();
+    events.push(Event::Detail { at_ms: 6, what: "damage of a file".to_owned() });
+    events.push(Event::Altered { at_ms: 7, broker: 1, how: "message 2 is altered".to_owned() });
+    assert_eq!(reports(&events, &replicas), ["after damage of a file: at broker 1, message 2 is altered"]);
+}

@@ -32,6 +32,11 @@ impl<'a> Timeline<'a> {
                     timeline.faults.push((*at_ms, what));
                     fault = Some((*impact, *at_ms));
                 }
+                (Event::Detail { what, .. }, _) => {
+                    if let Some((_, described)) = timeline.faults.last_mut() {
+                        *described = what;
+                    }
+                }
                 (Event::Master { .. }, Some((Impact::Crash, begun_ms))) => timeline.crashes.push(begun_ms..i64::MAX),
                 (Event::State(operation), _) if timeline.upgrade.is_none() && operation.is_acknowledged() => {
                     timeline.restart.start = timeline.restart.start.max(operation.call.begun_ms);

@@ -1,0 +1,66 @@
+//! Faults that leave one node with a wrong file, setting, address or disk. The node is then elected and read back. It
+//! must heal or say why it cannot, before the next fault begins.
+mod ageing;
+mod audit;
+mod files;
+mod inject;
+mod second_group;
+mod symptoms;
+mod trial;
+
+pub(super) use ageing::age;
+use clap::ValueEnum;
+pub(super) use trial::Trials;
+
+/// Small segments give retention and the file faults closed ones within seconds.
+pub(super) const SEGMENT_BYTES: u64 = 256 << 10;
+/// Frequent snapshots put that file into the listing of a controller's store.
+pub(super) const CONTROLLER_SETTINGS: &str = "controllerSnapshotEntries=20\nscanNotActiveBrokerInterval=500\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Flaw {
+    /// A bit or a sector of one file of a broker or controller is overwritten
+    DamageFile,
+    /// One file loses its end
+    TruncateFile,
+    /// One file is deleted
+    DeleteFile,
+    /// One file is replaced by an earlier version
+    RollBackFile,
+    /// A broker starts on a copy of another's store
+    CloneStore,
+    /// One line of one broker's configuration is wrong
+    ChangeSetting,
+    /// The master vanishes, and swaps addresses with the master of a second group
+    SwapAddress,
+    /// A broker's disk is 87 to 97 % full
+    NearlyFull,
+    /// A broker runs for 0.3 s in every 5
+    Stutter,
+}
+
+impl Flaw {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Flaw::DamageFile => "damage-file",
+            Flaw::TruncateFile => "truncate-file",
+            Flaw::DeleteFile => "delete-file",
+            Flaw::RollBackFile => "roll-back-file",
+            Flaw::CloneStore => "clone-store",
+            Flaw::ChangeSetting => "change-setting",
+            Flaw::SwapAddress => "swap-address",
+            Flaw::NearlyFull => "nearly-full",
+            Flaw::Stutter => "stutter",
+        }
+    }
+}
+
+/// The lines of a broker's configuration with which scrubs and retention act within seconds, at any hour. Only brokers
+/// with disks of their own may delete segments for space, because the machine's disk can be nearly full.
+pub(super) fn broker_settings(has_own_disk: bool) -> String {
+    let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
+    format!(
+        "scrubIntervalSeconds=5\nscrubBytesPerSecond=67108864\ncleanResourceInterval=500\ndeleteWhen={hours}\n\
+         cleanFileForciblyEnable={has_own_disk}\n"
+    )
+}

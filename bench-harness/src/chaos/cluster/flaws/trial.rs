@@ -1,0 +1,251 @@
+//! Follows a flawed node until it has healed or was replaced, and counts the outcomes.
+use super::Flaw;
+use super::audit::Audit;
+use super::inject::{Injection, RETENTION_ACTS, copy_store};
+use super::symptoms::{self, LogTail};
+use crate::chaos::cluster::history::{Event, History, Impact};
+use crate::chaos::cluster::layout::BROKERS;
+use crate::chaos::cluster::nodes::{NodeId, Nodes, Role};
+use crate::chaos::cluster::operation::time_of_day;
+use crate::chaos::cluster::rng::SeededRng;
+use crate::chaos::cluster::{elect, readback, replace, wait};
+use crate::support::error::BenchError;
+use crate::support::peer::now_ms;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A node that still reports a problem after this long is replaced.
+const REPORT_STANDS: Duration = Duration::from_secs(20);
+/// The longest time that one flaw may leave the group without an acknowledged send.
+const OUTAGE_MAX_MS: i64 = 30_000;
+
+/// Why a node did not heal by itself.
+enum Unhealed {
+    Reported(String),
+    Exited(String),
+    Violation(String),
+    /// The rig has failed, or was interrupted.
+    Error(BenchError),
+}
+
+impl From<BenchError> for Unhealed {
+    fn from(error: BenchError) -> Unhealed {
+        match error {
+            BenchError::Wrong(why) => Unhealed::Violation(why),
+            other => Unhealed::Error(other),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(in crate::chaos::cluster) struct Trials {
+    /// How often each flaw had each outcome.
+    counts: BTreeMap<&'static str, BTreeMap<&'static str, u32>>,
+    pub(in crate::chaos::cluster) violations: Vec<String>,
+}
+
+impl Trials {
+    /// Injects one flaw. Fails if the group is not whole afterwards, even with the node replaced.
+    pub(in crate::chaos::cluster) fn run(
+        &mut self,
+        flaw: Flaw,
+        nodes: &mut Nodes,
+        history: &History,
+        rng: SeededRng,
+    ) -> Result<(), BenchError> {
+        let injection = Injection::choose(flaw, nodes, master(history), rng);
+        let (target, what, at_ms) = (injection.target, injection.what.clone(), now_ms());
+        let broker = (target.role == Role::Broker).then_some(target.index);
+        history.add(Event::Fault { at_ms, kind: flaw.word(), what, broker, of_master: false, impact: Impact::Crash });
+        let mut trial = Trial { log: LogTail::of(nodes, target), injection, nodes, history };
+        let mut result = trial.observe();
+        let outage_ms = history.longest_outage_ms(at_ms);
+        if outage_ms > OUTAGE_MAX_MS && !matches!(result, Err(Unhealed::Violation(_) | Unhealed::Error(_))) {
+            result = Err(Unhealed::Violation(format!("the group did not serve for {outage_ms} ms")));
+        }
+        let what = format!("{} {}", time_of_day(at_ms), trial.injection.what);
+        let keeps_store = match result {
+            Err(Unhealed::Reported(_) | Unhealed::Exited(_)) => flaw == Flaw::ChangeSetting,
+            _ => result.is_ok(),
+        };
+        let (outcome, why) = match result {
+            Ok(()) => ("healed", String::new()),
+            Err(Unhealed::Reported(why)) => ("reported", format!(": {why}")),
+            Err(Unhealed::Exited(why)) => ("exited", format!(": {why}")),
+            Err(Unhealed::Violation(why)) => {
+                self.violations.push(format!("{what}: {why}"));
+                let evidence = trial.nodes.dir(target).with_extension("faulty");
+                copy_store(trial.nodes, target, &evidence)?;
+                ("violated", format!(": {why}"))
+            }
+            Err(Unhealed::Error(error)) => return Err(error),
+        };
+        *self.counts.entry(flaw.word()).or_default().entry(outcome).or_default() += 1;
+        let (number, ended_ms) = (self.counts.values().flat_map(BTreeMap::values).sum::<u32>(), now_ms());
+        println!("{number:>4} {what}: {outcome} after {} ms, outage {outage_ms} ms{why}", ended_ms - at_ms);
+        let restored = trial.restore(keeps_store);
+        history.add(Event::Healed { at_ms: now_ms(), took_ms: restored.is_ok().then(|| now_ms() - ended_ms) });
+        restored.map_err(|unhealed| match unhealed {
+            Unhealed::Error(error) => error,
+            Unhealed::Reported(why) | Unhealed::Exited(why) | Unhealed::Violation(why) => {
+                BenchError::Wrong(format!("{what}: after the operator's remedy: {why}"))
+            }
+        })
+    }
+
+    pub(in crate::chaos::cluster) fn print(&self) {
+        for (flaw, outcomes) in &self.counts {
+            let counts = Vec::from_iter(outcomes.iter().map(|(outcome, count)| format!("{count} {outcome}")));
+            println!("{flaw}: {}", counts.join(", "));
+        }
+    }
+}
+
+fn master(history: &History) -> NodeId {
+    NodeId::broker(history.live().master.unwrap_or_default())
+}
+
+/// An error after which [`Trial::retry`] tries again.
+fn require(holds: bool, otherwise: &str) -> Result<(), BenchError> {
+    if holds { Ok(()) } else { Err(BenchError::Process(otherwise.to_owned())) }
+}
+
+struct Trial<'a> {
+    injection: Injection,
+    log: LogTail,
+    nodes: &'a mut Nodes,
+    history: &'a History,
+}
+
+impl Trial<'_> {
+    fn observe(&mut self) -> Result<(), Unhealed> {
+        self.injection.apply(self.nodes, self.history)?;
+        let target = self.injection.target;
+        if target.role == Role::Controller {
+            return self.rely_on_controller();
+        }
+        self.elect(target)?;
+        if self.injection.flaw == Flaw::ChangeSetting {
+            // The broker may report the line until `restore` removes it.
+            wait::sleep(RETENTION_ACTS)?;
+            return self.audit(target);
+        }
+        self.audit(target)?;
+        self.await_whole()
+    }
+
+    /// Does what an operator would, once the group has shown that it serves without that.
+    fn restore(&mut self, keeps_store: bool) -> Result<(), Unhealed> {
+        let target = self.injection.target;
+        if keeps_store && self.injection.flaw != Flaw::ChangeSetting {
+            return Ok(replace::forget_former_ids(self.nodes)?);
+        }
+        wait::served(self.history)?;
+        if self.nodes.is_running(target) {
+            self.nodes.stop(&[target])?;
+        }
+        self.nodes.kill(target);
+        match target.role {
+            Role::Broker if keeps_store => self.nodes.configure(target).and_then(|()| self.nodes.start(target))?,
+            Role::Broker => replace::broker(self.nodes, target)?,
+            _ => replace::store(self.nodes, target)?,
+        }
+        self.log = LogTail::of(self.nodes, target);
+        self.await_whole()?;
+        self.audit(master(self.history))
+    }
+
+    /// Asks for the election of `broker` until it acknowledges a send.
+    fn elect(&self, broker: NodeId) -> Result<(), Unhealed> {
+        let since_ms = now_ms();
+        self.retry(|| {
+            require(elect::request(self.nodes, broker), &format!("{broker} cannot be elected"))?;
+            let serves = self.history.live().served_by(since_ms) == Some(broker.index);
+            require(serves, &format!("{broker} is elected, but does not serve"))
+        })
+    }
+
+    fn audit(&self, broker: NodeId) -> Result<(), Unhealed> {
+        let mut audit = Audit::of(self.history);
+        self.retry(|| audit.read(self.nodes.at(broker), self.history))
+    }
+
+    /// No request elects a controller. So once it has caught up, another one stops, the leader if possible, and the
+    /// next election of a broker depends on it.
+    fn rely_on_controller(&mut self) -> Result<(), Unhealed> {
+        let slave = || NodeId::broker((master(self.history).index + 1) % BROKERS);
+        // Without a new entry, the leader would report what the controller had before the fault.
+        self.elect(slave())?;
+        self.await_whole()?;
+        let others = self.nodes.members.clone().map(NodeId::controller).filter(|id| *id != self.injection.target);
+        let members = elect::controllers(self.nodes);
+        let leads = |id: &NodeId| members.iter().any(|one| one.leader && one.address == self.nodes.at(*id).to_string());
+        let other = others.max_by_key(leads).expect("a run has three controllers");
+        self.nodes.stop(&[other])?;
+        let elected = self.elect(slave());
+        self.nodes.start(other)?;
+        elected?;
+        self.await_whole()
+    }
+
+    /// Waits until every node is a full member without a problem, and the brokers have identical logs.
+    fn await_whole(&self) -> Result<(), Unhealed> {
+        let (since_ms, end) = (now_ms(), self.history.live().acknowledged_phy);
+        self.retry(|| {
+            require(self.history.live().served_by(since_ms).is_some(), "the group does not serve")?;
+            let members = elect::controllers(self.nodes);
+            let current = members.iter().filter(|one| one.votes && one.responds && one.entries_behind == 0);
+            require(current.count() == self.nodes.members.len(), &format!("a controller is behind: {members:?}"))?;
+            for broker in NodeId::all(Role::Broker) {
+                require(elect::is_member(self.nodes, broker), &format!("{broker} is not in the SyncStateSet"))?;
+                let problems = symptoms::problems(self.nodes, broker);
+                require(problems.as_ref().is_some_and(Vec::is_empty), &format!("{broker} reports {problems:?}"))?;
+            }
+            let differences = readback::differing_logs(self.nodes, end)?;
+            require(differences.is_empty(), &differences.join("; "))
+        })
+    }
+
+    /// Repeats `step` until it succeeds or finds a violation, or the flawed node says why it cannot heal.
+    fn retry(&self, mut step: impl FnMut() -> Result<(), BenchError>) -> Result<(), Unhealed> {
+        let begun = Instant::now();
+        loop {
+            self.check_exits()?;
+            let obstacle = match step() {
+                Ok(()) => return Ok(()),
+                Err(BenchError::Wrong(why)) => return Err(Unhealed::Violation(why)),
+                Err(obstacle) => obstacle,
+            };
+            if begun.elapsed() > REPORT_STANDS
+                && let Some(report) = self.report()
+            {
+                return Err(Unhealed::Reported(report));
+            }
+            if begun.elapsed() > wait::RECOVERY_TIMEOUT {
+                return Err(Unhealed::Violation(format!("it neither healed nor said why: {obstacle}")));
+            }
+            wait::sleep(POLL_INTERVAL)?;
+        }
+    }
+
+    fn check_exits(&self) -> Result<(), Unhealed> {
+        let exited = self.nodes.exited();
+        if let Some(other) = exited.iter().find(|id| **id != self.injection.target) {
+            return Err(Unhealed::Violation(format!("{other} has exited")));
+        }
+        if exited.is_empty() {
+            return Ok(());
+        }
+        let cause = symptoms::cause_of_exit(&self.log.text(), &self.injection.clues);
+        Err(cause.map_or_else(Unhealed::Violation, Unhealed::Exited))
+    }
+
+    fn report(&self) -> Option<String> {
+        let broker = Some(self.injection.target).filter(|target| target.role == Role::Broker)?;
+        match symptoms::problems(self.nodes, broker) {
+            Some(problems) => (!problems.is_empty()).then(|| problems.join("; ")),
+            None => self.log.finding(),
+        }
+    }
+}
