@@ -249,6 +249,7 @@ fn add_process(table: &mut Table, shard: &Shard) {
     put(table, "runtime", up_time(shard.get::<History>().uptime().as_secs()));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
     put(table, "wantedReplicas", config.wanted_replicas());
+    table.extend(shard.findings.runtime_info());
     put(table, "ioBackend", config.io.selection.backend.name());
     for (index, warning) in config.io.fallbacks().enumerate() {
         put(table, &format!("ioFallback.{index}"), warning);
