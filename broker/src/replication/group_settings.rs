@@ -1,0 +1,1 @@
+//! Compares the settings of a group's replicas. Runs on shard 0.
