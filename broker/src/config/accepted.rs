@@ -12,11 +12,6 @@ pub const REFUSED: &[Refused] = &[
         "true",
         "this broker has no DLedger log; controller mode replaces it (docs/controller.md), and `uringmq store export` reads its messages",
     ),
-    Refused::when(
-        "forceVerifyPropCRC",
-        "true",
-        "records get no checksum of their properties, and an Apache broker with this key would truncate the log at the first of them",
-    ),
     Refused::unless(
         "storeType",
         "default",
@@ -158,7 +153,6 @@ pub const IGNORED_KEYS: &[(&str, &str)] = &[
     ("enableSplitRegistration", "false"),
     ("enableStatsMetrics", "true"),
     ("enableTransactionMetrics", "true"),
-    ("enabledAppendPropCRC", "false"),
     ("endTransactionPoolQueueCapacity", "100000"),
     ("estimateAccumulation", "true"),
     ("fastFailIfNoBufferInStorePool", "false"),
@@ -170,7 +164,6 @@ pub const IGNORED_KEYS: &[(&str, &str)] = &[
     ("flushConsumerOffsetHistoryInterval", "60000"),
     ("flushIntervalConsumeQueue", "1000"),
     ("flushLeastPagesWhenWarmMapedFile", "4096"),
-    ("forceVerifyPropCRC", "false"),
     ("heartbeatThreadPoolQueueCapacity", "50000"),
     ("highSpeedMode", "false"),
     ("inBrokerContainer", "false"),

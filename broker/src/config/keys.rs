@@ -440,7 +440,13 @@ listed_config! {
     /// UringMQ only. If no write or sync of the commit log completes for this long, the broker is not ready, and a
     /// master in controller mode resigns. 0: no limit.
     "diskStallTimeoutMillis" => disk_stall_timeout_ms: u64 = 10_000, Restart;
-    /// UringMQ only. The pace at which a replica compares its commit log with the other replicas' and repairs it. 0: no
+    /// UringMQ only. Each new record gets a checksum of all its bytes, which clients and the Apache broker ignore.
+    "recordChecksumEnable" => record_checksums: bool = true, Restart;
+    /// Each new record gets Apache's checksum, the property `__CRC32#`, as well as that of `recordChecksumEnable`.
+    "enabledAppendPropCRC" => append_prop_crc: bool = false, Restart;
+    /// A record of another broker is damaged if it ends with a wrong `__CRC32#`. Needs `enabledAppendPropCRC`.
+    "forceVerifyPropCRC" => verify_prop_crc: bool = false, Restart;
+    /// UringMQ only. The pace at which a broker verifies its commit log, and repairs it from other replicas. 0: no
     /// scrub.
     "scrubBytesPerSecond" => scrub_bytes_per_s: u64 = 4_194_304, AtOnce;
     /// UringMQ only. The pause between two scrubs. The first begins at most 10 minutes after the start.

@@ -134,6 +134,11 @@ impl BrokerConfig {
         if !self.segment_bytes.is_multiple_of(PAGE_BYTES) {
             return fault("mappedFileSizeCommitLog", "is not a multiple of 4096, which direct I/O needs");
         }
+        if self.verify_prop_crc && !self.append_prop_crc {
+            let why = "needs enabledAppendPropCRC=true, or an Apache broker with this key would truncate the log at the \
+                       first record without that checksum";
+            return fault("forceVerifyPropCRC", why);
+        }
         self.check_extension()
     }
 

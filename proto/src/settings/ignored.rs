@@ -18,7 +18,6 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["compaction", "offsetmapsize"], "compaction topics are always compacted, when their segments are deleted"),
     (&["plugin"], "store plug-ins are not loaded; for tiered storage, set tieredStoreUrl"),
     (&["path"], "the store has a fixed layout below its directory"),
-    (&["propcrc"], "properties get no checksum"),
     (&["split", "singletopicregister"], "tables are registered and copied in parts of a fixed size"),
     (&["requestmode", "popsharequeue"], "the consume mode is set per group, with mqadmin setConsumeMode"),
     (

@@ -89,7 +89,7 @@ fn print_marks_state_and_source_and_ignored_keys_warn_unless_at_their_default() 
         "storePathEpochFile=/epochs",
         "enableSplitRegistration=true",
         "waitTimeMillsInSendQueue=1",
-        "enabledAppendPropCRC=true",
+        "checkCRCOnRecover=false",
     ];
     let text = format!("traceOn=false\n{}\nuseABSLock=FALSE\nListenport=1\naclEnabled=false\n", ignored.join("\n"));
     let (ok, printed, said) = print(&dir, "broker", text);
