@@ -11,6 +11,7 @@ mod connected_slave;
 pub mod controller;
 pub mod epoch_file;
 pub(crate) mod forward;
+pub(crate) mod group_settings;
 pub(crate) mod healing;
 mod history;
 pub mod link;
