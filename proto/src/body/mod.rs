@@ -18,6 +18,8 @@ pub mod controller;
 pub mod filter;
 pub mod group;
 pub mod heartbeat;
+#[doc(hidden)]
+pub mod identity;
 pub mod large;
 mod lenient;
 pub mod lite;
