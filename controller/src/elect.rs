@@ -2,6 +2,7 @@
 use crate::group::Group;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// A live broker, with the election data from its last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +57,30 @@ pub(crate) fn keep_candidates(
     (substitute, withheld)
 }
 
+/// Removes the `is_worse` slaves from `alive`, if another member can lead without a loss: its log is verified, or at
+/// least as new.
+pub(crate) fn rank_last(
+    group: &Group,
+    alive: &mut Vec<Alive>,
+    is_unverified: impl Fn(i64) -> bool,
+    is_worse: impl Fn(i64) -> bool,
+) {
+    let mut better = alive.clone();
+    better.retain(|one| group.sync_state_set.contains(&one.id) && !is_worse(one.id));
+    let replaces = |other: &Alive, one: &Alive| {
+        !is_unverified(other.id) || (other.epoch, other.max_offset) >= (one.epoch, one.max_offset)
+    };
+    let is_replaced = |one: &Alive| is_worse(one.id) && better.iter().any(|other| replaces(other, one));
+    alive.retain(|one| group.master == Some(one.id) || !is_replaced(one));
+}
+
+/// The SyncStateSet that the winner inherits, given the group `before` and `after` an election. The former members so
+/// stay eligible until the winner removes them, which it must do before it acknowledges anything without them.
+pub(crate) fn inherited_set(before: &Group, after: &Group) -> Option<BTreeSet<i64>> {
+    let was_member = before.sync_state_set.contains(&after.master?);
+    (was_member && before.sync_state_set != after.sync_state_set).then(|| before.sync_state_set.clone())
+}
+
 /// The live members that an election leaves out because their logs may have lost acknowledged messages. If no other
 /// member is alive, they compete once they are a majority of the SyncStateSet: the longest of their logs then wins.
 fn withheld(group: &Group, alive: &[Alive], is_unverified: impl Fn(i64) -> bool) -> Vec<i64> {
@@ -101,7 +126,7 @@ fn choose_among(master: Option<i64>, wanted: Option<i64>, alive: &[Alive], eligi
 
 /// Returns the best eligible broker: by highest epoch, then longest log, then smallest priority value, then smallest
 /// id.
-fn best_candidate(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
+pub(crate) fn best_candidate(alive: &[Alive], eligible: impl Fn(i64) -> bool) -> Option<i64> {
     let key = |one: &&Alive| (Reverse(one.epoch), Reverse(one.max_offset), one.priority, one.id);
     alive.iter().filter(|one| eligible(one.id)).min_by_key(key).map(|one| one.id)
 }
@@ -141,6 +166,21 @@ mod tests {
         assert_eq!(judge(&[(3, 1, 50, 0), (1, 1, 90, 0)]), (vec![3], None), "two of four");
         assert_eq!(judge(&[(3, 1, 50, 0), (1, 1, 90, 0), (2, 1, 99, 0)]).1, Some(2));
         assert_eq!(judge(&[(3, 1, 99, 0), (1, 1, 90, 0), (2, 1, 99, 0)]), (vec![], None));
+    }
+
+    #[test]
+    fn an_incomplete_member_is_passed_over_unless_that_may_lose_messages() {
+        let kept = |master, logs: &[_], is_unverified: bool| {
+            let mut alive = alive(logs);
+            rank_last(&group(master), &mut alive, |_| is_unverified, |id| id == 2);
+            Vec::from_iter(alive.iter().map(|one| one.id))
+        };
+        let longer = [(2, 3, 99, 0), (3, 3, 50, 0)];
+        assert_eq!(kept(None, &longer, false), [3]);
+        assert_eq!(kept(None, &longer, true), [2, 3], "the other log may have lost its end");
+        assert_eq!(kept(None, &[(2, 3, 50, 0), (3, 3, 50, 0)], true), [3]);
+        assert_eq!(kept(None, &[(2, 3, 50, 0), (4, 3, 50, 0)], false), [2, 4], "the other is not a member");
+        assert_eq!(kept(Some(2), &longer, false), [2, 3], "a master leaves by a handover");
     }
 
     #[test]

@@ -1,59 +1,217 @@
-//! Elections that replace a live master: at its own request, or at an operator's.
-use crate::Controller;
+//! Elections that replace a live master: at its own request, at an operator's, or because it does not serve. The successor
+//! must have responded just now, since a broker that dies silently counts as alive until its heartbeats time out.
+use crate::elect::{self, Alive};
 use crate::node::NodeError;
 use crate::state::{ChangeRequest, Group, Outcome};
+use crate::{Controller, NOT_LEADING};
+use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tracing::warn;
-use uringmq_net::tokio::connect;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use thiserror::Error;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+use uringmq_net::client::Request;
+use uringmq_net::tokio::{Client, connect};
 use uringmq_proto::codes::request;
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
+use uringmq_proto::standing::HOLDERS;
+use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 
 const PREPARATION_MAX: Duration = Duration::from_millis(HAND_OVER_PREPARATION_MS + 200);
+/// How long a roll call waits for the best candidate before another one will do.
+const BEST_RESPONSE_MAX: Duration = Duration::from_millis(500);
+/// How long it waits for any. This spans a heartbeat, which stands in for the response of an unreachable broker.
+const ANY_RESPONSE_MAX: Duration = Duration::from_millis(1100);
+const RESPONSE_POLL: Duration = Duration::from_millis(1);
+/// How often the leader looks for live masters to replace.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why the broker that an operator has named is not elected.
+#[derive(Debug, Error)]
+pub(crate) enum Objection {
+    #[error("it is incomplete, and member {0} is not; `uringmq admin doctor` shows what it lacks")]
+    Incomplete(i64),
+    #[error("it does not respond")]
+    Silent,
+    #[error("it lacks the end of the master's log")]
+    Behind,
+}
 
 impl Controller {
     /// Elects another member in place of the resigning master `id`, if at least `replicas` other brokers are alive.
     /// Otherwise nothing changes.
     pub(crate) async fn accept_resignation(&self, name: &str, id: i64, replicas: usize) -> Result<Outcome, NodeError> {
         self.node.up_to_date().await?;
+        let group = self.group(name).unwrap_or_default();
         let others = self.alive_ids_of(name).into_iter().filter(|other| *other != id).count();
-        let group = self.group(name).filter(|group| group.master == Some(id) && others >= replicas);
-        let mut alive = group.map(|group| self.candidates(name, &group, false).0).unwrap_or_default();
-        let cluster = self.group(name).map(|group| group.cluster).unwrap_or_default();
-        alive.retain(|one| one.id != id && !self.live().is_unverified(&cluster, name, one.id));
-        self.hold_election(ChangeRequest::Elect {
-            group: name.to_owned(),
-            by: Some(id),
-            designate: false,
-            unclean: false,
-            alive,
-        })
-        .await
+        let mut successors = BTreeSet::new();
+        if group.master == Some(id) && others >= replicas {
+            successors = self.roll_call(name, &group, self.verified_slaves(name, &group)).await;
+        }
+        self.replace_master(name, &group, id, &successors).await
     }
 
-    /// Lets a live master complete its sends before `successor` is elected. Any response is accepted, because Apache's
-    /// broker does not know `PREPARE_HAND_OVER`.
-    pub(crate) async fn prepare_master(&self, name: &str, successor: i64) {
-        let alive = self.alive_ids_of(name);
-        let is_planned = |group: &Group| {
-            let has_other_master = group.master.is_some_and(|id| id != successor && alive.contains(&id));
-            has_other_master && alive.contains(&successor) && group.sync_state_set.contains(&successor)
-        };
-        let (group, transport) = (self.group(name).filter(is_planned), self.config().transport.clone());
-        let Some(address) = group.as_ref().and_then(Group::master_address) else { return };
-        let mut frame = Vec::new();
-        transport.write_request(&mut frame, (request::PREPARE_HAND_OVER, 1, false), &[], &[]);
-        let answered = async {
-            let mut stream = connect(address, transport.client_tls(Purpose::Remoting)).await?;
-            stream.write_all(&frame).await?;
-            stream.flush().await?;
-            stream.read_u8().await
-        };
-        let late = |_| Err(io::ErrorKind::TimedOut.into());
-        if let Err(error) = tokio::time::timeout(PREPARATION_MAX, answered).await.unwrap_or_else(late) {
-            warn!(group = name, address, %error, "the master did not prepare for the election; its last sends may fail");
+    /// Checks the broker that an operator has named, and lets a live master complete its sends.
+    pub(crate) async fn prepare_designation(&self, name: &str, id: i64) -> Result<(), Objection> {
+        let group = self.group(name).unwrap_or_default();
+        if !self.live_slaves(name, &group).contains(&id) {
+            return Ok(());
+        }
+        let master = group.master.filter(|master| self.alive_ids_of(name).contains(master));
+        let standing = |id| self.standing(name, &group, id);
+        let is_incomplete = |id| standing(id).is_some_and(|it| it.is_incomplete);
+        let complete = self.verified_slaves(name, &group).into_iter().chain(master).find(|id| !is_incomplete(*id));
+        let is_forced = self.config().unclean;
+        if let Some(other) = complete.filter(|_| is_incomplete(id) && !is_forced) {
+            return Err(Objection::Incomplete(other));
+        }
+        let Some(master) = master else { return Ok(()) };
+        let checked = standing(master).filter(|_| !is_forced);
+        if checked.is_some() && self.roll_call(name, &group, [id].into()).await.is_empty() {
+            return Err(Objection::Silent);
+        }
+        let is_behind = self.prepare_master(name, &group).await.is_some_and(|holders| !holders.contains(&id));
+        if is_behind && checked.is_some_and(|master| !master.awaits_all) { Err(Objection::Behind) } else { Ok(()) }
+    }
+
+    /// Replaces winners that do not take over, and masters that ask for relief.
+    pub(crate) async fn review_masters(self: Arc<Self>) {
+        loop {
+            sleep(REVIEW_INTERVAL).await;
+            if self.leads_since_ms.load(Ordering::Acquire) == NOT_LEADING {
+                continue;
+            }
+            for name in self.group_names() {
+                if let Err(error) = self.review_master(&name).await {
+                    debug!(group = name, "election failed: {error}");
+                }
+            }
         }
     }
+
+    async fn review_master(&self, name: &str) -> Result<(), NodeError> {
+        let group = self.group(name).unwrap_or_default();
+        let Some(id) = group.master.filter(|_| group.sync_state_set.len() > 1) else { return Ok(()) };
+        let Some(standing) = self.standing(name, &group, id) else { return Ok(()) };
+        let has_led = standing.led_epoch == group.master_epoch;
+        if standing.wants_relief && self.relieve(name, &group, id, standing.awaits_all || !has_led).await? {
+            return Ok(());
+        }
+        if !has_led {
+            self.tenures().await_winner(name, id, group.master_epoch, self.now_ms());
+            let slaves = self.live_slaves(name, &group);
+            let next = self.tenures().next_in_turn(name, slaves, self.now_ms());
+            let next = self.roll_call(name, &group, next).await;
+            if !next.is_empty() && self.replace_master(name, &group, id, &next).await?.role_changed {
+                warn!(group = name, id, "replaced a master that did not start, or that no member followed");
+            }
+        }
+        Ok(())
+    }
+
+    /// Hands the role of master `id` to a fit member, and returns whether there was one. `is_replicated` says that every
+    /// member has all that the master has acknowledged.
+    async fn relieve(&self, name: &str, group: &Group, id: i64, is_replicated: bool) -> Result<bool, NodeError> {
+        let mut fit = self.verified_slaves(name, group);
+        fit.retain(|other| self.standing(name, group, *other).is_some_and(|it| it.is_fit()));
+        fit.retain(|other| !self.tenures().is_resting(name, *other, self.now_ms()));
+        let mut successors = self.roll_call(name, group, fit).await;
+        if successors.is_empty() {
+            return Ok(false);
+        }
+        let holders = self.prepare_master(name, group).await.unwrap_or_default();
+        successors.retain(|other| is_replicated || holders.contains(other));
+        let is_relieved = self.replace_master(name, group, id, &successors).await?.role_changed;
+        if is_relieved {
+            warn!(group = name, id, "replaced a master that is incomplete or impaired");
+            self.tenures().record_relief(name, id, self.now_ms());
+        }
+        Ok(is_relieved)
+    }
+
+    /// Elects one of `successors` in place of master `id`, unless the group has had an election since it was `seen`.
+    async fn replace_master(
+        &self,
+        name: &str,
+        seen: &Group,
+        id: i64,
+        successors: &BTreeSet<i64>,
+    ) -> Result<Outcome, NodeError> {
+        let lock = self.node.lock_for_election().await?;
+        let group = self.group(name).filter(|group| group.master_epoch == seen.master_epoch);
+        let alive = group.map(|group| self.candidates_among(name, &group, successors)).unwrap_or_default();
+        let req =
+            ChangeRequest::Elect { group: name.to_owned(), by: Some(id), designate: false, unclean: false, alive };
+        self.commit_election(lock, req).await
+    }
+
+    fn candidates_among(&self, name: &str, group: &Group, ids: &BTreeSet<i64>) -> Vec<Alive> {
+        let mut alive = self.live().alive(&group.cluster, name, self.now_ms());
+        alive.retain(|one| ids.contains(&one.id));
+        self.keep_candidates(name, group, &mut alive, false);
+        alive
+    }
+
+    /// The live members of the SyncStateSet, without the master.
+    fn live_slaves(&self, name: &str, group: &Group) -> BTreeSet<i64> {
+        let mut ids = &self.alive_ids(name, &group.cluster) & &group.sync_state_set;
+        ids.retain(|id| group.master != Some(*id));
+        ids
+    }
+
+    fn verified_slaves(&self, name: &str, group: &Group) -> BTreeSet<i64> {
+        let mut ids = self.live_slaves(name, group);
+        ids.retain(|id| !self.live().is_unverified(&group.cluster, name, *id));
+        ids
+    }
+
+    /// Returns those of `ids` that respond to a request, with any code, or send a heartbeat meanwhile. It does not wait
+    /// for brokers that would lose the election anyway.
+    async fn roll_call(&self, name: &str, group: &Group, ids: BTreeSet<i64>) -> BTreeSet<i64> {
+        let Some(best) = elect::best_candidate(&self.candidates_among(name, group, &ids), |_| true) else {
+            return BTreeSet::new();
+        };
+        // An unverified log wins only in a comparison with the others.
+        let awaited = if self.live().is_unverified(&group.cluster, name, best) { ids.clone() } else { [best].into() };
+        let (begun, begun_ms) = (Instant::now(), self.now_ms());
+        let mut calls = JoinSet::new();
+        for (&id, broker) in group.brokers.iter().filter(|(id, _)| ids.contains(id)) {
+            let (transport, address) = (self.config().transport.clone(), broker.address.clone());
+            calls.spawn(async move { call(&transport, &address, request::GET_BROKER_EPOCH_CACHE).await.map(|_| id) });
+        }
+        let mut present = BTreeSet::new();
+        loop {
+            sleep(RESPONSE_POLL).await;
+            present.extend(std::iter::from_fn(|| calls.try_join_next()).flatten().flatten());
+            present.extend(ids.iter().filter(|id| self.live().is_heard_after(&group.cluster, name, **id, begun_ms)));
+            let limit = if present.is_empty() { ANY_RESPONSE_MAX } else { BEST_RESPONSE_MAX };
+            if present.is_superset(&awaited) || begun.elapsed() >= limit {
+                return present;
+            }
+        }
+    }
+
+    /// Lets the master complete its sends before an election. Returns the members that have its whole log, if it names
+    /// them. Apache's broker does not know `PREPARE_HAND_OVER`.
+    async fn prepare_master(&self, name: &str, group: &Group) -> Option<BTreeSet<i64>> {
+        let (address, transport) = (group.master_address()?, self.config().transport.clone());
+        let response = timeout(PREPARATION_MAX, call(&transport, address, request::PREPARE_HAND_OVER)).await;
+        match response.unwrap_or_else(|late| Err(late.into())) {
+            Ok(response) => Some(response.get(HOLDERS)?.split(',').filter_map(|id| id.parse().ok()).collect()),
+            Err(error) => {
+                warn!(group = name, address, %error, "the master did not prepare for the election; its last sends may fail");
+                None
+            }
+        }
+    }
+}
+
+async fn call(transport: &Transport, address: &str, code: i32) -> io::Result<OwnedCommand> {
+    let mut client = Client::new(connect(address, transport.client_tls(Purpose::Remoting)).await?);
+    client.call(Request { code, ext: &[], body: &[], signer: transport.credentials() }).await.map_err(io::Error::other)
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use tracing::{info, warn};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, Replica, ReplicasInfo, SyncStateSet};
 use uringmq_proto::body::{self, BodyError, route::BrokerMemberGroup};
+use uringmq_proto::codes::response::CONTROLLER_ELECT_MASTER_FAILED;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
@@ -14,6 +15,7 @@ use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::headers::{Header, NoHeader};
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::{self, Update};
+use uringmq_proto::standing::{self, Standing};
 
 type Handled = Result<Response, ControllerError>;
 
@@ -69,10 +71,18 @@ pub async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &
     let id = header.broker_id.ok_or(ControllerError::HeartbeatWithoutId)?;
     bounded("clusterName", header.cluster_name)?;
     bounded("brokerName", header.broker_name)?;
-    if !server.live().heard(&header, id, call.connection, server.now_ms()) {
+    let standing = call.cmd.ext.get(standing::FIELD).map(parse_standing).transpose()?;
+    if let Some(standing) = &standing {
+        server.tenures().record_take_over(header.broker_name, standing.led_epoch);
+    }
+    if !server.live().heard_with(&header, standing, id, call.connection, server.now_ms()) {
         warn!("too many brokers; ignoring the heartbeat of {} {id}", header.broker_name);
     }
     Ok(Response::ok())
+}
+
+fn parse_standing(text: &str) -> Result<Standing, ControllerError> {
+    Ok(serde_json::from_str(&bounded(standing::FIELD, text)?).map_err(BodyError::Json)?)
 }
 
 pub async fn next_broker_id(server: &Controller, header: GetNextBrokerId<'_>, _: &Call<'_>) -> Handled {
@@ -119,6 +129,14 @@ pub async fn register_broker(server: &Controller, header: RegisterToController<'
 
 pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &Call<'_>) -> Handled {
     let by = Some(header.broker_id).filter(|id| *id != NO_BROKER_ID);
+    if let Some(id) = by.filter(|_| header.designate_elect) {
+        server.node.up_to_date().await?;
+        if let Err(why) = server.prepare_designation(header.broker_name, id).await {
+            let remark =
+                format!("broker {id} was not elected: {why}. Try again later, or set enableElectUncleanMaster");
+            return Ok(Response::err(CONTROLLER_ELECT_MASTER_FAILED, remark));
+        }
+    }
     let outcome = match by.zip(call.cmd.ext.get(RESIGN_IF_ALIVE).and_then(|count| count.parse().ok())) {
         Some((id, replicas)) => server.accept_resignation(header.broker_name, id, replicas).await?,
         None => server.elect(header.broker_name, by, header.designate_elect).await?,
@@ -176,7 +194,7 @@ pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet
 // -- queries
 
 pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &Call<'_>) -> Handled {
-    server.node.up_to_date().await?;
+    let _guard = server.node.between_elections().await?;
     let response = with_members(Response::ok(), server);
     let applied = server.node.applied();
     let unknown = || ControllerError::NoGroup(header.broker_name.to_owned());
@@ -217,12 +235,22 @@ pub async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) 
         let applied = server.node.applied();
         names.into_iter().filter_map(|name| applied.state.group(&name).cloned().map(|group| (name, group))).collect()
     };
-    let info = groups.into_iter().map(|(name, group)| {
+    let info = groups.into_iter().map(|(name, mut group)| {
+        hide_inherited_members(server, &name, &mut group);
         let living = server.alive_ids(&name, &group.cluster);
         let info = replicas_info(&name, &group, &living);
         (name, info)
     });
     Ok(Response::ok().body(fastjson::to_vec(&BrokerReplicasInfo { replicas_info_table: info.collect() })))
+}
+
+/// Operators wait for a replica to be in sync before they stop the next. So a member that the master has inherited is
+/// not shown as in sync until it follows that master and has its tables.
+fn hide_inherited_members(server: &Controller, name: &str, group: &mut Group) {
+    let Some(master) = group.master else { return };
+    let Some(standing) = server.standing(name, group, master) else { return };
+    let has_led = standing.led_epoch == group.master_epoch;
+    group.sync_state_set.retain(|id| *id == master || (has_led && !standing.qualifying.contains(id)));
 }
 
 fn replicas_info(name: &str, group: &Group, living: &BTreeSet<i64>) -> ReplicasInfo {

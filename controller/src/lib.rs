@@ -5,6 +5,7 @@ mod call;
 mod compat;
 pub mod config;
 pub mod elect;
+mod elections;
 mod front;
 mod group;
 mod hand_over;
@@ -18,16 +19,17 @@ pub mod raft;
 pub mod requests;
 mod server;
 pub mod state;
+mod tenures;
 mod watch;
 
 pub use config::ControllerConfig;
 
 use front::Front;
-use live::{DEFAULT_TIMEOUT_MS, Live};
+use live::Live;
 use node::{Node, NodeError, NodeStartError};
 use raft::log_store::blocking;
 use raft::rejoin::{self, History};
-use state::{ChangeRequest, Group, Outcome};
+use state::Group;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
@@ -35,23 +37,22 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use tenures::Tenures;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 use uringmq_proto::body::BodyError;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::HeaderError;
 use uringmq_proto::settings::listed::UpdateError;
 use uringmq_proto::settings::update::Pending;
+use uringmq_proto::standing::Standing;
 use uringmq_security::Transport;
 
 /// How long shutdown waits for Raft, and then for the remaining tasks.
 const STOP_MAX: Duration = Duration::from_secs(3);
-/// Longest wait for the heartbeat of a new group's first master. Brokers wait 3 s for the response to an election.
-const FIRST_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
-const FIRST_HEARTBEAT_POLL: Duration = Duration::from_millis(10);
 /// The value of `leads_since_ms` while this controller is not the leader.
 const NOT_LEADING: i64 = -1;
 
@@ -128,6 +129,7 @@ impl ControllerError {
 pub struct Controller {
     node: Node,
     live: Mutex<Live>,
+    tenures: Mutex<Tenures>,
     config: Mutex<Arc<ControllerConfig>>,
     pending: tokio::sync::Mutex<Pending>,
     /// Held during a change of the controller membership.
@@ -145,6 +147,10 @@ impl Controller {
 
     fn live(&self) -> MutexGuard<'_, Live> {
         self.live.lock().expect("a panic ends the process")
+    }
+
+    fn tenures(&self) -> MutexGuard<'_, Tenures> {
+        self.tenures.lock().expect("a panic ends the process")
     }
 
     fn config(&self) -> Arc<ControllerConfig> {
@@ -168,129 +174,17 @@ impl Controller {
         self.group(name).map(|group| self.alive_ids(name, &group.cluster)).unwrap_or_default()
     }
 
-    /// Runs an election, and notifies the group's brokers of a new master. `by` is the requesting or designated broker;
-    /// it is `None` if this controller starts the election.
-    async fn elect(&self, name: &str, by: Option<i64>, designate: bool) -> Result<Outcome, NodeError> {
-        self.node.up_to_date().await?;
-        if let Some(id) = by {
-            self.await_first_heartbeat(name, id).await;
-            if designate {
-                self.prepare_master(name, id).await;
-            }
-        }
-        let group = self.group(name);
-        let config = self.config();
-        let is_forced = config.unclean || (designate && by.is_some());
-        let (alive, is_substitute) = group.map(|group| self.candidates(name, &group, is_forced)).unwrap_or_default();
-        let req = ChangeRequest::Elect {
-            group: name.to_owned(),
-            by,
-            designate,
-            unclean: config.unclean || is_substitute,
-            alive,
-        };
-        self.hold_election(req).await
+    /// What the last heartbeat of a live broker said about its ability to lead.
+    fn standing(&self, name: &str, group: &Group, id: i64) -> Option<Standing> {
+        self.live().standing(&group.cluster, name, id).cloned()
     }
 
-    async fn hold_election(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
-        let name = &*req.group().to_owned();
-        let outcome = self.node.decide(req).await?;
-        if let (true, Some(group)) = (outcome.role_changed, &outcome.group) {
-            match group.master {
-                Some(id) => info!(group = name, master = id, epoch = group.master_epoch, "master elected"),
-                None => warn!(group = name, epoch = group.master_epoch, "broker group has no master"),
-            }
-            if self.config().notify && group.master.is_some() {
-                self.notify_brokers(name, group);
-            }
-        }
-        Ok(outcome)
-    }
-
-    /// Returns the live brokers that may be elected, and whether the only candidate is a substitute from outside the
-    /// SyncStateSet. This is decided before the request enters the Raft log, so that controllers of all versions apply
-    /// the entry alike.
-    fn candidates(&self, name: &str, group: &Group, is_forced: bool) -> (Vec<elect::Alive>, bool) {
-        let live = self.live();
-        let mut alive = live.alive(&group.cluster, name, self.now_ms());
-        let is_unverified = |id| !is_forced && live.is_unverified(&group.cluster, name, id);
-        let (substitute, withheld) = elect::keep_candidates(group, &mut alive, is_unverified);
-        drop(live);
-        if let Some(id) = substitute {
-            warn!(group = name, id, "electing a replica whose log is newer than that of the only member");
-            return (alive, true);
-        }
-        if !withheld.is_empty() && alive.iter().all(|one| !group.sync_state_set.contains(&one.id)) {
-            warn!(
-                group = name,
-                ids = ?withheld,
-                "the live members may have lost messages in an unclean stop; start more replicas, or use electMaster");
-        }
-        (alive, false)
-    }
-
-    /// Waits for the heartbeat of broker `id`, if its group has never had a master.
-    ///
-    /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends
-    /// one just before it asks for the election, but from another thread or on another connection, so the request may
-    /// overtake it.
-    async fn await_first_heartbeat(&self, name: &str, id: i64) {
-        let is_awaited = || {
-            let is_candidate = self.group(name).is_some_and(|group| group.is_new() && group.brokers.contains_key(&id));
-            is_candidate && !self.alive_ids_of(name).contains(&id)
-        };
-        let until = Instant::now() + FIRST_HEARTBEAT_MAX;
-        while is_awaited() && Instant::now() < until {
-            tokio::time::sleep(FIRST_HEARTBEAT_POLL).await;
-        }
-    }
-
-    fn notify_brokers(&self, name: &str, group: &Group) {
-        let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
-        for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
-            tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
-        }
-    }
-
-    /// Whether this controller should start an election for the group by itself. A master that has sent it no heartbeat
-    /// counts as lost only once this controller has led long enough to receive one.
-    fn needs_master(&self, name: &str, group: &Group) -> bool {
-        let since = self.leads_since_ms.load(Ordering::Acquire);
-        if since == NOT_LEADING || group.is_new() {
-            return false;
-        }
-        let now_ms = self.now_ms();
-        let live = self.live();
-        let alive = live.alive(&group.cluster, name, now_ms);
-        match group.master {
-            Some(id) if alive.iter().any(|one| one.id == id) => false,
-            Some(id) => live.is_lost(&group.cluster, name, id, since) || now_ms - since >= DEFAULT_TIMEOUT_MS,
-            None => {
-                let unclean = self.config().unclean;
-                let eligible =
-                    |id: i64| group.sync_state_set.contains(&id) || unclean && group.brokers.contains_key(&id);
-                alive.iter().any(|one| eligible(one.id))
-            }
-        }
-    }
-
-    /// Runs an election for each named group that has lost its master or has an eligible candidate again.
-    async fn elect_if_needed(&self, names: impl IntoIterator<Item = String>) {
-        for name in names {
-            let Some(group) = self.group(&name) else { continue };
-            if !self.needs_master(&name, &group) {
-                continue;
-            }
-            match self.elect(&name, None, false).await {
-                Ok(outcome) => debug!(group = name, "election: {:?}", outcome.refusal),
-                Err(error) => debug!(group = name, "election failed: {error}"),
-            }
-        }
+    fn group_names(&self) -> Vec<String> {
+        self.node.applied().state.groups.keys().cloned().collect()
     }
 
     async fn check_all_groups(&self) {
-        let names: Vec<String> = self.node.applied().state.groups.keys().cloned().collect();
-        self.elect_if_needed(names).await;
+        self.elect_if_needed(self.group_names()).await;
     }
 
     fn connection_closed(self: &Arc<Self>, connection: u64) {
@@ -389,6 +283,7 @@ async fn serve(
     let server = Arc::new(Controller {
         node: Node::start(&config).await?,
         live: Mutex::default(),
+        tenures: Mutex::default(),
         config: Mutex::new(Arc::new(config)),
         pending: tokio::sync::Mutex::default(),
         changing: tokio::sync::Mutex::default(),
@@ -398,6 +293,7 @@ async fn serve(
     front.controller.get_or_init(|| server.clone());
     tasks.spawn(server.clone().scan_brokers());
     tasks.spawn(server.clone().scan_masters());
+    tasks.spawn(server.clone().review_masters());
     tasks.spawn(members::finish_changes(server.clone()));
     if let Some(open) = open {
         open(&mut tasks);

@@ -5,6 +5,7 @@ use crate::elect::Alive;
 use std::collections::{BTreeSet, HashMap};
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::headers::route::BrokerHeartbeat;
+use uringmq_proto::standing::Standing;
 
 /// The heartbeat timeout of a broker whose heartbeat does not specify one.
 pub const DEFAULT_TIMEOUT_MS: i64 = 10_000;
@@ -30,13 +31,10 @@ enum Liveness {
         connection: u64,
         reported: Alive,
         is_unverified: bool,
+        standing: Option<Standing>,
     },
     /// The broker's heartbeat timed out, or its heartbeat connection closed.
-    Gone {
-        at_ms: i64,
-        heard_ms: i64,
-        closed: bool,
-    },
+    Gone { at_ms: i64, heard_ms: i64, closed: bool },
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +43,17 @@ pub struct Live(HashMap<Key, Liveness>);
 impl Live {
     /// Records a heartbeat that arrived on `connection`. Returns false if the table is full.
     pub fn heard(&mut self, beat: &BrokerHeartbeat<'_>, id: i64, connection: u64, now_ms: i64) -> bool {
+        self.heard_with(beat, None, id, connection, now_ms)
+    }
+
+    pub(crate) fn heard_with(
+        &mut self,
+        beat: &BrokerHeartbeat<'_>,
+        standing: Option<Standing>,
+        id: i64,
+        connection: u64,
+        now_ms: i64,
+    ) -> bool {
         let key = Key { cluster: beat.cluster_name.to_owned(), group: beat.broker_name.to_owned(), id };
         if self.0.len() >= BROKERS_MAX && !self.0.contains_key(&key) {
             return false;
@@ -58,7 +67,7 @@ impl Live {
         };
         let is_unverified = beat.confirm_offset == Some(UNVERIFIED_LOG);
         let until_ms = now_ms + time;
-        self.0.insert(key, Liveness::Heard { at_ms: now_ms, until_ms, connection, reported, is_unverified });
+        self.0.insert(key, Liveness::Heard { at_ms: now_ms, until_ms, connection, reported, is_unverified, standing });
         true
     }
 
@@ -107,8 +116,30 @@ impl Live {
 
     /// Whether a broker's last heartbeat reported that its log may lack acknowledged messages.
     pub(crate) fn is_unverified(&self, cluster: &str, group: &str, id: i64) -> bool {
-        let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
-        matches!(self.0.get(&key), Some(Liveness::Heard { is_unverified: true, .. }))
+        matches!(self.entry(cluster, group, id), Some(Liveness::Heard { is_unverified: true, .. }))
+    }
+
+    pub(crate) fn standing(&self, cluster: &str, group: &str, id: i64) -> Option<&Standing> {
+        match self.entry(cluster, group, id)? {
+            Liveness::Heard { standing, .. } => standing.as_ref(),
+            Liveness::Gone { .. } => None,
+        }
+    }
+
+    pub(crate) fn is_heard_after(&self, cluster: &str, group: &str, id: i64, after_ms: i64) -> bool {
+        matches!(self.entry(cluster, group, id), Some(Liveness::Heard { at_ms, .. }) if *at_ms > after_ms)
+    }
+
+    /// Whether a broker's heartbeats have timed out on a connection that was still open.
+    pub(crate) fn is_silent(&self, cluster: &str, group: &str, id: i64, now_ms: i64) -> bool {
+        self.entry(cluster, group, id).is_some_and(|entry| match entry {
+            Liveness::Heard { until_ms, .. } => *until_ms < now_ms,
+            Liveness::Gone { closed, .. } => !closed,
+        })
+    }
+
+    fn entry(&self, cluster: &str, group: &str, id: i64) -> Option<&Liveness> {
+        self.0.get(&Key { cluster: cluster.to_owned(), group: group.to_owned(), id })
     }
 
     /// The live brokers of all groups, by name and id.
@@ -121,8 +152,7 @@ impl Live {
     /// Whether a controller that has led since `since_ms` can be sure that the broker is dead: its connection closed,
     /// or it sent a heartbeat since then and timed out. A broker without any heartbeat may just not have connected yet.
     pub fn is_lost(&self, cluster: &str, group: &str, id: i64, since_ms: i64) -> bool {
-        let key = Key { cluster: cluster.to_owned(), group: group.to_owned(), id };
-        match self.0.get(&key) {
+        match self.entry(cluster, group, id) {
             Some(Liveness::Gone { closed, heard_ms, .. }) => *closed || *heard_ms >= since_ms,
             _ => false,
         }

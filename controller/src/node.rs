@@ -8,14 +8,14 @@ use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::{Network, Secured};
 use crate::state::{ChangeRequest, Outcome};
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::error::{CheckIsLeaderError, ClientWriteError, Fatal, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, watch};
 use tracing::{info, warn};
 
 /// The interval of the Raft leader's heartbeats.
@@ -67,6 +67,9 @@ pub(crate) struct Members {
     pub have_changed: bool,
 }
 
+/// While this is held, no other request is decided, and no broker is told the state of its group.
+pub(crate) type ElectionLock = OwnedRwLockWriteGuard<()>;
+
 /// This controller's Raft node.
 pub struct Node {
     pub raft: Raft,
@@ -78,6 +81,9 @@ pub struct Node {
     /// The last log index at startup, which reads wait to see applied. A leader that restarts within its term may still
     /// lead. Until its followers respond, openraft then wrongly assumes that only the snapshot is committed.
     startup_index: Option<u64>,
+    /// An election can take two entries. A winner that saw the state between them would take itself for the only member,
+    /// and acknowledge without members that can still be elected.
+    electing: Arc<RwLock<()>>,
     _lock: File,
 }
 
@@ -131,7 +137,16 @@ impl Node {
             raft.initialize(members).await.map_err(|e| raft_error(&e))?;
         }
         info!(dir = shown, "controller n{number} of group {}, peers {}", config.group, peers.to_listing());
-        Ok(Node { raft, number, group: config.group.clone(), peers, machine, startup_index, _lock: lock })
+        Ok(Node {
+            raft,
+            number,
+            group: config.group.clone(),
+            peers,
+            machine,
+            startup_index,
+            electing: Arc::default(),
+            _lock: lock,
+        })
     }
 
     /// Locks the applied state. Hold the guard only briefly.
@@ -216,17 +231,60 @@ impl Node {
         }
     }
 
+    /// Like [`Node::up_to_date`]. While the guard is held, the state also shows no unfinished election.
+    pub(crate) async fn between_elections(&self) -> Result<RwLockReadGuard<'_, ()>, NodeError> {
+        self.up_to_date_under(self.electing.read()).await
+    }
+
+    pub(crate) async fn lock_for_election(&self) -> Result<ElectionLock, NodeError> {
+        self.up_to_date_under(self.electing.clone().write_owned()).await
+    }
+
+    async fn up_to_date_under<G>(&self, lock: impl Future<Output = G>) -> Result<G, NodeError> {
+        // A former leader may hold the lock until it learns what became of its entries. Callers must not wait for that.
+        if self.leader() != Some(self.number) {
+            self.up_to_date().await?;
+        }
+        let guard = tokio::time::timeout(QUORUM_TIMEOUT, lock).await.map_err(|_| NodeError::NoMajority)?;
+        self.up_to_date().await?;
+        Ok(guard)
+    }
+
     /// Evaluates a request, and commits it through the Raft log if it changes the state. The returned outcome is final.
     pub async fn decide(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
-        self.up_to_date().await?;
-        {
-            let applied = self.applied();
-            let verdict = applied.state.judge(&req);
-            if !verdict.changes() {
-                return Ok(applied.state.outcome(&req, verdict));
-            }
+        let _guard = self.between_elections().await?;
+        match self.outcome_without_change(&req) {
+            Some(outcome) => Ok(outcome),
+            None => Ok(written(self.raft.client_write(req)).await?.data),
         }
-        Ok(written(self.raft.client_write(req)).await?.data)
+    }
+
+    /// Like [`Node::decide`], but commits `sequel` directly after the election. If leadership changes between the two,
+    /// the next leader commits the sequel before its first response, or never.
+    pub(crate) async fn decide_election(
+        &self,
+        lock: ElectionLock,
+        election: ChangeRequest,
+        sequel: Option<ChangeRequest>,
+    ) -> Result<Outcome, NodeError> {
+        if let Some(outcome) = self.outcome_without_change(&election) {
+            return Ok(outcome);
+        }
+        let Some(sequel) = sequel else { return Ok(written(self.raft.client_write(election)).await?.data) };
+        let raft = self.raft.clone();
+        // The task keeps the lock after a timeout, because the entries may still be committed.
+        let both = tokio::spawn(async move {
+            let (first, second) = tokio::join!(biased; raft.client_write(election), raft.client_write(sequel));
+            drop(lock);
+            Ok(Outcome { group: second?.data.group, ..first?.data })
+        });
+        written(async { both.await.unwrap_or(Err(RaftError::Fatal(Fatal::Stopped))) }).await
+    }
+
+    fn outcome_without_change(&self, req: &ChangeRequest) -> Option<Outcome> {
+        let applied = self.applied();
+        let verdict = applied.state.judge(req);
+        (!verdict.changes()).then(|| applied.state.outcome(req, verdict))
     }
 }
 

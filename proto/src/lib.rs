@@ -30,4 +30,5 @@ pub mod refusal_log;
 mod relaxed_json;
 pub mod settings;
 pub mod sharding;
+pub mod standing;
 pub mod types;

@@ -25,6 +25,9 @@ struct Search {
     crashes: u8,
     changes: u8,
     epochs: i32,
+    incomplete: Option<i64>,
+    /// Whether a broker may restart as a slave without the controller.
+    resumes: bool,
 }
 
 impl Search {
@@ -76,6 +79,9 @@ impl Search {
 
     fn elections(&self, world: &World, actions: &mut Vec<Action>) {
         let master = world.group().master;
+        if self.rules.scope == Scope::HandOver {
+            return self.hand_overs(world, actions);
+        }
         // Unless logs are compared, any member can win, so elections with one live broker already cover every outcome.
         let most = if self.rules.scope == Scope::Standing { self.brokers as u32 } else { 1 };
         for bits in (0..1_u32 << self.brokers).filter(|bits| bits.count_ones() <= most) {
@@ -84,6 +90,16 @@ impl Search {
                 Some(id) if !living.contains(&id) => actions.push(Action::MasterLost(living)),
                 None if !living.is_empty() => actions.push(Action::Elect(living)),
                 _ => {}
+            }
+        }
+    }
+
+    fn hand_overs(&self, world: &World, actions: &mut Vec<Action>) {
+        let Some(id) = world.ids().find(|id| world.is_current_master(*id)) else { return };
+        let end = if self.rules.has(Rule::WholeLog) { world.broker(id).log.len() as u64 } else { 0 };
+        for (other, confirmed) in &world.master(id).expect("leads").confirmed {
+            if *confirmed >= end && world.group().sync_state_set.contains(other) {
+                actions.push(Action::HandOver(id, *other));
             }
         }
     }
@@ -111,7 +127,7 @@ impl Model for Search {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        vec![World::new(self.brokers, self.members, &self.rules)]
+        vec![World { incomplete: self.incomplete, ..World::new(self.brokers, self.members, &self.rules) }]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -119,7 +135,7 @@ impl Model for Search {
             self.elections(world, actions);
         }
         match self.rules.scope {
-            Scope::Logs => {}
+            Scope::Logs | Scope::HandOver => {}
             Scope::Standing => world.ids().for_each(|id| self.of_standing(world, id, actions)),
             Scope::Lease => actions.push(Action::Tick),
         }
@@ -137,6 +153,9 @@ impl Model for Search {
                 if unsynced {
                     actions.push(Action::PowerCut(id));
                 }
+            }
+            if starts && self.resumes && !world.awaits_new_epoch(id, &self.rules) {
+                actions.push(Action::Resume(id));
             }
             if world.has_other_role(id, &self.rules) {
                 actions.push(Action::TakeRole(id));
@@ -177,15 +196,21 @@ impl Model for Search {
             Property::sometimes("a record is acknowledged by two", |_, world: &World| {
                 world.acked.len() > 1 && world.ids().any(|id| world.master(id).is_some_and(|m| m.set.len() > 1))
             }),
-            Property::sometimes("a master leads alone", |_, world: &World| {
-                world.ids().any(|id| world.master(id).is_some_and(world::Master::is_alone))
+            Property::sometimes("a master leads alone", |search: &Search, world: &World| {
+                let keeps_members = search.rules.inherits && usize::from(search.changes) + 1 < search.members.len();
+                keeps_members || world.ids().any(|id| world.master(id).is_some_and(world::Master::is_alone))
             }),
             Property::sometimes("another one leads and acknowledges", |_, world: &World| {
                 world.acked.len() > 1 && world.ids().any(|id| id != 1 && world.master(id).is_some())
             }),
         ];
+        if self.rules.inherits {
+            all.push(Property::always(STAY_ELIGIBLE, |search: &Search, world: &World| {
+                world.changes > 0 || world.group().sync_state_set.iter().eq(search.members)
+            }));
+        }
         match self.rules.scope {
-            Scope::Logs => {}
+            Scope::Logs | Scope::HandOver => {}
             Scope::Standing => all.extend(standing_properties()),
             Scope::Lease => all.extend(lease_properties()),
         }
@@ -193,8 +218,9 @@ impl Model for Search {
     }
 }
 
-fn standing_properties() -> [Property<Search>; 2] {
+fn standing_properties() -> [Property<Search>; 3] {
     [
+        Property::always(COMPLETE_LEADS, |_, world: &World| !world.is_misled),
         // Disk damage is exempt, because a member that restarts with an empty log stays in the SyncStateSet.
         Property::always(MEMBERS_COMPLETE, |_, world: &World| {
             world.damaged || world.group().sync_state_set.iter().all(|id| !world.broker(*id).standing.lacks_history)
@@ -226,6 +252,8 @@ const KEPT: &str = "nothing acknowledged is lost";
 const ONE_MASTER: &str = "an epoch has one master";
 const SAME_LOGS: &str = "a slave's log is a prefix of its master's";
 const MEMBERS_COMPLETE: &str = "a replica joins the set with what is kept outside the log";
+const STAY_ELIGIBLE: &str = "a member stays eligible until a master removes it";
+const COMPLETE_LEADS: &str = "an incomplete member does not win against a complete and verified one";
 const LEASE_ENDS: &str = "a lease ends within one period after a successor starts to serve";
 const STEPS_DOWN: &str = "a master that knows of a newer epoch has no lease";
 
@@ -238,6 +266,8 @@ const TWO: Search = Search {
     crashes: 2,
     changes: 2,
     epochs: 4,
+    incomplete: None,
+    resumes: false,
 };
 /// Two searches with three brokers: in the first, one may join the SyncStateSet; in the second, all are in sync and one
 /// may crash.
@@ -260,6 +290,11 @@ const LEASE: [Search; 2] = {
     let two = Search { rules: Rules::all(Scope::Lease), members: &[1], records: 1, crashes: 0, epochs: 2, ..TWO };
     [two, Search { brokers: 3, members: &[1, 2, 3], changes: 0, ..two }]
 };
+
+/// The same search, with winners that inherit the SyncStateSet.
+fn inheriting(search: Search) -> Search {
+    Search { rules: Rules { inherits: true, ..search.rules }, ..search }
+}
 
 fn violates(property: &'static str, without: Rule, of: &Search) {
     let broken = Search { rules: Rules { without: Some(without), ..of.rules }, ..*of };
@@ -326,6 +361,38 @@ fn each_rule_on_who_may_be_elected_is_needed() {
         violates(KEPT, rule, two);
     }
     violates(MEMBERS_COMPLETE, Rule::Learner, joining);
+}
+
+#[test]
+fn former_members_stay_eligible_without_a_loss() {
+    let two = inheriting(Search { crashes: 1, changes: 1, epochs: 3, ..TWO });
+    holds(two);
+    holds(inheriting(Search { crashes: 0, ..THREE[1] }));
+    holds(inheriting(Search { crashes: 1, epochs: 3, ..STANDING[1] }));
+    violates(STAY_ELIGIBLE, Rule::Inheritance, &two);
+    violates(KEPT, Rule::AtomicElection, &two);
+}
+
+#[test]
+fn a_complete_member_goes_first_unless_its_log_may_be_short() {
+    let two = inheriting(Search { incomplete: Some(1), ..STANDING[0] });
+    holds(two);
+    violates(COMPLETE_LEADS, Rule::CompleteFirst, &two);
+    violates(KEPT, Rule::TailFirst, &two);
+}
+
+#[test]
+fn a_handover_loses_nothing_although_acknowledgements_do_not_wait() {
+    let two = inheriting(Search { rules: Rules::all(Scope::HandOver), crashes: 0, changes: 1, epochs: 3, ..TWO });
+    holds(two);
+    violates(KEPT, Rule::WholeLog, &two);
+}
+
+#[test]
+fn a_member_that_resumes_without_the_controller_loses_nothing() {
+    let two = inheriting(Search { records: 1, crashes: 1, changes: 1, resumes: true, ..TWO });
+    holds(two);
+    violates(KEPT, Rule::ResumedEpoch, &two);
 }
 
 #[test]

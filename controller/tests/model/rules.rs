@@ -56,6 +56,18 @@ pub enum Rule {
     LeaseOfEpoch,
     /// Acknowledgements wait for the members. When broken, the lease is enough, as without `allAckInSyncStateSet`.
     Confirmations,
+    /// The winner of an election inherits the SyncStateSet. When broken, it becomes the only member.
+    Inheritance,
+    /// No broker sees the state between an election and the entry that restores the set.
+    AtomicElection,
+    /// An incomplete member is elected only if no complete one can be.
+    CompleteFirst,
+    /// A complete member goes first only if its log is verified or at least as new.
+    TailFirst,
+    /// Without `allAckInSyncStateSet`, a master hands over only to a member that has its whole log.
+    WholeLog,
+    /// A broker that restarts without a controller follows no master of an older epoch than its log's last.
+    ResumedEpoch,
 }
 
 /// Selects what a search models besides logs, epochs and the SyncStateSet. Modelling everything at once would give too
@@ -67,6 +79,8 @@ pub enum Scope {
     /// Adds unverified logs, learners, and one disk that loses synced records.
     Standing,
     Lease,
+    /// Acknowledgements wait for no replica, and the only elections are handovers.
+    HandOver,
 }
 
 /// The rules in force for a search: all of them, or all but `without`.
@@ -74,11 +88,13 @@ pub enum Scope {
 pub struct Rules {
     pub scope: Scope,
     pub without: Option<Rule>,
+    /// Whether the brokers and the controller's leader are of a version whose winners inherit the SyncStateSet.
+    pub inherits: bool,
 }
 
 impl Rules {
     pub const fn all(scope: Scope) -> Self {
-        Rules { scope, without: None }
+        Rules { scope, without: None, inherits: false }
     }
 
     pub fn has(&self, rule: Rule) -> bool {

@@ -21,6 +21,7 @@ pub fn keep_candidates(
     group: &Group,
     alive: &mut Vec<Alive>,
     is_unverified: impl Fn(i64) -> bool,
+    incomplete: Option<i64>,
     rules: &Rules,
 ) -> bool {
     let are_all_unverified = alive.iter().all(|one| is_unverified(one.id));
@@ -29,7 +30,11 @@ pub fn keep_candidates(
     }
     let copy = |&Alive { id, epoch, max_offset, priority }: &Alive| elect::Alive { id, epoch, max_offset, priority };
     let mut kept = Vec::from_iter(alive.iter().map(copy));
-    let (substitute, _) = elect::keep_candidates(group, &mut kept, is_unverified);
+    let (substitute, _) = elect::keep_candidates(group, &mut kept, &is_unverified);
+    if rules.has(Rule::CompleteFirst) {
+        let may_lack_tail = |id| is_unverified(id) && rules.has(Rule::TailFirst);
+        elect::rank_last(group, &mut kept, may_lack_tail, |id| incomplete == Some(id));
+    }
     alive.retain(|one| kept.iter().any(|kept| kept.id == one.id));
     substitute.is_some()
 }

@@ -1,6 +1,7 @@
 //! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it.
 //! Decisions are made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`.
 //! Data transfer, time, the lease and a replica's standing are modelled.
+use crate::elect;
 use crate::lease::Lease;
 use crate::rules::{Rule, Rules, Scope};
 use crate::standing::{self, Standing};
@@ -77,6 +78,10 @@ pub struct World {
     pub conflict: bool,
     /// A disk has lost synced records.
     pub damaged: bool,
+    /// The broker that lacks data other than the end of its log.
+    pub incomplete: Option<i64>,
+    /// That broker has won an election against a verified member.
+    pub is_misled: bool,
     pub written: u8,
     pub crashes: u8,
     pub changes: u8,
@@ -105,6 +110,10 @@ pub enum Action {
     Elect(Vec<i64>),
     /// The broker adopts the role that the controller assigned, by a graceful restart if it had another role.
     TakeRole(i64),
+    /// The restarted broker reaches no controller, and becomes a slave.
+    Resume(i64),
+    /// The master (first id) stops serving, and has the member (second id) elected.
+    HandOver(i64, i64),
     Join(i64, i64),
     Leave(i64, i64),
     /// The controller processes a SyncStateSet change. The flag says whether the response reaches the master.
@@ -165,6 +174,8 @@ impl World {
             acked: vec![0],
             conflict: false,
             damaged: false,
+            incomplete: None,
+            is_misled: false,
             written: 0,
             crashes: 0,
             changes: 0,
@@ -292,6 +303,11 @@ impl World {
             Action::MasterLost(living) => self.elect(None, living, rules),
             Action::Elect(living) => self.elect(living.first().copied(), living, rules),
             Action::TakeRole(id) => self.take_role(*id, rules),
+            Action::Resume(id) => self.resume(*id, rules),
+            Action::HandOver(master, id) => {
+                self.elect(Some(*master), &[*id], rules);
+                self.take_role(*master, rules);
+            }
             Action::Join(master, id) => self.propose(*master, Some(*id), None, rules),
             Action::Leave(master, id) => self.propose(*master, None, Some(*id), rules),
             Action::Handle(sender, change, answered) => self.handle(*sender, change, *answered, rules),
@@ -428,10 +444,34 @@ impl World {
         };
         let (mut alive, is_unverified) =
             (living.iter().map(heartbeat).collect(), |id| self.broker(id).standing.unverified);
-        let is_substitute =
-            rules.scope == Scope::Standing && standing::keep_candidates(self.group(), &mut alive, is_unverified, rules);
+        let is_substitute = rules.scope == Scope::Standing
+            && standing::keep_candidates(self.group(), &mut alive, is_unverified, self.incomplete, rules);
         let unclean = is_substitute || !rules.has(Rule::CleanElection);
+        let before = self.group().clone();
+        let is_good = |id| before.sync_state_set.contains(&id) && !is_unverified(id) && self.incomplete != Some(id);
+        let has_good_member = living.iter().copied().any(is_good);
         self.apply(&ChangeRequest::Elect { group: NAME.into(), by, designate: false, unclean, alive });
+        self.is_misled |= has_good_member && self.incomplete.is_some_and(|id| self.leads(id));
+        if rules.inherits && rules.has(Rule::Inheritance) {
+            self.inherit(&before, rules);
+        }
+    }
+
+    fn inherit(&mut self, before: &Group, rules: &Rules) {
+        let Some((set, winner)) = elect::inherited_set(before, self.group()).zip(self.group().master) else { return };
+        let change = Change { set, of: self.stamp() };
+        if rules.has(Rule::AtomicElection) {
+            self.handle(winner, &change, false, rules);
+        } else {
+            self.requests.insert((winner, change));
+        }
+    }
+
+    fn resume(&mut self, id: i64, rules: &Rules) {
+        let broker = self.broker_mut(id);
+        let own = broker.epochs.last().filter(|_| rules.has(Rule::ResumedEpoch));
+        broker.role = Role::Slave { seen: own.map_or(0, |last| last.epoch) };
+        broker.epochs.cut(broker.log.len() as u64);
     }
 
     /// Applies a request to the controller. Clones the shared state only if the request changes it.
@@ -543,7 +583,7 @@ impl World {
         let counted = master.joining.counted(&master.set, id);
         let confirmed = counted.iter().map(|one| master.confirmed.get(one).copied());
         let lowest = match master.stamp.epoch == master.epoch {
-            true if !rules.has(Rule::Confirmations) => Some(ALONE),
+            true if !rules.has(Rule::Confirmations) || rules.scope == Scope::HandOver => Some(ALONE),
             true if rules.has(Rule::AbsentCount) => in_sync::lowest(confirmed),
             true => in_sync::lowest(confirmed.filter(Option::is_some)),
             false => None,
