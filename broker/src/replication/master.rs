@@ -29,6 +29,7 @@ use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
+use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{sleep, spawn_local, yield_to_io};
 use uringmq_security::transport::NodeError;
 use uringmq_store::StoreError;
@@ -58,9 +59,14 @@ enum AdmitError {
     TooManySlaves,
 }
 
-/// Accepts slaves on the HA port until shutdown begins.
+/// The gate that ends replication. Without a controller, slaves still get the records that a shutdown writes.
+fn closing(shard: &Shard) -> &Rc<Gate> {
+    if replication(shard).switch.is_some() { &shard.stopping } else { &shard.gate }
+}
+
+/// Accepts slaves on the HA port until the broker stops.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
-    let mut accepting = Accepting::new(bound, shard.stopping.clone());
+    let mut accepting = Accepting::new(bound, closing(&shard).clone());
     let (refusals, pending) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
     while let Some(stream) = accepting.accept().await {
         let link = match stream.bind_to_executor().and_then(Link::over) {
@@ -111,7 +117,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
     info!(%peer, "a slave connected");
     replication(&shard).add_slave(&shard, slave.clone());
     let ended = future::or(future::or(read_reports(&shard, &slave), send_log(&shard, &slave)), async {
-        shard.stopping.closed().await;
+        closing(&shard).closed().await;
         Ok(())
     });
     let ended = ended.await;
@@ -328,6 +334,7 @@ async fn gather(
 fn confirm_of(shard: &Shard) -> u64 {
     let written = shard.marks.written.load(Ordering::Acquire);
     match shard.config.borrow().all_in_sync() {
+        true if sync_set::switch(shard).replicas.is_taking_over() => 0,
         true => shard.marks.replicated.load(Ordering::Acquire).min(written),
         false => written,
     }

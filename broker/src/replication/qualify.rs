@@ -1,6 +1,7 @@
 //! Controller mode: a slave may join the SyncStateSet only when it could serve as master. A master judges by the log
 //! offset alone, so the slave first connects as a learner, which no master of any version adds to the set. It
-//! reconnects as a candidate once it has the log, the data that predates the log, and the metadata.
+//! reconnects as a candidate once it has the log, the data that predates the log, and the metadata, and no finding
+//! says that it is incomplete.
 use crate::control::Control;
 use crate::replication::sync_set::switch;
 use crate::shard::Shard;
@@ -32,6 +33,9 @@ pub(super) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
         sleep(POLL).await;
     }
     switch.replica_state.change(|replica_state| replica_state.unverified = false);
+    while shard.findings.missing().is_some() {
+        sleep(POLL).await;
+    }
     switch.observe_log(shard);
     switch.replicas.look();
     info!("this replica has the master's log and tables, and may join the SyncStateSet");

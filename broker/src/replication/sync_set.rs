@@ -2,24 +2,30 @@
 //! replicas that have every acknowledged message. The master adds replicas that have caught up and removes those that
 //! have lagged for too long. The controller must approve both changes (`CONTROLLER_ALTER_SYNC_STATE_SET`).
 //!
-//! The set never shrinks below `minInSyncReplicas`. Lagging members then stay, so sends that wait for them do not
+//! Once a master has taken over, the set never shrinks below `minInSyncReplicas`. Lagging members then stay, so sends that wait for them do not
 //! succeed with too few copies, and those members can still be elected. New sends are refused meanwhile.
 //!
 //! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either.
 //! If the change gets no response, they keep doing so until a newer set shows the outcome. A new member is proposed
 //! only once it has everything that was acknowledged before acknowledgements began to wait for it. The rules are in
 //! [`uringmq_proto::in_sync`].
+mod delays;
+mod standing;
+mod take_over;
+
 use crate::base::poll;
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_replication_sync_set::*;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_replication_sync_set::*;
 use crate::replication::connected_slave::Slave;
+use crate::replication::controller::last_master::LastMaster;
 use crate::replication::controller::{AlterError, Replicas, View};
 use crate::replication::replica_state::ReplicaStateFile;
 use crate::replication::{Replication, epoch_file};
 use crate::shard::Shard;
 use crate::writer::unconfirmed;
+use delays::Delays;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -38,6 +44,10 @@ const JOIN_WAIT: Duration = Duration::from_secs(3);
 /// A replica may start to join the SyncStateSet if it was caught up at most this long ago. The tolerance is needed
 /// because, under load, replicas always trail the end of the log.
 const JOIN_LAG_MAX: Duration = Duration::from_secs(1);
+/// How long a member has to reconnect after it has qualified as a learner.
+const RECONNECT_MAX: Duration = Duration::from_secs(1);
+/// The pause after the controller has not removed lagging members.
+const REMOVAL_RETRY: Duration = Duration::from_secs(1);
 /// How often the log offsets that heartbeats report are refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the replica state is saved, if it has changed.
@@ -61,13 +71,17 @@ pub struct ControllerModeState {
     started: Instant,
     /// When each connected replica last reported.
     last_report: RefCell<HashMap<i64, Instant>>,
-    /// Replicas that have disconnected since their last report.
-    left: RefCell<BTreeSet<i64>>,
+    /// Replicas that have disconnected since their last report, with the time from which they count as gone.
+    left: RefCell<HashMap<i64, Instant>>,
+    /// Inherited members that have not connected yet, or only as learners.
+    qualifying: RefCell<BTreeSet<i64>>,
+    delays: RefCell<Delays>,
+    fitness: standing::Fitness,
     /// On a slave: set when the controller names a different master.
     pub master_changed: Event,
     /// Set whenever a slave reports its offset.
     reported: Event,
-    /// Set when a replica disconnects, to shrink the SyncStateSet without waiting for the periodic check.
+    /// Set when a replica disconnects or is slow, to shrink the SyncStateSet without waiting for the periodic check.
     pub(super) departed: Event,
     pub(super) replica_state: ReplicaStateFile,
     /// On a slave: the number of full metadata syncs requested. `copies_saved` tracks the completed ones.
@@ -85,6 +99,9 @@ impl ControllerModeState {
             copies_wanted: Cell::default(),
             copies_saved: Progress::default(),
             has_qualified: Cell::default(),
+            qualifying: RefCell::new(&replicas.first.set - &BTreeSet::from([replicas.id])),
+            delays: RefCell::default(),
+            fitness: Default::default(),
             replicas,
             epochs: RefCell::new(epochs),
             joining: RefCell::default(),
@@ -123,6 +140,11 @@ impl ControllerModeState {
         Change { set: to(&view.set), of: SyncStateVersion { epoch: self.replicas.first.epoch, ..view.stamp() } }
     }
 
+    /// On a master: the log offset at which its epoch began.
+    fn epoch_start(&self) -> u64 {
+        self.epochs.borrow().last().map_or(0, |last| last.start)
+    }
+
     /// Makes heartbeats report this log's last epoch.
     pub fn tell_epoch(&self) {
         let last = self.epochs.borrow().last().map_or(0, |last| last.epoch);
@@ -132,10 +154,12 @@ impl ControllerModeState {
     /// Updates the replica state and the heartbeat fields from the log's current offsets.
     pub(super) fn observe_log(&self, shard: &Shard) {
         let readable = shard.marks.readable().0;
-        if shard.config.borrow().all_in_sync() && readable <= unconfirmed::bound(shard) {
+        let is_confirmed = readable <= unconfirmed::bound(shard) && !self.replicas.is_taking_over();
+        if shard.config.borrow().all_in_sync() && is_confirmed {
             self.replica_state.change(|replica_state| replica_state.set_confirmed(&self.epochs.borrow(), readable));
         }
         self.replicas.told.set_log_of(self.replica_state.get(), shard.marks.written.load(Ordering::Acquire), readable);
+        standing::publish(shard);
     }
 
     pub(super) fn set_qualified(&self, has_qualified: bool) {
@@ -166,7 +190,8 @@ impl ControllerModeState {
     }
 
     pub fn note_gone(&self, id: i64) {
-        self.left.borrow_mut().insert(id);
+        let grace = if self.qualifying.borrow().contains(&id) { RECONNECT_MAX } else { Duration::ZERO };
+        self.left.borrow_mut().insert(id, Instant::now() + grace);
         self.last_report.borrow_mut().remove(&id);
     }
 
@@ -185,23 +210,28 @@ impl ControllerModeState {
         let (view, caught_up, left) = (self.view.borrow(), self.caught_up.borrow(), self.left.borrow());
         let late = |id: &i64| {
             let since = caught_up.get(id).copied().unwrap_or(self.started);
-            left.contains(id) || now.saturating_duration_since(since) > limit
+            left.get(id).is_some_and(|gone| *gone <= now) || now.saturating_duration_since(since) > limit
         };
         view.set.iter().copied().filter(|id| *id != self.replicas.id && late(id)).collect()
     }
 
-    /// Returns the lagging members to remove in a change that adds `added` members. Either all or none are removed,
-    /// because the controller refuses a set with a dead member.
+    /// Returns the members to remove in a change that adds `added` members. Either all or none of the lagging ones are
+    /// removed, because the controller refuses a set with a dead member. Slow ones follow if enough remain.
     fn leaving(&self, shard: &Shard, added: usize) -> BTreeSet<i64> {
-        let (late, members) = (self.laggards(shard), self.view.borrow().set.len());
-        let least = members.min(shard.config.borrow().min_in_sync_replicas as usize);
-        if members + added - late.len() >= least { late } else { BTreeSet::new() }
+        let (late, members) = (self.laggards(shard), &self.view.borrow().set);
+        let least = members.len().min(shard.config.borrow().min_in_sync_replicas as usize);
+        let Some(spare) = (members.len() + added - late.len()).checked_sub(least) else { return BTreeSet::new() };
+        let delays = self.delays.borrow();
+        let slow = BTreeSet::from_iter(members.difference(&late).copied().filter(|id| delays.is_slow(*id)));
+        // If one slow member must stay, removing another would cost a copy and speed up nothing.
+        if slow.len() <= spare { &late | &slow } else { late }
     }
 
     /// Publishes the number of in-sync replicas: the SyncStateSet without lagging members that cannot be removed.
     fn count_in_sync(&self, shard: &Shard) {
         let stuck = if shard.is_slave() || !self.leaving(shard, 0).is_empty() { 0 } else { self.laggards(shard).len() };
-        shard.marks.in_sync.store((self.view.borrow().set.len() - stuck) as u64, Ordering::Relaxed);
+        let count = if self.replicas.is_taking_over() { 1 } else { self.view.borrow().set.len() - stuck };
+        shard.marks.in_sync.store(count as u64, Ordering::Relaxed);
     }
 
     fn apply_view(&self, shard: &Shard, received: View) {
@@ -238,13 +268,18 @@ pub async fn refresh_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// Saves the replica state at startup, periodically, and when shutdown begins.
+/// Saves the replica state and the last master at startup, periodically, and when shutdown begins.
 async fn save_standing(shard: Rc<Shard>) {
-    let mut failing = false;
+    let (mut failing, mut saved_master) = (false, None);
     loop {
         let is_last = shard.stopping.is_closed();
         switch(&shard).observe_log(&shard);
-        let saved = switch(&shard).replica_state.save(&shard).await;
+        let mut saved = switch(&shard).replica_state.save(&shard).await;
+        let master = LastMaster::of(&switch(&shard).view.borrow(), switch(&shard).replicas.id, shard.store_host);
+        if let Some(master) = master.filter(|master| saved.is_ok() && saved_master.as_ref() != Some(master)) {
+            saved = master.save(&shard).await;
+            saved_master = saved.is_ok().then_some(master);
+        }
         if let (Err(error), false) = (&saved, failing) {
             warn!(%error, "failed to save the replica's state; retrying");
         }
@@ -258,6 +293,7 @@ async fn save_standing(shard: Rc<Shard>) {
 
 /// Applies the views that the agent receives from the controller, until shutdown begins.
 pub async fn watch(shard: Rc<Shard>) {
+    switch(&shard).count_in_sync(&shard);
     replication(&shard).settle(&shard); // lets a master that is the only member acknowledge at once
     let views = switch(&shard).replicas.views.clone();
     while !shard.stopping.is_closed() {
@@ -271,9 +307,11 @@ pub async fn watch(shard: Rc<Shard>) {
     }
 }
 
-/// On a master: periodically removes lagging members from the SyncStateSet, and drops expired epochs.
+/// On a master: takes over, then periodically removes lagging members from the SyncStateSet, and drops expired epochs.
 pub async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
+    take_over::run(&shard).await;
+    spawn_local(watch_delays(shard.clone())).detach();
     spawn_local(resign_if_cut_off(shard.clone())).detach();
     while !shard.stopping.is_closed() {
         future::or(shard.sleep(period), switch(&shard).departed.wait()).await;
@@ -281,10 +319,32 @@ pub async fn check(shard: Rc<Shard>) {
         switch(&shard).count_in_sync(&shard);
         let late = switch(&shard).leaving(&shard, 0);
         if !late.is_empty() && !shard.stopping.is_closed() && !switch(&shard).altering.replace(true) {
-            leave(&shard, late).await;
+            let is_removed = propose_removal(&shard, late).await;
             switch(&shard).altering.set(false);
+            if !is_removed {
+                shard.sleep(REMOVAL_RETRY).await;
+            }
         }
         trim_epochs(&shard).await;
+    }
+}
+
+/// Has members removed that keep acknowledgements waiting, early enough for the waiting sends to succeed.
+async fn watch_delays(shard: Rc<Shard>) {
+    let switch = switch(&shard);
+    while !shard.stopping.is_closed() {
+        shard.sleep(delays::SAMPLE).await;
+        let config = shard.config();
+        let mut awaited = switch.joining.borrow().counted(&switch.view.borrow().set, switch.replicas.id);
+        awaited.retain(|id| config.all_in_sync() && (config.shrink_on_disconnect || ack_of(&shard, *id).is_some()));
+        let limit = Duration::from_millis((config.slave_timeout_ms / 2).max(config.ha_not_caught_up_ms / 10));
+        let written = shard.marks.written.load(Ordering::Acquire);
+        switch.delays.borrow_mut().sample(&awaited, |id| ack_of(&shard, id), written, limit);
+        if awaited.iter().any(|id| switch.delays.borrow().is_slow(*id)) {
+            switch.departed.set();
+            switch.reported.set(); // ends the wait for a joining replica
+        }
+        consider_all(&shard);
     }
 }
 
@@ -310,7 +370,16 @@ pub(crate) fn members_have(shard: &Shard, end: u64) -> bool {
     switch(shard).view.borrow().set.iter().all(|id| ack_of(shard, *id).is_none_or(|acked| acked >= end))
 }
 
-async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
+/// Asks the controller to remove the members `late`, however few remain. Waits for a change that is in progress.
+pub(super) async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
+    if poll::until(JOIN_WAIT, || !switch(shard).altering.replace(true)).await {
+        propose_removal(shard, late).await;
+        switch(shard).altering.set(false);
+    }
+}
+
+/// Returns whether the controller has removed the members `late`.
+async fn propose_removal(shard: &Rc<Shard>, late: BTreeSet<i64>) -> bool {
     let switch = switch(shard);
     let without = switch.change(|set| set - &late);
     // Acknowledgements keep waiting for the lagging members until the controller approves.
@@ -318,14 +387,25 @@ async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
         Ok(view) => {
             // `Ok` does not mean that the change was applied: the controller may have refused it, for example after an
             // election. So check the returned set.
-            if view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late) {
+            let is_removed = view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late);
+            if is_removed {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
             switch.apply_view(shard, view);
             replication(shard).settle(shard);
+            is_removed
         }
-        Err(e) => warn!(?late, error = %e, "failed to remove lagging replicas from the SyncStateSet"),
+        Err(e) => {
+            warn!(?late, error = %e, "failed to remove lagging replicas from the SyncStateSet");
+            false
+        }
     }
+}
+
+/// Considers the replicas whose last report came at a time when they could not join.
+fn consider_all(shard: &Rc<Shard>) {
+    let slaves = replication(shard).slaves.borrow().clone();
+    slaves.iter().filter(|slave| slave.next.get().is_some()).for_each(|slave| consider(shard, slave));
 }
 
 /// Handles a replica's offset report: if it has caught up and is not a member, starts adding it to the SyncStateSet.
@@ -335,12 +415,17 @@ pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
     if known && (shard.marks.in_sync() as usize) < switch.view.borrow().set.len() {
         switch.count_in_sync(shard);
     }
+    if !slave.learner.get() && switch.qualifying.borrow_mut().remove(&id) {
+        standing::publish(shard);
+    }
     if slave.learner.get() || known || switch.altering.get() {
         return;
     }
-    let begun = switch.epochs.borrow().last().map_or(0, |last| last.start);
+    if switch.delays.borrow().is_on_probation(id) && !shard.config.borrow().too_few(shard.marks.in_sync()) {
+        return;
+    }
     let near = switch.caught_up.borrow().get(&id).is_some_and(|at| at.elapsed() < JOIN_LAG_MAX);
-    if !near || slave.next.get().is_none() || slave.confirmed(shard) < begun {
+    if !near || slave.next.get().is_none() || slave.confirmed(shard) < switch.epoch_start() {
         return;
     }
     switch.altering.set(true);
@@ -364,6 +449,9 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     let Some(floor) = floor.await else { return };
     let has_all = async {
         while ack_of(shard, id).is_some_and(|acked| acked < floor) {
+            if switch.delays.borrow().is_slow(id) {
+                return false;
+            }
             switch.reported.wait().await;
         }
         ack_of(shard, id).is_some()
@@ -409,7 +497,8 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     replication(shard).settle(shard);
 }
 
-fn ack_of(shard: &Shard, id: i64) -> Option<u64> {
+/// The offset up to which a replica has this log; `None` if it is not connected.
+pub(super) fn ack_of(shard: &Shard, id: i64) -> Option<u64> {
     let slaves = replication(shard).slaves.borrow();
     slaves.iter().filter(|slave| slave.replica.get() == Some(id)).map(|slave| slave.confirmed(shard)).max()
 }

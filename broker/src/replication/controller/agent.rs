@@ -2,31 +2,35 @@
 //! for the state of its replica group.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 mod resign;
+mod resume;
 
 use super::beats::Heartbeats;
 use super::call::ControllerConnection;
 use super::identity::{self, Files, Identity, IdentityError};
 use super::roster::Roster;
 use super::{AlterError, BrokerEndpoint, HeartbeatOffsets, Master, ORDERS_MAX, Order, Replicas, Role, View};
+use crate::base::findings::Findings;
 use crate::base::lease::MasterLease;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use flume::RecvTimeoutError;
 use resign::Resignation;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 use tracing::{debug, info, warn};
 use uringmq_net::client::CallError;
-use uringmq_proto::body::controller::{Elected, SyncStateSet};
+use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, SyncStateSet};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
 use uringmq_proto::in_sync::{self, Change, SyncStateVersion};
+use uringmq_proto::standing::Standing;
 
 /// How often to poll the controller while this broker has no role or its group has no master.
 const FAST_POLL: Duration = Duration::from_secs(1);
@@ -90,6 +94,9 @@ pub struct Agent {
     lease: Arc<MasterLease>,
     master: Arc<ArcSwapOption<Master>>,
     resignation: Resignation,
+    findings: Arc<Findings>,
+    taking_over: Arc<AtomicBool>,
+    dead: Arc<ArcSwap<BTreeSet<i64>>>,
     id: Option<i64>,
     registered: bool,
     leader: Option<ControllerConnection>,
@@ -121,11 +128,26 @@ impl Agent {
         own: Option<i32>,
         stop: &StopHandle,
     ) -> Result<Option<(Role, Replicas)>, AgentError> {
+        Self::launch_with(config, endpoint, offsets, own, stop, Arc::default())
+    }
+
+    /// Like [`Agent::launch`], for a broker that already has findings about its store.
+    pub(crate) fn launch_with(
+        config: &BrokerConfig,
+        endpoint: BrokerEndpoint,
+        offsets: Arc<HeartbeatOffsets>,
+        own: Option<i32>,
+        stop: &StopHandle,
+        findings: Arc<Findings>,
+    ) -> Result<Option<(Role, Replicas)>, AgentError> {
         let (orders, to_agent) = flume::bounded(ORDERS_MAX);
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
         let mut agent =
             Agent::new(config, endpoint, offsets.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
-        agent.own = own;
+        (agent.own, agent.findings) = (own, findings);
+        let mut standing = Standing::default();
+        standing.is_incomplete = agent.findings.missing().is_some();
+        agent.beats.standing().store(Arc::new(standing));
         let role = loop {
             if stop.requested() {
                 return Ok(None);
@@ -133,6 +155,10 @@ impl Agent {
             match agent.poll() {
                 Ok(()) => agent.last_error.clear(),
                 Err(AskError::Identity(e)) => return Err(AgentError::Identity(e)),
+                Err(e @ (AskError::NoLeader(_) | AskError::Call(_))) => {
+                    agent.log_failure(&e);
+                    agent.resume(&config.store_root);
+                }
                 Err(e) => agent.log_failure(&e),
             }
             agent.beat();
@@ -144,6 +170,7 @@ impl Agent {
         agent.own = None;
         let id = agent.id.expect("a broker with a role has an id");
         info!(id, ?role, view = ?agent.view, "controller assigned a role");
+        agent.taking_over.store(role != Role::Slave && agent.view.set.len() > 1, Ordering::Release);
         let replicas = Replicas {
             id,
             told: offsets,
@@ -157,6 +184,9 @@ impl Agent {
             members_max: Arc::default(),
             replicas_min: agent.resignation.replicas_min.clone(),
             disk: agent.resignation.disk.clone(),
+            standing: agent.beats.standing().clone(),
+            taking_over: agent.taking_over.clone(),
+            dead: agent.dead.clone(),
             master: agent.master.clone(),
             resignations: agent.resignation.requests.0.clone(),
         };
@@ -189,6 +219,9 @@ impl Agent {
             lease: Arc::new(MasterLease::new(Instant::now())),
             master: Arc::default(),
             resignation: Resignation::new(config),
+            findings: Arc::default(),
+            taking_over: Arc::default(),
+            dead: Arc::default(),
             id: None,
             registered: false,
             leader: None,
@@ -220,7 +253,9 @@ impl Agent {
     }
 
     fn run(mut self, running: Role, stop: &StopHandle) {
-        self.beats.start_periodic(self.id.expect("a running agent has an id"));
+        let id = self.id.expect("a running agent has an id");
+        self.beats.start_periodic(id);
+        let mut reported = self.beats.standing().load_full();
         let now = Instant::now();
         if running != Role::Slave {
             self.times.poll = self.times.poll.min(self.times.lease / RENEWALS);
@@ -240,6 +275,11 @@ impl Agent {
                 if was_unverified && !self.beats.reports_unverified() {
                     was_unverified = false;
                     self.beat();
+                }
+                let standing = self.beats.standing().load_full();
+                if standing != reported {
+                    reported = standing;
+                    self.beats.request(id);
                 }
                 self.poll_and_publish(&running, stop);
                 poll = Instant::now() + if self.view.master.is_none() { FAST_POLL } else { self.times.poll };
@@ -341,6 +381,21 @@ impl Agent {
         if self.leads() {
             self.lease.renew_by_controller(asked + self.times.lease);
         }
+        if self.leads() && self.taking_over.load(Ordering::Acquire) {
+            self.fetch_dead().unwrap_or_else(|e| self.log_failure(&e));
+        }
+        Ok(())
+    }
+
+    fn fetch_dead(&mut self) -> Result<(), AskError> {
+        let code = request::CONTROLLER_GET_SYNC_STATE_DATA;
+        let names = fastjson::to_vec(&[&self.endpoint.broker]);
+        let answer = expect_ok(code, self.ask(code, &[], &names)?)?;
+        let groups: BrokerReplicasInfo =
+            fastjson::from_slice(&answer.body).map_err(|e| AskError::Answer { code, why: e.to_string() })?;
+        let groups = groups.replicas_info_table.values();
+        let replicas = groups.flat_map(|group| group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas));
+        self.dead.store(Arc::new(replicas.filter(|one| !one.alive).map(|one| one.broker_id).collect()));
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use super::{BrokerEndpoint, HeartbeatOffsets, HeartbeatSockets, call};
 use crate::config::{BrokerConfig, HostPort};
+use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use std::io;
 use std::net::TcpStream;
@@ -13,6 +14,7 @@ use tracing::{debug, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::headers::route::BrokerHeartbeat;
+use uringmq_proto::standing::{self, Standing};
 use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
@@ -32,6 +34,7 @@ const UNLISTED_MAX: usize = 32;
 struct Content {
     endpoint: BrokerEndpoint,
     offsets: Arc<HeartbeatOffsets>,
+    standing: Arc<ArcSwap<Standing>>,
     transport: Arc<Transport>,
     alive_ms: i64,
     priority: i32,
@@ -74,6 +77,7 @@ impl Heartbeats {
         let content = Arc::new(Content {
             endpoint,
             offsets,
+            standing: Arc::default(),
             transport: config.transport.clone(),
             alive_ms: config.controller_heartbeat_timeout_ms as i64,
             priority: config.election_priority,
@@ -127,12 +131,20 @@ impl Heartbeats {
 
     /// Sends one heartbeat to each controller. Returns when all attempts are over, or after [`THREAD_WAIT`].
     pub fn once(&self, id: i64) {
+        let _ = self.request(id).recv_timeout(THREAD_WAIT);
+    }
+
+    /// Like `once`, without waiting. The returned channel closes when all attempts are over.
+    pub(super) fn request(&self, id: i64) -> flume::Receiver<()> {
         let (tried, all_tried) = flume::bounded(0);
         for thread in &self.threads {
             let _ = thread.asks.try_send((id, tried.clone())); // skips a thread that is busy with earlier heartbeats
         }
-        drop(tried);
-        let _ = all_tried.recv_timeout(THREAD_WAIT);
+        all_tried
+    }
+
+    pub(super) fn standing(&self) -> &Arc<ArcSwap<Standing>> {
+        &self.content.standing
     }
 
     pub(super) fn reports_unverified(&self) -> bool {
@@ -210,6 +222,8 @@ impl Content {
             heartbeat_timeout_ms: Some(self.alive_ms),
             election_priority: Some(self.priority),
         };
-        call::oneway(&self.transport, &mut stream, request::BROKER_HEARTBEAT, &header.ext()).map(|()| stream)
+        let mut ext = header.ext();
+        ext.push((standing::FIELD, serde_json::to_string(&**self.standing.load())?.into()));
+        call::oneway(&self.transport, &mut stream, request::BROKER_HEARTBEAT, &ext).map(|()| stream)
     }
 }

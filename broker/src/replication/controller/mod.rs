@@ -10,6 +10,7 @@ mod beats;
 mod call;
 pub(crate) mod heartbeat_sockets;
 pub mod identity;
+pub(super) mod last_master;
 mod roster;
 
 #[doc(hidden)]
@@ -22,7 +23,7 @@ use crate::base::disk_watch::DiskWatch;
 use crate::base::lease::MasterLease;
 use crate::replication::replica_state::ReplicaState;
 use crate::shard::components::{Component, Slot};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize
 use thiserror::Error;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::in_sync::{Change, SyncStateVersion};
+use uringmq_proto::standing::Standing;
 
 /// The capacity of the agent's command, view and resignation channels.
 const ORDERS_MAX: usize = 64;
@@ -152,6 +154,11 @@ pub struct Replicas {
     pub(crate) members_max: Arc<AtomicUsize>,
     /// The current value of `minInSyncReplicas`, for the agent.
     pub(crate) replicas_min: Arc<AtomicU32>,
+    /// What heartbeats say about this broker's ability to lead.
+    pub(super) standing: Arc<ArcSwap<Standing>>,
+    pub(super) taking_over: Arc<AtomicBool>,
+    /// While this master takes over: the replicas that the controller does not hear.
+    pub(super) dead: Arc<ArcSwap<BTreeSet<i64>>>,
     /// The group's current master. The agent updates it until the shards have stopped.
     master: Arc<ArcSwapOption<Master>>,
     resignations: flume::Sender<flume::Sender<()>>,
@@ -162,6 +169,11 @@ impl Component for Replicas {
 }
 
 impl Replicas {
+    /// Whether this master has inherited members that may lack the end of its log, and could still replace it.
+    pub(crate) fn is_taking_over(&self) -> bool {
+        self.taking_over.load(Ordering::Acquire)
+    }
+
     /// The master's address, unless that is this broker.
     pub(crate) fn other_master(&self) -> Option<String> {
         self.master.load().as_ref().filter(|master| master.id != self.id).map(|master| master.address.clone())

@@ -1,1 +1,196 @@
+//! One bad member of three does not stop the other two.
+use crate::common::state::bodies;
+use crate::common::{Client, free_port, stays, test_dir, until};
+use crate::controllers::ok_at_leader;
+use crate::failover::ALL_ACK;
+use crate::failover::group::{Group, NAME};
+use crate::faults::full_disk::Disk;
+use std::net::TcpListener;
+use std::time::Instant;
+use uringmq_proto::body::controller::SyncStateSet;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::fastjson;
 
+const TOPIC: &str = "elections";
+const GROUP: [(&str, &str); 2] = [("clusterName", "DefaultCluster"), ("brokerName", NAME)];
+
+/// Starts a synchronous group with one message. Each broker also gets its entry of `own`; the first is the master.
+fn start(name: &str, own: [&str; 3]) -> Group {
+    let mut group = Group::start(name, 0, "");
+    for settings in own {
+        group.set_more(&format!("{ALL_ACK}\nminInSyncReplicas=2\n{settings}"));
+        group.add();
+    }
+    group.in_sync(&[1, 2, 3]);
+    send(&group, "before");
+    group
+}
+
+/// Sends to whichever broker is master, until it succeeds.
+fn send(group: &Group, body: &str) {
+    until(body, || {
+        let sent = Client::try_connect(group.master_address()?)?.try_send(TOPIC, 0, body.as_bytes());
+        sent.filter(|sent| sent.code == 0)
+    });
+}
+
+fn assert_serves_without_loss(group: &Group) {
+    send(group, "after");
+    let mut stored = bodies(&mut group.client_of_master(), TOPIC);
+    stored.dedup(); // a failed send may have been stored
+    assert_eq!(stored, ["before", "after"]);
+    group.no_panic();
+}
+
+fn call(controller: &mut Client, code: i32, fields: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
+    controller.call(code, &[&GROUP, fields].concat(), body)
+}
+
+fn designate(group: &Group, id: &str) -> OwnedCommand {
+    call(
+        &mut group.controller(),
+        request::CONTROLLER_ELECT_MASTER,
+        &[("brokerId", id), ("designateElect", "true")],
+        b"",
+    )
+}
+
+fn assert_refused(election: OwnedCommand, why: &str) {
+    assert_eq!(election.code, response::CONTROLLER_ELECT_MASTER_FAILED, "{election:?}");
+    assert!(election.remark.as_ref().is_some_and(|remark| remark.contains(why)), "{election:?}");
+}
+
+#[test]
+fn a_winner_that_cannot_start_as_master_is_replaced() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let group = start("winner-exits", ["", &format!("haListenPort={}", taken.local_addr().unwrap().port()), ""]);
+    group.elect(1);
+    group.in_sync(&[1, 3]);
+    assert_serves_without_loss(&group);
+}
+
+#[test]
+fn a_winner_that_nobody_can_follow_is_replaced_and_rejoins() {
+    let group = start("winner-refuses", ["", "nodeAddresses=192.0.2.1", ""]);
+    group.elect(1);
+    until("the next election", || (group.master().0 != 1).then_some(()));
+    group.in_sync(&[1, 2, 3]);
+    assert_serves_without_loss(&group);
+    group.same_logs();
+}
+
+#[test]
+fn a_silent_member_is_passed_over_in_a_handover() {
+    let preferred = "brokerElectionPriority=1\ncontrollerHeartBeatTimeoutMills=600000";
+    let mut group = start("silent-successor", ["haMaxTimeSlaveNotCatchup=600000", preferred, ""]);
+    group.brokers[1].signal("STOP");
+    assert!(stays(|| group.set().len() == 3));
+    assert_refused(designate(&group, "2"), "does not respond");
+    group.brokers[0].stop();
+    group.brokers[0].start();
+    group.in_sync(&[1, 3]);
+    assert_serves_without_loss(&group);
+}
+
+#[test]
+fn a_master_with_a_full_disk_hands_over() {
+    let Some(disk) = Disk::mount(&test_dir("full-master-image")) else { return };
+    let store = format!("storePathRootDir={}/store\nmappedFileSizeConsumeQueue=6000", disk.0.display());
+    let group = start("full-master", [&format!("{store}\ncleanResourceInterval=200"), "", ""]);
+    disk.fill_to(93);
+    until("another master", || (group.master().0 != 0).then_some(()));
+    assert_serves_without_loss(&group);
+    disk.fill_to(0);
+    group.in_sync(&[1, 2, 3]);
+}
+
+#[test]
+fn a_member_that_delays_sends_is_dropped_and_returns_after_probation() {
+    // Without the periodic check and the timeout of connections, only the waiting send can cause the removal.
+    let master = "slaveTimeout=3000\ncheckSyncStateSetPeriod=600000\nhaHousekeepingInterval=600000";
+    let group = start("slow-member", [master, "", ""]);
+    group.brokers[1].signal("STOP");
+    let paused = Instant::now();
+    assert_serves_without_loss(&group);
+    println!("a paused slave stopped sends for {:?}", paused.elapsed());
+    assert_eq!(group.set(), [1, 3].into());
+    group.brokers[1].signal("CONT");
+    group.in_sync(&[1, 2, 3]);
+    assert!(paused.elapsed().as_secs() >= 10, "it rejoined without probation"); // load only makes this longer
+}
+
+#[test]
+fn a_member_that_restarts_without_controllers_follows_its_master_again() {
+    let mut group = start("no-controllers", [""; 3]);
+    let hint = group.brokers[1].store().join("config/lastMaster.json");
+    until("the saved master", || hint.exists().then_some(()));
+    group.servers[0].kill();
+    group.brokers[1].kill();
+    group.brokers[1].start();
+    until("a send", || group.brokers[0].client().try_send(TOPIC, 0, b"after").filter(|sent| sent.code == 0));
+    group.start_controller();
+    group.in_sync(&[1, 2, 3]);
+    group.elect(1);
+    assert_serves_without_loss(&group);
+}
+
+/// Registers three brokers that exist only as the returned connections, all in sync under master 1.
+fn register_members(group: &Group) -> [Client; 3] {
+    let mut members = ["1", "2", "3"].map(|id| {
+        let (mut client, code) = (group.controller(), format!("127.0.0.1:{};0", free_port()));
+        let fields = [GROUP, [("appliedBrokerId", id), ("registerCheckCode", &code)]].concat();
+        ok_at_leader(&mut client, request::CONTROLLER_APPLY_BROKER_ID, &fields, b"");
+        assert_eq!(beat(&mut client, id, None).code, 0);
+        client
+    });
+    assert_eq!(designate(group, "1").code, 0);
+    let (fields, set) =
+        ([("masterBrokerId", "1"), ("masterEpoch", "1")], br#"{"syncStateSet":[1,2,3],"syncStateSetEpoch":1}"#);
+    assert_eq!(call(&mut members[0], request::CONTROLLER_ALTER_SYNC_STATE_SET, &fields, set).code, 0);
+    members
+}
+
+fn beat(member: &mut Client, id: &str, standing: Option<&str>) -> OwnedCommand {
+    let mut fields = vec![("brokerId", id), ("brokerAddr", "unused"), ("heartbeatTimeoutMills", "600000")];
+    fields.extend(standing.map(|standing| ("standing", standing)));
+    call(member, request::BROKER_HEARTBEAT, &fields, b"")
+}
+
+/// The master's id and the SyncStateSet, as brokers get them.
+fn view(group: &Group) -> (String, Vec<i64>) {
+    let info = ok_at_leader(&mut group.controller(), request::CONTROLLER_GET_REPLICA_INFO, &GROUP, b"");
+    let set: SyncStateSet = fastjson::from_slice(&info.body).unwrap();
+    (info.get("masterBrokerId").unwrap_or_default().to_owned(), Vec::from_iter(set.sync_state_set))
+}
+
+/// Real replicas heal too fast to stay incomplete, so this test sends the heartbeats itself.
+#[test]
+fn an_incomplete_member_leads_only_if_no_complete_one_can() {
+    const INCOMPLETE: Option<&str> = Some(r#"{"isIncomplete":true}"#);
+    let mut group = Group::start_with("incomplete-members", 0, "", "notifyBrokerRoleChanged=false");
+    let [mut first, mut second, mut third] = register_members(&group);
+    assert!(beat(&mut first, "1", Some(&" ".repeat(1025))).remark.unwrap().contains("standing has 1025 bytes"));
+    beat(&mut second, "2", INCOMPLETE);
+    assert_refused(designate(&group, "2"), "it is incomplete");
+
+    beat(&mut first, "1", Some(r#"{"isIncomplete":true,"wantsRelief":true,"awaitsAll":true,"ledEpoch":1}"#));
+    let mut master_after = |of_third| {
+        beat(&mut second, "2", INCOMPLETE);
+        beat(&mut third, "3", Some(of_third));
+        view(&group).0
+    };
+    assert!(stays(|| master_after(r#"{"isImpaired":true}"#) == "1"), "no member is better off");
+    until("the relief", || (master_after(r#"{"ledEpoch":2}"#) == "3").then_some(()));
+
+    group.servers[0].kill();
+    group.start_controller();
+    assert_eq!(view(&group).1, [1, 2, 3], "the inherited set is durable");
+    let [mut first, mut second, mut third] = [(); 3].map(|()| group.controller());
+    beat(&mut third, "3", None);
+    beat(&mut second, "2", None);
+    beat(&mut first, "1", INCOMPLETE);
+    drop(third);
+    let elected = until("an election", || Some(view(&group)).filter(|view| view.0 != "3" && !view.0.is_empty()));
+    assert_eq!(elected, ("2".to_owned(), vec![2]), "a winner without a standing inherits nothing");
+}

@@ -1,0 +1,47 @@
+//! `config/lastMaster.json`: the master that a slave last knew, for a restart while the controllers are down. It is only a
+//! hint, which that master must confirm, so a lost, old or damaged file at worst makes the start wait for a controller.
+use super::View;
+use crate::control::table_file;
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use uringmq_store::{StoreError, json_table};
+
+const FILE: &str = "lastMaster.json";
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::replication) struct LastMaster {
+    /// The slave's own id and address. A copy of its store at another address must not act under that id.
+    pub own_id: i64,
+    pub own_address: SocketAddr,
+    pub id: i64,
+    pub address: String,
+    pub sync_state_set: BTreeSet<i64>,
+}
+
+impl LastMaster {
+    /// Returns `None` unless `view` names another broker as master.
+    pub fn of(view: &View, own_id: i64, own_address: SocketAddr) -> Option<Self> {
+        let master = view.master.clone().filter(|master| master.id != own_id)?;
+        Some(LastMaster {
+            own_id,
+            own_address,
+            id: master.id,
+            address: master.address,
+            sync_state_set: view.set.clone(),
+        })
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+    pub fn read(root: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(table_file::path(root, FILE)).ok()?).ok()
+    }
+
+    pub async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
+        let text = serde_json::to_vec(self).expect("serializable");
+        json_table::save_without_backup(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text).await
+    }
+}

@@ -1,0 +1,73 @@
+//! The first steps of an elected master. It inherits the SyncStateSet, so the controller can elect another member as long
+//! as it has not shown that it can serve. Then it removes the members that do not follow it yet.
+use super::{ack_of, propose_removal, replication, standing, switch};
+use crate::base::poll;
+use crate::shard::Shard;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::info;
+
+/// How often a master that waits for members asks the controller which of them are alive.
+const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+/// How long an incomplete winner waits to be healed or replaced before it serves.
+const RELIEF_MAX: Duration = Duration::from_secs(5);
+
+/// Returns when this master has taken over, or shutdown begins.
+pub(super) async fn run(shard: &Rc<Shard>) {
+    let (switch, config) = (switch(shard), shard.config());
+    if !switch.replicas.is_taking_over() {
+        return;
+    }
+    switch.altering.set(true);
+    loop {
+        let is_ready = poll::until(LOOK_INTERVAL, || config.monitor.watch.has_started() && can_serve(shard)).await;
+        if shard.stopping.is_closed() || switch.view.borrow().epoch != switch.replicas.first.epoch {
+            return switch.altering.set(false);
+        }
+        let absent = absent_members(shard);
+        if is_ready && (absent.is_empty() || propose_removal(shard, absent).await) {
+            break;
+        }
+        switch.replicas.look();
+        if is_ready {
+            shard.sleep(LOOK_INTERVAL).await;
+        }
+    }
+    switch.altering.set(false);
+    switch.replicas.taking_over.store(false, Ordering::Release);
+    switch.count_in_sync(shard);
+    replication(shard).settle(shard);
+    standing::publish(shard);
+    info!(set = ?switch.view.borrow().set, "took over as master");
+    super::consider_all(shard);
+}
+
+/// Whether enough replicas follow for sends to succeed, or no other member is left that could do better.
+fn can_serve(shard: &Shard) -> bool {
+    let (switch, config) = (switch(shard), shard.config.borrow());
+    let (absent, members) = (absent_members(shard), &switch.view.borrow().set);
+    let dead = switch.replicas.dead.load();
+    let has_successor = members.iter().any(|id| *id != switch.replicas.id && !dead.contains(id));
+    if has_successor && shard.findings.missing().is_some() && switch.started.elapsed() < RELIEF_MAX {
+        return false;
+    }
+    let slaves = replication(shard).slaves.borrow();
+    let candidates = slaves.iter().filter(|slave| !slave.learner.get()).filter_map(|slave| slave.replica.get());
+    let mut copies = members - &absent;
+    copies.extend(candidates.filter(|id| follows(shard, *id)));
+    let awaited = if config.all_in_sync() { 1 } else { config.in_sync_replicas };
+    copies.len() >= config.min_in_sync_replicas.max(awaited) as usize || absent.is_subset(&dead)
+}
+
+fn absent_members(shard: &Shard) -> BTreeSet<i64> {
+    let mut members = switch(shard).view.borrow().set.clone();
+    members.retain(|id| *id != switch(shard).replicas.id && !follows(shard, *id));
+    members
+}
+
+/// Whether a replica is connected, and has all that this master brought into its epoch.
+fn follows(shard: &Shard, id: i64) -> bool {
+    ack_of(shard, id).is_some_and(|acked| acked >= switch(shard).epoch_start())
+}
