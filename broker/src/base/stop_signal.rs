@@ -2,10 +2,11 @@
 //! core. Each receiver implements its own shutdown.
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_base_stop_signal::*;
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::unistd::Pid;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Set when graceful shutdown has finished and only the runtime's own threads remain.
@@ -26,10 +27,21 @@ pub fn can_ignore_panic() -> bool {
 pub struct StopHandle {
     requested: Arc<AtomicBool>,
     again: Arc<AtomicBool>,
+    signals: Arc<Signals>,
     /// Whether the receiver has work that the requester should wait for.
     pub(crate) is_busy: Arc<AtomicBool>,
     wake_tx: flume::Sender<()>,
     wake_rx: flume::Receiver<()>,
+}
+
+/// The state that a handle shares with its signal thread, if it has one.
+#[derive(Debug, Default)]
+struct Signals {
+    /// A signal has asked for the shutdown, which overrides a restart.
+    has_arrived: AtomicBool,
+    must_end: AtomicBool,
+    /// Disconnects when the thread has ended.
+    thread: OnceLock<flume::Receiver<()>>,
 }
 
 impl Default for StopHandle {
@@ -41,7 +53,8 @@ impl Default for StopHandle {
 impl StopHandle {
     pub fn new() -> Self {
         let (wake_tx, wake_rx) = flume::unbounded();
-        StopHandle { requested: Arc::default(), again: Arc::default(), is_busy: Arc::default(), wake_tx, wake_rx }
+        let (requested, again, signals, is_busy) = Default::default();
+        StopHandle { requested, again, signals, is_busy, wake_tx, wake_rx }
     }
 
     /// Requests a graceful shutdown. Returns true if this is the first request.
@@ -63,7 +76,20 @@ impl StopHandle {
 
     /// Whether the server should restart after the shutdown.
     pub fn should_restart(&self) -> bool {
-        self.again.load(Ordering::SeqCst)
+        self.again.load(Ordering::SeqCst) && !self.signals.has_arrived.load(Ordering::SeqCst)
+    }
+
+    /// The final answer of [`Self::should_restart`]. It ends the signal thread first, so that a later signal stays
+    /// pending until the restarted program takes it.
+    #[expect(clippy::disallowed_methods, reason = "runs after the shards stop")]
+    pub(crate) fn commits_to_restart(&self) -> bool {
+        if let Some(thread) = self.signals.thread.get().filter(|_| self.should_restart()) {
+            self.signals.must_end.store(true, Ordering::SeqCst);
+            if kill(Pid::this(), Signal::SIGHUP).is_ok() {
+                let _ = thread.recv();
+            }
+        }
+        self.should_restart()
     }
 
     pub fn requested(&self) -> bool {
@@ -88,7 +114,12 @@ impl StopHandle {
 pub fn on_signals(stop: StopHandle) -> io::Result<()> {
     let set = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
     set.thread_block()?;
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || wait_for_signals(&set, &stop))?;
+    let (running, thread) = flume::bounded(0);
+    stop.signals.thread.get_or_init(|| thread);
+    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        wait_for_signals(&set, &stop);
+        drop(running);
+    })?;
     Ok(())
 }
 
@@ -100,9 +131,11 @@ fn wait_for_signals(set: &SigSet, stop: &StopHandle) {
     let mut first = Instant::now();
     loop {
         let Ok(signal) = set.wait().map(|signal| signal as i32) else { continue };
-        if signal == libc::SIGHUP {
+        if signal == libc::SIGHUP && stop.signals.must_end.load(Ordering::SeqCst) {
+            return;
+        } else if signal == libc::SIGHUP {
             tracing::info!("ignoring SIGHUP; send SIGTERM to shut down");
-        } else if !stop.requested() || stop.again.swap(false, Ordering::SeqCst) {
+        } else if !stop.signals.has_arrived.swap(true, Ordering::SeqCst) {
             // Log before requesting the shutdown, because an idle server may exit immediately.
             first = Instant::now();
             tracing::info!(signal, "shutting down gracefully; a second signal exits immediately");
