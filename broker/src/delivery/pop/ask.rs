@@ -253,7 +253,10 @@ impl Job {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
         let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let (taken, progress) = take_all(shard, &attempt, groups, self.max).await;
+        let (mut taken, progress) = take_all(shard, &attempt, groups, self.max).await;
+        if let Some(withheld) = taken.parts.pop_if(|_| progress.is_unconfirmed) {
+            self.release(shard, &attempt, &[withheld]).await;
+        }
         if progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
             shard.get::<Pop>().rotations.give_back(&reader());
         }
@@ -288,13 +291,17 @@ impl Job {
     pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
         let outcome = self.read(shard, &pass.attempt, &pass.taken).await;
         if outcome.is_err() || shard.conns.get(self.origin.conn).is_none() {
-            for target in self.targets(shard, 0, false) {
-                let is_from_target = |part: &&Part| (part.source, part.queue) == (target.source, target.queue);
-                let Some(part) = pass.taken.parts.iter().find(is_from_target) else { continue };
-                Box::pin(release::part(shard, &pass.attempt, &target, part)).await;
-            }
+            self.release(shard, &pass.attempt, &pass.taken.parts).await;
         }
         outcome
+    }
+
+    async fn release(&self, shard: &Rc<Shard>, attempt: &Attempt, parts: &[Part]) {
+        for target in self.targets(shard, 0, false) {
+            let is_from_target = |part: &&Part| (part.source, part.queue) == (target.source, target.queue);
+            let Some(part) = parts.iter().find(is_from_target) else { continue };
+            Box::pin(release::part(shard, attempt, &target, part)).await;
+        }
     }
 
     async fn read(&self, shard: &Rc<Shard>, attempt: &PopAttempt, taken: &Taken) -> Result<Outcome, BrokerError> {

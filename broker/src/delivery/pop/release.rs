@@ -1,5 +1,5 @@
-//! Releases popped messages whose response was never written, because the connection closed or a read failed. No
-//! application has seen them, so the pop does not count as a delivery attempt.
+//! Releases popped messages whose response was never written, because the connection closed, a read failed or the
+//! replicas did not confirm the pop. No application has seen them, so the pop does not count as a delivery attempt.
 use crate::delivery::pop::settle::{self, Change, Charge, Handle};
 use crate::delivery::pop::take::{Attempt, Mode, Part, Target};
 use crate::delivery::pop::{Pop, wake};

@@ -113,18 +113,21 @@ pub(crate) struct Progress {
     pub bytes: usize,
     /// A read skipped all that it saw and ended before its queue did, so another attempt should follow at once.
     pub is_scanning: bool,
+    /// The checkpoint of the last part is not replicated, so that part must be released instead of sent.
+    pub is_unconfirmed: bool,
 }
 
 impl Progress {
     pub fn wanting(wanted: usize) -> Self {
-        Progress { wanted, bytes: 0, is_scanning: false }
+        Progress { wanted, bytes: 0, is_scanning: false, is_unconfirmed: false }
     }
 
     /// Counts `part`. If it ends with a suspect, a message that may be what makes its consumers fail, the response is
     /// complete. Two suspects in one response would fail together every time, and both become dead letters.
     fn add(&mut self, part: &Part, has_suspect: bool) {
         self.bytes += bytes_of(&part.positions);
-        self.wanted = if has_suspect { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
+        self.wanted =
+            if has_suspect || self.is_unconfirmed { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
     }
 }
 
@@ -185,7 +188,9 @@ impl Taken {
 pub async fn take(shard: Rc<Shard>, attempt: Arc<PopAttempt>, targets: Vec<Target>, want: usize) -> Taken {
     let popped_ms = attempt.pop_ms.saturating_sub(shard.skew_ms());
     let attempt = Arc::new(Attempt { pop: PopAttempt::clone(&attempt), popped_ms });
-    take_more(shard, attempt, targets, Progress::wanting(want)).await.0
+    let (mut taken, progress) = take_more(shard, attempt, targets, Progress::wanting(want)).await;
+    taken.parts.pop_if(|_| progress.is_unconfirmed);
+    taken
 }
 
 /// Like [`take`], for a response that may already hold messages. Skips a queue whose messages would exceed the frame
@@ -346,11 +351,10 @@ async fn take_one(
             if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            if let Some(part) = record_taken(shard, attempt, target, start, scan).await? {
-                let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
-                progress.add(&part, has_last_attempt || (has_failed && next_batch == NextBatch::Single));
-                parts.push(part);
-            }
+            let part = record_taken(shard, attempt, target, start, scan, progress).await?;
+            let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
+            progress.add(&part, has_last_attempt || (has_failed && next_batch == NextBatch::Single));
+            parts.push(part);
         }
         let moves = outside || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
         progress.is_scanning |= moves && next > start && remaining(shard, key, next) > 0;
@@ -419,15 +423,15 @@ async fn screen_retries(
     Ok(has_last_attempt)
 }
 
-/// Records the found messages as delivered, in a checkpoint or in the ordered pop state. Returns them, unless they must
-/// not be sent.
+/// Records the found messages as delivered, in a checkpoint or in the ordered pop state.
 async fn record_taken(
     shard: &Shard,
     attempt: &Attempt,
     target: &Target,
     start: i64,
     scan: ScanResult,
-) -> Result<Option<Part>, BrokerError> {
+    progress: &mut Progress,
+) -> Result<Part, BrokerError> {
     let (source, queue) = (target.source, target.queue);
     let (positions, messages) = (scan.positions, scan.messages);
     let mut part = Part { source, queue, start, positions, messages, counts: None };
@@ -460,11 +464,13 @@ async fn record_taken(
         let receipt = gathered.stored().await.inspect_err(|_| {
             part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
         })?;
-        if !receipt.replicated && (!shard.holds_lease() || shard.stopping.is_closed()) {
-            // The checkpoint is not replicated, and this broker may be about to lose the master role, so do not return
-            // the messages. A new master without the checkpoint would deliver them again immediately. They are not lost
-            // if it does have the checkpoint, because it then revives them.
-            return Ok(None);
+        let needs_replicas =
+            || shard.config.borrow().all_in_sync() || !shard.holds_lease() || shard.stopping.is_closed();
+        if !receipt.replicated && needs_replicas() {
+            // This broker may be cut off, or about to lose the master role. A new master without the checkpoint would
+            // deliver the messages again at once, and one with it revives them.
+            progress.is_unconfirmed = true;
+            return Ok(part);
         }
         count(&shard.get::<Pop>().popped, part.positions.len());
         if shard.config.borrow().pop_limits_in_flight {
@@ -474,7 +480,7 @@ async fn record_taken(
     }
     let consumer = (attempt.mode != Mode::Peek).then_some(&attempt.group.name);
     shard.count_found(target.topic.id, consumer, Count::of(messages, bytes_of(&part.positions)));
-    Ok(Some(part))
+    Ok(part)
 }
 
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
