@@ -156,7 +156,11 @@ impl Clock {
 
     /// The steps for the state log, if there are any.
     pub fn steps_to_log(&self) -> Option<LogSteps> {
-        Some(self.steps()).filter(|steps| steps.eras.has_steps())
+        self.has_stepped().then(|| self.steps())
+    }
+
+    pub fn has_stepped(&self) -> bool {
+        self.observe().0.log.eras.has_steps()
     }
 
     pub fn apply(&self, steps: &LogSteps) {

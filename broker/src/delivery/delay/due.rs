@@ -21,7 +21,7 @@ pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) 
 pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
     let delay_ms = delay_ms(shard, level).unwrap_or(0);
     let latest_ms = shard.steady_ms().saturating_add(delay_ms);
-    let has_stepped = shard.clock.steps_to_log().is_some();
+    let has_stepped = shard.clock.has_stepped();
     for entry in entries.iter_mut().filter(|entry| !entry.is_hole()) {
         let mut found_ms = due_ms(shard, level, entry, entry.tags_code.saturating_sub(delay_ms));
         if found_ms > latest_ms || (has_stepped && entry.phy.0 < shard.get::<Delay>().started_at.get()) {
