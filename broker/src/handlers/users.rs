@@ -1,4 +1,6 @@
 //! Requests that manage ACL 2.0 users and policies (`AUTH_*`) and ACL 1.0 accounts. Runs on the control shard.
+pub(crate) mod relay;
+
 use crate::access::upkeep::with_keeper;
 use crate::base::error::BrokerError;
 use crate::control::Control;
@@ -14,14 +16,23 @@ use uringmq_security::signature::ACCESS_KEY;
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
 /// updates.
 pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let (cmd, is_slave) = (OwnedCommand::from(req.cmd), shard.is_slave());
+    let (cmd, may_repeat) = (OwnedCommand::from(req.cmd), relay::may_repeat(shard));
     let by_super = req.sender().is_super(shard);
-    Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, is_slave)).await)
+    Ok(with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, may_repeat)).await)
 }
 
-/// Handles the `AUTH_*` requests that create, update or delete users and ACLs. A slave accepts them too, because
-/// `mqadmin` sends them to every broker.
+/// Handles the `AUTH_*` requests that create, update or delete users and ACLs. A slave passes them to its master,
+/// and gets the result by replication.
 pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    if shard.is_slave()
+        && let Some(response) = relay::to_master(shard, req).await?
+    {
+        // A slave without authentication copies no users, but needs them when authentication is turned on.
+        if response.code == response::SUCCESS && !shard.config().security.authentication {
+            read(shard, req).await?;
+        }
+        return Ok(response);
+    }
     let response = read(shard, req).await?;
     log_change(req, &response);
     if response.code == response::SUCCESS {

@@ -7,6 +7,7 @@ use crate::config::BrokerRole;
 use crate::control;
 use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
+use crate::replication::controller::Replicas;
 use crate::server::forwarding::{self, Forwarding};
 use crate::server::requests;
 use crate::shard::Shard;
@@ -43,7 +44,7 @@ impl Service for BrokerService {
         };
         let (shard, req) = (&self.shard, Request { cmd, frame, origin, retried: false });
         let in_controller_mode = shard.config.borrow().controller_mode;
-        if in_controller_mode && cmd.code == code::FORWARDED_REQUEST {
+        if cmd.code == code::FORWARDED_REQUEST {
             return unwrap_request(shard, conn, &req);
         }
         take_request(shard, conn, &req, |row| in_controller_mode && forwarding::diverts(shard, conn, row, &req, false));
@@ -92,7 +93,8 @@ fn unwrap_request(shard: &Rc<Shard>, conn: &Rc<Conn>, wrapper: &Request<'_>) {
     let taken = with_frame(frame, |cmd| {
         let origin = Origin { version: cmd.version, language: cmd.language, ..wrapper.origin };
         let req = Request { cmd, frame, origin, retried: false };
-        take_request(shard, conn, &req, |row| forwarding::diverts(shard, conn, row, &req, true));
+        let in_controller_mode = shard.config.borrow().controller_mode;
+        take_request(shard, conn, &req, |row| in_controller_mode && forwarding::diverts(shard, conn, row, &req, true));
     });
     if taken.is_none() {
         finish(shard, wrapper, Err(BrokerError::Body("it is not a whole frame".to_owned())));
@@ -225,6 +227,10 @@ fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
         return Some(BrokerError::Busy(
             "this slave has restarted, and its master has not confirmed its log yet".into(),
         ));
+    }
+    let pop = matches!(row.code, code::POP_MESSAGE | code::POP_LITE_MESSAGE);
+    if (pull || lookup || pop) && shard.try_get::<Replicas>().is_some_and(Replicas::is_taking_over) {
+        return Some(BrokerError::Busy("this master has just been elected, and too few members have its log".into()));
     }
     let refused = row.lane == Lane::Write || (pull && !config.slave_read);
     (refused && config.role == BrokerRole::Slave)

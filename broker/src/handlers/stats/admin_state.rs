@@ -6,6 +6,7 @@ use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Instant;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_runtime::spawn_local;
 
@@ -18,6 +19,8 @@ pub struct AdminState {
     pub config_version: Cell<DataVersion>,
     /// Whether an `UPDATE_BROKER_CONFIG` is being saved.
     pub config_saving: Cell<bool>,
+    /// When a slave last relayed a change of users.
+    pub(crate) users_relayed: Cell<Option<Instant>>,
     /// The result of the last check for expiring messages.
     pub(super) expiring: RefCell<Risks>,
     /// The unconsumed messages that retention has removed since startup.

@@ -14,6 +14,7 @@ pub(super) use outage::HOLD_MAX;
 use crate::base::error::BrokerError;
 use crate::delivery::pop::pause;
 use crate::handlers::request::{Answer, Request, Row};
+use crate::handlers::users::relay;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use client::{Client, Held};
@@ -106,7 +107,9 @@ impl Forwarding {
 
     /// Passes a held request to the local handlers, which refuse it unless this broker is the master.
     fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
-        match self.is_stopping.get() {
+        // A master that has paused to hand over must acknowledge nothing that its successor could lack.
+        let hands_over = self.mode.get() == Mode::Hold && self.switches.get() > 0;
+        match self.is_stopping.get() || hands_over {
             true => held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING),
             false => (self.intake)(shard, &client.conn, &held.frame, held.origin),
         }
@@ -177,12 +180,18 @@ pub(super) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer
     let address =
         address.map_err(|_| BrokerError::refused(response::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
     crate::handlers::replicas::check_node(shard, req)?;
-    crate::handlers::replicas::check_controller_mode(shard)?;
-    if Forwarding::of(shard).mode.get() != Mode::Serve {
+    let changes_users = req.cmd.ext.get(relay::CHANGES_USERS).is_some();
+    if changes_users {
+        relay::expect(shard);
+    } else {
+        crate::handlers::replicas::check_controller_mode(shard)?;
+    }
+    let is_paused = shard.config().controller_mode && Forwarding::of(shard).mode.get() != Mode::Serve;
+    if is_paused || shard.is_slave() {
         // Respond directly so that the refusal is not logged, because a slave retries until the master is serving.
         shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
         return Ok(Answer::Later);
     }
     shard.conns.get(req.origin.conn).inspect(|conn| conn.set_peer(address));
-    Ok(Response::ok().into())
+    Ok(Response::ok().with(relay::CHANGES_USERS, changes_users).into())
 }
