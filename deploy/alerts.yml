@@ -24,7 +24,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} reports {{ $labels.finding }}; `uringmq doctor` shows the cause and the remedy."
+          summary: "{{ $labels.instance }} reports {{ $labels.finding }}; `uringmq admin doctor` shows the cause and the remedy."
       - alert: UringMQDiskFilling
         expr: uringmq_disk_used_ratio > 0.8
         for: 10m

@@ -197,6 +197,9 @@ pub mod request {
         MARK_REDRIVEN = 31025, // UringMQ only
         GET_TRAFFIC_HISTORY = 31026, // UringMQ only
         ACT_FOR_ADDRESS = 31027, // UringMQ only
+        CONTROLLER_CHECK_IN = 31028, // UringMQ only
+        GET_GROUP_IDENTITY = 31029, // UringMQ only
+        READ_COMPACTED = 31030, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

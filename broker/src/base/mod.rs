@@ -13,6 +13,7 @@ pub(crate) mod poll;
 pub mod quiet;
 pub(crate) mod reply;
 pub mod responses;
+pub(crate) mod sealed_file;
 pub mod stop_signal;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -4,7 +4,7 @@ use crate::base::stop_signal;
 use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::replication::acting::hand_over;
-use crate::replication::state_log;
+use crate::replication::{last_copies, state_log};
 use crate::server::forwarding::Forwarding;
 use crate::server::succession::ShutdownContext;
 use crate::shard::Shard;
@@ -63,6 +63,9 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
             }
         })
         .await;
+    if !forwards {
+        shard.run_on(shard.ha_shard, last_copies::await_slaves).await;
+    }
     await_dispatch(shard).await;
     delay::log_totals(shard);
     transaction::log_totals(shard);

@@ -112,7 +112,7 @@ pub fn run_with(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
     let stop = run.stop.clone();
     let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
     match try_run(run, embedded, restart_tx) {
-        Ok(heartbeat_sockets) if stop.should_restart() => Ended::Again {
+        Ok(heartbeat_sockets) if stop.commits_to_restart() => Ended::Again {
             variable: HeartbeatSockets::VARIABLE,
             value: heartbeat_sockets.hand_on() + &inherited::hand_on(sockets.drain().collect()),
         },
@@ -195,7 +195,7 @@ fn try_run(
     }
     let replicas = match config.controller_mode {
         false => None,
-        true => match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop)? {
+        true => match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop, &findings)? {
             Some(taken) => Some(taken),
             None => return Ok(HeartbeatSockets::default()),
         },

@@ -8,7 +8,7 @@ use crate::delivery::transaction;
 use crate::handlers::replicas;
 use crate::handlers::request::Request;
 use crate::replication::controller::Replicas;
-use crate::replication::sync_set;
+use crate::replication::{last_copies, sync_set};
 use crate::server::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting, pops};
 use crate::server::inherited::{Kind, RestartSockets, Socket};
 use crate::shard::Shard;
@@ -19,6 +19,7 @@ use std::time::Duration;
 use tracing::info;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
+use uringmq_proto::standing::HOLDERS;
 use uringmq_runtime::{sleep, spawn_local};
 
 /// How long a planned change of master waits for in-flight appends, including those of multi-step requests.
@@ -35,12 +36,12 @@ const POPS_MAX: Duration = Duration::from_millis(500);
 const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
 /// Pauses new requests for the master, and waits, with a timeout, until the SyncStateSet has replicated everything that
-/// earlier requests wrote.
-async fn quiesce(shard: &Rc<Shard>) {
+/// earlier requests wrote. Returns the log offset at which those writes end.
+async fn quiesce(shard: &Rc<Shard>) -> u64 {
     forwarding::set_mode(shard, Mode::Hold).await;
-    let shard = shard.clone();
+    let master = shard.clone();
     let settled = async move {
-        let shard = &shard;
+        let shard = &master;
         pops::finish_all(shard, POPS_MAX).await;
         shard.barrier().await;
         let appended =
@@ -52,10 +53,12 @@ async fn quiesce(shard: &Rc<Shard>) {
         let end = shard.marks.written.load(Ordering::Acquire);
         let copied = move |s: Rc<Shard>| async move { poll::until(HOLD_MAX, || sync_set::members_have(&s, end)).await };
         shard.run_on(shard.ha_shard, copied).await;
+        end
     };
     let limit = Duration::from_millis(HAND_OVER_PREPARATION_MS);
     // Use a detached task, so that the timeout does not cancel its writes.
-    uringmq_runtime::timeout(limit, spawn_local(settled).detach()).await;
+    let end = uringmq_runtime::timeout(limit, spawn_local(settled).detach()).await.flatten();
+    end.unwrap_or_else(|| shard.marks.written.load(Ordering::Acquire))
 }
 
 /// Handles `PREPARE_HAND_OVER`: pauses requests and lets the slaves catch up, because the controller is about to elect
@@ -63,12 +66,15 @@ async fn quiesce(shard: &Rc<Shard>) {
 pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     replicas::check_node(shard, req)?;
     replicas::check_controller_mode(shard)?;
-    if !shard.is_slave() {
-        let switch = Forwarding::of(shard).switches.get() + 1;
-        quiesce(shard).await;
-        spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
+    if shard.is_slave() {
+        return Ok(Response::ok());
     }
-    Ok(Response::ok())
+    let switch = Forwarding::of(shard).switches.get() + 1;
+    let end = quiesce(shard).await;
+    spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
+    let holders = shard.run_on(shard.ha_shard, move |s| async move { last_copies::holders(&s, end) }).await;
+    let holders = Vec::from_iter(holders.iter().flatten().map(i64::to_string));
+    Ok(Response::ok().with(HOLDERS, holders.join(",")))
 }
 
 /// Resumes serving after `wait`, unless the forwarding mode has changed again since change number `switch`.
@@ -79,11 +85,13 @@ async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
     }
 }
 
-/// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. At first the master is the
-/// only member of its SyncStateSet, and might have to refuse writes.
+/// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. Until then it might have to
+/// refuse writes.
 pub(super) fn begin_serving(shard: &Rc<Shard>) {
     let master = shard.clone();
-    let joined = poll::until(HOLD_MAX, move || !master.config.borrow().too_few(master.marks.in_sync()));
+    let joined = poll::until(HOLD_MAX, move || {
+        !master.get::<Replicas>().is_taking_over() && !master.config.borrow().too_few(master.marks.in_sync())
+    });
     spawn_local(serve_after(shard.clone(), 0, joined)).detach();
 }
 
@@ -111,6 +119,15 @@ pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
     .detach();
 }
 
+/// Whether another member could take over. Without `allAckInSyncStateSet` that includes one that is cut off, since it
+/// would be elected without the last messages.
+async fn has_other_members(shard: &Rc<Shard>) -> bool {
+    if shard.config().all_in_sync() {
+        return shard.marks.in_sync() > 1 && shard.holds_lease();
+    }
+    shard.run_on(shard.ha_shard, |s| async move { sync_set::switch(&s).view.borrow().set.len() }).await > Some(1)
+}
+
 /// The handles needed to hand over the master role and the connections during shutdown.
 pub(super) struct ShutdownContext {
     pub stop: StopHandle,
@@ -125,9 +142,10 @@ impl ShutdownContext {
     pub async fn begin(&self, shard: &Rc<Shard>) {
         let forwards = shard.config().controller_mode;
         let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
-        if forwards && is_exiting_master && shard.marks.in_sync() > 1 && shard.holds_lease() {
+        if forwards && is_exiting_master && has_other_members(shard).await {
             info!("handing over to another member of the SyncStateSet");
-            quiesce(shard).await;
+            let end = quiesce(shard).await;
+            shard.run_on(shard.ha_shard, move |s| last_copies::keep_only_holders(s, end)).await;
             uringmq_runtime::timeout(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
         } else if !forwards || is_exiting_master {
             // No other broker will take the gateway's last requests.

@@ -119,6 +119,7 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
         (0, 1..) => "no NameServer has taken the broker's registration",
         _ if shard.is_slave() && !shard.master_is_there() => "the slave is not connected to its master",
         _ if is_catching_up(shard) => "the slave is not in the SyncStateSet, or is still catching up",
+        _ if shard.try_get::<Replicas>().is_some_and(Replicas::is_taking_over) => "the master has not taken over yet",
         _ if !shard.holds_lease() => "the master's lease has ended",
         _ if shard.on_disk.watch.is_stalled(shard.config().disk_stall_timeout_ms) => {
             "the commit log's disk has stalled or failed"

@@ -26,8 +26,9 @@ pub(super) fn open_store(
     fresh_start::carry_out(&config)?;
     // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
+    // Brokers that share a machine change their roles together, so each should recover on whichever core is free.
     executor(&config, "recovery")
-        .cpu(Some(cpu))
+        .cpu((!config.cpu_set.0.is_empty()).then_some(cpu))
         .spawn(move || async move {
             let io = Io::starting();
             let started = Instant::now();

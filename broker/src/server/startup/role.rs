@@ -1,6 +1,7 @@
 //! Takes the role that the controller assigns, before the shards start.
 use super::executor;
 use crate::Io;
+use crate::base::findings::Findings;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::replication::controller::{Agent, BrokerEndpoint, HeartbeatOffsets, Replicas, Role};
@@ -10,6 +11,7 @@ use crate::server::error::RoleError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::epochs::Epochs;
+use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_store::open::Opened;
 
 /// Waits for the controller to assign a role, and updates the configuration and the epoch file to match. Returns `None`
@@ -20,13 +22,14 @@ pub(super) fn take_role(
     port: u16,
     cpu: usize,
     stop: &StopHandle,
+    findings: &Arc<Findings>,
 ) -> Result<Option<(Replicas, Epochs)>, RoleError> {
     let end = opened.end.0;
     let read = epoch_file::read(&config.store_root)?;
     let mut own = read.clone();
     own.cut(end);
     let report = Arc::new(HeartbeatOffsets::default());
-    let replica_state = ReplicaState::read(&config.store_root, &read, end, opened.clean);
+    let mut replica_state = ReplicaState::read(&config.store_root, &read, end, opened.clean);
     report.set_log_of(replica_state, end, end);
     report.epoch.store(own.last().map_or(0, |last| last.epoch.into()), Ordering::Relaxed);
     let endpoint = BrokerEndpoint {
@@ -36,9 +39,13 @@ pub(super) fn take_role(
     };
     // Use the last epoch in the epoch file, even if the commit log has lost that epoch's records.
     let newest = read.last().map(|last| last.epoch);
-    let Some((role, mut replicas)) = Agent::launch(config, endpoint, report.clone(), newest, stop)? else {
+    let Some((role, mut replicas)) =
+        Agent::launch_with(config, endpoint, report.clone(), newest, stop, findings.clone())?
+    else {
         return Ok(None);
     };
+    // The agent marks the log as unverified if the controllers find that this store is a copy.
+    replica_state.unverified |= report.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG;
     replicas.replica_state = if role == Role::Slave { replica_state } else { replica_state.of_master() };
     let epochs = epoch_file::in_role(read.clone(), end, &role)?;
     if epochs != read {

@@ -176,7 +176,7 @@ fn a_slave_that_does_not_forward_refuses_changes_except_those_of_users() {
     assert_eq!(responses.map(|response| response.code), [SLAVE_NOT_AVAILABLE; 10]);
     tables::await_at_slave(&group.brokers[1], Stage::Established);
     let response = tables::delete_user(slave, "deleted");
-    assert_eq!((response.code, response.get("replicated")), (0, Some("false")));
+    assert_eq!((response.code, response.get("replicated")), (0, None));
     group.no_panic();
 }
 
