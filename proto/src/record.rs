@@ -24,7 +24,17 @@
 //! | ...      | 2 + n  | properties length, properties| client, then shard                               |
 //!
 //! A blank record ends a segment. It consists of the size up to the end of the segment, a magic number and padding.
+//!
+//! The properties may begin with a checksum of the whole record (`record/seal.rs`), and end with Apache's
+//! (`record/prop_crc.rs`).
+mod prop_crc;
+mod seal;
+
+pub use prop_crc::PROP_CRC_BYTES;
+pub use seal::SEAL_BYTES;
+
 use crate::message::{java_hash, prop, properties, sys_flag};
+use seal::{Layout, Verdict};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use thiserror::Error;
 
@@ -66,6 +76,28 @@ pub enum EncodeError {
     Properties { bytes: usize },
 }
 
+/// The checksums of a record. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Checksums {
+    Body,
+    /// A checksum of every byte, which clients and the Apache broker ignore.
+    Seal,
+    /// Apache's property `__CRC32#`.
+    SealAndProperty,
+}
+
+impl Checksums {
+    /// The bytes that they add to properties that end with a separator.
+    pub fn bytes(self) -> usize {
+        match self {
+            Checksums::Body => 0,
+            Checksums::Seal => SEAL_BYTES,
+            Checksums::SealAndProperty => SEAL_BYTES + PROP_CRC_BYTES,
+        }
+    }
+}
+
 /// Longest topic of a V1 record; Java reads the length byte as signed.
 const TOPIC_V1_BYTES_MAX: usize = 127;
 /// The maximum topic length in any record version.
@@ -77,10 +109,25 @@ const SYS_FLAG_AT: usize = 36;
 const BORN_HOST_AT: usize = 48;
 /// `0x02`, which ends a property.
 const SEPARATOR: u8 = 2;
+/// The bits of a CRC that the Apache broker stores.
+const CRC_MASK: u32 = 0x7FFF_FFFF;
 
 /// Appends the record to `out` with its body CRC, and returns its size. The queue offset, physical offset and store
 /// time are left zero. Uses the V2 format only for topics longer than 127 bytes. On an error, `out` is unchanged.
 pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError> {
+    let start = out.len();
+    encode_with(out, r, Checksums::Body, usize::MAX)?;
+    Ok(out.len() - start)
+}
+
+/// Like [`encode`], with as many of the `wanted` checksums as fit into the properties and into a record of `bytes_max`.
+/// Returns those. The record is valid only after [`patch`].
+pub fn encode_with(
+    out: &mut Vec<u8>,
+    r: &NewRecord<'_>,
+    wanted: Checksums,
+    bytes_max: usize,
+) -> Result<Checksums, EncodeError> {
     if r.topic.len() > TOPIC_BYTES_MAX {
         return Err(EncodeError::Topic { bytes: r.topic.len(), max: TOPIC_BYTES_MAX });
     }
@@ -98,11 +145,19 @@ pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError
     let hosts_more = 12 * (born_ip.is_ipv6() as usize + store_ip.is_ipv6() as usize);
     let bytes = RECORD_BYTES_MIN + hosts_more + v2 as usize + r.body.len() + r.topic.len() + properties_bytes;
 
+    let room = bytes_max.saturating_sub(bytes).min(PROPERTIES_BYTES_MAX - properties_bytes);
+    let is_open = r.more_properties.as_bytes().last().or(first.last()).is_some_and(|last| *last != SEPARATOR);
+    let added = |them: Checksums| them.bytes() + usize::from(is_open && them == Checksums::SealAndProperty);
+    let fitting = [wanted, wanted.min(Checksums::Seal)].into_iter().find(|them| added(*them) <= room);
+    let checksums = fitting.unwrap_or(Checksums::Body);
+    let (bytes, properties_bytes) = (bytes + added(checksums), properties_bytes + added(checksums));
+    let body_crc = crc32fast::hash(r.body);
+
     out.reserve(bytes);
     let start = out.len();
     put(out, (bytes as u32).to_be_bytes());
     put(out, if v2 { MAGIC_V2 } else { MAGIC_V1 }.to_be_bytes());
-    put(out, body_crc(r.body).to_be_bytes());
+    put(out, (body_crc & CRC_MASK).to_be_bytes());
     put(out, r.queue_id.to_be_bytes());
     put(out, r.flag.to_be_bytes());
     put(out, [0; 16]); // queue offset and physical offset
@@ -114,6 +169,7 @@ pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError
     put(out, r.reconsume_times.to_be_bytes());
     put(out, r.prepared_transaction_offset.to_be_bytes());
     put(out, (r.body.len() as u32).to_be_bytes());
+    let body = out.len() - start;
     out.extend_from_slice(r.body);
     if v2 {
         put(out, (r.topic.len() as u16).to_be_bytes());
@@ -122,13 +178,24 @@ pub fn encode(out: &mut Vec<u8>, r: &NewRecord<'_>) -> Result<usize, EncodeError
     }
     out.extend_from_slice(r.topic.as_bytes());
     put(out, (properties_bytes as u16).to_be_bytes());
+    if checksums >= Checksums::Seal {
+        put(out, [0; SEAL_BYTES]);
+    }
     out.extend_from_slice(first);
     if separator {
         put(out, [SEPARATOR]);
     }
     out.extend_from_slice(r.more_properties.as_bytes());
+    if checksums == Checksums::SealAndProperty {
+        out.extend(is_open.then_some(SEPARATOR));
+        out.extend_from_slice(prop_crc::PLACEHOLDER);
+    }
     assert_eq!(out.len() - start, bytes, "the size field must equal the bytes written");
-    Ok(bytes)
+    if checksums >= Checksums::Seal {
+        let at = Layout { body, body_end: body + r.body.len(), properties: bytes - properties_bytes };
+        seal::begin(&mut out[start..], at, body_crc);
+    }
+    Ok(checksums)
 }
 
 fn put<const N: usize>(out: &mut Vec<u8>, bytes: [u8; N]) {
@@ -145,10 +212,11 @@ fn put_host(out: &mut Vec<u8>, ip: IpAddr, port: u16) {
 
 /// CRC-32 (zip polynomial) of a stored body, its top bit cleared.
 pub fn body_crc(body: &[u8]) -> u32 {
-    crc32fast::hash(body) & 0x7FFF_FFFF
+    crc32fast::hash(body) & CRC_MASK
 }
 
 /// Fills in the fields of an encoded record that the writer assigns: queue offset, physical offset and store time.
+/// Completes its checksums.
 ///
 /// # Panics
 /// Panics if `record` is shorter than the smallest record. It must come from [`encode`].
@@ -158,6 +226,11 @@ pub fn patch(record: &mut [u8], queue_offset: u64, phy_offset: u64, store_timest
     record[QUEUE_OFFSET_AT..QUEUE_OFFSET_AT + 8].copy_from_slice(&queue_offset.to_be_bytes());
     record[PHY_OFFSET_AT..PHY_OFFSET_AT + 8].copy_from_slice(&phy_offset.to_be_bytes());
     record[store_at..store_at + 8].copy_from_slice(&store_timestamp_ms.to_be_bytes());
+    if let Some(record) = stated_bytes(record).and_then(|bytes| record.get_mut(..bytes))
+        && let Some(at) = layout(record)
+    {
+        seal::complete(record, at, phy_offset);
+    }
 }
 
 /// Replaces a placeholder with `text`, the final properties that only the writer can compute. The placeholder is the
@@ -167,30 +240,53 @@ pub fn patch(record: &mut [u8], queue_offset: u64, phy_offset: u64, store_timest
 /// Panics if `record` is not a whole record, or `text` is longer than `reserved`.
 pub fn finish(record: &mut [u8], reserved: usize, text: &str) -> usize {
     assert!(text.len() <= reserved && reserved < record.len(), "{} bytes for {}", reserved, text.len());
-    let (at, less) = (record.len() - reserved, reserved - text.len());
+    let parts = layout(record).expect("an encoded record");
+    let end = record.len() - prop_crc::bytes_in(&record[parts.properties..]);
+    let (at, less) = (end - reserved, reserved - text.len());
     record[at..at + text.len()].copy_from_slice(text.as_bytes());
+    record.copy_within(end.., end - less);
     let bytes = record.len() - less;
     record[..4].copy_from_slice(&(bytes as u32).to_be_bytes());
-    let length_at = properties_length_at(record);
+    let length_at = parts.properties - 2;
     let length = u16::from_be_bytes([record[length_at], record[length_at + 1]]);
     let length = length.checked_sub(less as u16).expect("the reserved bytes are properties");
     record[length_at..length_at + 2].copy_from_slice(&length.to_be_bytes());
+    seal::begin_again(&mut record[..bytes], parts);
     bytes
 }
 
-/// Returns the position of the properties length field in a record built by [`encode`].
-fn properties_length_at(record: &[u8]) -> usize {
-    let number = |at: usize| i32::from_be_bytes(*record[at..].first_chunk().expect("an encoded record"));
-    let sys_flag = number(SYS_FLAG_AT);
-    let hosts =
-        host_bytes(sys_flag & sys_flag::BORN_HOST_V6 != 0) + host_bytes(sys_flag & sys_flag::STORE_HOST_V6 != 0);
-    let body_at = BORN_HOST_AT + hosts + 20;
-    let topic_at = body_at + 4 + number(body_at) as usize;
-    let v2 = number(4) as u32 == MAGIC_V2;
-    match v2 {
-        true => topic_at + 2 + u16::from_be_bytes([record[topic_at], record[topic_at + 1]]) as usize,
-        false => topic_at + 1 + record[topic_at] as usize,
-    }
+/// Finds the parts of a record. Returns `None` if its lengths lead beyond `record`.
+#[inline]
+fn layout(record: &[u8]) -> Option<Layout> {
+    let number = |at: usize| Some(u32::from_be_bytes(*record.get(at..)?.first_chunk()?));
+    let store_host = host_bytes(number(SYS_FLAG_AT)? as i32 & sys_flag::STORE_HOST_V6 != 0);
+    let length_at = store_timestamp_at(record)? + 8 + store_host + 12;
+    let body = length_at + 4;
+    let body_end = body + number(length_at)? as usize;
+    let [first, second] = *record.get(body_end..)?.first_chunk()?;
+    let topic = match number(4)? {
+        MAGIC_V2 => 2 + usize::from(u16::from_be_bytes([first, second])),
+        _ => 1 + usize::from(first),
+    };
+    let properties = body_end + topic + 2;
+    (properties <= record.len()).then_some(Layout { body, body_end, properties })
+}
+
+/// Whether a record, given without following bytes, has a seal of its own. If not, [`parse`] verifies only its body.
+pub fn is_sealed(record: &[u8]) -> bool {
+    let Some(seal) = layout(record).and_then(|at| record[at.properties..].first_chunk()) else { return false };
+    stated_offset(record).is_some_and(|phy_offset| seal::is_own(seal, phy_offset))
+}
+
+/// Whether the `__CRC32#` at the end of a record is right; `None` if it has none there. In a record without a seal, a
+/// wrong value may have been copied from another record.
+pub fn prop_crc_matches(record: &[u8]) -> Option<bool> {
+    (prop_crc::bytes_in(&record[layout(record)?.properties..]) > 0).then(|| prop_crc::matches(record))
+}
+
+/// Whether `forceVerifyPropCRC` rejects a record that [`parse`] accepts.
+pub fn fails_prop_crc(record: &[u8]) -> bool {
+    !is_sealed(record) && prop_crc_matches(record) == Some(false)
 }
 
 fn store_timestamp_at(record: &[u8]) -> Option<usize> {
@@ -220,6 +316,7 @@ pub struct Record<'a> {
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
     pub topic: &'a str,
+    /// The encoded properties, without the seal.
     pub properties: &'a str,
 }
 
@@ -276,8 +373,9 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Parses one record. With `check_crc`, it verifies the CRC of a non-empty body. The field lengths must add up exactly
-/// to the total size. Never panics or allocates.
+/// Parses one record. With `check_crc`, it verifies the seal, or without one the CRC of a non-empty body. A reader of
+/// the log must also compare `phy_offset` with the record's position. The field lengths must add up exactly to the
+/// total size. Never panics or allocates.
 ///
 /// `Short` reports a record's size only if its size and magic are plausible, but that size may still exceed any
 /// segment. Properties with invalid UTF-8, as in some clients' batches, are truncated at the first invalid byte.
@@ -311,6 +409,7 @@ pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
     let prepared_transaction_offset = f.i64()?;
     let length = f.i32()?;
     let body = f.bytes(length, "body length")?;
+    let body_end = bytes - f.0.len();
     let topic_bytes = if magic == MAGIC_V1 { f.array::<1>()?[0] as i8 as i16 } else { i16::from_be_bytes(f.array()?) };
     let topic = f.bytes(topic_bytes, "topic length")?;
     let topic = std::str::from_utf8(topic).map_err(|_| RecordError::Bad("topic is not UTF-8"))?;
@@ -319,11 +418,16 @@ pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
     if !f.0.is_empty() {
         return Err(RecordError::Bad("size is not the sum of its parts"));
     }
-    if check_crc && !body.is_empty() {
+    let at = Layout { body: body_end - body.len(), body_end, properties: bytes - properties.len() };
+    let verdict = if check_crc { seal::verify(whole, at, phy_offset as u64) } else { Verdict::Intact };
+    if verdict != Verdict::Intact && !body.is_empty() {
         let found = self::body_crc(body);
         if found != body_crc {
             return Err(RecordError::Crc { found, stored: body_crc });
         }
+    }
+    if verdict == Verdict::Damaged {
+        return Err(RecordError::Bad("record checksum"));
     }
     Ok(Found::Record(Record {
         bytes,
@@ -341,7 +445,7 @@ pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
         prepared_transaction_offset,
         body,
         topic,
-        properties: utf8_prefix(properties),
+        properties: utf8_prefix(seal::strip(properties)),
     }))
 }
 
@@ -417,217 +521,29 @@ pub fn stated_bytes(bytes: &[u8]) -> Option<usize> {
     matches!(head as u32, MAGIC_V1 | MAGIC_V2).then_some((head >> 32) as usize)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn finish_replaces_the_placeholder_with_the_final_properties() {
-        for (host, topic) in [("127.0.0.1:1", "T"), ("[::1]:1", "T"), ("127.0.0.1:1", &*"T".repeat(130))] {
-            for properties in ["", "A\u{1}b\u{2}", "A\u{1}b"] {
-                let free = "\u{2}".repeat(33);
-                let host = host.parse().unwrap();
-                let record = NewRecord { born_host: host, topic, more_properties: &free, ..new(topic, properties) };
-                let mut bytes = Vec::new();
-                encode(&mut bytes, &record).unwrap();
-                let size = finish(&mut bytes, 33, "INNER_BASE\u{1}12\u{2}");
-                bytes.truncate(size);
-                let known = NewRecord { more_properties: "INNER_BASE\u{1}12\u{2}", ..record };
-                let mut same = Vec::new();
-                encode(&mut same, &known).unwrap();
-                assert_eq!(bytes, same, "{host} {properties:?}");
-            }
-        }
-    }
-
-    fn new<'a>(topic: &'a str, properties: &'a str) -> NewRecord<'a> {
-        NewRecord {
-            topic,
-            queue_id: 3,
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp_ms: 1_700_000_000_000,
-            born_host: "127.0.0.1:50001".parse().unwrap(),
-            store_host: "10.0.0.9:10911".parse().unwrap(),
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: b"hi",
-            properties,
-            more_properties: "",
-        }
-    }
-
-    fn encoded(r: &NewRecord<'_>) -> Vec<u8> {
-        let mut out = Vec::new();
-        assert_eq!(encode(&mut out, r), Ok(out.len()));
-        patch(&mut out, 7, 1000, 1_700_000_000_123);
-        out
-    }
-
-    fn record(buf: &[u8]) -> Record<'_> {
-        match parse(buf, true).unwrap() {
-            Found::Record(record) => record,
-            blank => panic!("{blank:?}"),
-        }
-    }
-
-    fn hex(text: &str) -> Vec<u8> {
-        let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-        digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
-    }
-
-    /// A 101-byte record with the body "hi" and the tag "A".
-    const V101: &str = "00000065 daa320a7 58932aac 00000003 00000000 0000000000000007 00000000000003e8 00000000
-        0000018bcfe56800 7f000001 0000c351 0000018bcfe5687b 0a000009 00002a9f 00000000 0000000000000000
-        00000002 6869 01 54 0007 54414753 01 41 02";
-    /// A 107-byte record with the body "hello" and the tag "TagA".
-    const V107: &str = "0000006b daa320a7 3610a686 00000003 00000000 0000000000000005 0000000000000400 00000000
-        0000018bcfe56800 0a000001 0000c350 0000018bcfe56801 0a000001 00002a9f 00000000 0000000000000000
-        00000005 68656c6c6f 01 54 000a 54414753 01 54616741 02";
-
-    #[test]
-    fn apaches_vectors_encode_and_parse() {
-        assert_eq!(encoded(&new("T", "TAGS\u{1}A\u{2}")), hex(V101));
-        let bytes = hex(V107);
-        let r = record(&bytes);
-        assert_eq!((r.bytes, r.queue_id, r.queue_offset, r.phy_offset), (107, 3, 5, 1024));
-        assert_eq!((r.topic, r.body, r.properties), ("T", &b"hello"[..], "TAGS\u{1}TagA\u{2}"));
-        assert_eq!(
-            (r.born_host.to_string(), r.store_host.to_string()),
-            ("10.0.0.1:50000".into(), "10.0.0.1:10911".into())
-        );
-        assert_eq!(store_timestamp_ms(&bytes[..84]), Some(1_700_000_000_001));
-        assert_eq!(store_timestamp_ms(&bytes[..63]), None);
-        let mut again = Vec::new();
-        encode(
-            &mut again,
-            &NewRecord { born_host: r.born_host, store_host: r.store_host, body: r.body, ..new(r.topic, r.properties) },
-        )
-        .unwrap();
-        patch(&mut again, 5, 1024, 1_700_000_000_001);
-        assert_eq!(again, bytes);
-    }
-
-    /// The body CRC is the lower 31 bits of the CRC-32.
-    #[test]
-    fn body_crcs() {
-        assert_eq!(body_crc(b"123456789"), 1_274_296_614);
-        assert_eq!(body_crc(b"hi"), 1_486_039_724);
-    }
-
-    #[test]
-    fn hosts_of_both_kinds_and_every_topic_length() {
-        let v6 = "[2001:db8::7]:1".parse().unwrap();
-        let v4 = "10.0.0.9:10911".parse().unwrap();
-        let mapped = "[::ffff:10.0.0.9]:10911".parse().unwrap();
-        for (born, store, more) in [(v4, v4, 0), (v6, v4, 12), (v4, v6, 12), (v6, v6, 24), (mapped, mapped, 0)] {
-            for length in [0, 1, 127, 128, 255] {
-                let topic = "t".repeat(length);
-                let r = NewRecord { born_host: born, store_host: store, sys_flag: 0x31, ..new(&topic, "a\u{1}b\u{2}") };
-                let bytes = encoded(&r);
-                assert_eq!(bytes.len(), RECORD_BYTES_MIN + more + 2 + length + 4 + (length > 127) as usize);
-                let back = record(&bytes);
-                assert_eq!(back.topic, topic);
-                assert_eq!(back.born_host.ip(), born.ip().to_canonical());
-                assert_eq!(back.store_host.ip(), store.ip().to_canonical());
-                assert_eq!(store_timestamp_ms(&bytes), Some(1_700_000_000_123));
-                assert_eq!((back.queue_offset, back.phy_offset, back.store_timestamp_ms), (7, 1000, 1_700_000_000_123));
-                assert_eq!(back.sys_flag & 1, 1);
-            }
-        }
-    }
-
-    #[test]
-    fn limits_refuse_before_anything_is_written() {
-        let mut out = vec![1, 2, 3];
-        let topic = "t".repeat(256);
-        assert_eq!(encode(&mut out, &new(&topic, "")), Err(EncodeError::Topic { bytes: 256, max: 255 }));
-        let text = format!("a\u{1}{}", "x".repeat(PROPERTIES_BYTES_MAX - 5));
-        let fits = NewRecord { more_properties: "bc", ..new("T", &text) };
-        let over = NewRecord { more_properties: "bcd", ..fits };
-        assert_eq!(encode(&mut out, &over), Err(EncodeError::Properties { bytes: PROPERTIES_BYTES_MAX + 1 }));
-        assert_eq!(out, [1, 2, 3]);
-        assert!(encode(&mut out, &fits).is_ok());
-        assert_eq!(record(&out[3..]).properties.len(), PROPERTIES_BYTES_MAX);
-    }
-
-    #[test]
-    fn added_properties_are_separated_once() {
-        for (first, more, whole) in [
-            ("a\u{1}b", "c\u{1}d\u{2}", "a\u{1}b\u{2}c\u{1}d\u{2}"),
-            ("a\u{1}b\u{2}", "c\u{1}d\u{2}", "a\u{1}b\u{2}c\u{1}d\u{2}"),
-            ("a\u{1}b", "", "a\u{1}b"),
-            ("", "c\u{1}d\u{2}", "c\u{1}d\u{2}"),
-        ] {
-            assert_eq!(record(&encoded(&NewRecord { more_properties: more, ..new("T", first) })).properties, whole);
-        }
-    }
-
-    #[test]
-    fn cut_and_damaged_records_are_errors() {
-        let whole = hex(V101);
-        for cut in 0..whole.len() {
-            let wants = if cut < 8 { 8 } else { 101 };
-            assert_eq!(parse(&whole[..cut], true), Err(RecordError::Short { has: cut, wants }));
-        }
-        for at in 0..whole.len() {
-            for bit in 0..8 {
-                let mut bad = whole.clone();
-                bad[at] ^= 1 << bit;
-                let _ = parse(&bad, true);
-                if (88..90).contains(&at) {
-                    assert!(matches!(parse(&bad, true), Err(RecordError::Crc { .. })));
-                    assert!(parse(&bad, false).is_ok());
-                }
-                if [0, 1, 2, 3, 4, 5, 6, 84, 85, 86, 87, 90, 92, 93].contains(&at) {
-                    assert!(parse(&bad, false).is_err(), "byte {at} bit {bit}");
-                }
-            }
-        }
-        assert_eq!(parse(&[0; 100], true), Err(RecordError::Bad("unknown magic")));
-        let mut not_utf8 = whole.clone();
-        not_utf8[91] = 0xFF;
-        assert_eq!(parse(&not_utf8, true), Err(RecordError::Bad("topic is not UTF-8")));
-    }
-
-    #[test]
-    fn odd_property_bytes_do_not_lose_the_record() {
-        let mut bytes = encoded(&new("T", "TAGS\u{1}A\u{2}x\u{1}yz"));
-        let last = bytes.len() - 1;
-        bytes[last] = 0xFF;
-        assert_eq!(record(&bytes).properties, "TAGS\u{1}A\u{2}x\u{1}y");
-    }
-
-    #[test]
-    fn a_blank_record_is_parsed_only_with_a_valid_size() {
-        let mut blank = 4096u32.to_be_bytes().to_vec();
-        blank.extend_from_slice(&MAGIC_BLANK.to_be_bytes());
-        assert_eq!(parse(&blank, true), Ok(Found::Blank { bytes: 4096 }));
-        blank[..4].copy_from_slice(&7u32.to_be_bytes());
-        assert!(matches!(parse(&blank, true), Err(RecordError::Bad(_))));
-        blank[..4].copy_from_slice(&u32::MAX.to_be_bytes());
-        assert!(matches!(parse(&blank, true), Err(RecordError::Bad(_))));
-    }
-
-    /// Also covers leading, trailing and repeated spaces in `KEYS`.
-    #[test]
-    fn index_hashes_and_their_order_match_java() {
-        assert_eq!(index_hash("TopicTest", "key1"), 1_655_984_460);
-        assert_eq!(index_hash("T", "k"), 81_916);
-        assert_eq!(index_hash("Norm", "T#TagA"), 1_472_600_413);
-        let text = "TAGS\u{1}TagA\u{2}KEYS\u{1} k1  k2 k1 \u{2}UNIQ_KEY\u{1}U\u{2}";
-        let hashes = |sys_flag| {
-            let mut all = Vec::new();
-            index_key_hashes("Norm", text, sys_flag, |hash| all.push(hash));
-            all
-        };
-        let [u, k1, k2, tag] = ["U", "k1", "k2", "T#TagA"].map(|key| index_hash("Norm", key));
-        for indexed in [0, 4, 8] {
-            assert_eq!(hashes(indexed), [u, k1, k2, k1, tag]);
-        }
-        assert!(hashes(0xC).is_empty());
-        assert_eq!(positive(i32::MIN), 0);
-        // These two keys collide, so a query must compare the key text as well as the hash.
-        assert_eq!(index_hash("AaTopic", "BB"), index_hash("BBTopic", "Aa"));
-    }
+/// Returns a record's physical offset field, or `None` if `bytes` is too short.
+pub fn stated_offset(bytes: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(*bytes.get(PHY_OFFSET_AT..)?.first_chunk()?))
 }
+
+/// Whether `bytes` begins with the head of the record at `phy_offset`. The rest of it may be damaged or missing.
+pub fn begins_at(bytes: &[u8], phy_offset: u64) -> bool {
+    stated_bytes(bytes).is_some() && stated_offset(bytes) == Some(phy_offset)
+}
+
+/// Whether the lengths within a record, which may be incomplete, contradict its size field.
+pub fn has_wrong_size(bytes: &[u8]) -> bool {
+    stated_bytes(bytes).zip(layout(bytes)).is_some_and(|(stated, Layout { properties: at, .. })| {
+        stated != at + usize::from(u16::from_be_bytes([bytes[at - 2], bytes[at - 1]]))
+    })
+}
+
+/// Whether `bytes` is only the beginning of a record, as far as one can tell.
+pub fn is_incomplete(bytes: &[u8]) -> bool {
+    matches!(parse(bytes, false), Err(RecordError::Short { .. })) && !has_wrong_size(bytes)
+}
+
+#[cfg(test)]
+mod checksum_tests;
+#[cfg(test)]
+mod tests;

@@ -9,7 +9,7 @@ use crate::base::placement::{self, ShardId};
 use crate::delivery::light_queues::{self, LightKeys};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage, Receipt, reserved_bytes};
+use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
@@ -97,7 +97,8 @@ impl<'a> NewCopy<'a> {
         let mut lights = light_queues::keys_for(shard, &topic, source.properties)?;
         let max = properties_room(shard, &source, &topic);
         let offsets = if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
-        let properties = edits.apply_within(source.properties, max.saturating_sub(offsets));
+        let spare = checksums(&shard.config.borrow()).bytes();
+        let properties = edits.apply_within(source.properties, max.saturating_sub(offsets), spare);
         if properties.len() > max {
             return Err(StoreError::TooLarge { bytes: properties.len(), max }.into());
         }

@@ -2,6 +2,7 @@
 //! return per batch.
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_shard_appends::*;
+use crate::config::BrokerConfig;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 pub use crate::shard::append_messages::{
@@ -18,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::record::{self, EncodeError, NewRecord, Record};
+use uringmq_proto::record::{self, BLANK_BYTES_MIN, Checksums, EncodeError, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::{Account, Pool};
@@ -167,6 +168,15 @@ pub(crate) fn reserved_bytes(name: &str, numbers: usize) -> usize {
     name.len() + 2 + numbers * (NUMBER_CHARS_MAX + 1)
 }
 
+/// The checksums that new records get, if they have room for them.
+pub(crate) fn checksums(config: &BrokerConfig) -> Checksums {
+    match (config.append_prop_crc, config.record_checksums) {
+        (true, _) => Checksums::SealAndProperty,
+        (false, true) => Checksums::Seal,
+        (false, false) => Checksums::Body,
+    }
+}
+
 /// A message that the broker itself stores, such as a due delayed message or a send-back.
 #[derive(Clone)]
 pub struct NewMessage<'a> {
@@ -223,6 +233,11 @@ pub struct RunBuilder<'s> {
     /// Always `Some`, until `drop` returns the group to `appends`.
     group: Option<Box<AppendGroup>>,
     start: Run,
+    checksums: Checksums,
+    /// The part of `start.bytes` that checksums take.
+    checksum_bytes: usize,
+    /// The most bytes that fit into a segment.
+    bytes_max: usize,
 }
 
 impl<'s> RunBuilder<'s> {
@@ -241,7 +256,9 @@ impl<'s> RunBuilder<'s> {
             bytes: 0,
             late,
         };
-        RunBuilder { appends, group: Some(group), start }
+        let config = shard.config.borrow();
+        let bytes_max = config.segment_bytes as usize - BLANK_BYTES_MIN;
+        RunBuilder { appends, group: Some(group), start, checksums: checksums(&config), checksum_bytes: 0, bytes_max }
     }
 
     fn group(&mut self) -> &mut AppendGroup {
@@ -252,7 +269,9 @@ impl<'s> RunBuilder<'s> {
     pub fn record(&mut self, r: &NewRecord<'_>, keys: &KeyProps<'_>) -> Result<(), EncodeError> {
         let delay_levels = &self.appends.delay_levels_ms;
         let group = self.group.as_mut().expect("held until drop");
-        let bytes = record::encode(&mut group.bytes, r)?;
+        let before = group.bytes.len();
+        self.checksum_bytes += record::encode_with(&mut group.bytes, r, self.checksums, self.bytes_max)?.bytes();
+        let bytes = group.bytes.len() - before;
         let hash_from = group.hashes.len() as u32;
         keys.each_hash(r.topic, |h| group.hashes.push(h));
         let delayed = r.topic == uringmq_proto::names::SCHEDULE_TOPIC && keys.delay_level > 0;
@@ -303,6 +322,26 @@ impl<'s> RunBuilder<'s> {
     pub fn bytes(&self) -> usize {
         self.start.bytes as usize
     }
+    /// The size that `maxMessageSize` limits.
+    pub(crate) fn bytes_without_checksums(&self) -> usize {
+        self.bytes() - self.checksum_bytes
+    }
+    /// Whether some record had no room for all its checksums.
+    pub(crate) fn lacks_checksums(&self) -> bool {
+        self.checksum_bytes < self.start.record_count as usize * self.checksums.bytes()
+    }
+    /// If only their seals keep the records from fitting into a segment, removes the records and returns true. The
+    /// caller then adds them again, and they get no seals.
+    pub(crate) fn restart_unsealed(&mut self) -> bool {
+        let helps = (self.bytes_without_checksums()..self.bytes()).contains(&self.bytes_max);
+        if !helps || self.checksums != Checksums::Seal {
+            return false;
+        }
+        self.roll_back();
+        (self.start.record_count, self.start.bytes) = (0, 0);
+        (self.checksums, self.checksum_bytes) = (Checksums::Body, 0);
+        true
+    }
     pub fn lens(&self) -> &[u32] {
         let group = self.group.as_ref().expect("held until drop");
         &group.lens[self.start.first_record as usize..]
@@ -327,10 +366,8 @@ impl<'s> RunBuilder<'s> {
         self.start.late.first_light = first_light;
         at as usize + bytes > GROUP_BYTES
     }
-}
 
-impl Drop for RunBuilder<'_> {
-    fn drop(&mut self) {
+    fn roll_back(&mut self) {
         let (at, first_record) = (self.start.at as usize, self.start.first_record as usize);
         let first_light = self.start.late.first_light as usize;
         let group = self.group();
@@ -338,6 +375,12 @@ impl Drop for RunBuilder<'_> {
         group.records.truncate(first_record);
         group.lens.truncate(first_record);
         group.lights.truncate(first_light);
+    }
+}
+
+impl Drop for RunBuilder<'_> {
+    fn drop(&mut self) {
+        self.roll_back();
         *self.appends.group.borrow_mut() = self.group.take();
     }
 }

@@ -9,6 +9,7 @@ mod waiting;
 
 use crate::base::machine;
 use crate::config::BrokerConfig;
+use crate::shard::appends::checksums;
 use new_log::NewLog;
 use std::fs::{self, File};
 use std::io;
@@ -108,7 +109,7 @@ pub fn restore(
     let mut waiting = Waiting::new(&tables, &root.join(MARKER))?;
     backup.each_record(|record| waiting.offer(record), &advance)?;
     let log_start = (tier.committed_end() + LOG_JUMP).next_multiple_of(config.segment_bytes);
-    let mut log = NewLog::create(&dirs.writable()[0], config.segment_bytes, log_start)?;
+    let mut log = NewLog::create(&dirs.writable()[0], config.segment_bytes, log_start, checksums(&config))?;
     let (timers, delayed) = waiting.copy_to(&mut log)?;
     let tiered_messages = tables.continue_after(&tier, &log.finish()?, config.tier_hours);
     let (topics, groups) = tables.write(root)?;

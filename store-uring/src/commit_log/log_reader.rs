@@ -51,6 +51,7 @@ pub struct LogReader<I: Io> {
     places: SegmentDirs,
     segment_bytes: u64,
     cache_bytes_max: usize,
+    verifies_prop_crc: bool,
     min: Cell<u64>,
     /// Access counter that serves as the clock for LRU eviction.
     uses: Cell<u64>,
@@ -149,6 +150,7 @@ impl<I: Io> LogReader<I> {
             places: SegmentDirs::of(config),
             segment_bytes: config.segment_bytes,
             cache_bytes_max: config.read_cache_bytes,
+            verifies_prop_crc: false,
             min: Cell::new(0),
             uses: Cell::new(0),
             files: RefCell::new(Vec::new()),
@@ -157,6 +159,11 @@ impl<I: Io> LogReader<I> {
             ahead: RefCell::new(VecDeque::new()),
             density: RefCell::new(density::Density::new(config.read_cache_bytes)),
         }
+    }
+
+    /// Sets whether a wrong `__CRC32#` counts as damage in a record without a seal (`forceVerifyPropCRC`).
+    pub fn verifying_prop_crc(self, verifies_prop_crc: bool) -> Self {
+        LogReader { verifies_prop_crc, ..self }
     }
 
     /// Appends the record at `at` to `out`, validating its size, magic code and CRC. Pass 0 for `bytes` if the size is
@@ -198,7 +205,7 @@ impl<I: Io> LogReader<I> {
             let Some(record) = all.get(good..good + *bytes as usize) else { return false };
             let ahead = (good + record.len() + PREFETCH_BYTES).min(all.len());
             prefetch(&all[std::mem::replace(&mut fetched, ahead)..ahead]);
-            let is_intact = check(record, at.0 + good as u64, record.len() as u64).is_ok();
+            let is_intact = check(record, at.0 + good as u64, record.len() as u64, self.verifies_prop_crc).is_ok();
             good += if is_intact { record.len() } else { 0 };
             is_intact
         };
@@ -246,7 +253,7 @@ impl<I: Io> LogReader<I> {
             return Err(corrupt("impossible size"));
         }
         self.copy(at, bytes, limit, out).await?;
-        check(&out[start..], at, bytes)
+        check(&out[start..], at, bytes, self.verifies_prop_crc)
     }
 
     /// Reads up to `bytes` unvalidated bytes from `at`, stopping at the end of the segment or at `limit`. Used by
@@ -269,7 +276,7 @@ impl<I: Io> LogReader<I> {
     pub async fn read_records(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
         let read = self.read_range(at, bytes, limit).await?;
         let first = read.first_chunk().map_or(0, |size| u32::from_be_bytes(*size)) as usize;
-        match first > bytes && matches!(record::parse(&read, false), Err(RecordError::Short { .. })) {
+        match first > bytes && record::is_incomplete(&read) {
             true => self.read_range(at, first, limit).await,
             false => Ok(read),
         }
@@ -562,7 +569,7 @@ fn prefetch(bytes: &[u8]) {
 }
 
 /// Verifies that `stored` is an intact record with size `bytes` and commit log offset `at`.
-fn check(stored: &[u8], at: u64, bytes: u64) -> Result<(), StoreError> {
+fn check(stored: &[u8], at: u64, bytes: u64, prop_crc: bool) -> Result<(), StoreError> {
     let corrupt = |what| StoreError::Corrupt { at: PhyOffset(at), what };
     match record::parse(stored, true) {
         Ok(Found::Record(found)) if found.bytes as u64 != bytes => {
@@ -571,6 +578,7 @@ fn check(stored: &[u8], at: u64, bytes: u64) -> Result<(), StoreError> {
         Ok(Found::Record(found)) if found.phy_offset != at as i64 => {
             Err(corrupt("stored offset differs from its position in the log"))
         }
+        Ok(Found::Record(_)) if prop_crc && record::fails_prop_crc(stored) => Err(corrupt("__CRC32# does not match")),
         Ok(Found::Record(_)) => Ok(()),
         Ok(Found::Blank { .. }) => Err(corrupt("end-of-segment padding, not a record")),
         Err(RecordError::Crc { .. }) => Err(corrupt("body CRC does not match")),

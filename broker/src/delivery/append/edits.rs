@@ -50,14 +50,16 @@ impl Edits {
     }
 
     pub fn apply(&self, properties: &str) -> String {
-        self.apply_within(properties, PROPERTIES_BYTES_MAX)
+        self.apply_within(properties, PROPERTIES_BYTES_MAX, 0)
     }
 
-    /// Returns the edited properties. They exceed `room` bytes only if nothing optional is left.
-    pub(super) fn apply_within(&self, properties: &str, room: usize) -> String {
+    /// Returns the edited properties. They exceed `room` bytes only if nothing optional is left. Informational
+    /// ones also give way to leave `spare` bytes of that room for checksums.
+    pub(super) fn apply_within(&self, properties: &str, room: usize, spare: usize) -> String {
         let mut text = message::without(properties, &self.removed) + &self.added;
-        for name in INFORMATIONAL.iter().chain(self.optional.iter().rev()) {
-            if text.len() <= room {
+        let informational = INFORMATIONAL.iter().map(|name| (name, spare));
+        for (name, spare) in informational.chain(self.optional.iter().rev().map(|name| (name, 0))) {
+            if text.len() + spare <= room {
                 return text;
             }
             text = message::without(&text, &[name]);
@@ -89,7 +91,7 @@ mod tests {
             (16, "own=1,needed=new"),
             (0, "own=1,needed=new,"),
         ] {
-            assert_eq!(edits.apply_within(&source, room).replace('\u{1}', "=").replace('\u{2}', ","), want);
+            assert_eq!(edits.apply_within(&source, room, 0).replace('\u{1}', "=").replace('\u{2}', ","), want);
         }
     }
 }

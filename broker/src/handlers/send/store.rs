@@ -87,7 +87,7 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
     append(send, to.target, uniq_key, wait, |run, pending| {
         let (record, max) = (record(send, to.target, &stored.kept, &stored.added), send.config.message_bytes_max);
         run.record_late(&record, &keys, to.inner_messages, lights).map_err(|e| encode_refusal(e, max))?;
-        if !lights.is_empty() && run.bytes() > max {
+        if !lights.is_empty() && run.bytes_without_checksums() > max {
             return Err(illegal(max)); // with light queues, the Apache broker applies the limit to the whole record
         }
         pending.recall = recall;
@@ -144,6 +144,9 @@ pub(super) fn batch(send: &AdmittedSend<'_>, props: &SendProps<'_>, form: BatchF
         match form {
             BatchForm::Records => {
                 encode_items(send, run)?;
+                if run.restart_unsealed() {
+                    encode_items(send, run)?;
+                }
                 pending.batch_lens = run.lens().into();
             }
             BatchForm::Inner { messages } => {
@@ -164,8 +167,8 @@ fn encode_items(send: &AdmittedSend<'_>, run: &mut RunBuilder<'_>) -> Result<(),
             NewRecord { flag: item.flag, body: item.body, ..record(send, send.requested, item.properties, "") };
         let keys = KeyProps { delay_level: 0, ..KeyProps::of(item.properties, send.config.index_enabled) };
         run.record(&record, &keys).map_err(|e| encode_refusal(e, max))?;
-        if run.bytes() > max {
-            let remark = format!("message batch of {} bytes stored, limit {max}", run.bytes());
+        if run.bytes_without_checksums() > max {
+            let remark = format!("message batch of {} bytes stored, limit {max}", run.bytes_without_checksums());
             return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
         }
     }
@@ -198,6 +201,10 @@ fn append(
     let Some(mut pending) = pending_send(send, target, uniq_key) else { return Ok(()) };
     let mut run = RunBuilder::new(send.shard, QueueKey { topic: target.topic.id, queue: target.queue });
     encode(&mut run, &mut pending)?;
+    // An Apache broker with `forceVerifyPropCRC` would truncate the log at such a record.
+    if send.config.append_prop_crc && run.lacks_checksums() {
+        return Err(illegal(send.config.message_bytes_max));
+    }
     pending.held_bytes = run.bytes();
     pending.conn.hold(pending.held_bytes);
     send.shard.append_send(run, pending, true, wait_durable);

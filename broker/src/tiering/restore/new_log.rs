@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::record::{self, NewRecord, Record};
+use uringmq_proto::record::{self, Checksums, NewRecord, Record};
 
 pub(super) struct NewLog {
     dir: PathBuf,
     segment_bytes: u64,
+    checksums: Checksums,
     end: u64,
     file: BufWriter<File>,
     /// The queues that have a record, by topic and id.
@@ -22,9 +23,9 @@ fn create_segment(dir: &Path, start: u64, bytes: u64) -> Result<BufWriter<File>,
 }
 
 impl NewLog {
-    pub fn create(dir: &Path, segment_bytes: u64, start: u64) -> Result<Self, RestoreError> {
+    pub fn create(dir: &Path, segment_bytes: u64, start: u64, checksums: Checksums) -> Result<Self, RestoreError> {
         let file = create_segment(dir, start, segment_bytes)?;
-        Ok(NewLog { dir: dir.to_owned(), segment_bytes, end: start, file, queues: HashSet::new() })
+        Ok(NewLog { dir: dir.to_owned(), segment_bytes, checksums, end: start, file, queues: HashSet::new() })
     }
 
     /// Appends a copy of the record `of`, keeping its queue offset and store time.
@@ -46,8 +47,11 @@ impl NewLog {
             more_properties: "",
         };
         let mut bytes = Vec::with_capacity(of.bytes);
-        let fits = |size: &usize| (size + record::BLANK_BYTES_MIN) as u64 <= self.segment_bytes;
-        let size = record::encode(&mut bytes, &copy).ok().filter(fits).ok_or(RestoreError::TooLarge(of.bytes))?;
+        let bytes_max = self.segment_bytes as usize - record::BLANK_BYTES_MIN;
+        if record::encode_with(&mut bytes, &copy, self.checksums, bytes_max).is_err() || bytes.len() > bytes_max {
+            return Err(RestoreError::TooLarge(of.bytes));
+        }
+        let size = bytes.len();
         let room = self.segment_bytes - self.end % self.segment_bytes;
         if (size + record::BLANK_BYTES_MIN) as u64 > room {
             let blank = [(room as u32).to_be_bytes(), record::MAGIC_BLANK.to_be_bytes()].concat();

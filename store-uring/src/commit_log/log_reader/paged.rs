@@ -36,10 +36,10 @@ fn adjoins(one: &Extent, next: &Extent) -> bool {
 
 /// Yields the bytes of each of `records`, stopping at the first invalid one. The buffer `read` starts at the first
 /// record.
-fn intact<'a>(records: &[Extent], read: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    records.iter().map_while(|&(at, bytes)| {
+fn intact<'a>(records: &[Extent], read: &'a [u8], prop_crc: bool) -> impl Iterator<Item = &'a [u8]> {
+    records.iter().map_while(move |&(at, bytes)| {
         let stored = read.get((at.0 - records[0].0.0) as usize..)?.get(..bytes as usize)?;
-        check(stored, at.0, bytes.into()).is_ok().then_some(stored)
+        check(stored, at.0, bytes.into(), prop_crc).is_ok().then_some(stored)
     })
 }
 
@@ -84,7 +84,8 @@ impl<I: Io> LogReader<I> {
         let (mut end, mut copied) = (out.len(), 0);
         file.read_cached(&Vec::from_iter(ranges), out);
         while let Some(&(at, bytes)) = records.get(copied)
-            && out.get(end..end + bytes as usize).is_some_and(|stored| check(stored, at.0, bytes.into()).is_ok())
+            && let Some(stored) = out.get(end..end + bytes as usize)
+            && check(stored, at.0, bytes.into(), self.verifies_prop_crc).is_ok()
         {
             (end, copied) = (end + bytes as usize, copied + 1);
         }
@@ -104,7 +105,8 @@ impl<I: Io> LogReader<I> {
         let (mut reads, mut wanted, mut copied) = (stream::iter(reads).buffered(READS_MAX), 0, 0);
         while let Some((group, read)) = reads.next().await {
             if let Some(read) = read.filter(|_| copied == wanted) {
-                copied += intact(group, read.as_ref()).inspect(|stored| out.extend_from_slice(stored)).count();
+                let records = intact(group, read.as_ref(), self.verifies_prop_crc);
+                copied += records.inspect(|stored| out.extend_from_slice(stored)).count();
             }
             wanted += group.len();
         }
