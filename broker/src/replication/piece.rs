@@ -120,6 +120,10 @@ impl Received {
             // An end-of-segment blank is complete only once all its padding has arrived.
             let to = if to.0 <= end { to.0 } else { records_to };
             match misfit.or((end - to >= room(to)).then_some(to)) {
+                // Otherwise the slave would wait for the rest of a record that has already ended.
+                None if record::has_wrong_size(&fresh[(to - from) as usize..]) => {
+                    Err(StoreError::Corrupt { at: PhyOffset(to), what: WRONG_SIZE })
+                }
                 None => Ok(to),
                 Some(at) => Err(StoreError::Corrupt { at: PhyOffset(at), what: BEYOND_SEGMENT }),
             }
@@ -154,6 +158,7 @@ impl Received {
 
 /// The space that must remain in a segment after a record, for the end-of-segment blank.
 const BLANK_BYTES: u64 = record::BLANK_BYTES_MIN as u64;
+const WRONG_SIZE: &str = "size is not the sum of its parts";
 const BEYOND_SEGMENT: &str =
     "record does not fit this broker's segments: mappedFileSizeCommitLog must match the master's";
 
@@ -249,6 +254,13 @@ mod tests {
                 assert_eq!((at.0, what), (first_misfit, BEYOND_SEGMENT), "{segment_bytes}, cut {cut}");
             }
         }
+    }
+
+    #[test]
+    fn a_size_that_leads_past_the_end_of_the_log_is_refused_at_once() {
+        let mut received = received(log(&["t"]));
+        received.bytes[3] ^= 1;
+        assert!(matches!(received.check(100, &RULES), Err(StoreError::Corrupt { what: WRONG_SIZE, .. })));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY`,
 //! the newest records are readable before they are on the disk. If the tail cache lacks such a record, the read waits
 //! for it.
+mod scan;
+
 use crate::Io;
 use crate::base::disk_watch::DiskWatch;
 use crate::shard::Shard;
@@ -14,17 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::error;
-use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::{sleep, spawn_local, yield_to_io};
+use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
 use uringmq_store::log_reader::Stretch;
 
 /// How often a waiting read polls [`OnDisk`]. This is about half the interval at which the in-memory ring is written to
 /// disk.
 const WRITE_POLL: Duration = Duration::from_millis(1);
-/// The bytes that a log scan reads at once.
-const SCAN_BYTES: usize = 1 << 20;
 
 /// How far the commit log is written to its files. Readable on every core. Written by the writer core alone.
 #[derive(Debug)]
@@ -148,10 +148,16 @@ impl Shard {
     /// Fetches an intact copy of a damaged record from another replica. If `bytes` is 0, the offset may come from a
     /// client, so a repair is tried only if a record appears to start there.
     async fn repaired(&self, phy: PhyOffset, bytes: u32, limit: PhyOffset) -> Result<Option<Vec<u8>>, StoreError> {
-        let head = self.reader.read_range(phy, record::BLANK_BYTES_MIN, limit);
-        if bytes == 0 && head.await.is_ok_and(|head| record::stated_bytes(&head).is_none()) {
+        let head = self.reader.read_range(phy, record::RECORD_BYTES_MIN, limit);
+        let is_head = |head: &[u8]| record::stated_bytes(head).is_some() || record::stated_offset(head) == Some(phy.0);
+        if bytes == 0 && head.await.is_ok_and(|head| !is_head(&head)) {
             return Ok(None);
         }
+        self.repaired_record(phy, bytes).await
+    }
+
+    /// Repairs and returns the record that starts at `phy`; `None` if no replica has it intact.
+    pub(crate) async fn repaired_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
         self.events.record_damaged(self, phy, bytes).recv_async().await.unwrap_or(Ok(None))
     }
 
@@ -186,36 +192,6 @@ impl Shard {
         match self.locate(at, limit, copy).await? {
             Located::InTail(cached) => Ok(cached),
             Located::OnDisk(limit) => self.reader.read_records(at, bytes, limit).await,
-        }
-    }
-
-    /// Calls `each` for every readable record, starting at log offset `at`.
-    pub(crate) async fn scan_log(
-        &self,
-        mut at: PhyOffset,
-        mut each: impl FnMut(&Record<'_>),
-    ) -> Result<(), StoreError> {
-        let end = self.marks.readable();
-        loop {
-            at = at.max(self.marks.min());
-            if at >= end {
-                return Ok(());
-            }
-            let (bytes, mut done) = (self.read_records(at, SCAN_BYTES, end).await?, 0);
-            while let Some(Ok(found)) = bytes.get(done..).map(|rest| record::parse(rest, false)) {
-                done += match found {
-                    Found::Record(record) => {
-                        each(&record);
-                        record.bytes
-                    }
-                    Found::Blank { bytes } => bytes,
-                };
-            }
-            if done == 0 {
-                return Err(StoreError::Corrupt { at, what: "no record starts here" });
-            }
-            at = at + done as u64;
-            yield_to_io().await;
         }
     }
 

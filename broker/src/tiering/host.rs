@@ -90,7 +90,7 @@ impl Host for ShardZero {
     }
 
     fn repair(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>, TierError>> {
-        let read = self.run(move |shard| async move { shard.stored_record(PhyOffset(phy), 0).await });
+        let read = self.run(move |shard| async move { shard.repaired_record(PhyOffset(phy), 0).await });
         read.map(|read| read?.map_err(|error| failed("repair a record", error))).boxed()
     }
 }

@@ -1,9 +1,9 @@
 //! Computes the correct contents of a commit log range from the replicas' copies of it. Does no I/O.
 //!
-//! A record's CRC covers only its body. Other damage shows only as a difference between the copies, and the majority
-//! decides it.
+//! Only a checksum tells the good copy. A majority does not, because replicas copy from each other. Where copies differ
+//! in bytes that no checksum covers, the difference is reported, and each replica keeps its own.
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
-use uringmq_proto::record::{self, Found, Record, RecordError};
+use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, RecordError};
 
 /// The replicas' copies of one byte range of a commit log segment.
 pub(super) struct Window {
@@ -12,6 +12,8 @@ pub(super) struct Window {
     pub segment_end: u64,
     /// No record of this segment ends after this offset.
     pub limit: u64,
+    /// `forceVerifyPropCRC`.
+    pub verifies_prop_crc: bool,
     pub own: Vec<u8>,
     /// The peers' copies, which may be shorter than `own`.
     pub others: Vec<Vec<u8>>,
@@ -26,25 +28,68 @@ pub(super) struct RepairResult {
     /// The log offsets of the repaired records.
     pub repaired: Vec<u64>,
     pub unrepaired: Vec<u64>,
+    /// The number of records that could be verified only in part.
+    pub unsealed: u64,
+}
+
+/// One replica's version of a record, which passes the checks that it has.
+#[derive(Clone, Copy)]
+struct Version<'a> {
+    bytes: &'a [u8],
+    body: &'a [u8],
+    /// Whether a checksum covers all its bytes.
+    is_proven: bool,
 }
 
 impl Window {
-    fn record<'a>(&self, copy: &'a [u8], at: usize) -> Option<Record<'a>> {
-        match record::parse(copy.get(at..)?, true) {
-            Ok(Found::Record(found)) if found.phy_offset as u64 == self.from + at as u64 => Some(found),
-            _ => None,
-        }
+    fn copies(&self) -> impl Iterator<Item = &[u8]> {
+        [&self.own].into_iter().chain(&self.others).map(Vec::as_slice)
+    }
+
+    fn record<'a>(&self, copy: &'a [u8], at: usize) -> Option<Version<'a>> {
+        let Ok(Found::Record(found)) = record::parse(copy.get(at..)?, true) else { return None };
+        let bytes = &copy[at..at + found.bytes];
+        let is_proven = record::is_sealed(bytes) || record::prop_crc_matches(bytes) == Some(true);
+        let is_in_place = found.phy_offset as u64 == self.from + at as u64;
+        let is_rejected = self.verifies_prop_crc && record::fails_prop_crc(bytes);
+        (is_in_place && !is_rejected).then_some(Version { bytes, body: found.body, is_proven })
     }
 
     /// Returns the local copy's record at log offset `at`, if it is intact.
     pub fn own_record(&self, at: u64) -> Option<&[u8]> {
-        let at = (at - self.from) as usize;
-        self.record(&self.own, at).map(|found| &self.own[at..at + found.bytes])
+        self.record(&self.own, (at - self.from) as usize).map(|found| found.bytes)
     }
 
-    fn is_blank(&self, copy: &[u8], at: usize) -> bool {
-        let found = record::parse(copy.get(at..).unwrap_or_default(), false);
-        matches!(found, Ok(Found::Blank { bytes }) if self.from + (at + bytes) as u64 == self.segment_end)
+    /// Returns the best version of the record at `at`, and whether an equally good one differs from it. The local
+    /// version wins a tie.
+    fn best_record(&self, at: usize) -> Option<(Version<'_>, bool)> {
+        let own = self.record(&self.own, at);
+        let is_same = |copy: &[u8]| own.is_some_and(|own| copy.get(at..at + own.bytes.len()) == Some(own.bytes));
+        let differing = self.others.iter().filter(|copy| !is_same(copy));
+        let others = Vec::from_iter(differing.filter_map(|copy| self.record(copy, at)));
+        // Never replace an intact body: a different intact body would be another message, from a diverged log.
+        let fits = |it: &&Version<'_>| own.is_none_or(|own| own.bytes.len() == it.bytes.len() && own.body == it.body);
+        let best = *own.iter().chain(others.iter().filter(fits)).min_by_key(|version| !version.is_proven)?;
+        let is_disputed = others.iter().any(|other| other.bytes != best.bytes && (other.is_proven || !best.is_proven));
+        Some((best, is_disputed))
+    }
+
+    /// Returns a copy's bytes from `at` on, if they are the blank record that ends the segment. Prefers clean padding.
+    fn best_blank(&self, at: usize) -> Option<&[u8]> {
+        let blank = Ok(Found::Blank { bytes: (self.segment_end - self.from) as usize - at });
+        let blanks = self.copies().filter_map(|copy| copy.get(at..)).filter(|it| record::parse(it, false) == blank);
+        blanks.min_by_key(|it| it[BLANK_BYTES_MIN..].iter().any(|byte| *byte != 0))
+    }
+
+    /// Returns the position of the first record after the damaged one at `at`, or the end of the window.
+    fn next_start(&self, at: usize) -> usize {
+        let rest = |next: usize| ((self.segment_end - self.from) as usize - next) as u64;
+        let begins = |copy: &[u8], next: usize| {
+            let bytes = copy.get(next..).unwrap_or_default();
+            let blank = (rest(next) << 32 | u64::from(record::MAGIC_BLANK)).to_be_bytes();
+            record::begins_at(bytes, self.from + next as u64) || bytes.starts_with(&blank)
+        };
+        (at + 1..self.own.len()).find(|next| self.copies().any(|copy| begins(copy, *next))).unwrap_or(self.own.len())
     }
 
     /// Returns the declared size of the record at `at`, if the size is plausible and the record extends past the
@@ -52,61 +97,32 @@ impl Window {
     fn overhang(&self, copy: &[u8], at: usize) -> Option<usize> {
         let Err(RecordError::Short { wants, .. }) = record::parse(copy.get(at..)?, false) else { return None };
         let is_possible = wants <= LARGE_FRAME_BYTES_MAX && self.from + (at + wants) as u64 <= self.limit;
-        (is_possible && at + wants > self.own.len()).then_some(wants)
-    }
-
-    /// Returns the local copy with each byte set to the majority value, and the positions where no value has a
-    /// majority.
-    fn vote(&self) -> (Vec<u8>, Vec<usize>) {
-        let (mut voted, mut ties) = (self.own.clone(), Vec::new());
-        if self.others.iter().all(|other| self.own.starts_with(other)) {
-            return (voted, ties);
-        }
-        for (at, own) in self.own.iter().enumerate() {
-            let all = || [own].into_iter().chain(self.others.iter().filter_map(|other| other.get(at)));
-            match all().find(|byte| 2 * all().filter(|other| other == byte).count() > all().count()) {
-                Some(byte) => voted[at] = *byte,
-                None => ties.push(at),
-            }
-        }
-        (voted, ties)
+        (is_possible && at + wants > self.own.len() && !record::has_wrong_size(&copy[at..])).then_some(wants)
     }
 
     /// Repairs the local copy, starting with the record at log offset `start`.
     pub fn repair(&mut self, start: u64) -> RepairResult {
-        let ((voted, ties), mut findings) = (self.vote(), RepairResult::default());
+        let mut findings = RepairResult::default();
         let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
-        let copies = Vec::from_iter([&voted, &self.own].into_iter().chain(&self.others));
         while at < self.own.len() {
-            let (offset, own) = (self.from + at as u64, self.record(&self.own, at));
-            // Never replace an intact body: a different intact body would be another message, from a diverged log.
-            let fits =
-                |found: &Record<'_>| own.as_ref().is_none_or(|own| own.bytes == found.bytes && own.body == found.body);
-            let record = copies.iter().find_map(|copy| Some((*copy, self.record(copy, at).filter(fits)?.bytes)));
-            if record.is_none()
-                && let Some(wants) = copies.iter().filter_map(|copy| self.overhang(copy, at)).min()
-            {
+            let offset = self.from + at as u64;
+            let (best, bytes) = if let Some((best, is_disputed)) = self.best_record(at) {
+                findings.unrepaired.extend(is_disputed.then_some(offset));
+                findings.unsealed += u64::from(!best.is_proven);
+                (best.bytes, best.bytes.len())
+            } else if let Some(wants) = self.copies().filter_map(|copy| self.overhang(copy, at)).min() {
                 findings.wants = wants;
                 break;
-            }
-            let blank =
-                || Some((*copies.iter().find(|copy| self.is_blank(copy, at))?, (self.segment_end - offset) as usize));
-            let Some((best, bytes)) = record.or_else(blank) else {
+            } else if let Some(blank) = self.best_blank(at) {
+                (blank, (self.segment_end - offset) as usize)
+            } else {
                 findings.unrepaired.push(offset);
-                let has_record = |at: &usize| copies.iter().any(|copy| self.record(copy, *at).is_some());
-                at = (at + 1..self.own.len()).find(has_record).unwrap_or(self.own.len());
+                at = self.next_start(at);
                 continue;
             };
-            let range = at..best.len().min(at + bytes);
-            let has_tie = ties.get(ties.partition_point(|tie| *tie < at)).is_some_and(|tie| range.contains(tie));
-            let disputes = |other: &Vec<u8>| {
-                self.record(other, at).is_some() && other.get(range.clone()) != best.get(range.clone())
-            };
-            if best[range.clone()] != self.own[range.clone()] {
-                result[range.clone()].copy_from_slice(&best[range]);
+            if !self.own[at..].starts_with(best) {
+                result[at..at + best.len()].copy_from_slice(best);
                 findings.repaired.push(offset);
-            } else if has_tie && self.others.iter().any(disputes) {
-                findings.unrepaired.push(offset);
             }
             at += bytes;
         }
@@ -118,15 +134,15 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_proto::record::{MAGIC_BLANK, NewRecord};
+    use uringmq_proto::record::{Checksums, MAGIC_BLANK, NewRecord};
 
-    const SEGMENT: usize = 400;
-    const RECORD: usize = 100;
+    const SEGMENT: usize = 4 * RECORD;
+    const RECORD: usize = 114;
     const FLAG: usize = 19;
     const BODY: usize = 88;
 
     /// Builds a segment of three records and the end-of-segment filler.
-    fn segment(body: &[u8; 4]) -> Vec<u8> {
+    fn segment(body: &[u8], checksums: Checksums) -> Vec<u8> {
         let (mut log, host) = (Vec::new(), "127.0.0.1:1".parse().unwrap());
         for at in [0, RECORD, 2 * RECORD] {
             let new = NewRecord {
@@ -143,7 +159,8 @@ mod tests {
                 properties: "a\u{1}b\u{2}",
                 more_properties: "",
             };
-            assert_eq!(record::encode(&mut log, &new).unwrap(), RECORD);
+            record::encode_with(&mut log, &new, checksums, SEGMENT).unwrap();
+            assert_eq!(log.len(), at + RECORD);
             record::patch(&mut log[at..], 0, at as u64, 5);
         }
         log.extend([RECORD as u32, MAGIC_BLANK].into_iter().flat_map(u32::to_be_bytes));
@@ -152,14 +169,20 @@ mod tests {
     }
 
     fn damaged(places: &[usize]) -> Vec<u8> {
-        let mut log = segment(b"body");
+        let mut log = segment(b"body", Checksums::Seal);
         places.iter().for_each(|at| log[*at] ^= 4);
         log
     }
 
     fn repair(own: Vec<u8>, others: &[Vec<u8>]) -> (Vec<u8>, RepairResult) {
-        let mut window =
-            Window { from: 0, segment_end: SEGMENT as u64, limit: SEGMENT as u64, own, others: others.to_vec() };
+        let mut window = Window {
+            from: 0,
+            segment_end: SEGMENT as u64,
+            limit: SEGMENT as u64,
+            verifies_prop_crc: false,
+            own,
+            others: others.to_vec(),
+        };
         let findings = window.repair(0);
         (window.own, findings)
     }
@@ -181,23 +204,33 @@ mod tests {
 
     #[test]
     fn a_crc_outweighs_the_majority() {
-        assert_eq!(repair(damaged(&[BODY]), &[damaged(&[BODY]), damaged(&[])]).0, damaged(&[]));
-        assert_eq!(repair(damaged(&[]), &[damaged(&[BODY]), damaged(&[BODY])]).0, damaged(&[]));
-        assert_eq!(repair(damaged(&[]), &[segment(b"else"), segment(b"else")]).0, damaged(&[]));
+        for at in [FLAG, BODY, RECORD - 2] {
+            assert_eq!(repair(damaged(&[at]), &[damaged(&[at]), damaged(&[])]).0, damaged(&[]));
+            assert_eq!(repair(damaged(&[]), &[damaged(&[at]), damaged(&[at])]).0, damaged(&[]));
+        }
+        let diverged = segment(b"else", Checksums::Seal);
+        assert_eq!(repair(damaged(&[]), &[diverged.clone(), diverged]).0, damaged(&[]));
     }
 
     #[test]
-    fn a_tie_and_damage_in_all_copies_are_reported_and_skipped() {
-        let (own, findings) = repair(damaged(&[FLAG, RECORD + BODY, 2 * RECORD + BODY]), &[damaged(&[RECORD + BODY])]);
-        assert_eq!(
-            (own, findings.unrepaired, findings.repaired),
-            (damaged(&[FLAG, RECORD + BODY]), vec![0, 100], vec![200])
-        );
+    fn a_difference_that_no_checksum_covers_is_reported_and_not_voted_on() {
+        let good = segment(&[7; 18], Checksums::Body);
+        let mut bad = good.clone();
+        bad[FLAG] ^= 1;
+        let (own, findings) = repair(good.clone(), &[bad.clone(), bad]);
+        assert_eq!((own, findings.unrepaired, findings.unsealed), (good, vec![0], 3));
+    }
+
+    #[test]
+    fn damage_in_all_copies_is_reported_for_each_record_and_skipped() {
+        let lost = damaged(&[FLAG, RECORD + BODY]);
+        let (own, findings) = repair(damaged(&[FLAG, RECORD + BODY, 2 * RECORD + BODY]), std::slice::from_ref(&lost));
+        assert_eq!((own, findings.unrepaired, findings.repaired), (lost, vec![0, 114], vec![228]));
     }
 
     #[test]
     fn a_record_beyond_the_window_is_left_for_the_next() {
         let (_, findings) = repair(damaged(&[])[..150].to_vec(), &[]);
-        assert_eq!(findings, RepairResult { next: 100, wants: RECORD, ..RepairResult::default() });
+        assert_eq!(findings, RepairResult { next: RECORD as u64, wants: RECORD, ..RepairResult::default() });
     }
 }

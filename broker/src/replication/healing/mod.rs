@@ -1,18 +1,23 @@
 //! Repairs damage in the commit log from the other replicas, whose logs are identical to it. Runs on shard 0.
+mod addresses;
 pub(super) mod copies;
+mod damage;
 pub(crate) mod fresh_start;
 mod mend;
 mod peer_wait;
 mod repair;
 mod scrub;
+mod upkeep;
 
-pub(crate) use copies::{CHUNK_BYTES, read_for_peer};
+pub(crate) use copies::{CHUNK_BYTES, read_for_peer, take_announcement};
 pub(crate) use repair::{ask_master, record, repair_from};
-pub(crate) use scrub::run;
+pub(crate) use upkeep::{adopt, run};
 
 use crate::shard::Shard;
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::time::Instant;
 use uringmq_monitor::metrics::{Metrics, names};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::turn::AsyncLock;
 
 #[derive(Default)]
@@ -21,9 +26,14 @@ pub(crate) struct Healing {
     /// records share a block.
     turn: AsyncLock,
     is_running: Cell<bool>,
+    /// When a read first waited for `is_running`.
+    first_wait: OnceCell<Instant>,
     peer_wait: peer_wait::PeerWait,
     repaired: Cell<u64>,
-    unrepaired: Cell<u64>,
+    damage: damage::Damage,
+    addresses: addresses::Addresses,
+    /// The offset of the last record that this slave refused to copy.
+    refused: Cell<Option<PhyOffset>>,
     scrubbed_bytes: Cell<u64>,
     logs_set_aside: Cell<u64>,
 }
@@ -36,7 +46,7 @@ impl Healing {
 
     pub fn add_metrics(&self, out: &mut Metrics) {
         out.set(names::REPAIRED, self.repaired.get() as f64);
-        out.set(names::UNREPAIRED, self.unrepaired.get() as f64);
+        out.set(names::UNREPAIRED, self.damage.total.get() as f64);
         out.set(names::SCRUBBED, self.scrubbed_bytes.get() as f64);
         out.set(names::LOGS_SET_ASIDE, self.logs_set_aside.get() as f64);
     }

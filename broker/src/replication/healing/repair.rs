@@ -1,18 +1,18 @@
 //! Compares a window of the log with the peers' copies, and writes the corrections.
 use super::mend::{RepairResult, Window};
 use super::{Healing, copies};
+use crate::base::findings::Level;
 use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, confirm};
 use crate::replication::calls;
-use crate::replication::controller::Replicas;
 use crate::shard::Shard;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
-use tracing::{debug, error, warn};
-use uringmq_proto::codes::request;
+use std::time::{Duration, Instant};
+use tracing::warn;
 use uringmq_proto::headers::admin::ReadCommitLog;
+use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
@@ -20,27 +20,44 @@ pub(super) const WINDOW_BYTES: usize = 256 * 1024;
 /// How many bytes of its log a master checks and repairs when replication to a slave hits a damaged record. This is
 /// more than can be in flight between master and slave.
 const REPAIR_BYTES_MAX: u64 = 16 << 20;
+/// How long reads of damaged records wait for the start to finish. It is limited, because the start itself reads.
+const START_WAIT: Duration = Duration::from_secs(3);
+const START_POLL: Duration = Duration::from_millis(20);
+/// The finding of a slave that cannot get past a record of its master.
+pub(super) const REFUSED_RECORD: &str = "refusedRecord";
+
+/// Whether a record must start at an offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Known,
+    /// The offset may come from a request, so the lack of a record there is no damage.
+    Claimed,
+}
 
 pub(super) struct Outcome {
     window: Window,
     /// The log offset of the first record after the checked range.
     pub next: u64,
+    /// The number of records that could be verified only in part.
+    pub unsealed: u64,
     /// Whether every expected replica, and at least one, returned its copy of the range.
     is_complete: bool,
 }
 
 impl Outcome {
-    pub fn has_copy(&self) -> bool {
+    fn has_copy(&self) -> bool {
         !self.window.others.is_empty()
     }
 }
 
 /// Compares about `bytes` of the log with the other replicas' copies, and repairs any damage. Starts with the record at
 /// log offset `at`, and always covers that whole record.
-pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Result<Outcome, StoreError> {
+pub(super) async fn window(shard: &Rc<Shard>, at: u64, start: Start, mut bytes: usize) -> Result<Outcome, StoreError> {
     let (_turn, patcher) = (Healing::of(shard).turn.take().await, copies::patcher(shard));
     let (from, segment_end) = (at - at % ALIGN as u64, copies::segment_end(shard, at));
     let limit = segment_end.min(shard.settled_end().0);
+    // The readable log can end where an Apache replica's copy does, which may be inside a record.
+    let may_split_record = limit < segment_end.min(shard.files_end().0);
     if !(shard.marks.min().0..limit).contains(&at) {
         return Err(StoreError::OutOfRange(PhyOffset(at)));
     }
@@ -48,12 +65,12 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
         let (stored, unreadable) =
             patcher.read(from..(at + bytes as u64).next_multiple_of(ALIGN as u64).min(limit)).await?;
         let fetched = copies::fetch(shard, from, &stored).await;
-        let is_complete = fetched.iter().flatten().count() >= fetched.len().max(expected_peers(shard));
+        let is_complete = fetched.iter().flatten().count() >= fetched.len().max(copies::expected_peers(shard));
         if is_complete {
             Healing::of(shard).peer_wait.reset();
         }
-        let mut window =
-            Window { from, segment_end, limit, own: stored.clone(), others: fetched.into_iter().flatten().collect() };
+        let (others, verifies_prop_crc) = (fetched.into_iter().flatten().collect(), shard.config().verify_prop_crc);
+        let mut window = Window { from, segment_end, limit, verifies_prop_crc, own: stored.clone(), others };
         let replaced = Vec::from_iter(unreadable.into_iter().filter(|block| replace_block(&mut window, *block)));
         let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));
         let (mut findings, window) =
@@ -67,22 +84,24 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, mut bytes: usize) -> Resu
         let changed =
             Vec::from_iter(blocks.filter(|((at, new), old)| new != old || replaced.contains(at)).map(|(new, _)| new));
         patcher.write(&changed).await?;
-        if changed.is_empty() {
-            findings.repaired.clear();
-        } else {
+        let unwritten = stored.len() - stored.len() % ALIGN;
+        if window.own[unwritten..] != stored[unwritten..] {
+            let written = if changed.is_empty() { 0 } else { findings.repaired.len().saturating_sub(1) };
+            findings.unrepaired.extend(findings.repaired.drain(written..));
+        }
+        if start == Start::Claimed && record::stated_offset(&window.own[(at - from) as usize..]) != Some(at) {
+            findings.unrepaired.retain(|place| *place != at);
+        }
+        if may_split_record {
+            findings.unrepaired.retain(|place| !record::is_incomplete(&window.own[(place - from) as usize..]));
+        }
+        if !changed.is_empty() {
             shard.run_on_all(|each| async move { each.reader.clear() }).await;
         }
         findings.repaired.extend(replaced);
-        report(shard, &findings);
-        return Ok(Outcome { window, next: findings.next, is_complete });
+        report(shard, if start == Start::Known { at } else { at + 1 }, &findings);
+        return Ok(Outcome { window, next: findings.next, unsealed: findings.unsealed, is_complete });
     }
-}
-
-/// Returns how many other replicas should respond, at least 1. The NameServers' list of replicas is not enough, because
-/// a replica that is missing from it may only be restarting.
-fn expected_peers(shard: &Shard) -> usize {
-    let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
-    members.max(shard.config().total_replicas).max(2) - 1
 }
 
 /// Replaces an unreadable block with a peer's copy; false if no peer has it. Copies the whole block, because the
@@ -94,31 +113,36 @@ fn replace_block(window: &mut Window, block: u64) -> bool {
     copy.map(|copy| window.own[range].copy_from_slice(copy)).is_some()
 }
 
-fn report(shard: &Shard, findings: &RepairResult) {
+fn report(shard: &Shard, checked_from: u64, findings: &RepairResult) {
     let (healing, RepairResult { repaired, unrepaired, .. }) = (Healing::of(shard), findings);
     healing.repaired.update(|count| count + repaired.len() as u64);
-    healing.unrepaired.update(|count| count + unrepaired.len() as u64);
+    healing.damage.replace(&shard.findings, checked_from..findings.next, unrepaired);
     if let Some(first) = repaired.first() {
         warn!(first, places = repaired.len(), "repaired the commit log from other replicas; check this disk");
-    }
-    if let Some(first) = unrepaired.first() {
-        error!(
-            first,
-            places = unrepaired.len(),
-            "the commit log is damaged, and the replicas' copies cannot repair it"
-        );
     }
 }
 
 /// Repairs and returns a record that a read found damaged. `None` means that the reader should skip it.
 pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
     let healing = Healing::of(shard);
-    if !healing.is_running.get() || (!confirm::is_replicated(shard) && copies::peers(shard).await.is_empty()) {
-        return Ok(None);
+    let start = if bytes == 0 { Start::Claimed } else { Start::Known };
+    let give_up = || {
+        if start == Start::Known {
+            healing.damage.add(&shard.findings, at.0);
+        }
+        Ok(None)
+    };
+    if !await_start(shard).await {
+        return give_up();
     }
-    let outcome = window(shard, at.0, (bytes as usize).clamp(ALIGN, WINDOW_BYTES)).await?;
+    let is_alone = !confirm::is_replicated(shard) && copies::peers(shard).await.is_empty();
+    let outcome = match window(shard, at.0, start, (bytes as usize).clamp(ALIGN, WINDOW_BYTES)).await {
+        Ok(outcome) => outcome,
+        Err(_) if is_alone => return give_up(),
+        Err(error) => return Err(error),
+    };
     let found = outcome.window.own_record(at.0).filter(|found| bytes == 0 || found.len() == bytes as usize);
-    if found.is_some() || outcome.is_complete {
+    if found.is_some() || outcome.is_complete || is_alone {
         return Ok(found.map(<[u8]>::to_vec));
     }
     let source = std::io::Error::other("the record is damaged, and a replica that may have it does not respond");
@@ -129,11 +153,21 @@ pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Resu
     }
 }
 
+/// Returns whether repairs are possible. Clients and timers begin to read shortly before they are.
+async fn await_start(shard: &Shard) -> bool {
+    let healing = Healing::of(shard);
+    let since = *healing.first_wait.get_or_init(Instant::now);
+    while !healing.is_running.get() && confirm::is_replicated(shard) && since.elapsed() < START_WAIT {
+        sleep(START_POLL).await;
+    }
+    healing.is_running.get()
+}
+
 /// Repairs up to `REPAIR_BYTES_MAX` of the master's log, when a slave cannot get past the record at offset `start`.
 pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
     let mut at = start;
     while at < start.saturating_add(REPAIR_BYTES_MAX).min(shard.settled_end().0) {
-        match window(&shard, at, WINDOW_BYTES).await {
+        match window(&shard, at, Start::Claimed, WINDOW_BYTES).await {
             Ok(outcome) if outcome.has_copy() => at = outcome.next,
             Ok(_) => return,
             Err(error) => return warn!(at, %error, "failed to repair the commit log"),
@@ -143,11 +177,15 @@ pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
 
 /// Asks the master to repair its log at `at`, after this slave received a damaged record.
 pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
-    let (control, config) = (shard.get::<Control>(), shard.config());
-    let Some(master) = control.registration.master() else { return };
-    let header = ReadCommitLog { offset: at.0 as i64, length: 0, lineage: None, crc: None, repair: true };
-    let asked = (request::READ_COMMIT_LOG, &header.ext()[..], &[][..]);
-    if let Err(error) = control.peers.call(&config.broker_name, &master.broker, asked, calls::TIMEOUT).await {
-        debug!(%error, "failed to ask the master to repair its commit log");
+    let Some(master) = shard.get::<Control>().registration.master() else { return };
+    if Healing::of(&shard).refused.replace(Some(at)) == Some(at) {
+        let text = format!(
+            "this slave does not copy the invalid record at offset {at} of its master {}; compare their \
+             mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master",
+            master.broker
+        );
+        shard.findings.set(REFUSED_RECORD, Level::Fault, text);
     }
+    let header = ReadCommitLog { offset: at.0 as i64, length: 0, lineage: None, crc: None, repair: true };
+    copies::call(&shard, &master.broker, &header.ext(), calls::TIMEOUT).await;
 }

@@ -1,0 +1,64 @@
+//! The addresses of the group's other replicas. Each slave announces its own to its master, and gets the others in
+//! return, so that replicas find each other while the NameServers are down. Runs on shard 0.
+use crate::base::error::BrokerError;
+use crate::control::Control;
+use crate::replication::calls;
+use crate::shard::Shard;
+use futures_lite::future;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use uringmq_proto::codes::response;
+
+/// The field of `READ_COMMIT_LOG` in which a slave announces its address.
+pub(super) const OWN: &str = "replicaAddress";
+/// The response field that lists the announced addresses, separated by semicolons.
+pub(super) const ALL: &str = "replicaAddresses";
+pub(super) const ANNOUNCE_PERIOD: Duration = Duration::from_secs(3);
+const ANNOUNCED_TTL: Duration = Duration::from_secs(15);
+const ANNOUNCED_MAX: usize = 32;
+/// How long a replica that knows some peers waits for a NameServer to name more.
+const NAMESRV_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Addresses {
+    /// The NameServers' last list. Only it has the brokers that do not announce themselves.
+    listed: RefCell<Vec<String>>,
+    announced: RefCell<BTreeMap<SocketAddr, Instant>>,
+}
+
+impl Addresses {
+    pub fn add(&self, address: &str) -> Result<(), BrokerError> {
+        let invalid = |_| BrokerError::refused(response::INVALID_PARAMETER, format!("{OWN} must be IP:PORT"));
+        let address = address.parse().map_err(invalid)?;
+        let mut announced = self.announced.borrow_mut();
+        announced.retain(|other, at| *other != address && at.elapsed() < ANNOUNCED_TTL);
+        if announced.len() < ANNOUNCED_MAX {
+            announced.insert(address, Instant::now());
+        }
+        Ok(())
+    }
+
+    pub fn announced(&self) -> Vec<String> {
+        let announced = self.announced.borrow();
+        announced.iter().filter(|(_, at)| at.elapsed() < ANNOUNCED_TTL).map(|(it, _)| it.to_string()).collect()
+    }
+
+    pub async fn all(&self, shard: &Shard) -> Vec<String> {
+        let mut all = BTreeSet::from_iter(self.announced());
+        all.extend(calls::followed_master(shard).map(|master| master.broker));
+        let config = shard.config();
+        let timeout = async {
+            shard.sleep(if all.is_empty() { calls::TIMEOUT } else { NAMESRV_WAIT }).await;
+            None
+        };
+        let listed = future::or(shard.get::<Control>().registration.replicas_of(&config.broker_name), timeout).await;
+        if let Some(listed) = listed {
+            self.listed.replace(listed.into_values().collect());
+        }
+        all.extend(self.listed.borrow().iter().cloned());
+        all.remove(&shard.store_host.to_string());
+        all.into_iter().collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! Starts the background tasks of repairs, and retries the places that could not be repaired.
+use super::repair::{self, REFUSED_RECORD, Start, WINDOW_BYTES};
+use super::{Healing, copies, fresh_start, scrub};
+use crate::base::findings::Level;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+use tracing::debug;
+use uringmq_runtime::spawn_local;
+use uringmq_store::open::Opened;
+
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
+const PLACES_PER_RETRY: usize = 8;
+
+/// Takes over the damage that recovery has met.
+pub(crate) fn adopt(shard: &Shard, opened: &Opened) {
+    let damaged = Vec::from_iter(opened.report.damaged.iter().map(|(from, _)| *from));
+    Healing::of(shard).damage.replace(&shard.findings, 0..0, &damaged);
+    // A clean stop leaves no interrupted write. A slave fetches the end of its log again.
+    if let Some(at) = opened.report.cut_at.filter(|_| opened.clean && !shard.is_slave()) {
+        let text = format!(
+            "the commit log was damaged at its end, offset {at}, and this start truncated it there; see \
+             config/repairReport.json, check the disk, and restart the broker"
+        );
+        shard.findings.set("damagedLogEnd", Level::Fault, text);
+    }
+}
+
+/// Runs until shutdown begins.
+pub(crate) async fn run(shard: Rc<Shard>) {
+    let healing = Healing::of(&shard);
+    healing.is_running.set(true);
+    if shard.is_slave() {
+        spawn_local(copies::announce_periodically(shard.clone())).detach();
+    }
+    spawn_local(scrub::run(shard.clone())).detach();
+    healing.logs_set_aside.set(fresh_start::count(&shard).await);
+    while !shard.stopping.is_closed() {
+        healing.damage.replace(&shard.findings, 0..shard.marks.min().0, &[]);
+        for at in healing.damage.sample(PLACES_PER_RETRY) {
+            if let Err(error) = repair::window(&shard, at, Start::Known, WINDOW_BYTES).await {
+                debug!(at, %error, "failed to repair the commit log");
+            }
+        }
+        if healing.refused.get().is_some_and(|at| at < shard.files_end()) {
+            shard.findings.clear(REFUSED_RECORD);
+        }
+        shard.sleep(RETRY_PERIOD).await;
+    }
+}

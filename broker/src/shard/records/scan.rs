@@ -1,0 +1,85 @@
+//! Reads the log from record to record, and passes on only those that are intact.
+use crate::shard::Shard;
+use tracing::error;
+use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_BLANK, RECORD_BYTES_MIN, Record};
+use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::yield_to_io;
+use uringmq_store::StoreError;
+
+/// The bytes that a log scan reads at once.
+const SCAN_BYTES: usize = 1 << 20;
+
+impl Shard {
+    /// Like `read_records`, but returns only whole, verified records, or the head of a blank record after them. A
+    /// damaged record comes from another replica. If none has it, the result is a blank record that covers the damage.
+    pub(in crate::shard) async fn read_intact_records(
+        &self,
+        at: PhyOffset,
+        bytes: usize,
+        limit: PhyOffset,
+    ) -> Result<Vec<u8>, StoreError> {
+        let mut read = self.read_records(at, bytes, limit).await?;
+        let intact = intact_bytes(&read, at.0, self.config.borrow().segment_bytes);
+        if intact > 0 {
+            read.truncate(intact);
+            return Ok(read);
+        }
+        if at + read.len() as u64 >= limit && record::is_incomplete(&read) {
+            return Ok(Vec::new());
+        }
+        if let Some(record) = self.repaired_record(at, 0).await? {
+            return Ok(record);
+        }
+        // The head of a record may straddle the end of a full read.
+        let searched = if read.len() < bytes { read.len() } else { bytes.saturating_sub(RECORD_BYTES_MIN) };
+        let next = (BLANK_BYTES_MIN..searched).find(|next| record::begins_at(&read[*next..], at.0 + *next as u64));
+        let skipped = next.unwrap_or(searched);
+        error!(%at, bytes = skipped, "skipped a damaged part of the commit log");
+        Ok([skipped as u32, MAGIC_BLANK].map(u32::to_be_bytes).concat())
+    }
+
+    /// Calls `each` for every readable record, starting at log offset `at`.
+    pub(crate) async fn scan_log(
+        &self,
+        mut at: PhyOffset,
+        mut each: impl FnMut(&Record<'_>),
+    ) -> Result<(), StoreError> {
+        let end = self.marks.readable();
+        loop {
+            at = at.max(self.marks.min());
+            if at >= end {
+                return Ok(());
+            }
+            let (bytes, mut done) = (self.read_intact_records(at, SCAN_BYTES, end).await?, 0);
+            while let Some(Ok(found)) = bytes.get(done..).map(|rest| record::parse(rest, false)) {
+                done += match found {
+                    Found::Record(record) => {
+                        each(&record);
+                        record.bytes
+                    }
+                    Found::Blank { bytes } => bytes,
+                };
+            }
+            if done == 0 {
+                return Err(StoreError::Corrupt { at, what: "no record starts here" });
+            }
+            at = at + done as u64;
+            yield_to_io().await;
+        }
+    }
+}
+
+/// Returns the size of the leading intact records in `bytes`, which begin at log offset `from`.
+fn intact_bytes(bytes: &[u8], from: u64, segment_bytes: u64) -> usize {
+    let mut done = 0;
+    loop {
+        let at = from + done as u64;
+        match record::parse(&bytes[done..], true) {
+            Ok(Found::Record(found)) if found.phy_offset as u64 == at => done += found.bytes,
+            Ok(Found::Blank { bytes }) if bytes as u64 == segment_bytes - at % segment_bytes => {
+                return done + BLANK_BYTES_MIN;
+            }
+            _ => return done,
+        }
+    }
+}
