@@ -3,11 +3,13 @@
 //! its master reports.
 use crate::Io;
 use crate::replication::controller::Role;
+use futures_lite::future;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
+use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::epochs::Epochs;
 use uringmq_store::{StoreError, json_table};
 
@@ -28,8 +30,12 @@ pub fn path(root: &Path) -> PathBuf {
     root.join("epochFileCheckpoint")
 }
 
-/// Reads the epoch file with blocking I/O. If it is unreadable or empty, uses the backup that Apache's brokers leave.
-/// Returns no entries if neither exists.
+fn backup_path(root: &Path) -> PathBuf {
+    path(root).with_extension("bak")
+}
+
+/// Reads the epoch file with blocking I/O. If it is unreadable or ends in an earlier epoch than its backup, restores it
+/// from that. Returns no entries if neither exists.
 ///
 /// # Errors
 /// Fails if the file is unreadable or malformed and has no usable backup.
@@ -43,29 +49,26 @@ pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(EpochFileError::Io { path: path.to_owned(), source }),
     };
-    let first = one(&path);
-    if let Ok(Some(epochs)) = &first
-        && !epochs.entries().is_empty()
-    {
-        return Ok(epochs.clone());
+    let first = one(&path).map(Option::unwrap_or_default);
+    let newest = |epochs: &Epochs| epochs.last().map(|last| last.epoch);
+    let is_better = |backup: &Epochs| !first.as_ref().is_ok_and(|first| newest(first) >= newest(backup));
+    let Some(backup) = one(&backup_path(root)).ok().flatten().filter(is_better) else { return first };
+    warn!("the epoch file is damaged or outdated; using its backup");
+    if let Err(step) = AtomicFile::new(&path, path.with_extension("tmp")).write(backup.to_text().as_bytes()) {
+        warn!(error = %step.source, "failed to restore the epoch file");
     }
-    match (first, one(&path.with_extension("bak"))) {
-        (Ok(first), Ok(second)) => Ok(second.or(first).unwrap_or_default()),
-        (Err(e), Ok(Some(second))) => {
-            warn!(error = %e, "failed to read the epoch file; using its backup");
-            Ok(second)
-        }
-        (Ok(first), Err(_)) => Ok(first.unwrap_or_default()),
-        (Err(e), _) => Err(e),
-    }
+    Ok(backup)
 }
 
-/// Replaces the epoch file durably.
+/// Replaces the epoch file durably. Its backup gets the same content, because nothing else can rebuild the epochs.
 ///
 /// # Errors
 /// Fails if the file cannot be written or synced.
 pub async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreError> {
-    json_table::save_without_backup(io, &path(root), epochs.to_text().as_bytes()).await
+    let text = epochs.to_text();
+    let save = async |path: PathBuf| json_table::save_without_backup(io, &path, text.as_bytes()).await;
+    let (main, backup) = future::zip(save(path(root)), save(backup_path(root))).await;
+    main.and(backup)
 }
 
 /// Reconciles the epochs with a log that ends at offset `end`. A master begins its new epoch there; a slave drops the
@@ -132,5 +135,9 @@ mod tests {
         assert_eq!(read(&root).unwrap(), epochs(&[(1, 3)]));
         put("epochFileCheckpoint", "");
         assert_eq!(read(&root).unwrap(), epochs(&[(1, 3)]));
+        put("epochFileCheckpoint.bak", "2\n0\n1-3\n2-9\n");
+        assert_eq!(read(&root).unwrap(), epochs(&[(1, 3), (2, 9)]), "the file is outdated");
+        put("epochFileCheckpoint.bak", "1\n0\n1-3\n");
+        assert_eq!(read(&root).unwrap(), epochs(&[(1, 3), (2, 9)]), "the backup is outdated");
     }
 }

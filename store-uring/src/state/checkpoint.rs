@@ -9,17 +9,23 @@
 //! | 32 | 8     | `confirm_phy`    |
 //! | 40 | 8     | `logics_phy`     |
 //! | 48 | 8     | `lowered_from`; UringMQ only, the Apache broker neither reads nor changes it |
-//! | 56 | 4040  | zero             |
+//! | 56 | 452   | zero             |
+//! | 508 | 4    | CRC-32 of the fields; UringMQ only |
+//! | 512 | 3584 | zero             |
 //!
 //! All non-zero bytes lie in one sector, so writing the checkpoint is atomic.
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
 
 const FILE_BYTES: usize = 4096;
 const FIELDS: usize = 7;
+const CRC_AT: Range<usize> = 508..512;
+/// The files that exist while a broker runs. Apache's broker knows only `abort`; the other covers its loss.
+const RUNNING: [&str; 2] = ["abort.copy", "abort"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -54,6 +60,8 @@ impl Checkpoint {
         for (place, field) in out.chunks_exact_mut(8).zip(fields) {
             place.copy_from_slice(&field.to_be_bytes());
         }
+        let crc = crc32fast::hash(&out[..FIELDS * 8]);
+        out[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     }
     /// Decodes the checkpoint file, padding short input with zeros. Negative values, which no broker writes, become 0.
     pub fn decode(bytes: &[u8]) -> Self {
@@ -85,8 +93,26 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> 
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Checkpoint::default()),
         Err(e) => return Err(failed("open", &path, e)),
     };
-    let bytes = file.read_at(0, FIELDS * 8).await.map_err(|e| failed("read", &path, e))?;
-    Ok(Checkpoint::decode(bytes.as_ref()))
+    let bytes = file.read_at(0, CRC_AT.end).await.map_err(|e| failed("read", &path, e))?;
+    Ok(without_flipped_bit(bytes.as_ref()).unwrap_or_else(|| Checkpoint::decode(bytes.as_ref())))
+}
+
+/// Corrects fields that differ from their CRC by one bit. Other mismatches prove nothing, because Apache's broker
+/// changes the fields but not the CRC. Zeroed fields only make recovery scan more.
+fn without_flipped_bit(bytes: &[u8]) -> Option<Checkpoint> {
+    let (crc, fields) = (bytes.get(CRC_AT)?, bytes.first_chunk::<{ FIELDS * 8 }>()?);
+    let fits = |fields: &[u8]| crc32fast::hash(fields).to_be_bytes() == crc;
+    if fits(fields) {
+        return None;
+    }
+    let flipped = |bit: usize| {
+        let mut fields = *fields;
+        fields[bit / 8] ^= 1 << (bit % 8);
+        fields
+    };
+    let corrected = (0..fields.len() * 8).map(flipped).find(|fields| fits(fields))?;
+    tracing::warn!("corrected a flipped bit in the checkpoint");
+    Some(Checkpoint::decode(&corrected))
 }
 
 /// Like `read`, but returns an all-zero checkpoint on a media error. Recovery then scans more of the log.
@@ -111,9 +137,13 @@ pub async fn write<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Resul
 /// Durably creates the `abort` file, which must exist before the first append. On a full disk it may stay empty, since
 /// only its existence matters.
 pub async fn mark_running<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    let path = root.join("abort");
+    let [copy, path] = RUNNING.map(|name| root.join(name));
+    match io.open(&copy, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", &copy, e)) {
+        Err(e) if !e.is_no_space() => return Err(e),
+        _ => {}
+    }
     match write_in_place(io, root, &path, std::process::id().to_string().as_bytes()).await {
-        Err(e) if e.is_no_space() && is_marked_running(io, root).await? => {
+        Err(e) if e.is_no_space() && exists(io, &path).await? => {
             io.sync_dir(root).await.map_err(|e| failed("sync", root, e))
         }
         marked => marked,
@@ -122,21 +152,25 @@ pub async fn mark_running<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> 
 
 /// Whether the store was not stopped cleanly (or is running).
 pub async fn is_marked_running<I: Io>(io: &I, root: &Path) -> Result<bool, StoreError> {
-    let path = root.join("abort");
-    match io.metadata(&path).await {
+    let [copy, path] = RUNNING.map(|name| root.join(name));
+    Ok(exists(io, &path).await? || exists(io, &copy).await?)
+}
+
+async fn exists<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
+    match io.metadata(path).await {
         Ok(_) => Ok(true),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(false),
-        Err(e) => Err(failed("stat", &path, e)),
+        Err(e) => Err(failed("stat", path, e)),
     }
 }
 
 /// Deletes the `abort` file, as the last step of a clean shutdown.
 pub async fn mark_clean<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    let path = root.join("abort");
-    match io.remove(&path).await {
-        Ok(()) => {}
-        Err(e) if e.kind() == ErrorKind::NotFound => {}
-        Err(e) => return Err(failed("remove", &path, e)),
+    for path in RUNNING.map(|name| root.join(name)) {
+        match io.remove(&path).await {
+            Err(e) if e.kind() != ErrorKind::NotFound => return Err(failed("remove", &path, e)),
+            _ => {}
+        }
     }
     io.sync_dir(root).await.map_err(|e| failed("sync", root, e))
 }
@@ -189,9 +223,19 @@ mod tests {
             0, 0, 0, 5, 0, 0, 0, 0, 0x0A, 0x0B, 0x0C, 0x0D,
         ];
         assert_eq!(bytes[..48], golden);
-        assert!(bytes[48..].iter().all(|b| *b == 0));
+        assert!(bytes[48..CRC_AT.start].iter().chain(&bytes[CRC_AT.end..]).all(|b| *b == 0));
         assert_eq!(block_on(read(&io, Path::new(ROOT))).unwrap(), SOME);
         assert_eq!(block_on(read(&io.after_crash(), Path::new(ROOT))).unwrap(), SOME);
+    }
+
+    #[test]
+    fn a_flipped_bit_is_corrected() {
+        let io = disk(1, Faults::none());
+        for at in 0..CRC_AT.end as u64 {
+            block_on(write(&io, Path::new(ROOT), &SOME)).unwrap();
+            assert!(io.flip_bit(Path::new("/s/checkpoint"), at, (at % 7) as u8));
+            assert_eq!(block_on(read(&io, Path::new(ROOT))).unwrap(), SOME, "byte {at}");
+        }
     }
 
     #[test]
@@ -255,7 +299,9 @@ mod tests {
             block_on(mark_clean(&io, root)).unwrap();
             block_on(mark_running(&io, root)).unwrap();
             block_on(mark_running(&io, root)).unwrap();
-            assert!(block_on(is_marked_running(&io.after_crash(), root)).unwrap());
+            let crashed = io.after_crash();
+            block_on(crashed.remove(&root.join("abort"))).unwrap();
+            assert!(block_on(is_marked_running(&crashed, root)).unwrap());
             block_on(mark_clean(&io, root)).unwrap();
             assert!(!block_on(is_marked_running(&io.after_crash(), root)).unwrap());
         }
