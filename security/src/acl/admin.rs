@@ -17,9 +17,8 @@ pub(super) struct RequestContext<'a> {
     pub(super) sees_passwords: bool,
     /// The name of the user in `innerClientAuthenticationCredentials`, whom requests may not change.
     pub(super) inner: Option<&'a str>,
-    /// Whether this broker is a slave. A slave accepts a change that is already applied, because mqadmin sends it to
-    /// the master first, and the slave may have replicated it.
-    pub(super) is_slave: bool,
+    /// Whether a change that is already in effect succeeds, because `mqadmin -c` sends it to every broker of a group.
+    pub(super) may_repeat: bool,
 }
 
 fn refused(remark: impl ToString) -> Response {
@@ -114,7 +113,7 @@ fn put_user(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>)
     let name = named(cmd, "username", info.username.as_deref())?;
     let (old, creates) = (table.user(name).map(|user| &**user), cmd.code == request::AUTH_CREATE_USER);
     match old {
-        Some(_) if creates && !context.is_slave => return Err(refused("The user is existed")),
+        Some(_) if creates && !context.may_repeat => return Err(refused("The user is existed")),
         None if !creates => return Err(refused("The user is not exist")),
         None if table.users.len() >= USERS_MAX => {
             return Err(refused(format!("There are {USERS_MAX} users, the limit")));
@@ -122,6 +121,9 @@ fn put_user(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>)
         _ => {}
     }
     let user = User::from_info(name, &info, old).map_err(refused)?;
+    if creates && old.is_some_and(|old| *old != user) {
+        return Err(refused("The user is existed"));
+    }
     if user.is_super && !old.is_some_and(User::is_super) && !context.may_change_supers {
         let verb = if creates { "create" } else { "update" };
         return Err(Response::err(response::SYSTEM_ERROR, format!("The super user can only be {verb} by super user")));
@@ -147,7 +149,7 @@ fn delete_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_
             *policy = Policy::new(kept.cloned().collect()).map_err(refused)?;
         }
     }
-    if user.policies == before && !context.is_slave {
+    if user.policies == before && !context.may_repeat {
         return Err(refused("The acl is not exist."));
     }
     table.put(user);

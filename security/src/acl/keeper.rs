@@ -7,16 +7,14 @@ use super::admin::{self, RequestContext};
 use super::echo;
 use super::error::AclError;
 use super::plain::{AclPaths, Files, Texts};
+use super::stored::{Loaded, StoredUsers, UserFiles};
 use super::table::{Table, User};
-use super::wire::{AclInfo, UserInfo};
+use super::wire::UserInfo;
 use crate::config::{AclConfig, SecurityConfig, is_set};
-use crate::files::{reserve_for, write_reserved};
 use crate::signature::Credentials;
 use arc_swap::{ArcSwap, Guard};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::{info, warn};
@@ -28,10 +26,8 @@ use uringmq_proto::settings::security::world_readable_warning;
 /// The header field that carries the user table's version. An `AUTH_LIST_USER` request with the current version gets a
 /// response without a body.
 pub const VERSION_FIELD: &str = "uringmqVersion";
-const FILE_NAME: &str = "accessControl.json";
-const FORMAT: u32 = 1;
-/// Limits the stored table so that the user list and the policy list each fit in one response frame.
-const FILE_BYTES_MAX: usize = 15 << 20;
+/// The response field that says when the user table last changed, in ms. Unlike the version, it outlasts a restart.
+pub const REVISION_FIELD: &str = "uringmqRevision";
 
 /// `ACCOUNT_NOT_UPDATED`, `ACCOUNT_NOT_DELETED` and `WHITE_ADDRESSES_NOT_UPDATED` are ACL 1.0 response codes. Later
 /// RocketMQ versions reuse the numbers for other errors.
@@ -39,17 +35,11 @@ const ACCOUNT_NOT_UPDATED: i32 = 209;
 const ACCOUNT_NOT_DELETED: i32 = 210;
 const WHITE_ADDRESSES_NOT_UPDATED: i32 = 211;
 
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    format: u32,
-    users: Vec<UserInfo>,
-    acls: Vec<AclInfo>,
-}
-
 pub struct AclStore {
     table: ArcSwap<Table>,
     state: Mutex<State>,
-    path: PathBuf,
+    files: UserFiles,
+    found: ArcSwap<StoredUsers>,
     /// The location of the ACL 1.0 files, or `None` if ACL 1.0 is off.
     plain: Option<AclPaths>,
     inner: Option<Credentials>,
@@ -62,6 +52,7 @@ pub struct AclStore {
 struct State {
     /// The table's version. It is seeded from the clock, so that versions do not repeat after a restart.
     version: u128,
+    revision: u64,
     seen: LastRead,
 }
 
@@ -84,6 +75,27 @@ impl AclStore {
         dir: &Path,
         home: Option<&Path>,
     ) -> Result<Self, AclError> {
+        Self::load_from(security, config, UserFiles::new(dir, None, false), home)
+    }
+
+    /// Like [`AclStore::load`] for the store at `root`, where it keeps a second copy. `is_shared` says that other
+    /// replicas have the table; a changed file then counts as damaged, not as edited.
+    pub fn load_in_store(
+        security: &SecurityConfig,
+        config: &AclConfig,
+        root: &Path,
+        home: Option<&Path>,
+        is_shared: bool,
+    ) -> Result<Self, AclError> {
+        Self::load_from(security, config, UserFiles::new(&root.join("config"), Some(root), is_shared), home)
+    }
+
+    fn load_from(
+        security: &SecurityConfig,
+        config: &AclConfig,
+        files: UserFiles,
+        home: Option<&Path>,
+    ) -> Result<Self, AclError> {
         let paths = || match home {
             _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
             Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
@@ -93,8 +105,9 @@ impl AclStore {
         let authenticates = security.authentication || config.plain;
         let acl_store = AclStore {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version, seen: LastRead::Texts(Texts::new()) }),
-            path: dir.join(FILE_NAME),
+            state: Mutex::new(State { version, revision: 0, seen: LastRead::Texts(Texts::new()) }),
+            files,
+            found: ArcSwap::from_pointee(StoredUsers::Intact),
             plain: config.plain.then(paths).transpose()?,
             inner: security.inner().unwrap_or_default().filter(|_| authenticates),
             authenticates,
@@ -113,11 +126,10 @@ impl AclStore {
             return Ok(acl_store);
         }
         let mut table = acl_store.read_stored()?;
-        acl_store.table.store(Arc::new(table.clone()));
-        if !security.authentication {
+        if !security.authentication || acl_store.stored() == StoredUsers::Lost {
             return Ok(acl_store);
         }
-        if !acl_store.path.exists() && dir.join("users").is_dir() {
+        if !acl_store.files.main.exists() && acl_store.files.main.with_file_name("users").is_dir() {
             warn!(
                 "the users that Apache's broker keeps in RocksDB are not read; docs/security.md tells how to copy them"
             );
@@ -136,12 +148,17 @@ impl AclStore {
             return Err(AclError::NoFirstUser);
         }
         acl_store.commit(&mut acl_store.state(), table)?;
-        acl_store.reserve_space();
+        acl_store.files.reserve_space();
         Ok(acl_store)
     }
 
     pub fn table(&self) -> Guard<Arc<Table>> {
         self.table.load()
+    }
+
+    /// What the start found in the files. Takes no lock.
+    pub fn stored(&self) -> StoredUsers {
+        **self.found.load()
     }
 
     pub fn authenticates(&self) -> bool {
@@ -173,52 +190,48 @@ impl AclStore {
         self.inner.iter().for_each(|inner| table.put(User::new(inner.clone(), true)));
     }
 
+    /// Loads and publishes the stored table, and repairs its files.
     fn read_stored(&self) -> Result<Table, AclError> {
-        let path = || self.path.clone();
-        let bytes = match std::fs::read(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Table::default()),
-            read => read.map_err(|source| AclError::Read { path: path(), source })?,
-        };
-        let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| AclError::Damaged {
-            path: path(),
-            line: error.line(),
-            column: error.column(),
-        })?;
-        if stored.format != FORMAT {
-            return Err(AclError::UnknownFormat { path: path(), found: stored.format, supported: FORMAT });
+        let Loaded { mut table, revision, found, needs_save } = self.files.load(self.inner.is_some())?;
+        let revision = revision + u64::from(needs_save);
+        if needs_save && let Err(error) = self.files.save(&table, revision) {
+            warn!(%error, "failed to rewrite the files of users");
         }
-        Table::from_infos(&stored.users, &stored.acls).map_err(|source| AclError::InvalidRule { path: path(), source })
+        if found == StoredUsers::Lost {
+            self.add_inner(&mut table);
+        }
+        self.state().revision = revision;
+        self.found.store(Arc::new(found));
+        self.table.store(Arc::new(table.clone()));
+        Ok(table)
     }
 
     /// Saves and publishes an ACL 2.0 table, unless it is unchanged.
     fn commit(&self, state: &mut State, table: Table) -> Result<(), AclError> {
-        if table == **self.table() {
+        let was_lost = self.stored() == StoredUsers::Lost;
+        if table == **self.table() && !was_lost {
             return Ok(());
         }
-        let users = table.sorted();
-        let acls = users.iter().filter_map(|user| user.acl("")).collect();
-        let stored = Stored { format: FORMAT, users: users.iter().map(|user| user.info(true)).collect(), acls };
-        let bytes = serde_json::to_vec(&stored).expect("texts and lists");
-        if bytes.len() > FILE_BYTES_MAX {
-            return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
-        }
-        write_reserved(&self.path, &bytes).map_err(|source| AclError::Save { path: self.path.clone(), source })?;
+        // The first table holds only configured users, so it must not look newer than another replica's.
+        let is_first = self.table().users.is_empty();
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        state.revision = (state.revision + 1).max(if is_first { 0 } else { now_ms });
+        self.files.save(&table, state.revision)?;
         self.table.store(Arc::new(table));
         state.version += 1;
-        self.reserve_space();
+        if was_lost {
+            self.found.store(Arc::new(StoredUsers::Restored));
+        }
         Ok(())
     }
 
-    fn reserve_space(&self) {
-        if let Err(error) = reserve_for(&self.path) {
-            warn!(%error, "failed to reserve disk space; users cannot be changed while the disk is full");
-        }
-    }
-
     /// Handles an `AUTH_*` request that reads or changes users or policies.
-    pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, is_slave: bool) -> Response {
+    pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
         if self.is_plain() {
             return Response::err(response::SYSTEM_ERROR, "this broker uses ACL 1.0 (aclEnable), which has no users");
+        }
+        if self.stored() == StoredUsers::Lost {
+            return Response::err(response::SYSTEM_ERROR, "this broker has lost its users, and waits for a replica's");
         }
         let mut state = self.state();
         let version = state.version.to_string();
@@ -229,7 +242,7 @@ impl AclStore {
             may_change_supers: by_super || !self.authenticates,
             sees_passwords: by_super,
             inner: self.inner.as_ref().map(Credentials::name),
-            is_slave,
+            may_repeat,
         };
         let outcome = admin::read(&self.table(), cmd, &context).transpose().unwrap_or_else(|| {
             let mut table = Table::clone(&self.table());
@@ -237,7 +250,12 @@ impl AclStore {
             self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why.to_string()))?;
             Ok(Response::ok())
         });
-        outcome.map_or_else(|refusal| refusal, |response| response.with(VERSION_FIELD, state.version.to_string()))
+        match outcome {
+            Ok(response) => {
+                response.with(VERSION_FIELD, state.version.to_string()).with(REVISION_FIELD, state.revision)
+            }
+            Err(refusal) => refusal,
+        }
     }
 
     /// Replaces the table with a master's lists of users and of policies.

@@ -4,6 +4,7 @@ mod error;
 mod keeper;
 mod plain;
 mod policy;
+mod stored;
 mod table;
 mod white;
 pub mod wire;
@@ -12,8 +13,9 @@ pub mod wire;
 pub use crate::compat::in_acl::*;
 
 pub use error::{AclError, AuthError, RuleError, YamlError};
-pub use keeper::{AclStore, VERSION_FIELD};
+pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};
+pub use stored::StoredUsers;
 pub use table::{Caller, Table, User};
 
 /// Truncates client-supplied text for inclusion in a remark.

@@ -1,0 +1,207 @@
+//! The file of users and policies, and its second copy. No log holds passwords, so each copy proves itself: its first
+//! field is the checksum of the rest, and its revision tells which copy is newer.
+#![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+use super::error::AclError;
+use super::table::Table;
+use super::wire::{AclInfo, UserInfo};
+use crate::files::{reserve_for, write_private, write_reserved};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use tracing::warn;
+use uringmq_proto::record::body_crc;
+
+const FILE_NAME: &str = "accessControl.json";
+const FORMAT: u32 = 1;
+/// Limits the stored table so that the user list and the policy list each fit in one response frame.
+const FILE_BYTES_MAX: usize = 15 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(skip_serializing)]
+    checksum: Option<IgnoredAny>,
+    revision: Option<u64>,
+    format: u32,
+    users: Vec<UserInfo>,
+    acls: Vec<AclInfo>,
+}
+
+fn head_for(rest: &[u8]) -> String {
+    format!(r#"{{"checksum":"{:08x}","#, body_crc(rest))
+}
+
+fn is_intact(bytes: &[u8]) -> bool {
+    bytes.split_at_checked(head_for(b"").len()).is_some_and(|(head, rest)| head == head_for(rest).as_bytes())
+}
+
+/// What a start has found in the files of users and policies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoredUsers {
+    Intact,
+    /// The file was lost, damaged or replaced, and its second copy is used.
+    Restored,
+    /// A lone broker uses a file that is not the one it saved.
+    Edited,
+    /// No copy is usable. Only the inner user exists until another replica's table is copied.
+    Lost,
+}
+
+#[derive(PartialEq)]
+enum Seal {
+    Intact,
+    Broken,
+    /// An earlier release wrote the file.
+    Absent,
+}
+
+struct Version {
+    table: Table,
+    revision: u64,
+    seal: Seal,
+    modified: Option<SystemTime>,
+}
+
+fn read(file: &Path) -> Result<Option<Version>, AclError> {
+    let path = || file.to_owned();
+    let bytes = match fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|source| AclError::Read { path: path(), source })?,
+    };
+    let damaged = |line, column| AclError::Damaged { path: path(), line, column };
+    let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| damaged(error.line(), error.column()))?;
+    let seal = match (stored.checksum, stored.revision) {
+        (None, None) => Seal::Absent,
+        _ if is_intact(&bytes) => Seal::Intact,
+        _ => Seal::Broken,
+    };
+    if stored.format != FORMAT {
+        let unknown = AclError::UnknownFormat { path: path(), found: stored.format, supported: FORMAT };
+        return Err(if seal == Seal::Broken { damaged(1, 1) } else { unknown });
+    }
+    let table = Table::from_infos(&stored.users, &stored.acls);
+    let table = table.map_err(|source| AclError::InvalidRule { path: path(), source })?;
+    let revision = stored.revision.filter(|_| seal == Seal::Intact).unwrap_or(0);
+    Ok(Some(Version { table, revision, seal, modified: fs::metadata(file).and_then(|meta| meta.modified()).ok() }))
+}
+
+pub(super) struct Loaded {
+    pub table: Table,
+    pub revision: u64,
+    pub found: StoredUsers,
+    /// Whether a copy differs from `table` or lacks its checksum.
+    pub needs_save: bool,
+}
+
+pub(super) struct UserFiles {
+    pub main: PathBuf,
+    second: Option<PathBuf>,
+    /// Whether other replicas have the table, so that it changes only by requests.
+    is_shared: bool,
+}
+
+impl UserFiles {
+    pub fn new(dir: &Path, second_dir: Option<&Path>, is_shared: bool) -> Self {
+        UserFiles { main: dir.join(FILE_NAME), second: second_dir.map(|dir| dir.join(FILE_NAME)), is_shared }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.main].into_iter().chain(&self.second)
+    }
+
+    /// Chooses between the copies. `can_fetch` says whether this broker can ask another for its table.
+    pub fn load(&self, can_fetch: bool) -> Result<Loaded, AclError> {
+        let second = self.second.as_ref().and_then(|path| read(path).ok()?).filter(|it| it.seal == Seal::Intact);
+        let second_revision = second.as_ref().map(|second| second.revision);
+        let using = |version: Version, found| Loaded {
+            needs_save: found != StoredUsers::Intact || second_revision != Some(version.revision),
+            revision: version.revision.max(second_revision.unwrap_or(0)),
+            table: version.table,
+            found,
+        };
+        let empty = |found| Loaded { table: Table::default(), revision: 0, found, needs_save: false };
+        let is_current = |main: &Version| match main.seal {
+            Seal::Intact => Some(main.revision) >= second_revision,
+            Seal::Broken => false,
+            Seal::Absent => true,
+        };
+        // The second copy is written last, so a file that is no newer and fails its checksum was not edited.
+        let second_modified = second.as_ref().and_then(|second| second.modified);
+        let may_be_edit = |main: &Version| main.seal == Seal::Intact || main.modified > second_modified;
+        let has_existed = self.all().any(|path| path.exists() || path.with_extension("reserve").exists());
+        match (read(&self.main), second) {
+            (Err(error @ AclError::UnknownFormat { .. }), _) => Err(error),
+            (Ok(Some(main)), _) if is_current(&main) => Ok(using(main, StoredUsers::Intact)),
+            (Ok(Some(main)), _) if !self.is_shared && may_be_edit(&main) => Ok(using(main, StoredUsers::Edited)),
+            (_, Some(second)) => {
+                self.keep_broken();
+                Ok(using(second, StoredUsers::Restored))
+            }
+            _ if self.is_shared && can_fetch && has_existed => Ok(empty(StoredUsers::Lost)),
+            (main, None) => Ok(main?.map_or(empty(StoredUsers::Intact), |main| using(main, StoredUsers::Edited))),
+        }
+    }
+
+    fn keep_broken(&self) {
+        if let Ok(bytes) = fs::read(&self.main)
+            && let Err(error) = write_private(&self.main.with_extension("json.broken"), &bytes)
+        {
+            warn!(%error, "failed to keep the unusable file of users");
+        }
+    }
+
+    pub fn save(&self, table: &Table, revision: u64) -> Result<(), AclError> {
+        let users = table.sorted();
+        let acls = users.iter().filter_map(|user| user.acl("")).collect();
+        let users = users.iter().map(|user| user.info(true)).collect();
+        let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls };
+        let rest = &serde_json::to_vec(&stored).expect("texts and lists")[1..];
+        let bytes = [head_for(rest).as_bytes(), rest].concat();
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
+        }
+        write_reserved(&self.main, &bytes).map_err(|source| AclError::Save { path: self.main.clone(), source })?;
+        if let Some(second) = &self.second
+            && let Err(error) = write_reserved(second, &bytes)
+        {
+            // An outdated copy could bring a deleted user back.
+            let is_removed = fs::remove_file(second).is_ok();
+            warn!(%error, is_removed, "failed to save the second copy of the users");
+        }
+        self.reserve_space();
+        Ok(())
+    }
+
+    pub fn reserve_space(&self) {
+        if let Err(error) = self.all().try_for_each(|path| reserve_for(path)) {
+            warn!(%error, "failed to reserve disk space; users cannot be changed while the disk is full");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::table::User;
+    use crate::signature::Credentials;
+
+    #[test]
+    fn no_flipped_bit_changes_the_users_of_a_group() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = UserFiles::new(&dir.path().join("config"), Some(dir.path()), true);
+        let mut table = Table::default();
+        table.put(User::new(Credentials::new("u", "p"), false));
+        files.save(&table, 7).unwrap();
+        let saved = fs::read(&files.main).unwrap();
+        for at in 0..saved.len() {
+            let mut damaged = saved.clone();
+            damaged[at] ^= 1;
+            fs::write(&files.main, damaged).unwrap();
+            let loaded = files.load(true).unwrap();
+            assert!(loaded.table == table && loaded.found == StoredUsers::Restored, "byte {at}");
+        }
+    }
+}
