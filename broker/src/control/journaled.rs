@@ -86,6 +86,8 @@ pub(super) struct JournaledFile {
     whole: Cell<bool>,
     /// Whether a journal file may exist on disk.
     has_journal: Cell<bool>,
+    /// The counter of the data version that the start found; `None` if the journal had damaged lines.
+    pub(super) loaded: Option<i64>,
 }
 
 impl JournaledFile {
@@ -95,10 +97,16 @@ impl JournaledFile {
         parse: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<(Option<T>, Self), StoreError> {
         let (mut table, replayed) = read(io, config, parse).await?;
-        let version = table.as_mut().map(|table| *table.version()).unwrap_or_default().into();
+        let version = Cell::new(table.as_mut().map(|table| *table.version()).unwrap_or_default());
+        let loaded = (!matches!(replayed, Replayed::Applied { damaged: 1.., .. })).then_some(version.get().counter);
         let has_journal = matches!(replayed, Replayed::Applied { .. });
-        let file =
-            JournaledFile { saver: Saver::new(T::FILE), version, whole: false.into(), has_journal: has_journal.into() };
+        let file = JournaledFile {
+            saver: Saver::new(T::FILE),
+            version,
+            whole: false.into(),
+            has_journal: has_journal.into(),
+            loaded,
+        };
         match replayed {
             Replayed::NoJournal => {}
             Replayed::Applied { changes, damaged: 0 } => info!(file = T::FILE, changes, "table journal replayed"),

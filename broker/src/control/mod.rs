@@ -3,6 +3,7 @@
 //! with the NameServers.
 pub(crate) mod confirm;
 pub(crate) mod generations;
+pub(crate) mod identity;
 mod journaled;
 pub(crate) mod listing;
 pub mod making;
@@ -13,7 +14,9 @@ mod pending_resets;
 pub mod persist;
 pub mod registration;
 pub(crate) mod resets;
+pub(crate) mod settings;
 pub(crate) mod slave_commits;
+pub(crate) mod stamps;
 pub(crate) mod table_file;
 
 #[doc(hidden)]
@@ -107,6 +110,7 @@ pub struct Control {
     pub(crate) listing_lock: AsyncLock,
     pub(crate) resets: resets::Resets,
     pub(crate) log_queue: confirm::LogQueue,
+    pub(crate) files: stamps::Files,
     commits_file: slave_commits::CommitsFile,
     generations_file: generations::GenerationsFile,
     pending_resets_file: pending_resets::PendingResetsFile,
@@ -154,17 +158,17 @@ impl Control {
             topics_made = true;
         }
         let (file, groups_file) = JournaledFile::load(io, config, metadata::groups::decode_file).await?;
+        let loaded = [topics_file.loaded, groups_file.loaded];
+        let files = stamps::Files::inspect(io, &table_file::path(&config.store_root, ""), loaded).await?;
         let (mut groups, groups_made) = Groups::load(file, now_ms);
         if config.light_queues() {
             topics.enable_light_queues();
             groups.enable_light_queues();
         }
-        let modes =
-            Modes::load(table_file::load(io, config, "messageRequestMode.json", metadata::modes::decode_file).await?);
-        let file = table_file::load(io, config, "topicQueueMapping.json", metadata::mappings::decode_file).await?;
+        let modes = Modes::load(table_file::load(io, config, stamps::MODES, metadata::modes::decode_file).await?);
+        let file = table_file::load(io, config, stamps::MAPPINGS, metadata::mappings::decode_file).await?;
         let mappings = Mappings::load(file);
-        let file =
-            table_file::load_if_readable(io, config, "consumerFilter.json", metadata::filters::decode_file).await?;
+        let file = table_file::load_if_readable(io, config, stamps::FILTERS, metadata::filters::decode_file).await?;
         let bloom = Bloom::new(config.filter_groups, config.filter_error_percent).expect("validated in the config");
         let filters = Filters::load(bloom, file, now_ms);
         info!(topics = topics.count(), groups = groups.count(), "tables loaded");
@@ -188,14 +192,15 @@ impl Control {
             listing_lock: AsyncLock::default(),
             resets: Default::default(),
             log_queue: Default::default(),
+            files,
             commits_file: Default::default(),
             generations_file: Default::default(),
             pending_resets_file: Default::default(),
             topics_file,
             groups_file,
-            modes_file: Saver::new("messageRequestMode.json"),
-            mappings_file: Saver::new("topicQueueMapping.json"),
-            filters_file: Saver::new("consumerFilter.json"),
+            modes_file: Saver::new(stamps::MODES),
+            mappings_file: Saver::new(stamps::MAPPINGS),
+            filters_file: Saver::new(stamps::FILTERS),
             offsets_file: OffsetsFile::default(),
             offsets_due: Event::default(),
             saved_topics: RefCell::default(),

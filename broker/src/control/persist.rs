@@ -15,6 +15,7 @@ use crate::base::error::{BrokerError, stopping};
 use crate::base::off_shard::run_off_shard;
 use crate::config::BrokerConfig;
 use crate::control::offsets_file::{step_offsets_version, step_version};
+use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
 use crate::control::{
     Control, create_light_queues, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
 };
@@ -45,9 +46,6 @@ const START_ROWS_MAX: usize = 4096;
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The minimum pause before an early save of the offsets, as a multiple of the last save's duration.
 const PAUSE_FACTOR: u32 = 20;
-const OFFSETS_FILE: &str = "consumerOffset.json";
-/// Replaces `OFFSETS_FILE` when light queues are enabled, and also holds the offsets of their groups.
-const LIGHT_OFFSETS_FILE: &str = "lmqConsumerOffset.json";
 
 /// The first bytes of the offsets file on a broker that uses the state log. Other brokers drop this field when they
 /// save the file, which tells the next startup that its saved state log position is no longer valid.
@@ -58,8 +56,24 @@ pub(crate) fn offsets_follow_state_log(shard: &Shard) -> bool {
     shard.get::<Control>().offsets_file.was_marked.get()
 }
 
+/// Whether a broker that does not use the state log has saved the offsets, and so may have changed any table.
+pub(crate) fn offsets_outdate_state_log(shard: &Shard) -> bool {
+    let files = &shard.get::<Control>().files;
+    !offsets_follow_state_log(shard) && (files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
+}
+
+/// Whether `text` starts with the mark. One wrong byte is damage; the files of other brokers differ in many.
+fn has_mark(text: &[u8]) -> bool {
+    STATE_LOG_MARK.iter().zip(text).filter(|(wanted, found)| wanted == found).count() >= STATE_LOG_MARK.len() - 1
+}
+
+/// The offsets file that this broker does not save.
+pub(crate) fn other_offsets_file(config: &BrokerConfig) -> &'static str {
+    if config.light_queues() { OFFSETS } else { LIGHT_OFFSETS }
+}
+
 fn offsets_file(config: &BrokerConfig) -> &'static str {
-    if config.light_queues() { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE }
+    if config.light_queues() { LIGHT_OFFSETS } else { OFFSETS }
 }
 
 /// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
@@ -154,12 +168,12 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let (config, name) = (shard.config(), offsets_file(&shard.config()));
     let file = &shard.get::<Control>().offsets_file;
     let parse_own = |text: &[u8]| {
-        file.was_marked.set(text.starts_with(STATE_LOG_MARK));
+        file.was_marked.set(has_mark(text));
         parse(text)
     };
     let own = table_file::load(&shard.io, &config, name, parse_own).await?;
     // Light queues may have been enabled or disabled since the last save, so read both offset files.
-    let other_name = if name == OFFSETS_FILE { LIGHT_OFFSETS_FILE } else { OFFSETS_FILE };
+    let other_name = other_offsets_file(&config);
     let stored = match own {
         None => table_file::load(&shard.io, &config, other_name, parse_own).await?.unwrap_or_default(),
         Some(own) => newer(own, table_file::load_if_readable(&shard.io, &config, other_name, parse).await?),
@@ -254,7 +268,7 @@ async fn offsets_text(
         let text = fastjson::to_vec_pretty(&table);
         if is_marked { [STATE_LOG_MARK, &text[1..]].concat() } else { text }
     };
-    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS_FILE, encode).await)
+    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS, encode).await)
 }
 
 /// Builds the offset table from the shards' rows and passes it to `then`. For a large table, both run on another

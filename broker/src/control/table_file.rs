@@ -1,7 +1,9 @@
 //! Loads and saves the file of one table in `<root>/config/`.
 use crate::Io;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, BrokerRole};
+use crate::control::{Control, stamps};
 use crate::shard::Shard;
+use serde_json::Value;
 use std::cell::Cell;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -15,18 +17,33 @@ pub fn path(store_root: &Path, file: &str) -> PathBuf {
     store_root.join("config").join(file)
 }
 
-/// Reads a table; `None` when it was never written, or is not readable and `startWithoutBrokenTables` is set.
+/// Whether this broker shares its state log with other replicas, or is configured to. `position` is the text of
+/// `stateLog.json`.
+pub(crate) fn is_member(config: &BrokerConfig, position: &[u8]) -> bool {
+    let position: Value = serde_json::from_slice(position).unwrap_or_default();
+    let is_followed = position["next"].is_u64() && position["isAlone"] != true;
+    config.replicate_state && (is_followed || config.role == BrokerRole::Slave)
+}
+
+/// Reads a table; `None` when it was never written. An unreadable table without a backup stops the start, unless the
+/// group has its rows or `startWithoutBrokenTables` is set.
 pub(crate) async fn load<T, E: Display>(
     io: &Io,
     config: &BrokerConfig,
     file: &str,
     parse: impl Fn(&[u8]) -> Result<T, E>,
 ) -> Result<Option<T>, StoreError> {
-    let broken = if config.start_without_broken_tables { Broken::StartWithout } else { Broken::Refuse };
-    json_table::load_or(io, &path(&config.store_root, file), broken, |text| {
-        parse(text).map_err(|error| error.to_string())
-    })
-    .await
+    match load_or(io, config, file, Broken::Refuse, &parse).await {
+        Err(StoreError::Refused { .. }) if may_lack_tables(io, config).await? => {
+            load_or(io, config, file, Broken::StartWithout, &parse).await
+        }
+        loaded => loaded,
+    }
+}
+
+async fn may_lack_tables(io: &Io, config: &BrokerConfig) -> Result<bool, StoreError> {
+    let position = load_if_readable(io, config, stamps::POSITION, |text| Ok::<_, String>(text.to_vec())).await?;
+    Ok(config.start_without_broken_tables || is_member(config, &position.unwrap_or_default()))
 }
 
 /// As [`load`], for a table that the broker can do without: an unreadable one counts as missing.
@@ -36,10 +53,22 @@ pub(crate) async fn load_if_readable<T, E: Display>(
     file: &str,
     parse: impl Fn(&[u8]) -> Result<T, E>,
 ) -> Result<Option<T>, StoreError> {
-    json_table::load_or(io, &path(&config.store_root, file), Broken::StartWithout, |text| {
-        parse(text).map_err(|error| error.to_string())
-    })
-    .await
+    load_or(io, config, file, Broken::StartWithout, &parse).await
+}
+
+async fn load_or<T, E: Display>(
+    io: &Io,
+    config: &BrokerConfig,
+    file: &str,
+    broken: Broken,
+    parse: &impl Fn(&[u8]) -> Result<T, E>,
+) -> Result<Option<T>, StoreError> {
+    let path = path(&config.store_root, file);
+    let parse = |text: &[u8]| parse(text).map_err(|error| error.to_string());
+    match stamps::is_editable(file) {
+        true => json_table::load_or(io, &path, broken, parse).await,
+        false => json_table::load_private(io, &path, broken, parse).await,
+    }
 }
 
 /// Detects that another process changed a table's file since it was loaded or saved. An Apache broker that is started
@@ -93,9 +122,10 @@ impl TableFile {
         self.changed.set(true);
     }
 
-    /// Whether another process has modified the file since it was loaded or saved.
+    /// Whether another process has modified the file since this broker saved it.
     pub(super) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
-        self.watched.get() && self.watch.is_foreign(shard, file).await
+        let is_stale = shard.try_get::<Control>().is_some_and(|control| control.files.stale.borrow().contains(file));
+        is_stale || (self.watched.get() && self.watch.is_foreign(shard, file).await)
     }
 
     /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save in progress, so
@@ -112,11 +142,13 @@ impl TableFile {
             return Ok(false);
         }
         let path = path(&shard.config().store_root, file);
-        let saved = async { json_table::save(&shard.io, &path, &text.await?).await }.await;
-        if saved.is_err() {
-            self.mark_changed();
+        let saved = async { json_table::save_stamped(&shard.io, &path, &text.await?).await }.await;
+        match (&saved, shard.try_get::<Control>()) {
+            (Ok(stamp), Some(control)) => control.files.record_save(file, *stamp),
+            (Ok(_), None) => {}
+            (Err(_), _) => self.mark_changed(),
         }
         self.note(shard, file).await;
-        saved.map(|()| true)
+        saved.map(|_| true)
     }
 }

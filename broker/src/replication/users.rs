@@ -1,15 +1,67 @@
-//! Copies the master's users and policies to a slave, by the requests that mqadmin uses. Runs on shard 0.
+//! Copies the master's users and policies to a slave, by the requests that mqadmin uses. A broker that has lost its
+//! own copies them from any replica. Runs on shard 0.
 use super::calls::{self, SyncError, call};
+use super::healing::copies;
+use crate::access::Access;
 use crate::access::upkeep::with_keeper;
+use crate::base::findings::Level;
+use crate::control::Control;
 use crate::shard::Shard;
+use futures_util::future::join_all;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::codes::{request, response};
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_security::acl::{AclError, VERSION_FIELD};
+use uringmq_security::acl::{AclError, REVISION_FIELD, StoredUsers, VERSION_FIELD};
 
 /// The most attempts to copy the users and policies, if they keep changing on the master during the copy.
 const TRIES: usize = 20;
+const FINDING: &str = "users";
+const PEER_PAUSE: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time without a replica that has the users, their loss is reported as a fault.
+const PEER_WAIT: Duration = Duration::from_secs(60);
+
+/// Reports what the start found in the files of users. If they are lost, first waits for the users of another replica.
+pub(super) async fn restore(shard: Rc<Shard>) {
+    let (keeper, begun) = (&shard.get::<Access>().keeper, Instant::now());
+    while keeper.stored() == StoredUsers::Lost && !shard.stopping.is_closed() {
+        let text = "both copies of accessControl.json are lost or damaged, so clients are refused; start another \
+                    replica, or restore config/accessControl.json; to begin with initAuthenticationUser, delete \
+                    accessControl.* in the store and in its config/";
+        shard.findings.set(FINDING, if begun.elapsed() < PEER_WAIT { Level::Incomplete } else { Level::Fault }, text);
+        // A slave gets its master's users when it joins.
+        if !shard.is_slave() {
+            copy_from_peers(&shard).await;
+        }
+        shard.sleep(PEER_PAUSE).await;
+    }
+    let text = match keeper.stored() {
+        StoredUsers::Restored => "config/accessControl.json was lost, damaged or replaced; restored it from a copy",
+        StoredUsers::Edited => "config/accessControl.json was changed outside the broker; using it, so check listUser",
+        _ => return,
+    };
+    shard.findings.set(FINDING, Level::Warning, text);
+}
+
+/// Copies the users of the replica whose table changed last.
+async fn copy_from_peers(shard: &Rc<Shard>) {
+    let conns = Rc::new(Conns::default());
+    let ask = async |address: &String| {
+        let conn = calls::connect(shard, &conns, address).await.ok()?;
+        let users = calls::call_within(&conn, request::AUTH_LIST_USER, &[], PEER_TIMEOUT).await.ok()?;
+        Some((users.get(REVISION_FIELD).and_then(|text| text.parse::<u64>().ok()), conn))
+    };
+    let peers = copies::peers(shard).await;
+    let offers = join_all(peers.iter().map(ask)).await.into_iter().flatten();
+    if let Some((_, conn)) = offers.max_by_key(|(revision, _)| *revision)
+        && copy(shard, &conn, "").await.is_ok()
+    {
+        shard.get::<Control>().log_queue.users_changed.set(true);
+    }
+    conns.close_all("asked");
+}
 
 /// Copies and saves the users and policies. A slave must do so before it stores a state log record that announces their
 /// change. If the master refuses, the slave continues with its own.

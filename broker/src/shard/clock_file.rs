@@ -28,7 +28,7 @@ pub(crate) async fn load(io: &Io, root: &Path) -> Result<Option<Timeline>, Store
     let parse = |text: &[u8]| serde_json::from_slice(text).map_err(|error| error.to_string());
     let mut copies: Vec<Timeline> = Vec::new();
     for file in FILES {
-        copies.extend(json_table::load_or(io, &root.join(file), Broken::StartWithout, parse).await?);
+        copies.extend(json_table::load_private(io, &root.join(file), Broken::StartWithout, parse).await?);
     }
     Ok(copies.into_iter().min_by_key(|copy| Reverse(copy.version)))
 }

@@ -5,7 +5,7 @@
 //! passed it.
 use crate::StoreError;
 use crate::io::Io;
-use crate::state::json_table;
+use crate::state::json_table::{self, Broken};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
@@ -19,9 +19,9 @@ fn path(root: &Path) -> PathBuf {
 
 /// Loads the deletion offsets. A corrupt file is treated as empty: queues of deleted topics may then reappear, which is
 /// not worth failing startup for.
-pub(crate) async fn read<I: Io>(io: &I, root: &Path) -> Result<Deleted, StoreError> {
+pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Deleted, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Deleted>(text).map_err(|e| e.to_string());
-    match json_table::load(io, &path(root), parse).await {
+    match json_table::load_private(io, &path(root), Broken::Refuse, parse).await {
         Ok(deleted) => Ok(deleted.unwrap_or_default()),
         Err(StoreError::Refused { path, what }) => {
             tracing::warn!(path = %path.display(), what, "failed to load the offsets of deleted topics; ignoring them");

@@ -20,8 +20,11 @@ use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::beside;
 use crate::state::table_mark::{Content, TableChecksums, Verdict};
 use crate::{StoreError, file_failed as failed};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use uringmq_proto::fastjson;
 
 /// A size limit far above any real table. A larger file is rejected instead of being read into memory.
 const TABLE_BYTES_MAX: u64 = 1 << 30;
@@ -45,6 +48,11 @@ pub enum Broken {
 /// Atomically and durably saves a table, with a backup and a checksum file. The directory must exist. Saves of the same
 /// table must not overlap.
 pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
+    save_stamped(io, path, text).await.map(drop)
+}
+
+/// Like [`save`], and returns the stamp that [`inspect`] will find.
+pub async fn save_stamped<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<Stamp, StoreError> {
     let dir = dir_of(path);
     // Sync any rename left by an earlier failed save. Otherwise a crash could revert the table to a version that the
     // new checksum file does not list.
@@ -54,7 +62,8 @@ pub async fn save<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreEr
     let before = keep_previous(io, path).await?;
     let sums = TableChecksums { now: Content::of(text, modified_ms), before };
     sums.write(io, path).await?;
-    put(io, &tmp, path).await
+    put(io, &tmp, path).await?;
+    Ok(Stamp::of(sums.now))
 }
 
 /// Like `save`, but writes no checksum file. Suits files that people may edit.
@@ -172,14 +181,84 @@ pub async fn load_or<I: Io, T>(
     }
 }
 
-/// Returns the CRC-32 of a table that another program wrote. Returns `None` if [`save`] wrote it, or if it is missing
-/// or unreadable.
-pub async fn foreign_crc<I: Io>(io: &I, path: &Path) -> Result<Option<u32>, StoreError> {
-    let Some(Ok(text)) = read_or_fault(io, path).await? else { return Ok(None) };
-    let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
+/// Like [`load_or`], for a file that neither people nor Apache's broker write. A checksum mismatch is then damage
+/// whatever the modification time, unless the backup shows that the checksum file is out of date.
+pub async fn load_private<I: Io, T>(
+    io: &I,
+    path: &Path,
+    broken: Broken,
+    parse: impl Fn(&[u8]) -> Result<T, String>,
+) -> Result<Option<T>, StoreError> {
+    let backup = read_or_fault(io, &beside(path, ".bak")).await?;
+    let sums = TableChecksums::read(io, path).await?.filter(|sums| match &backup {
+        Some(backup) => backup.as_ref().is_ok_and(|text| sums.before.has(text)),
+        None => sums.before.bytes == 0,
+    });
+    let verified = |text: &[u8]| match sums {
+        Some(sums) if !sums.knows(text) => Err("checksum mismatch".to_owned()),
+        _ => parse(text),
+    };
+    load_or(io, path, broken, verified).await
+}
+
+/// Identifies one version of a table file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Stamp {
+    pub crc: u32,
+    /// The time of its save according to the checksum file, so a copy keeps it; 0 if that is unknown.
+    pub saved_ms: i64,
+}
+
+impl Stamp {
+    fn of(content: Content) -> Self {
+        Stamp { crc: content.crc, saved_ms: content.modified_ms }
+    }
+}
+
+/// How a table file relates to its checksum file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// It was never saved, or was removed together with its backup.
+    Absent,
+    /// It is lost, unreadable, no JSON, or has changed without being written.
+    Damaged,
+    /// It is the version that was saved last.
+    Current(Stamp),
+    /// It is another version: an edit, an earlier copy, or damage that looks like one.
+    Replaced(Stamp),
+    /// It has no usable checksum file.
+    Unchecked(Stamp),
+}
+
+/// Compares a table with its checksum file. Changes no file.
+pub async fn inspect<I: Io>(io: &I, path: &Path) -> Result<Condition, StoreError> {
     let sums = TableChecksums::read(io, path).await?;
-    let is_foreign = sums.is_none_or(|sums| sums.compare(&text, &meta) == Verdict::Foreign);
-    Ok(is_foreign.then(|| crc32fast::hash(&text)))
+    let has_sibling = async |ending| io.metadata(&beside(path, ending)).await.is_ok();
+    let Some(text) = read_or_fault(io, path).await? else {
+        let was_saved_once = sums.is_some_and(|sums| sums.before.bytes == 0) && !has_sibling(".tmp").await;
+        return Ok(if was_saved_once || has_sibling(".bak").await { Condition::Damaged } else { Condition::Absent });
+    };
+    let Ok(text) = text else { return Ok(Condition::Damaged) };
+    if let Some(sums) = sums {
+        if sums.now.has(&text) {
+            return Ok(Condition::Current(Stamp::of(sums.now)));
+        }
+        // A save that was interrupted before its last step leaves the previous version.
+        if sums.before.has(&text) && has_sibling(".tmp").await {
+            return Ok(Condition::Current(Stamp::of(sums.before)));
+        }
+        let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
+        if sums.compare(&text, &meta) == Verdict::Corrupt {
+            return Ok(Condition::Damaged);
+        }
+    }
+    if fastjson::from_slice::<IgnoredAny>(&text).is_err() {
+        return Ok(Condition::Damaged);
+    }
+    let stamp = Stamp::of(Content::of(&text, 0));
+    Ok(if sums.is_some() { Condition::Replaced(stamp) } else { Condition::Unchecked(stamp) })
 }
 
 async fn main_file<I: Io, T>(
@@ -242,7 +321,7 @@ async fn both_bad<I: Io, T>(
     if broken == Broken::Refuse {
         return Err(refused(path, what));
     }
-    tracing::error!(path = %path.display(), what, "table is broken; starting anyway because startWithoutBrokenTables is set");
+    tracing::error!(path = %path.display(), what, "table is broken; starting without its files");
     for (there, path) in [(main.is_some(), path.to_owned()), (backup.is_some(), beside(path, ".bak"))] {
         if there {
             move_away(io, &path).await?;
@@ -501,6 +580,36 @@ mod tests {
         flip(&io, PATH, 9);
         assert!(get(&io).unwrap_err().to_string().contains("no backup"));
         assert_eq!(without(&io), Some(serde_json::json!([37])), "what can be parsed is better than nothing");
+    }
+
+    #[test]
+    fn a_private_table_is_told_from_an_outdated_checksum_file() {
+        let text = |text: &[u8]| Ok(text.to_vec());
+        let get = |io: &SimIo| block_on(load_private(io, Path::new(PATH), Broken::Refuse, text)).unwrap().unwrap();
+        let io = saved_twice();
+        io.plant(Path::new(PATH), b"[2344]");
+        assert_eq!(get(&io), b"[17]");
+        let io = saved_twice();
+        let earlier = io.contents(Path::new(SUM_FILE)).unwrap();
+        put(&io, "[6]").unwrap();
+        io.plant(Path::new(SUM_FILE), &earlier);
+        assert_eq!(get(&io), b"[6]");
+    }
+
+    #[test]
+    fn an_interrupted_save_is_told_from_an_earlier_copy() {
+        let condition = |io: &SimIo| block_on(inspect(io, Path::new(PATH))).unwrap();
+        let io = saved_twice();
+        let before = io.operations();
+        put(&io, "[3]").unwrap();
+        for crash_at in before..io.operations() {
+            let io = saved_twice();
+            io.set_faults(Faults::crash_at(crash_at));
+            assert!(put(&io, "[3]").is_err());
+            assert!(matches!(condition(&io.after_kill()), Condition::Current(_)), "crash at {crash_at}");
+        }
+        io.plant(Path::new(PATH), b"[2345]");
+        assert!(matches!(condition(&io), Condition::Replaced(_)));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::checkpoint::Checkpoint;
-use crate::state::json_table;
+use crate::state::json_table::{self, Broken};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ pub async fn write<'a, I: Io>(
 /// Loads the saved queue ends. Returns `None` if they are missing, corrupt, or belong to a different checkpoint.
 pub(crate) async fn read<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<Option<Ends>, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<SavedQueueEnds>(text).map_err(|e| e.to_string());
-    let saved = match json_table::load(io, &path(root), parse).await {
+    let saved = match json_table::load_private(io, &path(root), Broken::Refuse, parse).await {
         Ok(saved) => saved,
         Err(StoreError::Refused { path, what }) => {
             tracing::warn!(path = %path.display(), what, "failed to load the saved consume queue ends; ignoring them");

@@ -30,16 +30,16 @@ const ENDING: &str = ".sum";
 /// The fingerprint of one version of a table file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Content {
-    crc: u32,
-    bytes: u64,
-    modified_ms: i64,
+    pub crc: u32,
+    pub bytes: u64,
+    pub modified_ms: i64,
 }
 
 impl Content {
     pub fn of(text: &[u8], modified_ms: i64) -> Self {
         Content { crc: crc32fast::hash(text), bytes: text.len() as u64, modified_ms }
     }
-    fn has(&self, text: &[u8]) -> bool {
+    pub fn has(&self, text: &[u8]) -> bool {
         self.bytes > 0 && self.bytes == text.len() as u64 && self.crc == crc32fast::hash(text)
     }
     fn is_of(&self, meta: &Metadata) -> bool {

@@ -111,7 +111,8 @@ fn the_check_detects_a_broker_that_loses_messages() {
 
 #[test]
 fn the_check_detects_a_broker_that_loses_consumer_offsets() {
-    let output = kill("offsets", "ASYNC_FLUSH", 2, "rm -f store/config/consumerOffset.json*;");
+    let output =
+        kill("offsets", "ASYNC_FLUSH", 2, "rm -f store/config/consumerOffset.json* store/config/stateLog.json*;");
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(summed(&output, "offsets_wrong") > 0 && summed(&output, "lost") == 0, "{said}");

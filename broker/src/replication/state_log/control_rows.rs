@@ -19,12 +19,14 @@ pub(super) fn track_all(control: &Control) {
     control.locks.borrow_mut().track_all();
 }
 
+pub(super) fn topic(control: &Control, name: &str) -> Option<TopicRow> {
+    Some((control.topics.borrow().get(name)?.config.clone(), control.mappings.borrow().get(name).cloned()))
+}
+
 /// Appends the changed topics, groups, request modes and locks to `lines`. Topic deletions are logged as separate
 /// events.
 pub(super) async fn collect(control: &Control, lines: &mut Lines) {
-    let topics = control.topics.borrow_mut().unlogged.take().into_iter().filter_map(|name| {
-        Some((control.topics.borrow().get(&name)?.config.clone(), control.mappings.borrow().get(&name).cloned()))
-    });
+    let topics = control.topics.borrow_mut().unlogged.take().into_iter().filter_map(|name| topic(control, &name));
     lines.push_rows(topics, Entry::Topics).await;
     let groups = control.groups.borrow_mut().unlogged.take().into_iter().map(|name| {
         let groups = control.groups.borrow();

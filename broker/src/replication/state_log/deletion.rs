@@ -17,8 +17,8 @@ use tracing::{info, warn};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
-use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
+use uringmq_store::{StoreError, deleted_topics};
 
 /// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. Queue files are removed
 /// before the deletion reaches the state log, so a broker that crashes in between needs the names to finish or undo the
@@ -105,6 +105,20 @@ pub(super) async fn empty_queues(
         expiry::end_at_slave(shard, &lites, |name| Some(PhyOffset(begins(name)))).await;
     }
     Ok(())
+}
+
+/// Restores the deletions that `deletedTopics.json` lacks, and empties the queues that recovery has built without them.
+pub(super) async fn restore_file(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let (table, log_min) = (shard.generations.borrow().clone(), shard.marks.min().0);
+    let saved = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
+    let lacking = table.deleted_topics().filter(|(name, at)| *at > log_min && saved.get(&**name) < Some(at));
+    let lacking: Arc<BTreeMap<_, _>> = Arc::new(lacking.collect());
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let shared = lacking.clone();
+    empty_queues(shard, move |topic| shared.get(topic).copied().unwrap_or(0)).await?;
+    outdated::save_deletions(shard, lacking.keys().map(|name| &**name), |name| lacking[name]).await
 }
 
 /// Undoes topic deletions that this broker carried out but that are missing from the master's state log. Those topics

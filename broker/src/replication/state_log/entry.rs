@@ -50,9 +50,8 @@ pub(super) type LockRow = ((Arc<str>, MessageQueue), Option<String>);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Entry {
-    /// Starts a snapshot of all metadata. Holds the generations table, which records the last deletion of each topic
-    /// and group.
-    SnapshotBegins(Generations),
+    /// Starts a snapshot of all metadata.
+    SnapshotBegins(SnapshotHead),
     SnapshotEnds,
     /// Changes to the generations table, which records topic and group deletions and recent offset resets.
     Generations(Generations),
@@ -70,6 +69,37 @@ pub(super) enum Entry {
     Progress(Progress),
     /// A no-op, written when a record is needed although no row has changed.
     Barrier,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SnapshotHead {
+    /// The last deletion of each topic and group.
+    #[serde(flatten)]
+    pub generations: Generations,
+    /// Whether the master knows that it has lost no row. Earlier releases do not say.
+    pub is_complete: Option<bool>,
+}
+
+/// What a search can tell about a record without decoding its rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Landmark {
+    /// Only a master with slaves writes such a record, and it begins each snapshot with one.
+    ForSlaves,
+    SnapshotBegins,
+    SnapshotEnds,
+}
+
+pub(super) fn landmarks(record: &Record<'_>) -> Vec<Landmark> {
+    if record.prepared_transaction_offset != AUTHENTIC_MARK || record.flag == CONTINUES {
+        return Vec::new();
+    }
+    let of_line = |line: &[u8]| match line {
+        br#""snapshotEnds""# => Some(Landmark::SnapshotEnds),
+        _ => line.starts_with(br#"{"snapshotBegins""#).then_some(Landmark::SnapshotBegins),
+    };
+    let for_slaves = record.properties.starts_with(USERS_CHANGED).then_some(Landmark::ForSlaves);
+    for_slaves.into_iter().chain(record.body.split(|byte| *byte == b'\n').filter_map(of_line)).collect()
 }
 
 /// The delivery progress of delayed messages, timers and transactions.

@@ -1,6 +1,6 @@
 //! Both sides of `FOLLOW_STATE_LOG`, by which a slave learns that its master logs state, and asks for a snapshot.
 use super::position::{self, Position};
-use super::{StateLog, reader};
+use super::{StateLog, doubt, reader};
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{Control, confirm, slave_commits};
 use crate::delivery::timer::{self, Timers};
@@ -133,6 +133,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         confirm::set_replicated(shard, true).await;
         let mut position = state.position.borrow_mut();
         (position.next, position.needs_snapshot) = (Some(snapshot), true);
+        position.valid_from = Some(snapshot);
     }
     let mut received = None;
     loop {
@@ -174,6 +175,7 @@ async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
     reader::catch_up(shard).await?;
     let _turn = reader.lock.take().await;
     reader.seek(None);
+    doubt::settle(shard);
     position::set_in_use(shard, false).await;
     confirm::set_replicated(shard, false).await;
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());

@@ -1,11 +1,11 @@
 //! The state log's steps in a broker's start and shutdown.
 use super::position::{self, Position};
-use super::{StateLog, control_rows, deletion, edits, entry, logger, progress, queue_rows, reader};
+use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
 use crate::base::error::stopping;
-use crate::control::{Control, confirm, generations, persist};
+use crate::control::{Control, confirm, generations, persist, stamps};
 use crate::delivery::delay::Delay;
 use crate::delivery::delivered::Delivered;
-use crate::replication::outdated;
+use crate::replication::{outdated, users};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::sync_log;
@@ -25,25 +25,31 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 /// the steady time of the last record, since changes after that time may be lost. Otherwise returns `None`.
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
     let state = StateLog::of(shard);
-    let (mut stored, locks) = position::load(shard).await?;
-    let end = match entry::queue(shard) {
+    let loaded = position::load(shard).await?;
+    let (first, end) = match entry::queue(shard) {
         Some(key) => shard
-            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 })
+            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
             .await
             .ok_or_else(stopping)?,
-        None => 0,
+        None => (0, 0),
     };
     state.opened_end.set(opened.end.0);
     Delivered::of(shard).next_list.set(end);
-    let foreign_tables = edits::foreign_tables(shard).await?;
-    let is_first_use = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
-    let starts_at_end = is_first_use || edits::were_replaced(&stored, &foreign_tables, opened.clean.then_some(end));
+    let corrected = match &loaded {
+        Some(loaded) => verify::corrected(shard, loaded, first..end, opened.clean).await?,
+        None => None,
+    };
+    let (is_corrected, loaded) = (corrected.is_some(), loaded.unwrap_or_default());
+    let mut stored = corrected.unwrap_or(loaded.position);
+    let starts_at_end = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
     if starts_at_end {
         stored = Position {
             next: Some(end),
+            valid_from: Some(end),
             logged_ms: shard.steady_ms(),
             is_master: true,
-            is_alone: is_first_use || stored.is_alone,
+            is_alone: true,
+            doubt: verify::doubt_at_first_use(shard, opened.end.0),
             ..Position::default()
         };
     }
@@ -60,18 +66,26 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
         next: Some(next.min(end)),
         is_master: was_master && !shard.is_slave(),
         is_alone: stored.is_alone && !shard.is_slave(),
-        foreign_tables: Some(foreign_tables),
+        valid_from: stored.valid_from.or(stored.is_alone.then_some(next)).map(|from| from.min(end)),
         needs_snapshot: stored.needs_snapshot || has_own_changes,
         has_own_changes,
         progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
         ..stored
     };
-    amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
+    match is_corrected || starts_at_end || loaded.stamps.is_none() {
+        true => unless_full(position::reset(shard, resumed.clone()).await)?,
+        false => amend_unless_full(shard, |position| position.clone_from(&resumed)).await?,
+    }
     position::set_in_use(shard, true).await;
     confirm::set_replicated(shard, !resumed.is_alone).await;
-    control_rows::apply_locks(shard, locks);
+    control_rows::apply_locks(shard, loaded.locks.iter().cloned());
     state.reader.seek(resumed.next);
     let replayed = reader::catch_up(shard).await;
+    state.position.borrow_mut().edited.clear();
+    doubt::report(shard);
+    if replayed.is_ok() && !doubt::exists(shard) {
+        unless_full(deletion::restore_file(shard).await)?;
+    }
     if shard.is_slave() {
         return Ok(None); // on a slave, the reader task retries a failed replay
     }
@@ -79,19 +93,24 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     state.reader.seek(None);
     control_rows::track_changes(shard.get::<Control>());
     queue_rows::track_changes(shard).await;
-    take_over(shard, !was_master).await?;
+    take_over(shard, &resumed).await?;
     let was_interrupted = !was_master || !opened.clean;
     Ok((was_interrupted && !starts_at_end).then(|| state.position.borrow().logged_ms))
 }
 
 /// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
 async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
-    position::amend(shard, edit).await.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
+    unless_full(position::amend(shard, edit).await)
+}
+
+fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
+    saved.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
 }
 
 /// Prepares a starting master after the state log replay. Interrupted topic deletions are undone if it was promoted
 /// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
-async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreError> {
+async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), StoreError> {
+    let is_promoted = !before_replay.is_master;
     let Position { deleting, progress, .. } = StateLog::of(shard).position.borrow().clone();
     if is_promoted {
         deletion::undo(shard).await?;
@@ -110,7 +129,10 @@ async fn take_over(shard: &Rc<Shard>, is_promoted: bool) -> Result<(), StoreErro
     outdated::await_dispatch(shard).await?;
     generations::follow_clock(shard).await;
     if let Some(progress) = progress {
-        shard.get::<Delay>().copy_levels(&progress.delays);
+        let has_advanced = before_replay.progress.as_ref().is_none_or(|saved| saved.delays != progress.delays);
+        if has_advanced || !before_replay.edited.contains(stamps::DELAYS) {
+            shard.get::<Delay>().copy_levels(&progress.delays);
+        }
         progress::inherit(shard, &progress, is_promoted).await?;
     }
     Ok(())
@@ -126,7 +148,9 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
     let Position { is_alone, deleting, .. } = StateLog::of(shard).position.borrow().clone();
     // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
-    shard.get::<Control>().log_queue.wants_snapshot.set(!is_alone || !deleting.is_empty());
+    // Doubtful tables must not replace those of the slaves.
+    let wants_snapshot = (!is_alone && !doubt::exists(shard)) || !deleting.is_empty();
+    shard.get::<Control>().log_queue.wants_snapshot.set(wants_snapshot);
     logger::start(shard).await;
     let lead = |position: &mut Position| {
         position.is_master = true;
@@ -146,7 +170,10 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     shard.get::<Control>().log_queue.wake();
     if shard.is_slave() {
         spawn_local(reader::follow(shard.clone())).detach();
+    } else if doubt::exists(shard) {
+        spawn_local(doubt::report_if_lasting(shard.clone())).detach();
     }
+    spawn_local(users::restore(shard.clone())).detach();
     spawn_local(save_periodically(shard.clone())).detach();
 }
 

@@ -1,6 +1,7 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
-use super::entry::{Entry, Lines, Progress};
-use super::{StateLog, control_rows, progress, queue_rows};
+use super::entry::{Entry, Lines, Progress, SnapshotHead};
+use super::renewal::Written;
+use super::{StateLog, control_rows, doubt, progress, queue_rows};
 use crate::base::clock::LogSteps;
 use crate::base::error::stopping;
 use crate::base::off_shard::run_off_shard;
@@ -51,6 +52,8 @@ struct Round {
     progress: Option<Progress>,
     /// The next record begins a snapshot.
     begins_snapshot: bool,
+    /// The part of that snapshot that is in the log.
+    snapshot: Option<Written>,
 }
 
 /// The last logged values of the state that is compared in each round, because nothing tracks its changes.
@@ -90,9 +93,11 @@ async fn run(shard: Rc<Shard>) {
 async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round {
     let (control, mut lines) = (shard.get::<Control>(), Lines::default());
     let queue = &control.log_queue;
-    let (events, is_snapshot) = (queue.events.take(), queue.wants_snapshot.take());
     // Records without rows matter only to slaves.
     let is_followed = !StateLog::of(shard).position.borrow().is_alone;
+    let is_complete = !doubt::exists(shard);
+    let is_snapshot = queue.wants_snapshot.take() || (is_followed && is_complete && is_snapshot_outdated(shard));
+    let events = queue.events.take();
     let names_users = (queue.users_changed.take() || is_snapshot) && is_followed;
     let wants_record = queue.wants_record.take() && is_followed;
     let generations = shard.generations.borrow().clone();
@@ -110,7 +115,8 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
     }
     if is_snapshot {
         let encode = run_off_shard(generations.count(), move || {
-            lines.push(&Entry::SnapshotBegins(Generations::clone(&generations)));
+            let head = SnapshotHead { generations: Generations::clone(&generations), is_complete: Some(is_complete) };
+            lines.push(&Entry::SnapshotBegins(head));
             lines
         });
         lines = encode.await;
@@ -132,7 +138,13 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         lines.push(&Entry::Barrier);
     }
     lines.names_users = names_users;
-    Round { lines, progress, begins_snapshot: is_snapshot }
+    Round { lines, progress, begins_snapshot: is_snapshot, snapshot: None }
+}
+
+fn is_snapshot_outdated(shard: &Shard) -> bool {
+    let state = StateLog::of(shard);
+    let next = state.position.borrow().next.unwrap_or(0);
+    state.written_snapshot.get().is_some_and(|written| written.is_outdated(shard, next))
 }
 
 /// Appends the round's entries one record at a time, so that no record is stored after a failed one.
@@ -145,6 +157,12 @@ async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
         lines.advance(body.len());
         if std::mem::take(&mut round.begins_snapshot) {
             state.last_snapshot.set(receipt.queue_offset.0);
+            round.snapshot = Some(Written { phy: receipt.phy.0, bytes: 0, next: 0, steady_ms: shard.steady_ms() });
+        }
+        if let Some(snapshot) = &mut round.snapshot {
+            snapshot.bytes += body.len() as u64;
+            snapshot.next = receipt.queue_offset.0 + 1;
+            state.written_snapshot.set(Some(*snapshot));
         }
         if lines.is_empty() {
             let (mut position, next) = (state.position.borrow_mut(), receipt.queue_offset.0 + 1);

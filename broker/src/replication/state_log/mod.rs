@@ -4,7 +4,7 @@
 //! A master changes its tables first, and then logs the new values of the changed rows. Values are absolute, so
 //! applying records again to newer tables ends in the same state. A snapshot is a run of records with every row. A
 //! master writes one for each slave that asks. Once it has had a slave, it also writes one at each start, which covers
-//! what it had saved but not logged.
+//! what it had saved but not logged, and whenever the last one is outdated.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 mod entry;
@@ -17,7 +17,13 @@ mod progress;
 
 mod position;
 
+mod doubt;
+
 mod edits;
+
+mod renewal;
+
+mod verify;
 
 mod deletion;
 
@@ -49,6 +55,7 @@ pub(crate) struct StateLog {
     has_services: Cell<bool>,
     /// The queue offset of this master's newest snapshot.
     last_snapshot: Cell<u64>,
+    written_snapshot: Cell<Option<renewal::Written>>,
     /// Set when a client request changes this slave's metadata. The slave then requests a snapshot to restore the
     /// master's values.
     has_local_change: Cell<bool>,

@@ -4,6 +4,7 @@ use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
 use crate::base::off_shard::run_off_shard;
 use crate::base::pace::yield_periodically;
+use crate::control::stamps::{POSITION as FILE, Stamps};
 use crate::control::table_file::{self, TableFile};
 use crate::control::{Control, persist};
 use crate::delivery::{delay, pop, timer};
@@ -12,16 +13,11 @@ use crate::shard::Shard;
 use crate::writer::sync_log;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
-
-const FILE: &str = "stateLog.json";
-
-/// The CRC-32 of each table file that another program wrote, by file name.
-pub(super) type ForeignTables = BTreeMap<String, u32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,15 +39,23 @@ pub(super) struct Position {
     /// because it is still in progress or its record was truncated. Used to finish or undo the deletion.
     pub deleting: BTreeSet<Arc<str>>,
     pub progress: Option<Progress>,
-    /// As found at the last start. `None` in the file of a release that did not record them.
-    pub foreign_tables: Option<ForeignTables>,
+    /// Before this queue offset the tables changed without a record, so no replay may begin there. `None` in the file
+    /// of a release that did not record it.
+    pub valid_from: Option<u64>,
+    /// The files that a lone broker's operator has edited, until the broker has saved all tables.
+    #[serde(default)]
+    pub edited: BTreeSet<String>,
+    /// Why a member's tables may be wrong, until a snapshot has replaced them.
+    pub doubt: Option<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Stored {
+pub(super) struct Stored {
     #[serde(flatten)]
-    position: Position,
-    locks: Arc<Vec<LockRow>>,
+    pub position: Position,
+    pub locks: Arc<Vec<LockRow>>,
+    /// The versions of the table files that cover the position.
+    pub stamps: Option<Stamps>,
 }
 
 #[derive(Default)]
@@ -61,17 +65,17 @@ pub(super) struct PositionFile {
     saving: AsyncLock,
 }
 
-/// Loads the saved position and queue locks. Ignores the file if Apache's broker or an earlier release has since
-/// changed the metadata.
-pub(super) async fn load(shard: &Shard) -> Result<(Position, Vec<LockRow>), StoreError> {
+/// Loads the saved position and queue locks. Returns `None` if the state log is off, or if Apache's broker or an
+/// earlier release has since changed the metadata.
+pub(super) async fn load(shard: &Shard) -> Result<Option<Stored>, StoreError> {
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let mut stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    let counts = shard.config().replicate_state && persist::offsets_follow_state_log(shard);
+    let counts = shard.config().replicate_state && !persist::offsets_outdate_state_log(shard);
     if !counts {
         stored.locks = Arc::default();
     }
     StateLog::of(shard).file.saved.replace(stored.clone());
-    Ok(if counts { (stored.position, stored.locks.to_vec()) } else { Default::default() })
+    Ok(counts.then_some(stored))
 }
 
 /// Saves all metadata tables, and then the state log's replay position. The position is captured first, so that a
@@ -85,6 +89,7 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
         return Ok(persist::save_offsets(shard).await?);
     }
     sync_log(shard).await?;
+    let counters = [control.topics.borrow().version(), control.groups.borrow().version()].map(|it| Some(it.counter));
     control.tables_saved().await?;
     persist::save_offsets(shard).await?;
     pop::save_orders(shard).await?;
@@ -95,7 +100,15 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
         yield_periodically(index, PAGE_ROWS).await;
         locks.push((key.clone(), control.locks.borrow().logged(&key)));
     }
-    Ok(write(shard, Stored { position, locks: Arc::new(locks) }).await?)
+    Ok(write(shard, Stored { position, locks: Arc::new(locks), stamps: Some(control.files.stamps(counters)) }).await?)
+}
+
+/// Sets and saves the position of a starting broker, as one that holds for the table files that it has found.
+pub(super) async fn reset(shard: &Shard, position: Position) -> Result<(), StoreError> {
+    let (state, files) = (StateLog::of(shard), &shard.get::<Control>().files);
+    state.position.replace(position.clone());
+    let locks = state.file.saved.borrow().locks.clone();
+    write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded)) }).await
 }
 
 /// Edits the state log's replay position in memory and in its file. The metadata tables are not saved, so `edit` must

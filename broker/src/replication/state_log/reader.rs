@@ -1,6 +1,6 @@
 //! Applies the state log to the tables: continuously on a slave, and at the start on a master.
 use super::entry::{self, Decoder, Entry, Progress};
-use super::{StateLog, control_rows, deletion, queue_rows, snapshot};
+use super::{StateLog, control_rows, deletion, doubt, edits, queue_rows, snapshot};
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::generations;
 use crate::delivery::delay::Delay;
@@ -30,8 +30,8 @@ pub(super) struct Reader {
     /// snapshot or a multi-record entry is only partly read.
     pub next: Cell<Option<u64>>,
     decoder: Cell<Decoder>,
-    /// The log offset of the snapshot that is being read.
-    snapshot: Cell<Option<u64>>,
+    /// The log offset of the snapshot that is being read, and whether it is complete.
+    snapshot: Cell<Option<(u64, Option<bool>)>>,
 }
 
 impl Reader {
@@ -72,7 +72,7 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
         let places = match system_queue::step(shard, key, next).await? {
             Step::Entries(places) if places.first().is_some_and(|first| first.phy < end) => places,
             Step::Outside(first) if first > next => {
-                skip_to(state, first);
+                skip_to(shard, state, first);
                 continue;
             }
             _ => break,
@@ -81,7 +81,7 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
             let bytes = if place.is_hole() { None } else { shard.stored_record(place.phy, place.bytes).await? };
             match record::parse(&bytes.unwrap_or_default(), false) {
                 Ok(Found::Record(record)) => apply_record(shard, state, &record, after).await?,
-                _ => skip_to(state, after),
+                _ => skip_to(shard, state, after),
             }
             yield_to_io().await;
         }
@@ -89,15 +89,20 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn skip_to(state: &StateLog, next: u64) {
-    warn!(from = state.reader.next.get(), to = next, "records of the state log have expired or are damaged");
+fn skip_to(shard: &Shard, state: &StateLog, next: u64) {
+    let why = "records of the state log have expired or are damaged";
+    warn!(from = state.reader.next.get(), to = next, "{why}");
     state.reader.seek(Some(next));
     state.position.borrow_mut().needs_snapshot = true;
+    if !state.position.borrow().is_alone {
+        state.position.borrow_mut().doubt.get_or_insert_with(|| why.to_owned());
+        doubt::report(shard);
+    }
 }
 
 async fn apply_record(shard: &Rc<Shard>, state: &StateLog, record: &Record<'_>, next: u64) -> Result<(), StoreError> {
     let (reader, mut decoder) = (&state.reader, state.reader.decoder.take());
-    for entry in decoder.decode(record).await {
+    for entry in decoder.decode(record).await.into_iter().flat_map(|entry| edits::around(shard, entry, next - 1)) {
         apply(shard, state, entry, record.phy_offset as u64).await?;
     }
     if !decoder.is_inside_line() && reader.snapshot.get().is_none() {
@@ -112,13 +117,13 @@ async fn apply_record(shard: &Rc<Shard>, state: &StateLog, record: &Record<'_>, 
 
 async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> Result<(), StoreError> {
     match entry {
-        Entry::SnapshotBegins(table) => {
-            state.reader.snapshot.set(Some(phy));
-            snapshot::begin(shard, table).await?;
+        Entry::SnapshotBegins(head) => {
+            state.reader.snapshot.set(Some((phy, head.is_complete)));
+            snapshot::begin(shard, head.generations).await?;
         }
         Entry::SnapshotEnds => {
-            if let Some(begun) = state.reader.snapshot.take() {
-                snapshot::end(shard, begun >= state.opened_end.get()).await?;
+            if let Some((begun, is_complete)) = state.reader.snapshot.take() {
+                snapshot::end(shard, begun >= state.opened_end.get(), is_complete).await?;
             }
         }
         Entry::Generations(patch) => generations::merge(shard, patch).await,

@@ -1,9 +1,9 @@
 //! Decides whether a slave keeps local metadata that is missing from its master's snapshot.
 //!
-//! A master may have lost its metadata, so absence alone deletes no permanent state. A missing row is removed if the
-//! generations table records the deletion of its topic or group. It is also removed if this broker may have created it
-//! without logging it, but no messages are deleted for that reason.
-use super::{StateLog, control_rows, deletion, position, queue_rows};
+//! A missing row is removed if the generations table records the deletion of its topic or group. Absence alone is
+//! enough if this broker's tables are in doubt or may have unlogged rows, and in controller mode, where a slave has no
+//! rows of its own. It is never enough if the master may have lost rows, and it deletes no messages.
+use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
 use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, generations};
 use crate::metadata::generations::{Generation, Generations};
@@ -31,40 +31,50 @@ pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), S
 
 /// Finishes applying a snapshot. `is_current` means that it arrived after this broker's startup, and so is newer than
 /// all the broker's unlogged changes.
-pub(super) async fn end(shard: &Rc<Shard>, is_current: bool) -> Result<(), StoreError> {
+pub(super) async fn end(shard: &Rc<Shard>, is_current: bool, is_complete: Option<bool>) -> Result<(), StoreError> {
     let position = &StateLog::of(shard).position;
     let must_undo = is_current && position.borrow().has_own_changes;
-    remove_missing(shard, must_undo).await;
+    let is_sound = is_complete != Some(false);
+    let is_rebuild = is_sound && doubt::exists(shard);
+    let is_mirror = is_current && is_complete == Some(true) && shard.config().controller_mode;
+    remove_missing(shard, is_rebuild || is_mirror || (is_sound && must_undo)).await;
+    if is_rebuild {
+        shard.offsets.drop_all_unknown();
+    }
+    // A slave can get nothing better than its master's tables.
+    if is_sound || is_current {
+        doubt::settle(shard);
+    }
     if must_undo {
         deletion::undo(shard).await?;
     }
     let mut position = position.borrow_mut();
     if is_current || !position.has_own_changes {
-        (position.needs_snapshot, position.has_own_changes) = (false, false);
+        (position.needs_snapshot, position.has_own_changes) = (position.doubt.is_some(), false);
         position.deleting.clear();
         info!("installed the master's snapshot");
     }
     Ok(())
 }
 
-async fn remove_missing(shard: &Rc<Shard>, must_undo: bool) {
+async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
     let (control, table) = (shard.get::<Control>(), shard.generations.borrow().clone());
     let was_deleted = |generation| generation != Generation::default();
 
     let mut topics = control.topics.borrow_mut().unlogged.finish();
     topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
     let in_use = with_messages(shard, &topics).await;
-    let gone = topics.extract_if(|name| !in_use.contains(name) && (must_undo || was_deleted(table.topic(name))));
+    let gone = topics.extract_if(|name| !in_use.contains(name) && (removes_all || was_deleted(table.topic(name))));
     deletion::unlist(shard, &gone.collect::<Vec<_>>()).await;
 
     let mut groups = control.groups.borrow_mut().unlogged.finish();
-    let gone = groups.extract_if(|name| must_undo || was_deleted(table.group(name)));
+    let gone = groups.extract_if(|name| removes_all || was_deleted(table.group(name)));
     control_rows::apply_groups(shard, gone.map(|name| (name, None, Vec::new())));
     outdated::warn_of_kept(topics.iter().chain(&groups));
 
     let kept = Arc::new(topics);
     let is_gone = move |topic: &str, group: &str| {
-        !kept.contains(topic) && (must_undo || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
+        !kept.contains(topic) && (removes_all || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
     };
     let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
     control_rows::apply_modes(shard, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));

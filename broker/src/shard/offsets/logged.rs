@@ -55,6 +55,13 @@ impl Offsets {
         self.mark_changed();
     }
 
+    /// Removes the offsets that were loaded without a matching topic. The state log has no rows for them.
+    pub(crate) fn drop_all_unknown(&self) {
+        if !std::mem::take(&mut self.tables.borrow_mut().unknown).is_empty() {
+            self.mark_changed();
+        }
+    }
+
     pub(crate) fn remove_topics(&self, topics: &HashSet<TopicId>) {
         let mut tables = self.tables.borrow_mut();
         let has_rows = topics.iter().any(|topic| tables.rows.contains_key(topic));

@@ -69,6 +69,7 @@ fn queries_find_no_message_of_a_deleted_topic() {
     server.kill();
     std::fs::remove_file(server.store().join("config/generations.json")).unwrap();
     let _ = std::fs::remove_file(server.store().join("config/generations.json.bak"));
+    server.settings.push_str("\nreplicateState=false");
     server.start_stopped();
     check(server.client());
 }

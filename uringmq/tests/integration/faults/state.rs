@@ -152,7 +152,7 @@ fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
         std::fs::write(config.join(name), b"{").expect("written");
         std::fs::write(config.join(format!("{name}.bak")), b"").expect("written");
     }
-    server.settings.push_str("\nstartWithoutBrokenTables=true");
+    server.settings.push_str("\nstartWithoutBrokenTables=true\nreplicateState=false");
     let restarted_ms = crate::common::now_ms();
     server.start_stopped();
     let mut client = server.client();
@@ -205,6 +205,6 @@ fn delay_offsets_ahead_of_their_queue_stop_no_level() {
         assert!(server.log().contains(offset), "a warning names it: {}", server.log());
         deliver_delayed_message(&mut server.client(), offset.as_bytes());
         server.check_healthy(offset);
-        server.kill();
+        assert!(server.stop().success());
     }
 }

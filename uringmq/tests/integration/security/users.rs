@@ -25,6 +25,7 @@ fn users_and_policies_survive_kill_9_in_a_private_file() {
 
     server.kill();
     std::fs::write(&file, &std::fs::read(&file).unwrap()[..90]).unwrap();
+    std::fs::remove_file(server.store().join("accessControl.json")).unwrap();
     assert!(server.refusal().contains("accessControl.json: it is damaged"));
 }
 

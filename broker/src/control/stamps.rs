@@ -1,0 +1,121 @@
+//! Knows which version of each table file this broker found or last saved. The state log stores these stamps with its
+//! position, so that the next start notices a file that is lost, changed or older, even together with its checksum.
+use crate::Io;
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use uringmq_store::StoreError;
+use uringmq_store::json_table::{self, Condition, Stamp};
+
+pub(crate) const TOPICS: &str = "topics.json";
+pub(crate) const MAPPINGS: &str = "topicQueueMapping.json";
+pub(crate) const GROUPS: &str = "subscriptionGroup.json";
+pub(crate) const MODES: &str = "messageRequestMode.json";
+pub(crate) const OFFSETS: &str = "consumerOffset.json";
+/// Replaces `OFFSETS` when light queues are enabled, and also holds the offsets of their groups.
+pub(crate) const LIGHT_OFFSETS: &str = "lmqConsumerOffset.json";
+pub(crate) const DELAYS: &str = "delayOffset.json";
+pub(crate) const POSITION: &str = "stateLog.json";
+pub(super) const FILTERS: &str = "consumerFilter.json";
+
+/// The files whose rows the state log holds: those in Apache's formats, and UringMQ's own.
+const SHARED: [&str; 8] = [TOPICS, MAPPINGS, GROUPS, MODES, OFFSETS, LIGHT_OFFSETS, "consumerOrderInfo.json", DELAYS];
+const PRIVATE: [&str; 2] = ["generations.json", "pendingResets.json"];
+const JOURNALED: [&str; 2] = [TOPICS, GROUPS];
+
+/// The counters of the data versions of [`JOURNALED`], with their journals. `None` stands for a damaged journal.
+pub(crate) type Counters = [Option<i64>; 2];
+
+/// Whether operators or Apache's broker may write the file.
+pub(super) fn is_editable(file: &str) -> bool {
+    SHARED.contains(&file) || file == FILTERS
+}
+
+fn logged_files() -> impl Iterator<Item = &'static str> {
+    SHARED.into_iter().chain(PRIVATE)
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Stamps {
+    files: BTreeMap<String, Stamp>,
+    counters: Counters,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Difference {
+    Damaged,
+    /// The file is usable or was removed with its backup, so an operator may have intended the change.
+    Edited,
+}
+
+pub(crate) struct Files {
+    at_start: BTreeMap<&'static str, Condition>,
+    pub loaded: Counters,
+    latest: RefCell<BTreeMap<String, Stamp>>,
+    /// The files that must be written again even if their tables do not change.
+    pub stale: RefCell<BTreeSet<&'static str>>,
+}
+
+fn stamp_of(condition: Condition) -> Option<Stamp> {
+    match condition {
+        Condition::Current(stamp) | Condition::Replaced(stamp) | Condition::Unchecked(stamp) => Some(stamp),
+        Condition::Absent | Condition::Damaged => None,
+    }
+}
+
+impl Files {
+    /// Inspects the files in `dir`. Call it before any of them is saved.
+    pub(super) async fn inspect(io: &Io, dir: &Path, loaded: Counters) -> Result<Self, StoreError> {
+        let mut at_start = BTreeMap::new();
+        for file in logged_files().chain([POSITION]) {
+            at_start.insert(file, json_table::inspect(io, &dir.join(file)).await?);
+        }
+        let latest = logged_files().filter_map(|file| Some((file.to_owned(), stamp_of(at_start[file])?))).collect();
+        Ok(Files { at_start, loaded, latest: RefCell::new(latest), stale: RefCell::default() })
+    }
+
+    pub fn at_start(&self, file: &str) -> Condition {
+        self.at_start[file]
+    }
+
+    pub fn was_usable(&self, file: &str) -> bool {
+        stamp_of(self.at_start(file)).is_some()
+    }
+
+    pub(super) fn record_save(&self, file: &str, stamp: Stamp) {
+        if logged_files().any(|logged| logged == file) {
+            self.latest.borrow_mut().insert(file.to_owned(), stamp);
+            self.stale.borrow_mut().remove(file);
+        }
+    }
+
+    pub fn stamps(&self, counters: Counters) -> Stamps {
+        Stamps { files: self.latest.borrow().clone(), counters }
+    }
+
+    /// The files that the start found neither as `expected` nor in a later version that this broker saved. Earlier
+    /// releases stored no stamps.
+    pub fn differences(&self, expected: Option<&Stamps>) -> BTreeMap<&'static str, Difference> {
+        let mut found: BTreeMap<_, _> =
+            logged_files().filter_map(|file| Some((file, self.difference(file, expected)?))).collect();
+        for (index, file) in JOURNALED.into_iter().enumerate() {
+            if expected.is_some_and(|expected| self.loaded[index] < expected.counters[index]) {
+                found.entry(file).or_insert(Difference::Damaged);
+            }
+        }
+        found
+    }
+
+    fn difference(&self, file: &str, expected: Option<&Stamps>) -> Option<Difference> {
+        let known = expected.and_then(|stamps| stamps.files.get(file));
+        let differs = match self.at_start(file) {
+            Condition::Damaged => return Some(Difference::Damaged),
+            Condition::Absent => known.is_some(),
+            Condition::Current(own) => known.is_some_and(|known| own.crc != known.crc && own.saved_ms < known.saved_ms),
+            Condition::Replaced(own) => known != Some(&own),
+            Condition::Unchecked(own) => expected.is_some() && known.is_none_or(|known| own.crc != known.crc),
+        };
+        differs.then_some(if is_editable(file) { Difference::Edited } else { Difference::Damaged })
+    }
+}

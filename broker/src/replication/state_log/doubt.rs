@@ -1,0 +1,47 @@
+//! Reports whether this broker's tables are known to be right.
+use super::StateLog;
+use crate::base::findings::Level;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(super) const FINDING: &str = "tables";
+/// How long a master with doubtful tables expects a complete member to replace it.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(60);
+
+pub(super) fn exists(shard: &Shard) -> bool {
+    StateLog::of(shard).position.borrow().doubt.is_some()
+}
+
+/// Reports the doubt about the tables, if there is one.
+pub(super) fn report(shard: &Shard) {
+    let can_heal = shard.is_slave() || shard.config().controller_mode;
+    report_as(shard, if can_heal { Level::Incomplete } else { Level::Fault });
+}
+
+pub(super) async fn report_if_lasting(shard: Rc<Shard>) {
+    shard.sleep(SUCCESSOR_WAIT).await;
+    if !shard.stopping.is_closed() {
+        report_as(&shard, Level::Fault);
+    }
+}
+
+fn report_as(shard: &Shard, level: Level) {
+    let Some(why) = StateLog::of(shard).position.borrow().doubt.clone() else { return };
+    let remedy = match shard.is_slave() {
+        true => "this slave waits for a snapshot from its master",
+        false => {
+            "this master's log cannot restore the tables; make another replica the master, or accept them by one \
+             start with replicateState=false"
+        }
+    };
+    shard.findings.set(FINDING, level, format!("{why}; {remedy}"));
+}
+
+/// Ends the doubt, because the group's state replaces the tables.
+pub(super) fn settle(shard: &Shard) {
+    if let Some(why) = StateLog::of(shard).position.borrow_mut().doubt.take() {
+        let text = format!("{why}; restored the group's tables, which change only by admin commands at the master");
+        shard.findings.set(FINDING, Level::Warning, text);
+    }
+}
