@@ -68,8 +68,8 @@ metrics! {
     WANTED_REPLICAS = Gauge "uringmq_replication_wanted_replicas" [] "On a master, the replicas that its role, totalReplicas, inSyncReplicas and minInSyncReplicas call for";
     FORWARDED = Counter "uringmq_replication_forwarded_requests_total" [] "Requests that this broker has passed on to its master";
     REPAIRED = Counter "uringmq_replication_repaired_total" [] "Damaged records and blocks that were repaired from other replicas";
-    UNREPAIRED = Counter "uringmq_replication_repair_failures_total" [] "Attempts to repair a damaged place for which the other replicas had no deciding copy";
-    SCRUBBED = Counter "uringmq_replication_scrubbed_bytes_total" [] "Bytes of the commit log that the scrub has compared";
+    UNREPAIRED = Counter "uringmq_replication_repair_failures_total" [] "Damaged places in the commit log that could not be repaired when they were found";
+    SCRUBBED = Counter "uringmq_replication_scrubbed_bytes_total" [] "Bytes of the commit log that the scrub has verified";
     LOGS_SET_ASIDE = Gauge "uringmq_replication_logs_set_aside" [] "Old commit logs of fresh starts that were still on disk at this start";
     FINDING = Gauge "uringmq_finding" [finding level] "1 for each finding of a broker about itself and its group; `doctor` shows the text";
     DRAINING = Gauge "uringmq_draining" [] "1 while `admin drain` has stopped new sends";

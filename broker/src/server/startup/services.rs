@@ -101,6 +101,7 @@ pub(super) async fn start_services(
     spawn_local(pop::save_orders_periodically(shard.clone())).detach();
     spawn_local(pop::lease_file::save_periodically(shard.clone())).detach();
     spawn_local(pop::handover::run(shard.clone())).detach();
+    replication::healing::adopt(shard, &parts.opened);
     spawn_local(replication::healing::run(shard.clone())).detach();
     spawn_local(stats::sample(shard.clone())).detach();
     spawn_local(stats::metrics::answer(shard.clone())).detach();

@@ -140,7 +140,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         timer_wake: Default::default(),
         prefetch: Default::default(),
         cold_pace: Default::default(),
-        reader: LogReader::new(io.clone(), &parts.store),
+        reader: LogReader::new(io.clone(), &parts.store).verifying_prop_crc(config.verify_prop_crc),
         tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
         appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone())
             .within(parts.pools.sends.clone()),
