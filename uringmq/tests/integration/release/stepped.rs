@@ -69,6 +69,7 @@ fn a_released_store_keeps_its_waits_after_a_reboot() {
         let mut saved = saved_clock(&server).expect("the clock's file");
         saved["bootId"] = "another".into();
         std::fs::write(server.store().join("config/clock.json"), saved.to_string()).unwrap();
+        std::fs::remove_file(server.store().join("config/clock.json.sum")).unwrap();
         verify(&mut server);
     }
 }
