@@ -18,7 +18,7 @@ needs_of() {
     clients) echo "$clients" ;;
     kill* | chaos*) echo python3 ;;
     cluster-upgrade*) echo root ip tc git ;;
-    cluster-30 | cluster-power) echo root ip tc mkfs.ext4 ;;
+    cluster-30 | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
     cluster*) echo root ip tc ;;
     deb) echo root ip dpkg-shlibdeps lintian systemd-analyze /usr/bin/python3 ;;
     readme*) echo "$clients ip namespaces" ;;

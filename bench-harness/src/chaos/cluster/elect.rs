@@ -46,7 +46,7 @@ pub(super) fn is_member(nodes: &Nodes, broker: NodeId) -> bool {
 /// The controllers as their leader sees them; none if there is no leader.
 pub(super) fn controllers(nodes: &Nodes) -> Vec<ControllerMember> {
     let response = leader(nodes).and_then(|(mut link, _)| link.succeed(request::CONTROLLER_GET_MEMBERS, &[], b"").ok());
-    response.and_then(|response| uringmq_proto::body::parse(&response.body).ok()).unwrap_or_default()
+    response.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_default()
 }
 
 /// Asks once for the election of a broker, and returns whether it is the master.

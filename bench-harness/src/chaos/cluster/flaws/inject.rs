@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(super) const RETENTION_ACTS: Duration = Duration::from_millis(1500);
 const STUTTER_RUNS: Duration = Duration::from_millis(300);
 const STUTTER_PAUSE: Duration = Duration::from_millis(4700);
-const STUTTERS_MAX: u32 = 6;
+const STUTTERS_MAX: u32 = 9;
 
 /// Lines that must cost the group nothing if one broker has them.
 const WRONG_SETTINGS: &[(&str, &str)] = &[
@@ -112,7 +112,7 @@ impl Injection {
         self.describe(history, &format!("{}, {} {how}", format!("{state:?}").to_lowercase(), file.display()));
         // A file whose name is a number is known by its first directory, and a backup or checksum by its table.
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        self.clues.extend(name.split('.').find(|part| !part.is_empty()).map(str::to_owned));
+        self.clues.push(name.trim_end_matches(".bak").trim_end_matches(".sum").to_owned());
         if name.starts_with(char::is_numeric) {
             self.clues.extend(file.iter().next().map(|dir| dir.to_string_lossy().into_owned()));
         }
@@ -197,14 +197,14 @@ impl Injection {
         served
     }
 
-    /// A slave stutters until the group serves during one of its later pauses. A master pauses twice.
+    /// The broker stutters until the group serves during one of its pauses, other than the first.
     fn stutter(&self, nodes: &mut Nodes, history: &History) -> Result<(), BenchError> {
         for round in 0..STUTTERS_MAX {
             nodes.freeze(&[self.target]);
             let paused_ms = now_ms();
             let serves = wait::until(STUTTER_PAUSE, || round > 0 && history.live().served_by(paused_ms).is_some())?;
             nodes.signal(self.target, Signal::SIGCONT);
-            if serves || round > 0 && self.target == self.master {
+            if serves {
                 return Ok(());
             }
             wait::sleep(STUTTER_RUNS)?;

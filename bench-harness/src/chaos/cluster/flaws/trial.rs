@@ -60,15 +60,15 @@ impl Trials {
         history.add(Event::Fault { at_ms, kind: flaw.word(), what, broker, of_master: false, impact: Impact::Crash });
         let mut trial = Trial { log: LogTail::of(nodes, target), injection, nodes, history };
         let mut result = trial.observe();
+        if matches!(result, Err(Unhealed::Reported(_) | Unhealed::Exited(_))) {
+            result = wait::served(history).map_err(Unhealed::from).and(result);
+        }
         let outage_ms = history.longest_outage_ms(at_ms);
         if outage_ms > OUTAGE_MAX_MS && !matches!(result, Err(Unhealed::Violation(_) | Unhealed::Error(_))) {
             result = Err(Unhealed::Violation(format!("the group did not serve for {outage_ms} ms")));
         }
         let what = format!("{} {}", time_of_day(at_ms), trial.injection.what);
-        let keeps_store = match result {
-            Err(Unhealed::Reported(_) | Unhealed::Exited(_)) => flaw == Flaw::ChangeSetting,
-            _ => result.is_ok(),
-        };
+        let keeps_store = result.is_ok() || flaw == Flaw::ChangeSetting;
         let (outcome, why) = match result {
             Ok(()) => ("healed", String::new()),
             Err(Unhealed::Reported(why)) => ("reported", format!(": {why}")),
@@ -135,13 +135,12 @@ impl Trial<'_> {
         self.await_whole()
     }
 
-    /// Does what an operator would, once the group has shown that it serves without that.
+    /// Does what an operator would, and checks the group afterwards.
     fn restore(&mut self, keeps_store: bool) -> Result<(), Unhealed> {
         let target = self.injection.target;
         if keeps_store && self.injection.flaw != Flaw::ChangeSetting {
             return Ok(replace::forget_former_ids(self.nodes)?);
         }
-        wait::served(self.history)?;
         if self.nodes.is_running(target) {
             self.nodes.stop(&[target])?;
         }
@@ -152,6 +151,7 @@ impl Trial<'_> {
             _ => replace::store(self.nodes, target)?,
         }
         self.log = LogTail::of(self.nodes, target);
+        wait::served(self.history)?;
         self.await_whole()?;
         self.audit(master(self.history))
     }
@@ -217,6 +217,11 @@ impl Trial<'_> {
                 Err(BenchError::Wrong(why)) => return Err(Unhealed::Violation(why)),
                 Err(obstacle) => obstacle,
             };
+            if self.history.live().served_by(now_ms() - OUTAGE_MAX_MS).is_none() {
+                return Err(Unhealed::Violation(format!(
+                    "the group has not served for {OUTAGE_MAX_MS} ms: {obstacle}"
+                )));
+            }
             if begun.elapsed() > REPORT_STANDS
                 && let Some(report) = self.report()
             {
