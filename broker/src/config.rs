@@ -12,6 +12,7 @@
 //! - `rules.rs` checks constraints between values.
 mod accepted;
 mod address_server;
+mod group_ids;
 mod grpc;
 mod io_mode;
 mod keys;
@@ -32,6 +33,7 @@ pub const QUEUES_MAX: i64 = 65_536;
 mod tests;
 mod values;
 
+pub(crate) use group_ids::GroupIds;
 pub use grpc::GrpcConfig;
 pub(crate) use io_mode::IoMode;
 pub use keys::BrokerConfig;

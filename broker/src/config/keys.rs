@@ -35,6 +35,8 @@ listed_config! {
         pub(crate) transport: Arc<Transport> = Arc::default();
         /// The I/O back end and write mode that were selected at startup.
         pub(crate) io: Arc<IoMode> = Arc::default();
+        /// The id of this broker's group, which is loaded at startup.
+        pub(crate) group_ids: Arc<super::GroupIds> = Arc::default();
     }
     shared { monitor: MonitorConfig; grpc: super::GrpcConfig; }
     guarded { tier: super::TierConfig; console: ConsoleConfig; security: SecurityConfig; acl: AclConfig; }

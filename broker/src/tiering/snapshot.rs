@@ -24,7 +24,7 @@ pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset
 pub(super) const GENERATIONS: &str = "generations.json";
 /// The files of `config/` that a snapshot includes, in reading order. A journal is read before its table, so that no
 /// change is missed if the journal is merged into the table between the two reads.
-pub(super) const TABLES: [&str; 13] = [
+pub(super) const TABLES: [&str; 14] = [
     "topics.json.journal",
     "topics.json",
     "subscriptionGroup.json.journal",
@@ -38,6 +38,7 @@ pub(super) const TABLES: [&str; 13] = [
     "consumerFilter.json",
     GENERATIONS,
     "clock.json",
+    "groupId",
 ];
 /// The name of [`Positions`] among the snapshot's files.
 pub(super) const POSITIONS: &str = "positions";
