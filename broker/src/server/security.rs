@@ -1,5 +1,6 @@
 //! Loads the TLS and access control settings at startup, and warns about what they leave unprotected.
 use crate::config::BrokerConfig;
+use crate::control::{stamps, table_file};
 use crate::server::error::RunError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +14,10 @@ pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError>
     config.transport = Transport::load(&config.security)?;
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
-    let acl_store = AclStore::load(&config.security, &config.acl, &config.store_root.join("config"), home.as_deref())?;
+    #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+    let position = std::fs::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
+    let is_shared = table_file::is_member(config, &position);
+    let acl_store = AclStore::load_in_store(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
     let exposures = [
         (
             !acl_store.authenticates(),
