@@ -367,10 +367,11 @@ fn each_rule_on_who_may_be_elected_is_needed() {
 fn former_members_stay_eligible_without_a_loss() {
     let two = inheriting(Search { crashes: 1, changes: 1, epochs: 3, ..TWO });
     holds(two);
-    holds(inheriting(Search { crashes: 0, ..THREE[1] }));
+    holds(inheriting(Search { crashes: 0, epochs: 2, ..THREE[1] }));
     holds(inheriting(Search { crashes: 1, epochs: 3, ..STANDING[1] }));
     violates(STAY_ELIGIBLE, Rule::Inheritance, &two);
     violates(KEPT, Rule::AtomicElection, &two);
+    violates(KEPT, Rule::Declining, &inheriting(STANDING[0]));
 }
 
 #[test]

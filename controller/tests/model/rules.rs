@@ -60,6 +60,8 @@ pub enum Rule {
     Inheritance,
     /// No broker sees the state between an election and the entry that restores the set.
     AtomicElection,
+    /// A winner that crashes before it takes its role declines it, because its log may have become shorter.
+    Declining,
     /// An incomplete member is elected only if no complete one can be.
     CompleteFirst,
     /// A complete member goes first only if its log is verified or at least as new.

@@ -31,7 +31,8 @@ pub struct Broker {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// The broker is down or has no role yet. `own` is the last epoch of its log before the crash.
+    /// The broker is down or has no role yet. `own` is the last epoch of its log before the crash, or one that it
+    /// declines.
     Starting {
         own: Option<i32>,
     },
@@ -369,8 +370,10 @@ impl World {
     fn crash(&mut self, id: i64, kept: usize, rules: &Rules) {
         self.crashes += 1;
         self.disconnect_all(id);
+        let has_inherited = rules.inherits && self.leads(id) && self.group().sync_state_set.len() > 1;
+        let declined = (has_inherited && rules.has(Rule::Declining)).then_some(self.group().master_epoch);
         let broker = self.broker_mut(id);
-        broker.role = Role::Starting { own: broker.epochs.last().map(|last| last.epoch) };
+        broker.role = Role::Starting { own: declined.or(broker.epochs.last().map(|last| last.epoch)) };
         broker.log.truncate(kept);
         broker.synced = broker.synced.min(kept);
         broker.standing.unverified = rules.scope == Scope::Standing;
