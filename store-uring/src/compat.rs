@@ -8,6 +8,6 @@ pub use crate::derived::{consume_queue, dispatch, index, index_file};
 #[cfg(feature = "seeded-bugs")]
 pub use crate::io::seeded;
 pub use crate::io::turn;
-pub use crate::recovery::{cut, open};
+pub use crate::recovery::{cut, open, refill};
 pub use crate::state::{checkpoint, deleted_topics, json_table, lock, queue_ends, rocksdb_tables};
 pub use crate::timer::{timer_check, timer_log, timer_wheel};

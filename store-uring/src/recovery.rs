@@ -6,7 +6,8 @@
 //!    with damaged files, or an index that lost a file, moves the start back to the end of its intact part.
 //! 2. Scan the log record by record; [`Recovery::dispatch_record`] has the rules for each entry. If the scan meets a
 //!    queue offset whose missing predecessors lie before the start, it is repeated from that earlier position.
-//! 3. Undecodable bytes end the log. Below L they count as damage instead, and are skipped if intact records follow.
+//! 3. Zeros or undecodable bytes end the log. Below L they count as damage instead, and are skipped if intact records
+//!    follow.
 //! 4. Flush and sync everything, then write the checkpoint. Before any change that the checkpoint on disk would not
 //!    cover, recovery writes a lower checkpoint and marks the store as running. A crash during recovery therefore only
 //!    makes the next start repeat the work.
@@ -18,6 +19,7 @@ mod lost_queues;
 pub mod open;
 pub(crate) mod queue_scan;
 mod rebuild;
+pub mod refill;
 mod renumbered;
 mod several_dirs;
 
@@ -430,8 +432,8 @@ impl<'a, I: Io> Recovery<'a, I> {
                     break;
                 }
                 At::Record(bytes) => bytes,
-                At::End => break,
-                At::Bad(what) => {
+                found @ (At::End | At::Bad(_)) => {
+                    let what = if let At::Bad(what) = found { what } else { "nothing is written here" };
                     let bad = cursor.at();
                     if self.is_damage(bad, synced_to, &mut cursor).await? {
                         let to = cursor.at();
@@ -442,7 +444,9 @@ impl<'a, I: Io> Recovery<'a, I> {
                         continue;
                     }
                     cursor.seek(bad);
-                    self.cut_log(bad, what);
+                    if found != At::End {
+                        self.cut_log(bad, what);
+                    }
                     break;
                 }
             };
