@@ -10,7 +10,6 @@ import java.util.Map;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
-import java.util.stream.Stream;
 import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
@@ -129,33 +128,32 @@ public final class Migration {
                     traffic.consume();
                     return traffic.goesOn(50);
                 });
-                must("1: closed segments are copied", this::copyClosed);
-                must("2: ours follows as a slave", () -> {
+                must("1: ours follows as a slave", () -> {
                     newBroker = start(Broker.Make.OURS, false, false);
                     Checks.await("the slave in step", 120, this::inStep);
                     Checks.equal(0L, atNew.min(TOPIC, 0), () -> "the slave's first message of queue 0");
                     return traffic.goesOn(50);
                 });
-                must("3: no more writes, and the slave has all", () -> {
+                must("2: no more writes, and the slave has all", () -> {
                     admin.wipeWritePermOfBroker(nameServer, BROKER_NAME);
                     Checks.await("writes have ceased", 120, () -> traffic.allRefused() && end(atNew) == end(atOld));
                     long committed = atOld.committed(GROUP, TOPIC, 0);
                     Checks.await("the offsets at the slave", 90, () -> atNew.committed(GROUP, TOPIC, 0) >= committed);
                     return end(atOld) + " bytes";
                 });
-                must("4: ours becomes the master", () -> {
+                must("3: ours becomes the master", () -> {
                     oldBroker.stop();
                     newBroker.stop();
                     newBroker = start(Broker.Make.OURS, false, true);
                     return traffic.goesOn(100);
                 });
-                must("5: Apache's follows it", () -> {
+                must("4: Apache's follows it", () -> {
                     oldBroker = start(Broker.Make.APACHE, true, false);
                     traffic.goesOn(50);
                     Checks.await("Apache's slave in step", 120, this::inStep);
                     return traffic.goesOn(50);
                 });
-                must("6: Apache's is removed", () -> {
+                must("5: Apache's is removed", () -> {
                     oldBroker.stop();
                     oldBroker = null;
                     return traffic.goesOn(100);
@@ -235,32 +233,6 @@ public final class Migration {
 
         private boolean inStep() throws Exception {
             return end(atNew) > 0 && end(atOld) > 0 && Math.abs(end(atOld) - end(atNew)) < 16_384;
-        }
-
-        /** All but the newest, which alone is written to. */
-        private String copyClosed() throws IOException {
-            Path to = Files.createDirectories(store(false).resolve("commitlog"));
-            List<Path> segments;
-            try (Stream<Path> files = Files.list(store(true).resolve("commitlog"))) {
-                segments = files.filter(file -> file.getFileName().toString().matches("[0-9]{20}")).sorted().toList();
-            }
-            // Apache's broker makes the next one ahead: what is closed lies before the one that its log ends in.
-            long end;
-            try {
-                end = end(atOld);
-            } catch (Exception e) {
-                throw new IOException(e);
-            }
-            int copied = 0;
-            for (Path segment : segments) {
-                if (Long.parseLong(segment.getFileName().toString()) + SEGMENT_BYTES <= end) {
-                    Files.copy(segment, to.resolve(segment.getFileName()));
-                    copied++;
-                }
-            }
-            int count = copied;
-            Checks.that(count >= 3, () -> "only " + count + " closed segments");
-            return copied + " segments";
         }
 
         private Path store(boolean ofOld) {

@@ -69,6 +69,9 @@ impl Copier {
         if self.log.borrow().is_none() {
             return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
         }
+        if shard.get::<Writer>().is_reserve_spent.get() {
+            return Err(StoreError::DiskFull);
+        }
         let to = match self.keep_in_ring(shard, &piece).await? {
             Some(to) => to,
             None => {

@@ -1,5 +1,5 @@
 //! Controller mode: resets a replica that is so far behind that its master has already deleted the next bytes it needs.
-//! The replica moves its log aside, and replicates from scratch.
+//! The replica moves its log aside, and replicates from scratch. So does any slave that has lost its only segment.
 //!
 //! The running broker writes a marker file and restarts. Startup then moves the log, and repeats the move after a
 //! crash.
@@ -21,16 +21,25 @@ const MARKER: &str = "freshStart.json";
 /// every segment, as Apache's broker requires.
 const PREFIX: &str = "0-set-aside-";
 /// Directories under the store root whose contents were built from the old log.
-const DERIVED_DIRS: [&str; 5] = [QueueType::Plain.dir(), QueueType::Batch.dir(), EXTENSION_DIR, "index", "timerlog"];
+const DERIVED_DIRS: [&str; 6] =
+    [QueueType::Plain.dir(), QueueType::Batch.dir(), EXTENSION_DIR, "queuesums", "index", "timerlog"];
 const DERIVED_FILES: [&str; 5] =
     ["checkpoint", "timerwheel", "config/queueEnds.json", "config/keptQueueEnds.json", "config/ring.json"];
 
 /// Writes the marker file for a log that ends at `end`, and requests a restart. Runs on the replication shard.
 pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
-    let path = table_file::path(&shard.config().store_root, MARKER);
-    json_table::save_without_backup(&shard.io, &path, end.to_string().as_bytes()).await?;
+    write_order(&shard.io, &shard.config(), end).await?;
     shard.get::<Replication>().stop.request_restart();
     Ok(())
+}
+
+pub(in crate::replication) async fn write_order(
+    io: &crate::Io,
+    config: &BrokerConfig,
+    end: u64,
+) -> Result<(), StoreError> {
+    let path = table_file::path(&config.store_root, MARKER);
+    json_table::save_without_backup(io, &path, end.to_string().as_bytes()).await
 }
 
 /// Counts the logs that were moved aside and not yet deleted.
@@ -46,6 +55,12 @@ pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
     let (root, order) = (&config.store_root, table_file::path(&config.store_root, MARKER));
     let Some(end) = fs::read_to_string(&order).ok().and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
     let name = format!("{PREFIX}{end}");
+    // A log that has grown beyond the segment allocated ahead shows that the marker is an old one, which was restored.
+    let files = config.log_dirs().all().iter().flat_map(|dir| entries(dir).unwrap_or_default()).collect::<Vec<_>>();
+    let last = files.iter().filter_map(|path| path.file_name()?.to_str()?.parse::<u64>().ok()).max();
+    if last.is_some_and(|last| last > end.saturating_add(config.segment_bytes)) {
+        return fs::remove_file(&order).map_err(|source| StoreError::File { op: "remove", path: order, source });
+    }
     let done = (|| {
         for dir in config.log_dirs().all() {
             let aside = dir.join(&name);

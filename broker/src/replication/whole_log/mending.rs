@@ -1,0 +1,71 @@
+//! Chooses the peer from which a running replica fetches a segment.
+use super::Files;
+use super::fetch::{FetchError, Fetcher};
+use super::peers::Poll;
+use crate::shard::Shard;
+use hashbrown::HashMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tracing::{debug, info, warn};
+use uringmq_store::StoreError;
+
+/// How long a peer whose copy of a segment was unusable is not asked for it.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// Ordered by how much hope is left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Outcome {
+    Fetched,
+    NobodyHasIt,
+    OnlyApacheHasIt,
+    NoRoom,
+    Later,
+}
+
+#[derive(Default)]
+pub(super) struct Mending {
+    /// When a peer's copy of a segment was found unusable.
+    unusable: HashMap<(String, u64), Instant>,
+}
+
+impl Mending {
+    pub async fn fetch(
+        &mut self,
+        shard: &Rc<Shard>,
+        files: &Files,
+        poll: &Poll,
+        start: u64,
+    ) -> Result<Outcome, StoreError> {
+        let fetcher = Fetcher { files, limits: shard.config().retention_policy().space_limits(), is_log_open: true };
+        let end = (start + files.segment_bytes()).min(poll.own_end);
+        let mut outcome = if poll.awaited > 0 { Outcome::Later } else { Outcome::NobodyHasIt };
+        self.unusable.retain(|_, since| since.elapsed() < RETRY);
+        for peer in poll.peers.iter().filter(|peer| peer.status.min <= start && end <= peer.status.end) {
+            let key = (peer.address.clone(), start);
+            if !peer.serves_segments {
+                outcome = outcome.max(Outcome::OnlyApacheHasIt);
+                continue;
+            }
+            if self.unusable.contains_key(&key) {
+                continue;
+            }
+            match fetcher.copy(peer, start..end).await {
+                Ok(()) => {
+                    shard.run_on_all(|each| async move { each.reader.clear() }).await;
+                    info!(start, from = peer.address, "fetched a commit log segment");
+                    return Ok(Outcome::Fetched);
+                }
+                Err(FetchError::Store(error)) => return Err(error),
+                Err(FetchError::Peer(error)) => {
+                    debug!(start, from = peer.address, %error, "failed to fetch a commit log segment; retrying");
+                    outcome = Outcome::Later;
+                }
+                Err(error) => {
+                    warn!(start, from = peer.address, %error, "failed to fetch a commit log segment");
+                    self.unusable.insert(key, Instant::now());
+                }
+            }
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,85 @@
+//! Keeps the whole commit log on every replica. A replica deletes a segment only after its master has, and fetches from
+//! a peer the segments that it has lost or never had.
+//!
+//! Fetched records go straight into the segment's file, and never replace an intact record. If the queues were built
+//! without them, the broker restarts and recovery builds them again.
+mod extent;
+mod fetch;
+mod mending;
+pub(crate) mod opening;
+pub(crate) mod peers;
+pub(crate) mod retention;
+mod space;
+mod survey;
+mod watch;
+
+pub(crate) use watch::start;
+
+use crate::shard::Shard;
+use extent::Extent;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Instant;
+use uringmq_remoting::connection::Conn;
+use uringmq_store::StoreError;
+use uringmq_store::turn::AsyncLock;
+
+type Files = uringmq_store::refill::SegmentFiles<crate::Io>;
+
+/// The finding that says which segments this replica lacks.
+const FINDING: &str = "commitLog";
+/// The finding that reports a loss at either end of the log, which no peer could make good.
+const LOSS_FINDING: &str = "commitLogLoss";
+
+/// Lives on shard 0.
+#[derive(Default)]
+pub(crate) struct WholeLog {
+    is_running: Cell<bool>,
+    extent: RefCell<Extent>,
+    saved: RefCell<Extent>,
+    saving: AsyncLock,
+    /// No segment is deleted meanwhile, which could leave a gap after the fetched ones.
+    is_fetching: Cell<bool>,
+    /// The end of the last segment that retention may delete.
+    released: Cell<u64>,
+    /// Whether this master deletes that segment for lack of space, while its slaves keep it.
+    is_kept_by_slaves: Cell<bool>,
+    /// Since when this broker has refused sends for lack of space.
+    full_since: Cell<Option<Instant>>,
+    /// Since when some peer has not responded.
+    silent_since: Cell<Option<Instant>>,
+    /// Apache's broker logs each request that it does not know, so it gets one on each connection.
+    apache_conns: RefCell<Vec<Rc<Conn>>>,
+}
+
+impl WholeLog {
+    fn of(shard: &Shard) -> &Self {
+        shard.assert_shard_zero();
+        shard.private()
+    }
+
+    /// The start of the first segment that retention is not deleting.
+    fn first(&self, shard: &Shard) -> u64 {
+        shard.marks.min().0.max(self.released.get())
+    }
+
+    async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
+        let _turn = self.saving.take().await;
+        let extent = self.extent.borrow().clone();
+        if extent != *self.saved.borrow() {
+            extent.save(&shard.io, &shard.config()).await?;
+            self.saved.replace(extent);
+        }
+        Ok(())
+    }
+}
+
+fn files(shard: &Shard) -> Files {
+    Files::new(shard.io.clone(), &shard.config().to_store_config())
+}
+
+/// Whether this slave is configured to keep less or more of the log than its master.
+fn has_own_retention(shard: &Shard) -> bool {
+    let config = shard.config();
+    shard.is_slave() && (config.learner || config.sync_from_last_file)
+}

@@ -1,0 +1,75 @@
+//! Decides whether a replica may delete a segment that its retention has selected. Runs on shard 0.
+//!
+//! A slave needs a reason of its own, and its master must no longer have the segment. So neither its own full disk nor
+//! the master's loss of a segment makes it delete one.
+use super::{WholeLog, has_own_retention, peers};
+use crate::control::Control;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_proto::types::PhyOffset;
+
+/// How long a master refuses sends for lack of space, in the hope of being replaced.
+const HAND_OVER_MAX: Duration = Duration::from_secs(60);
+
+/// Whether the segment that ends at `end` may go. `is_forced` says that only a lack of space selects it.
+pub(crate) async fn permits(shard: Rc<Shard>, end: PhyOffset, is_forced: bool) -> bool {
+    let state = WholeLog::of(&shard);
+    state.is_kept_by_slaves.set(false);
+    if state.is_fetching.get() {
+        return false;
+    }
+    if shard.is_slave() {
+        return has_own_retention(&shard) || is_deleted_by_master(&shard, end.0).await;
+    }
+    let is_alone = state.extent.borrow().peers.is_empty() && shard.marks.in_sync() <= 1;
+    !is_forced || is_alone || permits_force(&shard, end.0).await
+}
+
+async fn is_deleted_by_master(shard: &Rc<Shard>, end: u64) -> bool {
+    if end <= WholeLog::of(shard).extent.borrow().expired {
+        return true;
+    }
+    let Some(master) = shard.get::<Control>().registration.master() else {
+        // A slave with only `haMasterAddress` can never ask.
+        let config = shard.config();
+        return !config.controller_mode && config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server;
+    };
+    peers::bounds(shard, &master).await.is_some_and(|log| log.min >= end)
+}
+
+/// If a second replica is short of space too, the disks limit the group's retention. Otherwise the fault is this master's,
+/// and it deletes only if the others cannot take over.
+async fn permits_force(shard: &Rc<Shard>, end: u64) -> bool {
+    let (poll, state, config) = (peers::poll(shard).await, WholeLog::of(shard), shard.config());
+    let members = || poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
+    if end <= state.extent.borrow().expired || members().any(|status| !status.has_room) {
+        return true;
+    }
+    state.is_kept_by_slaves.set(members().count() + poll.awaited > 0);
+    let successors = members().filter(|status| status.is_complete).count() + poll.awaited;
+    let has_waited = state.full_since.get().is_some_and(|since| since.elapsed() >= HAND_OVER_MAX);
+    !config.controller_mode || has_waited || successors < config.min_in_sync_replicas.max(1) as usize
+}
+
+/// Records that the permitted segment is deleted next. Returns false if it must stay, because a fetch has begun since.
+pub(crate) async fn release(shard: &Shard, end: PhyOffset) -> bool {
+    let state = WholeLog::of(shard);
+    if state.is_fetching.get() {
+        return false;
+    }
+    state.released.set(end.0);
+    {
+        let mut extent = state.extent.borrow_mut();
+        if has_own_retention(shard) {
+            extent.start = end.0;
+        } else if !state.is_kept_by_slaves.get() {
+            extent.expire(end.0);
+        }
+    }
+    if let Err(error) = state.save(shard).await {
+        warn!(%error, "failed to save the extent of the commit log; retrying");
+    }
+    true
+}
