@@ -6,7 +6,7 @@ use crate::delivery::escape::{self, Escape};
 use crate::handlers::request::{Answer, Request};
 use crate::replication::acting::hand_over;
 use crate::replication::controller::Replicas;
-use crate::replication::{Replication, forward, healing, master_clock, state_log};
+use crate::replication::{Replication, forward, healing, master_clock, state_log, whole_log};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -154,11 +154,17 @@ pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Re
 pub(crate) async fn read_commit_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ReadCommitLog::decode(req.cmd)?;
     check_node(shard, req)?;
+    if let Some(response) = healing::take_announcement(shard, req.cmd)? {
+        return Ok(response);
+    }
     if h.repair {
         healing::repair_from(shard.clone(), h.offset as u64).await;
     }
     let _reserved = shard.reserve_response(req.origin, healing::CHUNK_BYTES).await?;
-    healing::read_for_peer(shard, &h).await
+    match req.cmd.ext.get(whole_log::peers::GROUP) {
+        Some(group) => whole_log::peers::serve(shard, &h, group).await,
+        None => healing::read_for_peer(shard, &h).await,
+    }
 }
 
 #[cfg(test)]

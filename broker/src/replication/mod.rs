@@ -35,6 +35,7 @@ pub mod sync_set;
 pub mod tables;
 pub mod truncate;
 mod users;
+pub(crate) mod whole_log;
 
 use crate::base::placement::ShardId;
 use crate::base::stop_signal::StopHandle;

@@ -7,8 +7,9 @@ use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::stats;
 use crate::replication::agree::MasterLogClient;
 use crate::replication::state_log;
+use crate::replication::whole_log::{self, retention};
 use crate::shard::Shard;
-use crate::writer::removal::{self, ExpiringSegment, Vacated};
+use crate::writer::removal::{self, Callbacks, ExpiringSegment, Vacated};
 use crate::writer::sync_log;
 use std::rc::Rc;
 use tracing::{debug, error, info, warn};
@@ -35,7 +36,12 @@ enum DeletionBlocked {
 /// Enables the deletion of commit log segments. Call once all services have started, so that their pending messages can
 /// be preserved.
 pub(super) async fn start(shard: &Rc<Shard>) {
-    removal::allow(shard, |shard, expiring| Box::pin(vacate(shard, expiring))).await;
+    whole_log::start(shard).await;
+    let callbacks = Callbacks {
+        permits: |shard, end, is_forced| Box::pin(retention::permits(shard, end, is_forced)),
+        evacuate: |shard, expiring| Box::pin(vacate(shard, expiring)),
+    };
+    removal::allow(shard, callbacks).await;
 }
 
 async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
@@ -61,6 +67,9 @@ async fn vacate(shard: Rc<Shard>, expiring: ExpiringSegment) -> Vacated {
     }
     state_log::save(&shard).await;
     let unconsumed = stats::unconsumed_below(&shard, expiring.end).await;
+    if !retention::release(&shard, expiring.end).await {
+        return Vacated { copied_bytes, outcome: Err("missing segments are being fetched".to_owned()) };
+    }
     let report = move |shard: &Shard| match unconsumed {
         Ok(unconsumed) => stats::report_expired(shard, unconsumed),
         Err(error) => warn!(%error, "failed to count the unconsumed messages of a deleted segment"),

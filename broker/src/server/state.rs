@@ -15,6 +15,7 @@ use crate::replication::Replication;
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
 use crate::replication::state_log::StateLog;
+use crate::replication::whole_log::WholeLog;
 use crate::server::forwarding::Forwarding;
 use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
@@ -31,6 +32,7 @@ pub struct ShardState {
     state_log: StateLog,
     replicated: Replicated,
     healing: Healing,
+    whole_log: WholeLog,
     forwarding: Forwarding,
     #[deprecated(note = "use `shard.try_get::<Writer>()`")]
     pub writer: Option<Writer>,
@@ -74,6 +76,7 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
         state_log: StateLog::default(),
         replicated: Replicated::default(),
         healing: Healing::default(),
+        whole_log: WholeLog::default(),
         forwarding,
         writer: roles.writer,
         control: roles.control,
@@ -92,7 +95,8 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
 
 impl ComponentSet for ShardState {
     fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
-        let all: [&dyn Any; 5] = [&self.forwarding, &self.delivered, &self.state_log, &self.replicated, &self.healing];
+        let all: [&dyn Any; 6] =
+            [&self.forwarding, &self.delivered, &self.state_log, &self.replicated, &self.healing, &self.whole_log];
         all.into_iter().find(|component| Any::type_id(*component) == wanted)
     }
 

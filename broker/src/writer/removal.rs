@@ -14,12 +14,17 @@ use std::time::Duration;
 use tracing::{debug, error, info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
-use uringmq_store::retention::{Decision, Situation};
+use uringmq_store::retention::{self, Decision, Policy, Situation};
 use uringmq_store::{StoreError, checkpoint};
 
-/// A callback that asks the delivery services to copy their pending messages out of the oldest segment. Runs on
-/// shard 0.
-pub(crate) type EvacuateSegment = fn(Rc<Shard>, ExpiringSegment) -> LocalBoxFuture<'static, Vacated>;
+/// What the higher layers do before the oldest segment is deleted. Both run on shard 0.
+#[derive(Clone, Copy)]
+pub(crate) struct Callbacks {
+    /// Whether the replica group lets the segment that ends at this offset go. The flag says that it has not expired.
+    pub permits: fn(Rc<Shard>, PhyOffset, bool) -> LocalBoxFuture<'static, bool>,
+    /// Asks the delivery services to copy their pending messages out of the segment.
+    pub evacuate: fn(Rc<Shard>, ExpiringSegment) -> LocalBoxFuture<'static, Vacated>,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExpiringSegment {
@@ -45,7 +50,7 @@ pub(crate) struct Vacated {
 #[derive(Default)]
 pub(super) struct Removal {
     /// No segment is removed before this is set.
-    evacuate: Cell<Option<EvacuateSegment>>,
+    callbacks: Cell<Option<Callbacks>>,
     /// For each time that pending messages were copied out of an expiring segment: the commit log's end offset
     /// afterwards, and the bytes copied. An entry is dropped once those copies are deleted too.
     copies: RefCell<VecDeque<(PhyOffset, u64)>>,
@@ -65,15 +70,26 @@ impl Removal {
 }
 
 /// Enables segment deletion. Call once the delivery services have loaded their pending messages.
-pub(crate) async fn allow(shard: &Rc<Shard>, evacuate: EvacuateSegment) {
-    let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.evacuate.set(Some(evacuate)) };
+pub(crate) async fn allow(shard: &Rc<Shard>, callbacks: Callbacks) {
+    let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.callbacks.set(Some(callbacks)) };
     shard.run_on(shard.writer_shard, set).await;
+}
+
+async fn is_permitted(shard: &Rc<Shard>, end: PhyOffset, is_forced: bool) -> bool {
+    let Some(Callbacks { permits, .. }) = shard.get::<Writer>().removal.callbacks.get() else { return false };
+    shard.run_on(0, move |zero| permits(zero, end, is_forced)).await == Some(true)
+}
+
+/// The number of oldest segments that are beyond the limits of age or size.
+fn count_expired(config: &BrokerConfig, situation: &Situation<'_>) -> usize {
+    let unforced = Policy { force_enabled: false, ..config.retention_policy() };
+    retention::decide(&unforced, &Situation { manual: true, ..*situation }).remove
 }
 
 /// Saves what is still needed from the segment that ends at `end`. Returns `None` if the segment must stay.
 async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool) -> Option<Report> {
     let removal = &shard.get::<Writer>().removal;
-    let evacuate = removal.evacuate.get()?;
+    let evacuate = removal.callbacks.get()?.evacuate;
     if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
         debug!(%end, "the oldest segment is kept until the tier has it");
         return None;
@@ -111,6 +127,7 @@ pub(super) async fn remove_oldest(
 ) -> Result<usize, StoreError> {
     let keeper = &shard.get::<Writer>().keeper;
     let (mut removed, mut asked) = (0, !decision.forced);
+    let expired = count_expired(config, situation);
     while removed < decision.remove {
         let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
         let before = keeper.min();
@@ -119,6 +136,9 @@ pub(super) async fn remove_oldest(
         let may_drop = removed == 0 && decision.forced && (decision.over || situation.no_space);
         let mut report = None;
         if next <= synced {
+            if !is_permitted(shard, next, removed >= expired).await {
+                break;
+            }
             report = release(shard, next, situation.manual, may_drop).await;
             if report.is_none() {
                 break;

@@ -2,12 +2,15 @@
 use super::executor;
 use crate::Io;
 use crate::base::clock::{LogEnd, Timeline};
+use crate::base::findings::Findings;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
 use crate::replication::healing::fresh_start;
+use crate::replication::whole_log::opening::Opening;
 use crate::server::error::OpenError;
 use crate::shard::clock_file;
+use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_store::commit_log::replay::replay;
@@ -20,6 +23,7 @@ use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
 pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
+    findings: Arc<Findings>,
     cpu: usize,
 ) -> Result<(Opened, TimerFiles, Option<Timeline>, LogEnd), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
@@ -41,8 +45,12 @@ pub(super) fn open_store(
             }
             store.topic_forms = control::topic_forms(&io, &config).await?;
             let checkpoint_ms = io.metadata(&store.root.join("checkpoint")).await.map_or(0, |found| found.modified_ms);
+            let opening = Opening::begin(&io, &config).await?;
             let replayed = replay(&io, &store).await?;
             let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
+            if let Some(opening) = opening {
+                opening.finish(&opened, &findings).await;
+            }
             let timers = timer::stored_files(&io, &config, opened.clean).await?;
             if opened.report.ordered_cut.is_some() {
                 timer::cut(&io, &timers, &opened).await?;
