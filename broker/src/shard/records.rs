@@ -136,7 +136,10 @@ impl Shard {
         let copy = |tail: &TailCache| tail.get(phy, bytes).map(|stored| out.extend_from_slice(stored));
         let Located::OnDisk(limit) = self.locate(phy, self.marks.readable(), copy).await? else { return Ok(()) };
         let read = self.reader.read_record(phy, bytes, limit, out).await;
-        if matches!(read, Err(StoreError::Corrupt { .. }))
+        // A segment whose file is missing reads as if it had expired.
+        let is_in_log = || bytes > 0 && self.marks.min() <= phy && phy + u64::from(bytes) <= limit;
+        let is_missing = matches!(read, Err(StoreError::OutOfRange(_))) && is_in_log();
+        if (is_missing || matches!(read, Err(StoreError::Corrupt { .. })))
             && let Some(record) = Box::pin(self.repaired(phy, bytes, limit)).await?
         {
             out.extend_from_slice(&record);

@@ -6,6 +6,7 @@ use crate::base::off_shard::run_off_shard;
 use crate::control::{Control, confirm};
 use crate::replication::calls;
 use crate::shard::Shard;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -138,6 +139,9 @@ pub(crate) async fn record(shard: &Rc<Shard>, at: PhyOffset, bytes: u32) -> Resu
     let is_alone = !confirm::is_replicated(shard) && copies::peers(shard).await.is_empty();
     let outcome = match window(shard, at.0, start, (bytes as usize).clamp(ALIGN, WINDOW_BYTES)).await {
         Ok(outcome) => outcome,
+        Err(_) if at < shard.marks.min() => return Ok(None),
+        // Retention removes a file shortly before the log's start moves. The scrub reports one that stays missing.
+        Err(StoreError::Io { source, .. }) if is_alone && source.kind() == ErrorKind::NotFound => return Ok(None),
         Err(_) if is_alone => return give_up(),
         Err(error) => return Err(error),
     };

@@ -11,6 +11,8 @@ use tracing::{info, warn};
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// The longest sleep, which bounds how late a configuration change is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
+/// Retention removes a file before the start of the log moves, so a failed read counts as damage only after this time.
+const EXPIRY_WAIT: Duration = Duration::from_secs(1);
 
 /// Scrubs the log periodically until shutdown begins.
 pub(super) async fn run(shard: Rc<Shard>) {
@@ -48,6 +50,7 @@ async fn scrub(shard: &Rc<Shard>, range: Range<u64>) -> Option<u64> {
         match repair::window(shard, at, Start::Known, WINDOW_BYTES).await {
             Ok(outcome) => (next, unsealed) = (outcome.next, unsealed + outcome.unsealed),
             Err(error) => {
+                shard.sleep(EXPIRY_WAIT).await;
                 if at >= shard.marks.min().0 {
                     warn!(at, %error, "failed to scrub a commit log segment");
                     Healing::of(shard).damage.add(&shard.findings, at);
