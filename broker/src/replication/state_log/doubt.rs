@@ -31,8 +31,8 @@ fn report_as(shard: &Shard, level: Level) {
     let remedy = match shard.is_slave() {
         true => "this slave waits for a snapshot from its master",
         false => {
-            "this master's log cannot restore the tables; make another replica the master, or accept them by one \
-             start with replicateState=false"
+            "this master's log cannot restore the tables; make another replica the master, restart once the log is \
+             repaired, or accept the tables by one start with replicateState=false"
         }
     };
     shard.findings.set(FINDING, level, format!("{why}; {remedy}"));
