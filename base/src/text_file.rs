@@ -1,6 +1,7 @@
 //! Reads and saves the files that people edit: configurations, ACL files, credentials and certificates. These calls
 //! block.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+use crate::kept_files;
 use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -72,7 +73,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 
 /// Reads a file and [`decode`]s it.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&fs::read(path)?)
+    decode(&kept_files::read(path)?)
 }
 
 /// Replaces the content of a file with the result of `edit`, which receives the old content. A missing file is created

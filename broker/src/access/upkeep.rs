@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_base::kept_files;
 use uringmq_runtime::sleep;
 use uringmq_security::acl::{AclStore, Caller, Table};
 
@@ -39,9 +40,14 @@ pub async fn with_keeper<T: Send + 'static>(
 /// Reloads the files of ACL 1.0 until the broker stops.
 pub async fn watch_files(shard: Rc<Shard>) {
     while shard.get::<Access>().keeper.is_plain() && !shard.stopping.is_closed() {
-        with_keeper(&shard, AclStore::reload).await;
+        with_keeper(&shard, reload).await;
         sleep(RELOAD_PERIOD).await;
     }
+}
+
+fn reload(users: &AclStore) {
+    // The store logs why it has not taken the files.
+    let _ = kept_files::reload(|| if users.reload() { Ok(()) } else { Err(()) });
 }
 
 fn review(shard: &Shard) {

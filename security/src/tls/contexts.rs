@@ -17,6 +17,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion, version};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_base::kept_files;
 use uringmq_proto::settings::security::world_readable_warning;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ pub(crate) fn watched(config: &SecurityConfig, is_required: bool) -> Result<Arc<
             let now = contents(&config);
             if now != seen {
                 seen = now;
-                match Contexts::build(&config).map(|new| contexts.store(Arc::new(new))) {
+                match kept_files::reload(|| Contexts::build(&config)).map(|new| contexts.store(Arc::new(new))) {
                     Ok(()) => info!("TLS certificates reloaded"),
                     Err(why) => warn!("{why}; the previous TLS certificates stay in use"),
                 }
@@ -87,7 +88,7 @@ fn contents(c: &SecurityConfig) -> Vec<Option<Vec<u8>>> {
         &c.trusted_for_clients,
         &c.trusted_for_servers,
     ];
-    paths.into_iter().filter(|path| is_set(path)).map(|path| std::fs::read(path).ok()).collect()
+    paths.into_iter().filter(|path| is_set(path)).map(|path| kept_files::read(path).ok()).collect()
 }
 
 impl Contexts {

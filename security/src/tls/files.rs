@@ -1,6 +1,5 @@
 //! Reads certificates and private keys in the formats that OpenSSL, keytool and text editors produce. All file access
 //! is blocking.
-#![expect(clippy::disallowed_methods, reason = "runs at startup and on the thread that watches the files")]
 use super::error::TlsError;
 use super::provider::{P521Key, cryptography};
 use super::x509::Certificate;
@@ -13,7 +12,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use sec1::EcPrivateKey;
 use std::path::Path;
 use std::sync::Arc;
-use uringmq_base::text_file;
+use uringmq_base::{kept_files, text_file};
 
 enum Content {
     Pem(String),
@@ -22,7 +21,7 @@ enum Content {
 
 fn read(key: &str, path: &Path) -> Result<Content, TlsError> {
     let failed = |source| TlsError::Read { key: key.to_owned(), path: path.to_owned(), source };
-    let bytes = std::fs::read(path).map_err(failed)?;
+    let bytes = kept_files::read(path).map_err(failed)?;
     match bytes.as_slice() {
         [0xfe, 0xed, 0xfe, 0xed, ..] => Err(TlsError::JavaKeyStore { key: key.to_owned(), path: path.to_owned() }),
         // A PKCS#12 file is an ASN.1 SEQUENCE that starts with the version number 3.
