@@ -9,16 +9,20 @@
 //! - `memory.rs` divides the memory ceiling, and `rates.rs` parses rate limits.
 //! - `io_mode.rs` holds the I/O back end that was selected at startup.
 //! - `system_properties.rs` applies Apache's system properties that stand for keys.
-//! - `rules.rs` checks constraints between values.
+//! - `rules.rs` checks constraints between values, and `risks.rs` names those that can lose messages.
+//! - `group/` holds the settings of the replica group, and `group_keys.rs` puts them in force.
 mod accepted;
 mod address_server;
+pub(crate) mod group;
 mod group_ids;
+mod group_keys;
 mod grpc;
 mod io_mode;
 mod keys;
 mod machine;
 pub(crate) mod memory;
 mod rates;
+mod risks;
 mod rules;
 mod system_properties;
 mod tier;
@@ -34,6 +38,7 @@ mod tests;
 mod values;
 
 pub(crate) use group_ids::GroupIds;
+pub(crate) use group_keys::GROUP_KEYS;
 pub use grpc::GrpcConfig;
 pub(crate) use io_mode::IoMode;
 pub use keys::BrokerConfig;
@@ -53,7 +58,7 @@ use uringmq_proto::frame::{FRAME_BYTES_MAX, HEADER_ROOM_BYTES, LARGE_FRAME_BYTES
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::properties;
 use uringmq_proto::settings::file;
-use uringmq_proto::settings::listed::{ByCores, Fault, Settings};
+use uringmq_proto::settings::listed::{ByCores, Fault, Listed, Settings};
 use uringmq_proto::settings::reader::{Loaded, Reader};
 use uringmq_proto::settings::refused::Refused;
 use uringmq_proto::settings::update::{Changes, Update};
@@ -108,6 +113,10 @@ impl Settings for BrokerConfig {
     }
 
     fn read_from(&mut self, _: &Path, _: impl Fn(&str) -> bool) {}
+
+    fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
+        self.given = Self::keys().iter().map(|key| key.name).filter(|key| is_given(key)).collect();
+    }
 
     fn has_data(&self) -> bool {
         // The Apache broker creates the commit log directory only with the first message, so check `config` too.

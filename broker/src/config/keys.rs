@@ -2,10 +2,12 @@
 //! description. The configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are
 //! all generated from this table. Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says
 //! "UringMQ only".
+use super::group::GroupSettings;
 use super::memory::CACHE_BYTES_DEFAULT;
 use super::rates::Rates;
 use super::values::{AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, TopicNames};
 use super::{IoMode, QUEUES_MAX};
+use arc_swap::ArcSwap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +31,11 @@ listed_config! {
         /// `brokerIP1` resolved: the store host of every record.
         pub store_ip: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
         pub(crate) pending: Pending = Pending::new();
+        /// The honoured keys that the file, the environment or a flag sets.
+        pub(crate) given: Arc<[&'static str]> = Arc::default();
+        /// What requests have set since the first start of this process, except the group's keys. All copies share it.
+        pub(crate) updates: Arc<ArcSwap<Pending>> = Arc::default();
+        pub(crate) group: Arc<GroupSettings> = Arc::default();
         /// The properties that every single send gets: region, trace switch, cluster. See `rebuild_added_properties`.
         pub(crate) stamp: String = String::new();
         /// The TLS and signing state, built from `security` when the broker starts.
@@ -295,7 +302,7 @@ listed_config! {
     /// The entries of an index file.
     "maxIndexNum" => index_items: u32 = 20_000_000, Restart, 2..=2_147_483_647;
     /// The delay of each level. Messages that wait in a removed level are still delivered.
-    "messageDelayLevel" => delay_levels: DelayLevels = DelayLevels::default(), Restart;
+    group(Unordered) "messageDelayLevel" => delay_levels: DelayLevels = DelayLevels::default(), Restart;
     /// The largest body of a new message. The frame limit, at least 16 MiB, follows it.
     "maxMessageSize" => message_bytes_max: usize = 4 << 20, AtOnce, Limit::Capped(1, MESSAGE_BYTES_MAX);
 
@@ -342,7 +349,7 @@ listed_config! {
 
     ["Retention"]
     /// The hours after which a segment expires.
-    "fileReservedTime" => file_reserved_hours: u32 = 72, AtOnce;
+    group(Larger) "fileReservedTime" => file_reserved_hours: u32 = 72, AtOnce;
     /// The local hours at which expired segments are deleted.
     "deleteWhen" => delete_when: Hours = Hours(vec![4]), AtOnce;
     /// How often retention runs, in ms.
@@ -352,7 +359,7 @@ listed_config! {
     /// The maximum number of segments deleted in one run.
     "deleteFileBatchMax" => delete_files_max: usize = 10, AtOnce;
     /// Allows deleting unexpired segments when the disk fills.
-    "cleanFileForciblyEnable" => clean_forcibly: bool = true, AtOnce;
+    group(Off) "cleanFileForciblyEnable" => clean_forcibly: bool = true, AtOnce;
     /// Above this disk use, in percent, expired segments are deleted at any hour.
     "diskMaxUsedSpaceRatio" => disk_max_used_percent: u8 = 75, AtOnce, Limit::Clamped(10, 95);
     /// Above this disk use unexpired segments are deleted too.
@@ -364,7 +371,7 @@ listed_config! {
     /// UringMQ only. With less free space writes are refused. 0: by ratio only.
     "diskFullFreeBytes" => disk_full_free_bytes: u64 = 0, AtOnce;
     /// UringMQ only. The oldest segments are deleted when the log is larger, expired or not. 0: no limit.
-    "commitLogBytesMax" => log_bytes_max: u64 = 0, AtOnce;
+    group(Cap) "commitLogBytesMax" => log_bytes_max: u64 = 0, AtOnce;
     /// UringMQ only. Topics that are refused above `diskRefuseEarlyRatio`, so that others can go on.
     "diskRefuseEarlyTopics" => disk_early_topics: TopicNames = TopicNames::default(), AtOnce;
     /// UringMQ only. The disk use for `diskRefuseEarlyTopics`, in percent.
@@ -377,12 +384,12 @@ listed_config! {
     ["Tiered storage"]
     /// The hours for which the [tier](tiering.md) keeps a topic without the attribute `reserve.time`. 0: such topics
     /// are not uploaded, and their history expires.
-    "tieredStoreFileReservedTime" => tier_hours: u32 = 72, AtOnce;
+    group(Larger) "tieredStoreFileReservedTime" => tier_hours: u32 = 72, AtOnce;
     /// The longest wait for an upload, in ms, and so about what a restore loses.
     "tieredStoreGroupCommitTimeout" => tier_period_ms: u64 = 30_000, AtOnce, Limit::Clamped(100, 3_600_000);
     /// UringMQ only. Lets a full disk delete messages that are not uploaded, and lets uploads continue after such a
     /// gap.
-    "tieredStoreAllowGaps" => tier_allows_gaps: bool = false, AtOnce;
+    group(Off) "tieredStoreAllowGaps" => tier_allows_gaps: bool = false, AtOnce;
 
     ["Reading"]
     /// The maximum number of bytes of recent messages in a pull response; used up to 15 MiB. One message is always
@@ -418,9 +425,9 @@ listed_config! {
     /// A send that slaves have not confirmed after this many ms gets FLUSH_SLAVE_TIMEOUT.
     "slaveTimeout" => slave_timeout_ms: u64 = 3_000, AtOnce;
     /// The copies that a SYNC_MASTER waits for, its own included.
-    "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce, 1..;
+    group(Quorum) "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce, 1..;
     /// With `enableSlaveActingMaster`, fewer copies suffice while slaves are missing, down to `minInSyncReplicas`.
-    "enableAutoInSyncReplicas" => auto_in_sync_replicas: bool = false, AtOnce;
+    group(Off) "enableAutoInSyncReplicas" => auto_in_sync_replicas: bool = false, AtOnce;
     /// On a slave, the master's `brokerIP2:haListenPort`. Empty: as the NameServers report it.
     "haMasterAddress" => ha_master_address: String = String::new(), Restart;
     /// A slave that is more bytes behind is not in sync.
@@ -488,17 +495,17 @@ listed_config! {
     /// Among equally long logs, the smaller value wins an election.
     "brokerElectionPriority" => election_priority: i32 = i32::MAX, Restart;
     /// A message is acknowledged when every member of the SyncStateSet has it.
-    "allAckInSyncStateSet" => all_ack_in_sync_state_set: bool = false, Restart;
+    group(On) "allAckInSyncStateSet" => all_ack_in_sync_state_set: bool = false, Restart;
     /// Sends are refused while fewer replicas are in sync. The master does not shrink the SyncStateSet below this.
-    "minInSyncReplicas" => min_in_sync_replicas: u32 = 1, AtOnce, 1..;
+    group(Quorum) "minInSyncReplicas" => min_in_sync_replicas: u32 = 1, AtOnce, 1..;
     /// How often the master checks for lagging members of the SyncStateSet, in ms.
     "checkSyncStateSetPeriod" => check_sync_state_set_ms: u64 = 5_000, Restart, 1..;
     /// A member that lags for more ms leaves the SyncStateSet.
     "haMaxTimeSlaveNotCatchup" => ha_not_caught_up_ms: u64 = 15_000, AtOnce;
     /// This broker copies the log and never joins the SyncStateSet.
     "asyncLearner" => learner: bool = false, Restart;
-    /// In controller mode, an empty slave starts at the master's last segment instead of its first. It joins the
-    /// SyncStateSet when the master's older segments have expired.
+    /// An empty slave starts at the master's last segment, fetches no older ones and keeps its own retention. In
+    /// controller mode it joins the SyncStateSet when the master's older segments have expired.
     "syncFromLastFile" => sync_from_last_file: bool = false, Restart;
 
     ["Limits (UringMQ only)"]

@@ -1,1 +1,85 @@
 //! Changes the running configuration on all shards, and keeps the group's settings. Runs on shard 0.
+use crate::base::findings::Level;
+use crate::config::BrokerConfig;
+use crate::config::group::file::{self, Stored};
+use crate::config::group::table::Table;
+use crate::control::Control;
+use crate::shard::Shard;
+use crate::shard::mesh::Msg;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tracing::info;
+use uringmq_runtime::blocking;
+
+const UNSAVED: &str = "groupSettingsFile";
+
+/// Publishes `config`, with the group's values, to every shard. Shard 0 sees it immediately.
+pub(crate) fn publish(shard: &Shard, config: &BrokerConfig) {
+    let config = Arc::new(config.with_group_values());
+    *shard.config.borrow_mut() = config.clone();
+    for other in 1..shard.shards {
+        let config = config.clone();
+        shard.mesh.push(other, Msg::Run(Box::new(move |shard| *shard.config.borrow_mut() = config)));
+    }
+}
+
+pub(crate) fn stored(shard: &Shard) -> Arc<Stored> {
+    shard.config.borrow().group.stored.load_full()
+}
+
+/// Changes the group's settings, and puts them in force. A master also logs them. Call [`save`] afterwards.
+pub(crate) fn change<T>(shard: &Shard, edit: impl FnOnce(&mut Stored) -> T) -> T {
+    shard.assert_shard_zero();
+    let (config, before) = (shard.config(), stored(shard));
+    let mut after = Stored::clone(&before);
+    let outcome = edit(&mut after);
+    if after == *before {
+        return outcome;
+    }
+    for (key, row) in &after.table.rows {
+        if let Some(was) = before.table.value(key).filter(|was| **was != row.value) {
+            info!(key, was, now = row.value, source = row.source.to_string(), "a setting of the group has changed");
+        }
+    }
+    // The first values need no record, because every slave begins with a snapshot.
+    if after.table != before.table && !before.table.rows.is_empty() && !shard.is_slave() {
+        config.group.is_unlogged.store(true, Ordering::Relaxed);
+        shard.get::<Control>().log_queue.wake();
+    }
+    after.sequence += 1;
+    config.group.stored.store(Arc::new(after));
+    publish(shard, &config);
+    outcome
+}
+
+/// Writes the group's settings to their files, unless they are there. Returns whether they are now.
+pub(crate) async fn save(shard: &Shard) -> bool {
+    let (config, stored) = (shard.config(), stored(shard));
+    let (root, sequence) = (config.store_root.clone(), stored.sequence);
+    if config.group.saved.load(Ordering::Relaxed) == sequence {
+        return true;
+    }
+    if let Err(error) = blocking::in_order(move || file::save(&root, &stored)).await {
+        let text = format!("failed to save {}: {error}; check the store's disk before the next restart", file::NAME);
+        shard.findings.set(UNSAVED, Level::Fault, text);
+        return false;
+    }
+    config.group.saved.fetch_max(sequence, Ordering::Relaxed);
+    shard.findings.clear(UNSAVED);
+    true
+}
+
+/// The table, if the next round of the state log must have it.
+pub(crate) fn take_unlogged(shard: &Shard, is_snapshot: bool) -> Option<Table> {
+    let has_changed = shard.config.borrow().group.is_unlogged.swap(false, Ordering::Relaxed);
+    (has_changed || is_snapshot).then(|| stored(shard).table.clone())
+}
+
+/// Applies a table from the state log. The files can be newer than a record that the log had at the start. A record
+/// that has arrived since (`is_new`) also undoes changes that this broker made as master, and did not replicate.
+pub(crate) async fn apply_logged(shard: &Shard, table: Table, is_new: bool) {
+    if is_new || table.version > stored(shard).table.version {
+        change(shard, |stored| stored.table = table);
+        save(shard).await;
+    }
+}

@@ -1,8 +1,8 @@
-//! Broker administration requests: configuration, runtime information, cleanup, delay offsets and replication status.
-//! Keys in `configBlackList` cannot be changed at run time.
+//! Broker administration requests: runtime information, cleanup, delay offsets and replication status.
+pub use super::configuration::{get_config, update_config};
+
 use crate::base::error::{BrokerError, stopping};
-use crate::config::{BrokerConfig, HostPort, UpdateError};
-use crate::control::{Control, making, registration};
+use crate::control::{Control, making};
 use crate::delivery::delay::{self, Delay};
 use crate::delivery::timer::{self, Timers};
 use crate::handlers::request::{Answer, Request};
@@ -10,140 +10,26 @@ use crate::handlers::stats::history::History;
 use crate::handlers::stats::{self, AdminState, Totals};
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
-use crate::shard::mesh::Msg;
 use crate::shard::queue_info::bounds;
 use crate::shard::{Shard, stages};
 use crate::writer::Writer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tracing::{info, warn};
+use tracing::info;
 use uringmq_proto::body::stats::KvTable;
-use uringmq_proto::body::topic::TopicConfig;
-use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{Response, VERSION};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ResetMasterFlushOffset;
-use uringmq_proto::names::{self, perm};
-use uringmq_proto::settings::update::{self, Update};
+use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
-use uringmq_runtime::blocking;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::{Io as _, Space};
 
 /// Apache's name for the protocol version [`VERSION`].
 const VERSION_NAME: &str = "V5_5_0";
 const GIB: f64 = (1u64 << 30) as f64;
-
-/// Handles `UPDATE_BROKER_CONFIG` on shard 0. Either all values are applied or none. Values that need a restart are
-/// also validated and written to the file.
-pub async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let text = std::str::from_utf8(req.cmd.body)
-        .map_err(|_| BrokerError::refused(code::SYSTEM_ERROR, UpdateError::Syntax.to_string()))?;
-    if text.trim().is_empty() {
-        return Err(BrokerError::Body("no configuration to set".to_owned()));
-    }
-    let admin_state = shard.get::<AdminState>();
-    if admin_state.config_saving.replace(true) {
-        return Err(BrokerError::Busy("[OVERLOAD]another update of the configuration is being written".into()));
-    }
-    let outcome = apply_config(shard, text).await;
-    admin_state.config_saving.set(false);
-    outcome
-}
-
-async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<Response, BrokerError> {
-    let old = shard.config();
-    let update = Update::of_request(&*old, &old.pending, text).map_err(refused_update)?;
-    check_next_start(&update).await.map_err(refused_update)?;
-    let keys: Vec<String> = update.set.iter().map(|(key, ..)| key.clone()).collect();
-    let (new, changes) = BrokerConfig::after(update);
-    let new = Arc::new(new);
-    publish_config(shard, &new);
-    uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
-    let version = shard.get::<AdminState>().config_version.get();
-    shard.get::<AdminState>().config_version.set(version.next(version.state_version, shard.now_ms()));
-    if new.broker_permission != old.broker_permission {
-        registration::permission_changed(shard);
-    }
-    if new.namesrv_addr != old.namesrv_addr {
-        registration::reload(shard);
-    }
-    if new.default_topic_queues != old.default_topic_queues || (new.auto_create_topic && !old.auto_create_topic) {
-        update_template(shard, &old, &new).await;
-    }
-    shard.barrier().await;
-    info!(?keys, "configuration updated");
-    let response = blocking::in_order(move || changes.save(new.path.as_deref())).await;
-    response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
-    Ok(response)
-}
-
-/// Updates `TBW102`, the template of auto-created topics, after a change of the broker configuration.
-async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) {
-    let control = shard.get::<Control>();
-    let queues = new.default_topic_queues as i32;
-    let template = match shard.topic(names::AUTO_CREATE_TOPIC) {
-        Some(topic) if new.default_topic_queues != old.default_topic_queues => {
-            TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..topic.config.clone() }
-        }
-        None if new.auto_create_topic => TopicConfig {
-            perm: perm::READ | perm::WRITE | perm::INHERIT,
-            ..TopicConfig::new(names::AUTO_CREATE_TOPIC, queues)
-        },
-        _ => return,
-    };
-    let template = control.topics.borrow_mut().store(template, shard.now_ms());
-    let change = control.topics_changed(shard, std::slice::from_ref(&template.name));
-    let _ = control.settle(change).await; // a failed save is logged and retried
-}
-
-/// Rejects updates that would make the next startup fail: addresses that do not resolve, ports or cores that do not
-/// exist, or a different commit log segment size.
-async fn check_next_start(update: &Update<BrokerConfig>) -> Result<(), UpdateError> {
-    for (key, value, _) in &update.set {
-        let why = match key.as_str() {
-            "brokerIP1" | "brokerIP2" if !value.is_empty() => {
-                let host = HostPort { host: value.trim_matches(['[', ']']).to_owned(), port: 0 };
-                registration::resolve::look_up(&host).await.err().map(|why| format!("does not resolve ({why})"))
-            }
-            "listenPort" if update.next.listen_port == u16::MAX => Some("leaves no port for haListenPort".to_owned()),
-            "mappedFileSizeCommitLog" if update.next.segment_bytes != update.running.segment_bytes => {
-                Some(format!("cannot change: the log has segments of {} bytes", update.running.segment_bytes))
-            }
-            "cpuSet" => update.next.cpu_set.0.iter().find_map(|cpu| crate::base::machine::lacks_cpu(*cpu)),
-            "writerCpu" => usize::try_from(update.next.writer_cpu).ok().and_then(crate::base::machine::lacks_cpu),
-            _ => None,
-        };
-        if let Some(why) = why {
-            return Err(UpdateError::Value { key: key.clone(), value: value.clone(), why });
-        }
-    }
-    Ok(())
-}
-
-fn refused_update(e: UpdateError) -> BrokerError {
-    BrokerError::refused(e.code(), e.to_string())
-}
-
-/// Publishes the new configuration to every shard. The calling shard sees it immediately.
-fn publish_config(shard: &Shard, config: &Arc<BrokerConfig>) {
-    *shard.config.borrow_mut() = config.clone();
-    shard.mesh.push_all(|| {
-        let config = config.clone();
-        Msg::Run(Box::new(move |shard| *shard.config.borrow_mut() = config))
-    });
-}
-
-/// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values.
-pub fn get_config(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let version = fastjson::to_vec(&shard.get::<AdminState>().config_version.get());
-    let version = String::from_utf8(version).expect("JSON is UTF-8");
-    let config = shard.config();
-    Ok(update::show(&*config, &config.pending, shard.shards as usize).with("version", version).into())
-}
 
 /// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: drops consume queue entries below the commit log's minimum offset.
 pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
@@ -405,18 +291,5 @@ mod tests {
     fn up_time_is_written_as_in_java() {
         assert_eq!(up_time(0), "[ 0 days, 0 hours, 0 minutes, 0 seconds ]");
         assert_eq!(up_time(2 * 86_400 + 3 * 3600 + 4 * 60 + 5), "[ 2 days, 3 hours, 4 minutes, 5 seconds ]");
-    }
-
-    /// Updating a blacklisted key returns `NO_PERMISSION`; other failures return `SYSTEM_ERROR`.
-    #[test]
-    fn a_refused_update_has_its_own_code() {
-        let code_of = |e| match refused_update(e) {
-            BrokerError::Refused { code, remark } => (code, remark.into_owned()),
-            other => panic!("{other:?}"),
-        };
-        assert_eq!(code_of(UpdateError::BlackList), (16, "Can not update config in black list.".to_owned()));
-        assert_eq!(code_of(UpdateError::Syntax), (1, "string2Properties error".to_owned()));
-        let bad = UpdateError::Value { key: "k".into(), value: "v".into(), why: "is not a number".into() };
-        assert_eq!(code_of(bad), (1, "k = 'v' is not a number".to_owned()));
     }
 }

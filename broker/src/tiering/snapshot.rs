@@ -5,7 +5,9 @@
 //!
 //! Users are left out, because their passwords are stored in clear text.
 use crate::base::error::BrokerError;
-use crate::control::{Control, persist};
+use crate::config::group::file;
+use crate::config::group::table::Table;
+use crate::control::{Control, persist, settings};
 use crate::delivery::delay::Delay;
 use crate::delivery::pop;
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
@@ -60,6 +62,7 @@ pub(super) struct Begun {
     log_min: u64,
     positions: Positions,
     generations: Arc<Generations>,
+    settings: Table,
 }
 
 pub(super) struct Ended {
@@ -80,7 +83,8 @@ pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
     control.tables_saved().await?;
     persist::save_offsets(&shard).await?;
     pop::save_orders(&shard).await?;
-    Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations })
+    let settings = settings::stored(&shard).table.clone();
+    Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations, settings })
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on a thread of the tier")]
@@ -114,10 +118,11 @@ pub(super) async fn end(shard: Rc<Shard>) -> Option<Ended> {
 }
 
 pub(super) fn assemble(begun: Begun, mut files: Vec<(String, Vec<u8>)>, ended: Ended) -> Snapshot {
-    let Begun { log_min, mut positions, generations, .. } = begun;
+    let Begun { log_min, mut positions, generations, settings, .. } = begun;
     for (topic, queue, end) in ended.ends.into_iter().flatten() {
         positions.ends.entry(topic).or_default().insert(queue, end);
     }
     files.push((POSITIONS.to_owned(), serde_json::to_vec(&positions).expect("numbers and texts")));
+    files.push((file::NAME.to_owned(), serde_json::to_vec(&settings).expect("numbers and texts")));
     Snapshot { log_min, log_end: ended.log_end, files, deletions: generations.deleted_topics().collect() }
 }

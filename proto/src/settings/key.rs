@@ -13,6 +13,34 @@ pub enum Effect {
     Inert,
 }
 
+/// For a key that belongs to a replica group, which values keep more data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Keeps {
+    Larger,
+    /// Larger values, and above all 0, which means no limit.
+    Cap,
+    /// Larger values, but one that is too large stops all sends.
+    Quorum,
+    On,
+    Off,
+    /// No value keeps more than another.
+    Unordered,
+}
+
+impl Keeps {
+    pub fn keeps_more(self, value: &str, than: &str) -> bool {
+        let rank = |text: &str| match self {
+            Keeps::Cap if text == "0" => u64::MAX,
+            Keeps::Larger | Keeps::Cap | Keeps::Quorum => text.parse().unwrap_or(0),
+            Keeps::On => (text == "true").into(),
+            Keeps::Off => (text == "false").into(),
+            Keeps::Unordered => 0,
+        };
+        rank(value) > rank(than)
+    }
+}
+
 /// A constraint on a value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
@@ -53,6 +81,8 @@ pub struct Key {
     pub section: &'static str,
     /// A security setting, which no request may change.
     pub is_guarded: bool,
+    /// Set if the value belongs to the replica group, and not to one broker.
+    pub keeps: Option<Keeps>,
     /// A description of the values that the key's type accepts.
     type_values: String,
 }
@@ -73,8 +103,15 @@ impl Key {
             description: description.trim(),
             section,
             is_guarded: false,
+            keeps: None,
             type_values: T::values(),
         }
+    }
+
+    /// Marks a key of the replica group. A helper for [`listed_config!`](crate::listed_config).
+    #[doc(hidden)]
+    pub fn of_group(self, keeps: Keeps) -> Self {
+        Key { keeps: Some(keeps), ..self }
     }
 
     /// Copies `keys` as security settings that only the file can change. A helper for

@@ -70,6 +70,7 @@ pub fn home() -> PathBuf {
 /// default) and the limit (a range or a [`Limit`](crate::settings::key::Limit)) are optional.
 ///
 /// - `["Heading"]` before a row starts a section of the reference.
+/// - `group(Larger)` before the key gives it to the replica group; see [`Keeps`](crate::settings::key::Keeps).
 /// - `own { ... }` declares extra fields that have no key.
 /// - `shared { field: Type; }` includes the keys of other configuration structs.
 /// - `guarded { field: Type; }` includes them as keys that only the file may change.
@@ -81,7 +82,7 @@ macro_rules! listed_config {
         $(shared { $( $common:ident: $common_kind:ty; )* })?
         $(guarded { $( $part:ident: $part_kind:ty; )* })?
         $(
-            $([$section:literal])? $(#[doc = $doc:literal])*
+            $([$section:literal])? $(#[doc = $doc:literal])* $(group($keeps:ident))?
             $key:literal => $field:ident: $kind:ty = $default:expr $(, $effect:ident $(, $limit:expr)?)?;
         )*
     ) => {
@@ -139,7 +140,7 @@ macro_rules! listed_config {
                         [concat!($($section)?), $key, stringify!($field), concat!($($doc),*)],
                         &[$(Effect::$effect)?],
                         &[$($(($limit).into())?)?],
-                    )
+                    )$(.of_group($crate::settings::key::Keeps::$keeps))?
                 ),*]
                     $($(, <$common_kind as $crate::settings::listed::Listed>::keys().to_vec() )*)?
                     $($(, Key::guarded(<$part_kind as $crate::settings::listed::Listed>::keys()) )*)?

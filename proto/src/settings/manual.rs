@@ -35,7 +35,14 @@ fn honoured<C: Settings>() -> String {
             Effect::AtOnce => "at once",
             Effect::Restart | Effect::Inert => "at restart",
         };
-        text += &format!("| `{}` | {} | {} | {when} | {} |\n", key.name, code(&default), key.values(), key.description);
+        let scope = if key.keeps.is_some() { ", in the [group](group-settings.md)" } else { "" };
+        text += &format!(
+            "| `{}` | {} | {} | {when}{scope} | {} |\n",
+            key.name,
+            code(&default),
+            key.values(),
+            key.description
+        );
     }
     text
 }

@@ -99,6 +99,7 @@ impl<C: Settings> Update<C> {
         }
         if let Some(variable) =
             environment::find(key).filter(|it| it.value.trim() != value && self.notes.len() < NOTES_MAX)
+            && !is_of_group::<C>(key)
         {
             self.notes
                 .push(format!("the environment variable {} will override {key} at the next start", variable.name));
@@ -128,6 +129,7 @@ impl<C: Settings> Update<C> {
     pub fn changes(&self) -> Changes {
         let newest: BTreeMap<_, _> = self.set.iter().map(|(key, value, _)| (key.clone(), value.clone())).collect();
         Changes {
+            needs_file: newest.keys().any(|key| !is_of_group::<C>(key)),
             values: newest.into_iter().collect(),
             notes: self.notes.iter().cloned().chain(waiting(&self.pending)).collect(),
         }
@@ -137,6 +139,8 @@ impl<C: Settings> Update<C> {
 /// The values to save, and the warnings to return to the client, after an update has been applied.
 pub struct Changes {
     values: Vec<(String, String)>,
+    /// Whether a restart loses a value that is not in the file.
+    needs_file: bool,
     notes: Vec<String>,
 }
 
@@ -149,9 +153,17 @@ impl Changes {
             Some(path) => file::save(path, &self.values).err().map(|error| format!("{}: {error}", path.display())),
             None => Some("the server was started without a configuration file".to_owned()),
         };
-        self.notes.extend(why.map(|why| format!("the change was not saved and is lost at a restart: {why}")));
+        self.notes.extend(
+            why.filter(|_| self.needs_file)
+                .map(|why| format!("the change was not saved and is lost at a restart: {why}")),
+        );
         Response { remark: (!self.notes.is_empty()).then(|| self.notes.join("; ").into()), ..Response::ok() }
     }
+}
+
+/// Whether the store keeps this key's value, so that it outlasts a restart with any file and environment.
+fn is_of_group<C: Settings>(key: &str) -> bool {
+    C::key(key).is_some_and(|row| row.keeps.is_some())
 }
 
 fn waiting(pending: &Pending) -> Option<String> {

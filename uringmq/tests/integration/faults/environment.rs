@@ -59,8 +59,11 @@ fn a_variable_that_names_no_key_only_causes_a_warning_and_is_not_shown() {
 #[test]
 fn an_update_says_that_the_environment_will_override_it() {
     let mut server = Server::stopped("environment-update", "");
-    server.through = ["env", "URINGMQ_FILE_RESERVED_TIME=5"].map(str::to_owned).to_vec();
+    server.through = ["env", "URINGMQ_DELETE_FILE_BATCH_MAX=5"].map(str::to_owned).to_vec();
     server.start_stopped();
-    let remark = server.client().ok(25, &[], b"fileReservedTime=6").remark.unwrap_or_default();
-    assert!(remark.contains("URINGMQ_FILE_RESERVED_TIME will override fileReservedTime at the next start"), "{remark}");
+    let remark = server.client().ok(25, &[], b"deleteFileBatchMax=6").remark.unwrap_or_default();
+    assert!(
+        remark.contains("URINGMQ_DELETE_FILE_BATCH_MAX will override deleteFileBatchMax at the next start"),
+        "{remark}"
+    );
 }

@@ -1,0 +1,93 @@
+//! The group's value of each of its keys.
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use uringmq_proto::settings::key::Keeps;
+
+pub(crate) type Values = BTreeMap<String, String>;
+/// The keys that belong to the group.
+pub(crate) type Keys = BTreeMap<&'static str, Keeps>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Source {
+    /// The configuration of the broker at this address.
+    Configuration(String),
+    Request,
+    /// The running value of the master at this address, which does not share its settings.
+    Polled(String),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::Configuration(address) => write!(f, "the configuration of {address}"),
+            Source::Request => write!(f, "updateBrokerConfig"),
+            Source::Polled(address) => write!(f, "the master at {address}"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Row {
+    pub value: String,
+    pub source: Source,
+    /// The version of the table that set this row.
+    pub version: u64,
+    /// A request may have overruled the members' files, so a file that nobody has edited since does not show consent.
+    pub overrules_files: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Table {
+    /// Counts the changes.
+    pub version: u64,
+    pub rows: BTreeMap<String, Row>,
+    /// The delay of each level in ms, and the log offset since which every master has run with these delays.
+    pub delays_since: Option<(Vec<u64>, u64)>,
+}
+
+impl Table {
+    pub fn value(&self, key: &str) -> Option<&String> {
+        self.rows.get(key).map(|row| &row.value)
+    }
+
+    pub fn set(&mut self, key: &str, value: &str, source: Source, overrules_files: bool) {
+        self.version += 1;
+        let row = Row { value: value.to_owned(), source, version: self.version, overrules_files };
+        self.rows.insert(key.to_owned(), row);
+    }
+
+    /// Gives the keys that have no value yet those of the master at `address`.
+    pub fn complete(&mut self, values: &Values, address: &str) {
+        for (key, value) in values {
+            if !self.rows.contains_key(key) {
+                self.set(key, value, Source::Configuration(address.to_owned()), false);
+            }
+        }
+    }
+
+    /// Records the delays of a master that starts at `log_end`.
+    pub fn run_with_delays(&mut self, delays_ms: &[u64], log_end: u64) {
+        if self.delays_since.as_ref().is_none_or(|(known, _)| known != delays_ms) {
+            self.delays_since = Some((delays_ms.to_vec(), log_end));
+            self.version += 1;
+        }
+    }
+
+    /// Takes the running values of a master that does not share its settings. Such a master knows only its own file, so
+    /// it cannot lower what the group has decided, nor a value in `floor`.
+    pub fn follow_polled(&mut self, keys: &Keys, values: &Values, address: &str, floor: &Values) {
+        self.delays_since = None;
+        for (key, polled) in values {
+            let decided = self.rows.get(key).filter(|row| !matches!(row.source, Source::Polled(_)));
+            let least = decided.map(|row| &row.value).or(floor.get(key));
+            let value = least.filter(|least| keys[key.as_str()].keeps_more(least, polled)).unwrap_or(polled).clone();
+            if self.value(key) != Some(&value) {
+                self.set(key, &value, Source::Polled(address.to_owned()), true);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Replaces a broker's own values with those of its group.
+use super::group::file::{self, Stored};
+use super::group::table::{Keys, Table, Values};
+use super::group::{GroupSettings, members};
+use super::{BrokerConfig, BrokerRole, Effect};
+use arc_swap::ArcSwap;
+use std::io;
+use std::sync::{Arc, LazyLock};
+use tracing::warn;
+use uringmq_proto::settings::listed::{Listed, Settings};
+
+pub(crate) static GROUP_KEYS: LazyLock<Keys> =
+    LazyLock::new(|| BrokerConfig::keys().iter().filter_map(|key| Some((key.name, key.keeps?))).collect());
+
+/// Whether the key table lists this key under "Retention".
+fn is_retention(name: &str) -> bool {
+    let mut upwards = BrokerConfig::keys().iter().rev().skip_while(|key| key.name != name);
+    upwards.find(|key| !key.section.is_empty()).is_some_and(|key| key.section == "Retention")
+}
+
+impl BrokerConfig {
+    /// The values that this configuration has for the group's keys.
+    pub(crate) fn group_values(&self) -> Values {
+        let rows = self.rows().into_iter().filter(|(key, _)| GROUP_KEYS.contains_key(key));
+        rows.map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
+    /// Whether this replica expires its log by its own configuration.
+    pub(crate) fn has_own_retention(&self) -> bool {
+        self.role == BrokerRole::Slave && (self.learner || self.sync_from_last_file)
+    }
+
+    /// Whether the group's value of this key applies to this broker.
+    pub(crate) fn follows_group(&self, key: &str) -> bool {
+        GROUP_KEYS.contains_key(key) && !(self.has_own_retention() && is_retention(key))
+    }
+
+    /// Reads the stored settings at the start, and puts them in force. Blocking.
+    pub(crate) fn open_group_settings(&mut self) {
+        let (mut stored, are_equal) = file::load(&self.store_root);
+        let (saved, before) = (stored.sequence, stored.own.clone());
+        stored.own.start_with(self.group_values(), &stored.table);
+        stored.sequence += u64::from(!are_equal || stored.own != before);
+        // Some keys cannot change once the shards run, so anticipate the edits that will count. The decision itself
+        // waits for the replay of the state log.
+        let mut expected = stored.clone();
+        if self.role != BrokerRole::Slave {
+            let own = stored.own.as_member(String::new(), self.controller_mode.then_some(0));
+            members::settle(&mut expected.table, &GROUP_KEYS, &own, &stored.others);
+        }
+        self.put_group_values(&expected);
+        let stored = ArcSwap::from_pointee(stored);
+        self.group = Arc::new(GroupSettings { stored, saved: saved.into(), is_unlogged: false.into() });
+    }
+
+    /// Stores the table that a tier's snapshot has among its `files`, if any, and puts it in force. Blocking.
+    pub(crate) fn restore_group_settings(&mut self, files: &[(String, Vec<u8>)]) -> io::Result<()> {
+        let Some((_, text)) = files.iter().find(|(name, _)| name == file::NAME) else { return Ok(()) };
+        let table: Table = serde_json::from_slice(text)?;
+        let stored = Stored { table, ..Stored::default() };
+        self.put_group_values(&stored);
+        file::save(&self.store_root, &stored)
+    }
+
+    fn put_group_values(&mut self, stored: &Stored) {
+        let own = stored.own.values();
+        for key in GROUP_KEYS.keys().copied() {
+            let of_group = stored.table.value(key).filter(|_| self.follows_group(key));
+            if let Some(Err(why)) = of_group.or(own.get(key)).map(|value| self.put(key, value)) {
+                warn!(key, why, "the group's value is not used");
+            }
+        }
+    }
+
+    /// Returns the running configuration with the group's current values. Those that need a restart become pending.
+    pub(crate) fn with_group_values(&self) -> BrokerConfig {
+        let mut config = self.clone();
+        config.put_group_values(&self.group.stored.load());
+        let (wanted, all_ack) = (config.group_values(), config.all_ack_in_sync_state_set);
+        for (key, running) in self.group_values() {
+            if Self::key(&key).is_some_and(|row| row.effect == Effect::Restart) {
+                config.put(&key, &running).expect("a running value is valid");
+            }
+        }
+        if self.role == BrokerRole::Slave {
+            // Only a master's writer needs this key to stay as it was at the start.
+            config.all_ack_in_sync_state_set = all_ack;
+        }
+        let running = config.group_values();
+        config.pending.retain(|key, _| !wanted.contains_key(key));
+        config.pending.extend(wanted.into_iter().filter(|(key, value)| running[key] != *value));
+        config
+    }
+
+    /// The log offset from which every delayed message was sent under this broker's delay levels.
+    pub(crate) fn delay_levels_since(&self) -> u64 {
+        match &self.group.stored.load().table.delays_since {
+            Some((delays_ms, since)) if *delays_ms == self.delay_levels.ms => *since,
+            _ => u64::MAX,
+        }
+    }
+
+    /// Says where the value of a key comes from.
+    pub(crate) fn source_of(&self, key: &str) -> String {
+        let stored = self.group.stored.load();
+        let source = match stored.table.rows.get(key).filter(|_| self.follows_group(key)) {
+            Some(row) => format!("the group, from {}", row.source),
+            None if self.updates.load().contains_key(key) || stored.own.is_requested(key) => {
+                "updateBrokerConfig".into()
+            }
+            None if self.given.contains(&key) => "this broker's configuration".into(),
+            None => "the default".into(),
+        };
+        if self.pending.contains_key(key) { format!("the last start; after a restart, {source}") } else { source }
+    }
+}

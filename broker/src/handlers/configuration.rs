@@ -1,0 +1,215 @@
+//! The requests that read and change the broker's configuration. Keys in `configBlackList` cannot be changed.
+use crate::base::error::BrokerError;
+use crate::config::group::table::{Source, Values};
+use crate::config::{BrokerConfig, Effect, GROUP_KEYS, HostPort, UpdateError};
+use crate::control::{Control, confirm, registration, settings};
+use crate::handlers::request::{Answer, Request};
+use crate::handlers::stats::AdminState;
+use crate::replication::group_settings::report;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+use uringmq_proto::names::{self, perm};
+use uringmq_proto::settings::key::Keeps;
+use uringmq_proto::settings::listed::{Listed, Settings};
+use uringmq_proto::settings::update::{self, Pending, Update};
+use uringmq_proto::{fastjson, properties};
+use uringmq_runtime::{blocking, timeout};
+
+/// How long [`Replicas::Wanted`] waits.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+
+/// What the response to an update needs of the other replicas.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Replicas {
+    Unconcerned,
+    /// The update keeps less or changes a quorum. That is the remedy for a full disk or a missing slave, so it succeeds
+    /// without them.
+    Wanted,
+    Required,
+    /// This slave has a value that the master has yet to take.
+    MasterDecides,
+}
+
+/// Handles `UPDATE_BROKER_CONFIG` on shard 0. Either all values are applied or none. Values that need a restart are
+/// also validated and written to the file.
+pub async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let text = std::str::from_utf8(req.cmd.body)
+        .map_err(|_| BrokerError::refused(code::SYSTEM_ERROR, UpdateError::Syntax.to_string()))?;
+    if text.trim().is_empty() {
+        return Err(BrokerError::Body("no configuration to set".to_owned()));
+    }
+    let admin_state = shard.get::<AdminState>();
+    if admin_state.config_saving.replace(true) {
+        return Err(BrokerError::Busy("[OVERLOAD]another update of the configuration is being written".into()));
+    }
+    let outcome = apply_config(shard, text).await;
+    admin_state.config_saving.set(false);
+    let (mut response, replicas) = outcome?;
+    if let Some(note) = await_replicas(shard, replicas).await? {
+        let remark = response.remark.take().map_or(note.to_owned(), |remark| format!("{note}; {remark}"));
+        response = Response { remark: Some(remark.into()), ..response }.with("replicated", false);
+    }
+    response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
+    Ok(response)
+}
+
+/// Returns a remark if the update succeeds although the group may not have it.
+async fn await_replicas(shard: &Rc<Shard>, replicas: Replicas) -> Result<Option<&'static str>, BrokerError> {
+    Ok(match replicas {
+        Replicas::Unconcerned => None,
+        Replicas::Required => confirm::confirm(shard).await.map(|()| None)?,
+        Replicas::Wanted => match timeout(SHORT_WAIT, confirm::confirm(shard)).await {
+            Some(Ok(())) => None,
+            _ => Some("in force, but not replicated yet, so a failover may undo it"),
+        },
+        Replicas::MasterDecides => Some(
+            "not in force yet: this broker is a slave, and its master takes a setting of the group from it only if \
+             that keeps more data; send the request to the master too",
+        ),
+    })
+}
+
+/// Sets keys of the group. At a slave, that counts like an edit of its file.
+fn set_group_keys(shard: &Shard, values: &Values) -> Replicas {
+    let mut replicas = Replicas::Unconcerned;
+    settings::change(shard, |stored| {
+        for (key, value) in values {
+            let (keeps, before) = (GROUP_KEYS[key.as_str()], stored.table.value(key).unwrap_or(value).clone());
+            stored.own.request(key, value, &stored.table);
+            if !shard.is_slave() {
+                stored.table.set(key, value, Source::Request, true);
+                let is_remedy = keeps == Keeps::Quorum || keeps.keeps_more(&before, value);
+                replicas = replicas.max(if is_remedy { Replicas::Wanted } else { Replicas::Required });
+            } else if before != *value && shard.config().follows_group(key) {
+                replicas = Replicas::MasterDecides;
+            }
+        }
+    });
+    replicas
+}
+
+async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<(Response, Replicas), BrokerError> {
+    let old = shard.config();
+    let update = Update::of_request(&*old, &old.pending, text).map_err(refused_update)?;
+    check_next_start(&update).await.map_err(refused_update)?;
+    let keys: Vec<String> = update.set.iter().map(|(key, ..)| key.clone()).collect();
+    let mut of_group = update.next.group_values();
+    of_group.retain(|key, _| keys.contains(key));
+    let replicas = set_group_keys(shard, &of_group);
+    let mut updates = Pending::clone(&old.updates.load());
+    updates.extend(update.set.iter().map(|(key, value, _)| (key.clone(), value.clone())));
+    updates.retain(|key, _| !of_group.contains_key(key));
+    old.updates.store(updates.into());
+    let (new, changes) = BrokerConfig::after(update);
+    settings::publish(shard, &new);
+    uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
+    let version = shard.get::<AdminState>().config_version.get();
+    shard.get::<AdminState>().config_version.set(version.next(version.state_version, shard.now_ms()));
+    if new.broker_permission != old.broker_permission {
+        registration::permission_changed(shard);
+    }
+    if new.namesrv_addr != old.namesrv_addr {
+        registration::reload(shard);
+    }
+    if new.default_topic_queues != old.default_topic_queues || (new.auto_create_topic && !old.auto_create_topic) {
+        update_template(shard, &old, &new).await;
+    }
+    shard.barrier().await;
+    info!(?keys, "configuration updated");
+    let is_saved = settings::save(shard).await;
+    let response = blocking::in_order(move || changes.save(new.path.as_deref())).await;
+    if !is_saved && replicas == Replicas::Required {
+        let remark = "in force, but not saved in the store, so a restart may undo it; the broker's log has the cause";
+        return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
+    }
+    Ok((response, replicas))
+}
+
+/// Updates `TBW102`, the template of auto-created topics, after a change of the broker configuration.
+async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) {
+    let control = shard.get::<Control>();
+    let queues = new.default_topic_queues as i32;
+    let template = match shard.topic(names::AUTO_CREATE_TOPIC) {
+        Some(topic) if new.default_topic_queues != old.default_topic_queues => {
+            TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..topic.config.clone() }
+        }
+        None if new.auto_create_topic => TopicConfig {
+            perm: perm::READ | perm::WRITE | perm::INHERIT,
+            ..TopicConfig::new(names::AUTO_CREATE_TOPIC, queues)
+        },
+        _ => return,
+    };
+    let template = control.topics.borrow_mut().store(template, shard.now_ms());
+    let change = control.topics_changed(shard, std::slice::from_ref(&template.name));
+    let _ = control.settle(change).await; // a failed save is logged and retried
+}
+
+/// Rejects updates that would make the next startup fail: addresses that do not resolve, ports or cores that do not
+/// exist, or a different commit log segment size.
+async fn check_next_start(update: &Update<BrokerConfig>) -> Result<(), UpdateError> {
+    for (key, value, _) in &update.set {
+        let why = match key.as_str() {
+            "brokerIP1" | "brokerIP2" if !value.is_empty() => {
+                let host = HostPort { host: value.trim_matches(['[', ']']).to_owned(), port: 0 };
+                registration::resolve::look_up(&host).await.err().map(|why| format!("does not resolve ({why})"))
+            }
+            "listenPort" if update.next.listen_port == u16::MAX => Some("leaves no port for haListenPort".to_owned()),
+            "mappedFileSizeCommitLog" if update.next.segment_bytes != update.running.segment_bytes => {
+                Some(format!("cannot change: the log has segments of {} bytes", update.running.segment_bytes))
+            }
+            "cpuSet" => update.next.cpu_set.0.iter().find_map(|cpu| crate::base::machine::lacks_cpu(*cpu)),
+            "writerCpu" => usize::try_from(update.next.writer_cpu).ok().and_then(crate::base::machine::lacks_cpu),
+            _ => None,
+        };
+        if let Some(why) = why {
+            return Err(UpdateError::Value { key: key.clone(), value: value.clone(), why });
+        }
+    }
+    Ok(())
+}
+
+fn refused_update(e: UpdateError) -> BrokerError {
+    BrokerError::refused(e.code(), e.to_string())
+}
+
+/// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values. The UringMQ-only field `withSources=true` adds
+/// a line `KEY.source` for each honoured key.
+pub fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    if req.cmd.ext.get(report::FIELD) == Some("true") {
+        return Ok(report::respond(shard).into());
+    }
+    let version = fastjson::to_vec(&shard.get::<AdminState>().config_version.get());
+    let version = String::from_utf8(version).expect("JSON is UTF-8");
+    let config = shard.config();
+    let response = update::show(&*config, &config.pending, shard.shards.into()).with("version", version);
+    if req.cmd.ext.get("withSources") != Some("true") {
+        return Ok(response.into());
+    }
+    let mut rows = Vec::from_iter(config.values(shard.shards.into()));
+    let honoured = BrokerConfig::keys().iter().filter(|key| key.effect != Effect::Inert);
+    rows.extend(honoured.map(|key| (format!("{}.source", key.name), config.source_of(key.name))));
+    Ok(response.body(properties::write(&mut rows).into_bytes()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Updating a blacklisted key returns `NO_PERMISSION`; other failures return `SYSTEM_ERROR`.
+    #[test]
+    fn a_refused_update_has_its_own_code() {
+        let code_of = |e| match refused_update(e) {
+            BrokerError::Refused { code, remark } => (code, remark.into_owned()),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(code_of(UpdateError::BlackList), (16, "Can not update config in black list.".to_owned()));
+        assert_eq!(code_of(UpdateError::Syntax), (1, "string2Properties error".to_owned()));
+        let bad = UpdateError::Value { key: "k".into(), value: "v".into(), why: "is not a number".into() };
+        assert_eq!(code_of(bad), (1, "k = 'v' is not a number".to_owned()));
+    }
+}
