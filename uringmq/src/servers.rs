@@ -14,8 +14,8 @@ use uringmq_admin::cli::NAMESRV_DEFAULT;
 use uringmq_broker::base::descriptors;
 use uringmq_broker::base::stop_signal::StopHandle;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
-use uringmq_broker::server::start_checks;
 use uringmq_broker::server::startup::EmbeddedServer;
+use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_broker::{BrokerRun, Ended};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
@@ -51,7 +51,8 @@ pub fn warn_of(warnings: &[String]) {
 
 pub fn broker(args: BrokerArgs) -> i32 {
     let machine = Machine::this();
-    let loaded = match BrokerConfig::load_marked(args.config_file.as_deref(), args.namesrv_addr.as_deref(), &machine) {
+    let read = || BrokerConfig::load_marked(args.config_file.as_deref(), args.namesrv_addr.as_deref(), &machine);
+    let loaded = match kept_config::load(read) {
         Ok(loaded) => loaded,
         Err(error) => return refuse("broker", &error),
     };
@@ -84,7 +85,7 @@ pub fn broker(args: BrokerArgs) -> i32 {
 }
 
 /// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
-/// arguments and environment (plus one variable), but no in-memory state.
+/// arguments and environment (plus one variable), and the descriptors that this variable names.
 fn end(server: &str, ended: Ended) -> i32 {
     let (variable, value) = match ended {
         Ended::Status(status) => return status,
@@ -234,7 +235,7 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
 }
 
 pub fn standalone(args: StandaloneArgs) -> i32 {
-    let loaded = match load_standalone(&args) {
+    let loaded = match kept_config::load(|| load_standalone(&args)) {
         Ok(loaded) => loaded,
         Err(error) => return refuse("standalone", &error),
     };

@@ -7,6 +7,7 @@ mod forwarding;
 pub(crate) mod inbox;
 mod inherited;
 pub mod intake;
+pub mod kept_config;
 pub mod requests;
 mod security;
 mod shutdown;

@@ -2,8 +2,10 @@
 use crate::config::BrokerConfig;
 use crate::control::{stamps, table_file};
 use crate::server::error::RunError;
+use crate::server::kept_config;
 use std::path::PathBuf;
 use std::sync::Arc;
+use uringmq_base::kept_files;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
@@ -11,13 +13,19 @@ use uringmq_security::tls::Purpose;
 
 /// Loads the TLS settings into `config.transport`, and loads the users. Blocking; the caller must hold the store lock.
 pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
+    kept_config::take_over(); // in case the program that embeds the broker has not called `kept_config::load`
+    kept_files::load(|| read(config))
+}
+
+fn read(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     config.transport = Transport::load(&config.security)?;
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     let position = std::fs::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
     let is_shared = table_file::is_member(config, &position);
-    let acl_store = AclStore::load_in_store(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
+    let acl_store =
+        AclStore::load_in_store(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
     let exposures = [
         (
             !acl_store.authenticates(),
