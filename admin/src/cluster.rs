@@ -1,5 +1,6 @@
 //! A blocking admin client for a UringMQ or Apache cluster. It manages connections, looks up routes and discovers
 //! brokers.
+mod agreement;
 mod apache;
 pub(crate) mod dead_letters;
 pub(crate) mod failures;

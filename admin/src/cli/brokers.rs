@@ -22,7 +22,7 @@ pub(super) enum Command {
     /// Show a broker's runtime info
     BrokerStatus(Targets),
     /// Show a broker's configuration
-    GetBrokerConfig(Targets),
+    GetBrokerConfig(GetBrokerConfigArgs),
     /// Change a configuration key of a broker
     UpdateBrokerConfig(UpdateBrokerConfigArgs),
     /// Show the NameServers' configuration
@@ -52,10 +52,12 @@ impl Command {
                 out.finish(query_each(&args.replicas(cluster)?, |address| runtime_info(cluster, address))?)
             }
             Self::GetBrokerConfig(args) => {
-                out.finish(config(cluster, &args.replicas(cluster)?, request::GET_BROKER_CONFIG)?)
+                out.finish(config(cluster, &args.targets.replicas(cluster)?, request::GET_BROKER_CONFIG, args.sources)?)
             }
             Self::UpdateBrokerConfig(args) => out.finish(update_brokers(cluster, args)?),
-            Self::GetNamesrvConfig => out.finish(config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG)?),
+            Self::GetNamesrvConfig => {
+                out.finish(config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG, false)?)
+            }
             Self::UpdateNamesrvConfig(args) => {
                 out.finish(set(cluster, args, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG)?)
             }
@@ -160,9 +162,25 @@ fn runtime_info(cluster: &Cluster, address: &str) -> Result<BTreeMap<String, Str
     Ok(cluster.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table)
 }
 
-fn config(cluster: &Cluster, servers: &[Broker], code: i32) -> Result<ByAddress<BTreeMap<String, String>>> {
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct GetBrokerConfigArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// Also show where each value comes from, as KEY.source
+    #[arg(long)]
+    sources: bool,
+}
+
+fn config(
+    cluster: &Cluster,
+    servers: &[Broker],
+    code: i32,
+    with_sources: bool,
+) -> Result<ByAddress<BTreeMap<String, String>>> {
+    let fields = Vec::from_iter(with_sources.then(|| ("withSources", true.into())));
     query_each(servers, |address| {
-        let body = cluster.ok(address, code, &[], b"")?.body;
+        let body = cluster.ok(address, code, &fields, b"")?.body;
         let pairs = properties::parse(&String::from_utf8_lossy(&body))
             .map_err(|cause| Error::UnreadableConfig { address: address.to_owned(), cause })?;
         Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
