@@ -1,6 +1,7 @@
 //! The format of the state log. The bodies of its records form a stream of lines, each an [`Entry`] in JSON.
 use crate::base::clock::LogSteps;
 use crate::base::off_shard::run_off_shard;
+use crate::config::group::table::Table as SettingsTable;
 use crate::delivery::delivered::Finished;
 use crate::delivery::timer::progress::TimerProgress;
 use crate::metadata::generations::Generations;
@@ -59,6 +60,8 @@ pub(super) enum Entry {
     TopicsDeleted(Vec<Arc<str>>, u64),
     /// The steps of the masters' wall clocks, by which a replica converts store times to steady time.
     ClockSteps(LogSteps),
+    /// The values of the keys that belong to the group.
+    Settings(SettingsTable),
     Topics(Vec<TopicRow>),
     Groups(Vec<GroupRow>),
     Modes(Vec<ModeRow>),

@@ -125,6 +125,9 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         last.progress = None;
     }
     let of_owners = if was_woken || is_snapshot { queue_rows::collect(shard).await } else { Vec::new() };
+    if let Some(table) = control::settings::take_unlogged(shard, is_snapshot) {
+        lines.push(&Entry::Settings(table));
+    }
     control_rows::collect(control, &mut lines).await;
     of_owners.into_iter().for_each(|part| lines.append(part));
     let mut progress = None;

@@ -2,7 +2,7 @@
 use super::entry::{self, Decoder, Entry, Progress};
 use super::{StateLog, control_rows, deletion, doubt, edits, queue_rows, snapshot};
 use crate::base::quiet::SharedLogLimiter;
-use crate::control::generations;
+use crate::control::{generations, settings};
 use crate::delivery::delay::Delay;
 use crate::delivery::pop::Pop;
 use crate::delivery::system_queue::{self, Step};
@@ -132,6 +132,7 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
             shard.clock.apply(&steps);
             clock_file::save(shard).await;
         }
+        Entry::Settings(table) => settings::apply_logged(shard, table, phy >= state.opened_end.get()).await,
         Entry::Topics(rows) => control_rows::apply_topics(shard, rows),
         Entry::Groups(rows) => control_rows::apply_groups(shard, rows),
         Entry::Modes(rows) => control_rows::apply_modes(shard, rows),
