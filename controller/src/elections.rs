@@ -21,6 +21,9 @@ impl Controller {
         if let Some(id) = by {
             self.await_first_heartbeat(name, id).await;
         }
+        if let Some(outcome) = self.elect_if_lost(name, by.filter(|_| designate)).await? {
+            return Ok(outcome);
+        }
         let lock = self.node.lock_for_election().await?;
         let group = self.group(name).unwrap_or_default();
         let mut unclean = self.config().unclean;

@@ -71,6 +71,9 @@ pub async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &
     let id = header.broker_id.ok_or(ControllerError::HeartbeatWithoutId)?;
     bounded("clusterName", header.cluster_name)?;
     bounded("brokerName", header.broker_name)?;
+    if !server.accept_heartbeat(header.broker_name, id, header.broker_addr) {
+        return Ok(Response::ok());
+    }
     let standing = call.cmd.ext.get(standing::FIELD).map(parse_standing).transpose()?;
     if let Some(standing) = &standing {
         server.tenures().record_take_over(header.broker_name, standing.led_epoch);
@@ -109,6 +112,9 @@ pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: 
 pub async fn register_broker(server: &Controller, header: RegisterToController<'_>, _: &Call<'_>) -> Handled {
     let name = bounded("brokerName", header.broker_name)?;
     let address = bounded("brokerAddress", header.broker_address)?;
+    if server.other_holder(&name, header.broker_id, &address).await.is_some() {
+        return Ok(refused(&Refusal::IdTaken { group: name, id: header.broker_id }));
+    }
     let req = ChangeRequest::Register { group: name.clone(), id: header.broker_id, address };
     let outcome = server.node.decide(req).await?;
     let response = outcome.refusal.as_ref().map_or_else(Response::ok, refused);
@@ -322,7 +328,7 @@ pub async fn get_config(server: &Controller, _: NoHeader, _: &Call<'_>) -> Handl
 // -- requests from other controllers
 
 pub fn is_from_peer(code: i32) -> bool {
-    matches!(code, network::APPEND | network::VOTE | network::SNAPSHOT)
+    matches!(code, network::APPEND | network::VOTE | network::SNAPSHOT | network::ACKNOWLEDGED)
 }
 
 pub async fn peer(server: &Controller, call: &Call<'_>) -> Handled {

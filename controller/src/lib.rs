@@ -10,6 +10,7 @@ mod front;
 mod group;
 mod hand_over;
 mod handlers;
+mod identity;
 pub mod live;
 mod members;
 pub mod node;
@@ -27,8 +28,7 @@ pub use config::ControllerConfig;
 use front::Front;
 use live::Live;
 use node::{Node, NodeError, NodeStartError};
-use raft::log_store::blocking;
-use raft::rejoin::{self, History};
+use raft::{integrity, rejoin};
 use state::Group;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -129,6 +129,7 @@ impl ControllerError {
 pub struct Controller {
     node: Node,
     live: Mutex<Live>,
+    identities: identity::Identities,
     tenures: Mutex<Tenures>,
     config: Mutex<Arc<ControllerConfig>>,
     pending: tokio::sync::Mutex<Pending>,
@@ -261,7 +262,7 @@ async fn serve(
         listeners.push(TcpListener::bind(addr).await.map_err(|source| StartError::Bind { addr, source })?);
     }
     let addr = listeners[0].local_addr().map_err(StartError::Runtime)?;
-    let (front, dir) = (Arc::new(Front::new(config.clone())), config.own_dir());
+    let front = Arc::new(Front::new(config.clone()));
     let mut tasks = JoinSet::new();
     let mut open = Some(|tasks: &mut JoinSet<()>| {
         listeners.into_iter().for_each(|listener| drop(tasks.spawn(server::accept(front.clone(), listener))));
@@ -269,20 +270,20 @@ async fn serve(
         front.config.monitor.watch.start();
         ready(addr);
     });
-    if config.all_peers().iter().count() > 1 {
-        let found = blocking(move || Ok((raft::journal::lock(&dir)?, History::read(&dir)?))).await;
-        let (_lock, own) = found.map_err(NodeStartError::Disk)?;
-        if let Some(open) = open.take_if(|_| own.is_empty()) {
-            open(&mut tasks);
-            tokio::select! {
-                () = &mut stop => return Ok(None),
-                joined = rejoin::wait(&config, own) => joined.map_err(NodeStartError::Disk)?,
-            }
+    let has_peers = config.all_peers().iter().count() > 1;
+    let (lock, own) = integrity::open(&config, has_peers).await.map_err(NodeStartError::Disk)?;
+    if let Some(open) = open.take_if(|_| has_peers && own.is_empty()) {
+        open(&mut tasks);
+        tokio::select! {
+            () = &mut stop => return Ok(None),
+            joined = rejoin::wait(&config, own) => joined.map_err(NodeStartError::Disk)?,
         }
     }
+    drop(lock);
     let server = Arc::new(Controller {
         node: Node::start(&config).await?,
         live: Mutex::default(),
+        identities: Default::default(),
         tenures: Mutex::default(),
         config: Mutex::new(Arc::new(config)),
         pending: tokio::sync::Mutex::default(),

@@ -289,7 +289,7 @@ impl Node {
 }
 
 /// Waits for a write to the log.
-async fn written<T>(
+pub(crate) async fn written<T>(
     write: impl Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, BasicNode>>>>,
 ) -> Result<T, NodeError> {
     match tokio::time::timeout(QUORUM_TIMEOUT, write).await {

@@ -9,8 +9,8 @@
 //! | 12 | n     | JSON of a [`Record`]                               |
 //!
 //! Each frame is written and synced before the next one starts. Only the last frame can therefore be torn, and since it
-//! was never acknowledged, it is truncated. A bad frame followed by a good one means corruption, and the controller
-//! refuses to start.
+//! was never acknowledged, it is truncated. A bad frame followed by a good one means corruption. So does a bad last
+//! frame that the file `raft.mark` covers.
 use super::{Entry, LogId, Vote};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
@@ -21,7 +21,8 @@ use uringmq_base::atomic_file::{AtomicFile, FailedStep};
 
 const MAGIC: &[u8; 4] = b"UQR1";
 const HEAD_BYTES: usize = 12;
-const NAME: &str = "raft.log";
+pub(super) const NAME: &str = "raft.log";
+pub(super) const UNREADABLE_RECORD: &str = "unreadable record, possibly from another version";
 
 /// Why the files of a controller cannot be used.
 #[derive(Debug, Error)]
@@ -29,7 +30,8 @@ pub enum DiskError {
     #[error("{op} {path}: {source}")]
     Io { op: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "{path} is damaged at byte {at}: {why}; start this controller with an empty directory while all its peers run, and it copies their log"
+        "{path} is damaged at byte {at}: {why}; start this controller with an empty directory: it \
+         copies the log of its peers or, if it has none, learns the groups from their brokers"
     )]
     Damaged { path: PathBuf, at: usize, why: String },
     #[error("{path} is in use by another controller")]
@@ -169,7 +171,7 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
                 let unreadable = |error: serde_json::Error| DiskError::Damaged {
                     path: path.to_owned(),
                     at,
-                    why: format!("unreadable record, possibly from another version: {error}"),
+                    why: format!("{UNREADABLE_RECORD}: {error}"),
                 };
                 records.push(serde_json::from_slice(payload).map_err(unreadable)?);
                 at += HEAD_BYTES + payload.len();

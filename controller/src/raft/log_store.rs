@@ -1,6 +1,7 @@
 //! The Raft log and vote. They are kept in memory and written to the [`Journal`] before they are acknowledged. File
 //! writes run on the runtime's blocking threads, and the in-memory state is locked only briefly.
 use super::journal::{DiskError, Journal, Record};
+use super::mark::Mark;
 use super::{Entry, LogId, Membership, StorageError, StorageIoError, Types, Vote};
 use openraft::storage::{LogFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
@@ -35,6 +36,17 @@ impl Memory {
 
     fn last(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.purged)
+    }
+
+    /// The mark once `record` is applied.
+    fn mark_after(&self, record: &Record) -> Mark {
+        let last = match record {
+            Record::Vote(vote) => return Mark::new(Some(*vote), self.last()),
+            Record::Append(entries) => entries.last().map(|entry| entry.log_id).or(self.last()),
+            Record::Truncate(from) => self.entries.range(..from).next_back().map(|(_, entry)| entry.log_id),
+            Record::Purge(upto) => self.last().max(Some(*upto)),
+        };
+        Mark::new(self.vote, last.or(self.purged))
     }
 
     fn of(records: &[Record]) -> Memory {
@@ -74,6 +86,7 @@ pub(super) fn last_membership(records: &[Record]) -> Option<(LogId, Membership)>
 pub struct LogStore {
     memory: Arc<Mutex<Memory>>,
     journal: Arc<Mutex<Journal>>,
+    dir: Arc<Path>,
 }
 
 impl LogStore {
@@ -87,7 +100,8 @@ impl LogStore {
             warn!(bytes = found.cut, "torn write at the end of the Raft log; truncated the unacknowledged data");
         }
         let memory = Memory::of(&found.records);
-        Ok(LogStore { memory: Arc::new(Mutex::new(memory)), journal: Arc::new(Mutex::new(journal)) })
+        Mark::new(memory.vote, memory.last()).write(dir, false)?;
+        Ok(LogStore { memory: Arc::new(Mutex::new(memory)), journal: Arc::new(Mutex::new(journal)), dir: dir.into() })
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -96,10 +110,16 @@ impl LogStore {
 
     /// Syncs a record to the journal, and then applies it in memory.
     async fn write(&self, record: Record) -> Result<(), DiskError> {
-        let journal = self.journal.clone();
+        let (journal, dir) = (self.journal.clone(), self.dir.clone());
+        let mark = self.memory().mark_after(&record);
         let record = blocking(move || {
             let mut journal = journal.lock().expect("a panic ends the process");
-            journal.append(&record).map(|()| record)
+            // The mark must never be ahead of the journal, also after a power cut.
+            if matches!(record, Record::Truncate(_)) {
+                mark.write(&dir, true)?;
+            }
+            journal.append(&record)?;
+            mark.write(&dir, false).map(|()| record)
         })
         .await?;
         self.memory().apply(&record);

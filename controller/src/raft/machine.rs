@@ -3,13 +3,14 @@
 //! later log entries are known to be committed.
 use super::journal::{self, DiskError};
 use super::log_store::{blocking, storage_error};
+use super::notes::{self, Note};
 use super::{Entry, LogId, StorageError, StorageIoError, Types};
 use crate::state::{Outcome, State};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta};
 use openraft::{AnyError, BasicNode, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,6 +29,8 @@ pub struct Applied {
     /// address.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) retired: BTreeSet<u64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) notes: BTreeMap<String, Note>,
     pub state: State,
 }
 
@@ -127,7 +130,12 @@ impl RaftStateMachine<Types> for Machine {
             applied.last = Some(entry.log_id);
             outcomes.push(match entry.payload {
                 EntryPayload::Blank => Outcome::default(),
-                EntryPayload::Normal(ask) => applied.state.apply(&ask),
+                EntryPayload::Normal(ask) => {
+                    let Applied { state, notes, .. } = &mut *applied;
+                    let outcome = state.apply(&ask);
+                    notes::apply(notes, &ask, state);
+                    outcome
+                }
                 EntryPayload::Membership(members) => {
                     let gone = applied.membership.voter_ids().filter(|number| members.get_node(number).is_none());
                     let gone = Vec::from_iter(gone);

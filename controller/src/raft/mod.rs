@@ -4,10 +4,13 @@ use crate::state::{ChangeRequest, Outcome};
 use openraft::BasicNode;
 use std::io::Cursor;
 
+pub(crate) mod integrity;
 pub mod journal;
 pub mod log_store;
 pub mod machine;
+mod mark;
 pub mod network;
+pub(crate) mod notes;
 mod pool;
 pub(crate) mod rejoin;
 

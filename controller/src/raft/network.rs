@@ -35,6 +35,8 @@ pub const SNAPSHOT: i32 = 61_003;
 pub const HISTORY: i32 = 61_004;
 /// The request code with which the leader asks whether a controller can take part in a membership change.
 pub(crate) const STATUS: i32 = 61_005;
+/// The request code with which a starting controller asks which entry it has last acknowledged to this peer.
+pub(crate) const ACKNOWLEDGED: i32 = 61_006;
 
 /// The pause between attempts to contact an unreachable peer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
@@ -75,6 +77,11 @@ pub async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, ser
     match code {
         APPEND => serde_json::to_vec(&raft.append_entries(serde_json::from_slice(body)?).await),
         VOTE => serde_json::to_vec(&raft.vote(serde_json::from_slice(body)?).await),
+        ACKNOWLEDGED => {
+            let number: u64 = serde_json::from_slice(body)?;
+            let matched = raft.metrics().borrow().replication.as_ref().and_then(|all| *all.get(&number)?);
+            serde_json::to_vec(&matched)
+        }
         _ => serde_json::to_vec(&raft.install_snapshot(serde_json::from_slice(body)?).await),
     }
 }

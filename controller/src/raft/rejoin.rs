@@ -10,6 +10,7 @@
 //!   files, and takes no part until the leader adds it.
 use super::journal::{self, DiskError, Record, io_error};
 use super::log_store::{self, blocking};
+use super::mark::Mark;
 use super::network::{HISTORY, PeerClient};
 use super::{LogId, Membership, Vote, machine};
 use crate::config::ControllerConfig;
@@ -45,10 +46,21 @@ impl History {
         self.records.is_empty()
     }
 
-    fn last(&self) -> Option<LogId> {
-        let of_snapshot =
-            self.snapshot.as_ref().and_then(|saved| LogId::deserialize(&saved["meta"]["last_log_id"]).ok());
-        log_store::vote_and_last(&self.records).1.max(of_snapshot)
+    fn last_in_snapshot(&self) -> Option<LogId> {
+        self.snapshot.as_ref().and_then(|saved| LogId::deserialize(&saved["meta"]["last_log_id"]).ok())
+    }
+
+    pub(super) fn last(&self) -> Option<LogId> {
+        log_store::vote_and_last(&self.records).1.max(self.last_in_snapshot())
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        Mark::new(log_store::vote_and_last(&self.records).0, self.last())
+    }
+
+    /// Whether some entries are neither in the log nor in the snapshot.
+    pub(super) fn has_gap(&self) -> bool {
+        self.records.iter().any(|record| matches!(record, Record::Purge(to) if Some(*to) > self.last_in_snapshot()))
     }
 
     fn membership(&self) -> Option<Membership> {

@@ -1,0 +1,56 @@
+//! When the SyncStateSet cannot be trusted, the replicas' logs are compared instead. This module says when enough
+//! replicas are present for that: all of them, or a majority once the others have had time to start.
+use crate::Controller;
+use crate::elect::Alive;
+use crate::state::Group;
+use std::collections::HashMap;
+use std::sync::MutexGuard;
+use std::time::{Duration, Instant};
+
+/// How long a majority waits for the other replicas. It covers a broker's pause after a failed heartbeat.
+const GRACE: Duration = Duration::from_secs(15);
+/// How long a broker counts as present after a check-in. One that is held back repeats it every second.
+const PRESENCE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Attendance {
+    /// For each group, the master epoch in which a majority was present, and since when.
+    majorities: HashMap<String, (i32, Instant)>,
+    held_back: HashMap<(String, i64), (Alive, Instant)>,
+}
+
+impl Attendance {
+    /// Records a broker that sends no heartbeats, and returns all such brokers of its group.
+    pub fn add_held_back(&mut self, name: &str, broker: Alive) -> Vec<Alive> {
+        self.held_back.retain(|_, (_, at)| at.elapsed() < PRESENCE);
+        self.held_back.insert((name.to_owned(), broker.id), (broker, Instant::now()));
+        self.held_back.iter().filter(|((group, _), _)| group == name).map(|(_, (one, _))| one.clone()).collect()
+    }
+
+    pub fn is_enough(&mut self, name: &str, group: &Group, present: &[Alive]) -> bool {
+        let absent = absent(group, present).len();
+        let earlier = self.majorities.remove(name).filter(|(epoch, _)| *epoch == group.master_epoch);
+        if absent == 0 || 2 * absent >= group.brokers.len() {
+            return absent == 0;
+        }
+        let since = earlier.map_or_else(Instant::now, |(_, since)| since);
+        self.majorities.insert(name.to_owned(), (group.master_epoch, since));
+        since.elapsed() >= GRACE
+    }
+}
+
+pub(super) fn absent(group: &Group, present: &[Alive]) -> Vec<i64> {
+    group.brokers.keys().copied().filter(|id| present.iter().all(|one| one.id != *id)).collect()
+}
+
+impl Controller {
+    pub(super) fn attendance(&self) -> MutexGuard<'_, Attendance> {
+        self.identities.attendance.lock().expect("a panic ends the process")
+    }
+
+    pub(super) fn live_replicas(&self, name: &str, group: &Group) -> Vec<Alive> {
+        let mut alive = self.live().alive(&group.cluster, name, self.now_ms());
+        alive.retain(|one| group.brokers.contains_key(&one.id));
+        alive
+    }
+}

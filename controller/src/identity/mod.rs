@@ -1,0 +1,121 @@
+//! Handles `CONTROLLER_CHECK_IN`, by which a broker shows that its store is the one that holds its broker id.
+mod attendance;
+mod holders;
+mod outdated;
+mod relearn;
+
+use crate::call::Call;
+use crate::node::{self, NodeError};
+use crate::raft::notes::Note;
+use crate::state::{ChangeRequest, Group};
+use crate::{Controller, ControllerError, handlers};
+use std::sync::Mutex;
+use uringmq_proto::body::BodyError;
+use uringmq_proto::body::identity::{Admission, Admitted, CheckIn, GroupIdentity, GroupRecord, RandomId};
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::NoHeader;
+
+/// Bounds the record in a request, which may be stored. That is enough for a thousand replicas.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Default)]
+pub(crate) struct Identities {
+    holders: Mutex<holders::Holders>,
+    attendance: Mutex<attendance::Attendance>,
+    /// Held from reading a note until it is written back.
+    editing: tokio::sync::Mutex<()>,
+}
+
+pub(crate) async fn check_in(server: &Controller, _: NoHeader, call: &Call<'_>) -> Result<Response, ControllerError> {
+    if call.cmd.body.len() > BODY_BYTES_MAX {
+        return Err(ControllerError::TooLong { field: "body", bytes: call.cmd.body.len(), max: BODY_BYTES_MAX });
+    }
+    let broker: CheckIn = serde_json::from_slice(call.cmd.body).map_err(BodyError::Json)?;
+    handlers::bounded("cluster", &broker.group.cluster)?;
+    handlers::bounded("name", &broker.group.name)?;
+    for address in broker.record.iter().flat_map(|record| record.addresses.values()).chain([&broker.address]) {
+        handlers::bounded("address", address)?;
+    }
+    let admission = server.admit(&broker).await?;
+    Ok(Response::ok().body(serde_json::to_vec(&admission).expect("serializable as JSON")))
+}
+
+impl Controller {
+    async fn admit(&self, broker: &CheckIn) -> Result<Admission, NodeError> {
+        let (name, id) = (broker.group.name.as_str(), broker.broker_id);
+        self.node.up_to_date().await?;
+        if let Some(why) = self.why_foreign(broker) {
+            return Ok(Admission::Refused(why));
+        }
+        if let Some(holder) = self.other_holder(name, id, &broker.address).await {
+            return Ok(Admission::HeldBy(holder));
+        }
+        let _editing = self.identities.editing.lock().await;
+        if let Some(why) = self.relearn(broker).await? {
+            return Ok(Admission::Relearning(why));
+        }
+        let Some(mut group) = self.group(name).filter(|group| group.brokers.contains_key(&id)) else {
+            return Ok(Admission::UnknownId);
+        };
+        let record_id = broker.record.as_ref().map_or_else(RandomId::generate, |record| record.record_id);
+        let mut note = self.note(name).unwrap_or_else(|| Note::new(record_id));
+        if broker.is_starting
+            && outdated::is_outdated(broker, &note)
+            && let Some(why) = self.hold_back(broker, &group, &mut note).await?
+        {
+            return Ok(Admission::Refused(why));
+        }
+        if group.address(id) != Some(&broker.address) {
+            let moved = ChangeRequest::Register { group: name.to_owned(), id, address: broker.address.clone() };
+            group = self.node.decide(moved).await?.group.unwrap_or(group);
+        }
+        if group.master == Some(id) && !broker.is_starting {
+            note.group_id = broker.group.id.or(note.group_id);
+        }
+        let is_outdated = outdated::is_outdated(broker, &note);
+        let serial = note.serials.get(&id).map_or(broker.serial, |known| broker.serial.max(*known));
+        note.serials.insert(id, serial);
+        self.write_note(name, &note).await?;
+        let record = record_of(group, note.record_id);
+        Ok(Admission::Admitted(Admitted { group_id: note.group_id, serial, is_outdated, record }))
+    }
+
+    /// Explains why the store belongs to another group of the same name, if it certainly does.
+    fn why_foreign(&self, broker: &CheckIn) -> Option<String> {
+        let name = &broker.group.name;
+        let (group, note) = (self.group(name)?, self.note(name));
+        let has_other_record =
+            note.as_ref().zip(broker.record.as_ref()).is_some_and(|(note, record)| note.record_id != record.record_id);
+        let id = note.and_then(|note| note.group_id);
+        let known = GroupIdentity { cluster: group.cluster, name: name.clone(), id };
+        (!known.has_names_of(&broker.group) || (has_other_record && known.contradicts(broker.group.id))).then(|| {
+            format!(
+                "this store belongs to {}, but the controllers have {known}. Correct controllerAddr or \
+                 storePathRootDir. To replace their group with this one, stop its brokers and run `uringmq admin \
+                 cleanBrokerMetadata -a CONTROLLER -bn {name}`",
+                broker.group
+            )
+        })
+    }
+
+    fn note(&self, name: &str) -> Option<Note> {
+        self.node.applied().notes.get(name).cloned()
+    }
+
+    async fn write_note(&self, name: &str, note: &Note) -> Result<(), NodeError> {
+        if self.note(name).as_ref() != Some(note) {
+            node::written(self.node.raft.client_write(note.to_entry(name))).await?;
+        }
+        Ok(())
+    }
+}
+
+fn record_of(group: Group, record_id: RandomId) -> GroupRecord {
+    GroupRecord {
+        record_id,
+        addresses: group.brokers.into_iter().map(|(id, broker)| (id, broker.address)).collect(),
+        master: group.master,
+        sync_state_set: group.sync_state_set,
+        epochs: (group.master_epoch, group.sync_state_set_epoch),
+    }
+}

@@ -1,0 +1,39 @@
+//! The file `raft.mark`, which says how far the journal has come. It reveals a journal that has lost its end, also at a
+//! frame boundary. It is written after the journal is synced, so it may lag, and a damaged mark is ignored.
+use super::journal::{self, DiskError, io_error};
+use super::{LogId, Vote};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+pub(super) const NAME: &str = "raft.mark";
+
+/// Ordered by the vote first, because only a later leader shortens a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Mark {
+    /// The term, the candidate, and whether it has won.
+    vote: Option<(u64, u64, bool)>,
+    last: Option<LogId>,
+}
+
+impl Mark {
+    pub fn new(vote: Option<Vote>, last: Option<LogId>) -> Self {
+        Mark { vote: vote.map(|vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed)), last }
+    }
+
+    pub fn read(dir: &Path) -> Option<Mark> {
+        serde_json::from_slice(journal::payload(&std::fs::read(dir.join(NAME)).ok()?).ok()?).ok()
+    }
+
+    /// Overwrites the start of the file. Only a mark that moves back needs `sync`. Blocking.
+    pub fn write(&self, dir: &Path, sync: bool) -> Result<(), DiskError> {
+        let (path, mut bytes) = (dir.join(NAME), Vec::new());
+        journal::frame(&mut bytes, self);
+        let written = File::options().create(true).truncate(false).write(true).open(&path).and_then(|mut file| {
+            file.write_all(&bytes)?;
+            if sync { file.sync_data() } else { Ok(()) }
+        });
+        written.map_err(io_error("write", &path))
+    }
+}

@@ -1,0 +1,45 @@
+//! What the controllers store about the identity of each group and of its stores.
+//!
+//! Earlier releases refuse a log with a new kind of entry. A note therefore travels as the registration of a broker in
+//! a group without a name, which they apply as a refusal. Their snapshots lack the notes, so controllers can differ in
+//! them: notes guide only what a leader proposes, and brokers supply lost ones again.
+use crate::state::{ChangeRequest, State};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use uringmq_proto::body::identity::{GroupRecord, RandomId};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Note {
+    pub record_id: RandomId,
+    /// The id that the group's master has reported.
+    pub group_id: Option<RandomId>,
+    /// The highest serial of each broker's store.
+    pub serials: BTreeMap<i64, u64>,
+    /// If the controllers have lost the group: the newest record that a replica had.
+    pub lost: Option<GroupRecord>,
+}
+
+impl Note {
+    pub fn new(record_id: RandomId) -> Self {
+        Note { record_id, group_id: None, serials: BTreeMap::new(), lost: None }
+    }
+
+    pub fn to_entry(&self, group: &str) -> ChangeRequest {
+        let address = serde_json::to_string(&(group, self)).expect("serializable as JSON");
+        ChangeRequest::Register { group: String::new(), id: 0, address }
+    }
+}
+
+/// Applies an entry to the notes, after it was applied to `state`.
+pub(super) fn apply(notes: &mut BTreeMap<String, Note>, entry: &ChangeRequest, state: &State) {
+    match entry {
+        ChangeRequest::Register { group, address, .. } if group.is_empty() => {
+            notes.extend(serde_json::from_str::<(String, Note)>(address));
+        }
+        ChangeRequest::Clean { group: name, .. } => match state.group(name).zip(notes.get_mut(name)) {
+            Some((group, note)) => note.serials.retain(|id, _| group.brokers.contains_key(id)),
+            None => drop(notes.remove(name)),
+        },
+        _ => {}
+    }
+}
