@@ -1,1 +1,138 @@
 //! The identity of this broker's group: the files that hold its id, and the check of a connection to another replica.
+use super::table_file;
+use crate::base::findings::{Findings, Level};
+use crate::base::off_shard::run_off_shard;
+use crate::base::sealed_file;
+use crate::config::{BrokerConfig, BrokerRole, GroupIds};
+use crate::shard::Shard;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use uringmq_proto::body::identity::{GroupIdentity, RandomId};
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::properties;
+use uringmq_remoting::connection::{CallError, Conn};
+
+pub(crate) const FINDING: &str = "groupIdentity";
+pub(crate) const FILE: &str = "groupId";
+/// Two equal copies, because a lone broker has nobody to learn its id from.
+const FILES: [&str; 2] = [FILE, "groupId.bak"];
+
+/// Reads the group's id, and repairs a lost copy. Blocks.
+pub(crate) fn load(config: &BrokerConfig) {
+    let [first, second] = FILES.map(|file| sealed_file::read(&table_file::path(&config.store_root, file)));
+    config.group_ids.in_store.replace(first.or(second));
+    if let Some(id) = first.or(second).filter(|_| first != second) {
+        save(&config.store_root, id);
+    }
+}
+
+/// Gives a master without an id that of the controllers, or a new one. Blocks.
+pub(crate) fn establish(config: &BrokerConfig, findings: &Findings) {
+    if config.role == BrokerRole::Slave {
+        return;
+    }
+    let id = config.group_ids.known().unwrap_or_else(RandomId::generate);
+    if config.group_ids.in_store.replace(Some(id)).is_none() {
+        save(&config.store_root, id);
+    }
+    findings.set(FINDING, Level::Fine, OwnGroup::of(config).identity().to_string());
+}
+
+/// Makes the id of a slave's master its own.
+pub(crate) async fn adopt(shard: &Shard, id: RandomId) {
+    let config = shard.config();
+    if config.group_ids.in_store.replace(Some(id)) != Some(id) {
+        info!(%id, "adopted the group id of the master");
+        run_off_shard(usize::MAX, move || save(&config.store_root, id)).await;
+    }
+}
+
+/// A failure does not stop the broker, because replicas also recognize each other by their logs.
+fn save(root: &Path, id: RandomId) {
+    if let Err(error) = FILES.iter().try_for_each(|file| sealed_file::write(&table_file::path(root, file), &id)) {
+        warn!(%error, "failed to save the group id; the next start adopts or creates one");
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IdentifyError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("the broker there did not name its group: response code {0}")]
+    Unavailable(i32),
+    #[error("the broker there belongs to {theirs}, but this one to {own}")]
+    Foreign { theirs: String, own: String },
+}
+
+#[derive(Default)]
+pub(crate) struct OwnGroup {
+    cluster: String,
+    pub name: String,
+    pub ids: Arc<GroupIds>,
+}
+
+impl OwnGroup {
+    pub fn of(config: &BrokerConfig) -> Self {
+        let (cluster, name) = (config.cluster_name.clone(), config.broker_name.clone());
+        OwnGroup { cluster, name, ids: config.group_ids.clone() }
+    }
+
+    pub fn identity(&self) -> GroupIdentity {
+        GroupIdentity { cluster: self.cluster.clone(), name: self.name.clone(), id: self.ids.in_store.get() }
+    }
+
+    pub fn check(&self, theirs: &GroupIdentity) -> Result<(), IdentifyError> {
+        let own = GroupIdentity { id: self.ids.known(), ..self.identity() };
+        match own.has_names_of(theirs) && !own.contradicts(theirs.id) {
+            true => Ok(()),
+            false => Err(IdentifyError::Foreign { theirs: theirs.to_string(), own: own.to_string() }),
+        }
+    }
+
+    /// Returns the group id of the broker at the other end, if it has one. Closes the connection if that broker belongs
+    /// to another group, or if this future is dropped.
+    pub async fn check_peer(&self, conn: &Conn, timeout: Duration) -> Result<Option<RandomId>, IdentifyError> {
+        let mut unchecked = CloseOnDrop(Some(conn));
+        let theirs = ask(conn, timeout).await?;
+        theirs.iter().try_for_each(|theirs| self.check(theirs))?;
+        unchecked.0.take();
+        Ok(theirs.and_then(|theirs| theirs.id))
+    }
+}
+
+struct CloseOnDrop<'a>(Option<&'a Conn>);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(conn) = self.0 {
+            conn.close("the peer is not known to be a replica");
+        }
+    }
+}
+
+/// Asks a broker for its group. Apache's brokers and earlier releases have only the names, in their configuration.
+/// Returns `None` if this broker may not read those.
+pub(crate) async fn ask(conn: &Conn, timeout: Duration) -> Result<Option<GroupIdentity>, IdentifyError> {
+    if let Some(body) = call_if_served(conn, request::GET_GROUP_IDENTITY, timeout).await? {
+        return Ok(serde_json::from_slice(&body).ok());
+    }
+    Ok(call_if_served(conn, request::GET_BROKER_CONFIG, timeout).await?.and_then(|body| names_in(&body)))
+}
+
+async fn call_if_served(conn: &Conn, code: i32, timeout: Duration) -> Result<Option<Vec<u8>>, IdentifyError> {
+    let answer = conn.call(code, &[], &[], timeout).await?;
+    match answer.code {
+        response::SUCCESS => Ok(Some(answer.body)),
+        // Apache's ACL 1.0 refuses with SYSTEM_ERROR.
+        response::REQUEST_CODE_NOT_SUPPORTED | response::NO_PERMISSION | response::SYSTEM_ERROR => Ok(None),
+        other => Err(IdentifyError::Unavailable(other)),
+    }
+}
+
+fn names_in(config: &[u8]) -> Option<GroupIdentity> {
+    let all = properties::parse(&String::from_utf8_lossy(config)).ok()?;
+    let value = |key: &str| Some(all.iter().find(|property| property.key == key)?.value.trim().to_owned());
+    Some(GroupIdentity { cluster: value("brokerClusterName")?, name: value("brokerName")?, id: None })
+}

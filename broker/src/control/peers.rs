@@ -6,8 +6,9 @@
 //! - forward the messages that a slave delivers while acting as master.
 //!
 //! Checked against the Apache broker 5.5.0 (`RpcClientImpl`, `ClientMetadata`).
-use crate::config::HostPort;
+use crate::config::{BrokerConfig, HostPort};
 use crate::control::Control;
+use crate::control::identity::OwnGroup;
 use crate::control::registration::resolve::look_up;
 use crate::shard::Shard;
 use hashbrown::HashMap;
@@ -37,14 +38,19 @@ pub enum PeerError {
     },
 }
 
-/// Connections to other brokers, keyed by address.
+/// Connections to other brokers, keyed by address and by whether the peer was checked to be a replica of this group.
 #[derive(Default)]
 pub struct Peers {
     conns: Rc<Conns>,
-    open: RefCell<HashMap<String, Rc<Conn>>>,
+    open: RefCell<HashMap<(String, bool), Rc<Conn>>>,
+    group: OwnGroup,
 }
 
 impl Peers {
+    pub(super) fn of(config: &BrokerConfig) -> Self {
+        Peers { group: OwnGroup::of(config), ..Peers::secured(&config.transport) }
+    }
+
     pub(super) fn secured(transport: &Arc<Transport>) -> Self {
         let peers = Peers::default();
         peers.conns.secure(transport);
@@ -69,7 +75,7 @@ impl Peers {
         self.call(broker, &addr, (code, &ext, &[]), timeout).await
     }
 
-    /// Sends a request to the broker at `addr`. The name `broker` is used only in errors.
+    /// Sends a request to the broker at `addr`. If `broker` is this broker's own name, that must be a replica.
     ///
     /// # Errors
     /// Fails if connecting or the call fails, or if either takes longer than `timeout`.
@@ -89,9 +95,12 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if `addr` does not resolve, or none of its addresses is reachable. Each address gets the whole `timeout`.
+    /// If `broker` is this broker's own name, also fails if the peer belongs to another group.
     pub async fn connect(&self, broker: &str, addr: &str, timeout: Duration) -> Result<Rc<Conn>, PeerError> {
         self.open.borrow_mut().retain(|_, conn| conn.is_open());
-        if let Some(conn) = self.open.borrow().get(addr) {
+        let is_replica = broker == self.group.name;
+        let key = (addr.to_owned(), is_replica);
+        if let Some(conn) = self.open.borrow().get(&key) {
             return Ok(conn.clone());
         }
         let wrong = |why| PeerError::Address { broker: broker.to_owned(), at: addr.to_owned(), why };
@@ -100,7 +109,10 @@ impl Peers {
         let connect = |peer| client::connect(peer, &self.conns, Rc::new(NoService), Limits::default(), timeout);
         let opened = addresses.try_each(connect).await;
         let conn = opened.map_err(|source| PeerError::Call { broker: broker.to_owned(), source })?;
-        self.open.borrow_mut().insert(addr.to_owned(), conn.clone());
+        if is_replica {
+            self.group.check_peer(&conn, timeout).await.map_err(|error| wrong(error.to_string()))?;
+        }
+        self.open.borrow_mut().insert(key, conn.clone());
         Ok(conn)
     }
 

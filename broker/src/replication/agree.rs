@@ -15,6 +15,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;
 use uringmq_proto::fastjson;
 use uringmq_proto::types::PhyOffset;
+use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_store::{StoreError, checkpoint};
 
@@ -38,8 +39,7 @@ pub enum Disagreement {
     Store(#[from] StoreError),
 }
 
-pub const CURE: &str =
-    "stop this slave, move its store away and start it with an empty one, or with a copy of the master's";
+pub const CURE: &str = "stop this slave, move its store away and start it with an empty one";
 
 /// A connection to the master's broker port, for queries about its commit log.
 pub struct MasterLogClient<'a> {
@@ -47,6 +47,7 @@ pub struct MasterLogClient<'a> {
     master: &'a Master,
     conns: Rc<Conns>,
     conn: RefCell<Rc<Conn>>,
+    checks_group: bool,
 }
 
 /// The start and end offsets of a commit log.
@@ -58,9 +59,18 @@ pub struct Bounds {
 
 impl<'a> MasterLogClient<'a> {
     pub async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
+        Self::open(shard, master, true).await
+    }
+
+    /// Connects to a broker that may belong to another group.
+    pub(super) async fn connect_unchecked(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
+        Self::open(shard, master, false).await
+    }
+
+    async fn open(shard: &'a Rc<Shard>, master: &'a Master, checks_group: bool) -> Result<Self, SyncError> {
         let conns = Rc::new(Conns::default());
-        let conn = RefCell::new(calls::connect(shard, &conns, &master.broker).await?);
-        Ok(MasterLogClient { shard, master, conns, conn })
+        let conn = RefCell::new(connect(shard, &conns, master, checks_group).await?);
+        Ok(MasterLogClient { shard, master, conns, conn, checks_group })
     }
 
     pub(super) fn conn(&self) -> Rc<Conn> {
@@ -100,11 +110,18 @@ impl<'a> MasterLogClient<'a> {
                 Err(SyncError::Call(CallError::Closed(_))) => {}
                 Err(e) => return Err(e),
             }
-            let again = calls::connect(self.shard, &self.conns, &self.master.broker).await?;
+            let again = connect(self.shard, &self.conns, self.master, self.checks_group).await?;
             self.conn.replace(again);
             self.bounds().await?;
         }
         Ok(false)
+    }
+}
+
+async fn connect(shard: &Shard, conns: &Rc<Conns>, to: &Master, checks_group: bool) -> Result<Rc<Conn>, SyncError> {
+    match checks_group {
+        true => calls::connect(shard, conns, &to.broker).await,
+        false => calls::connect_unchecked(shard, conns, &to.broker, Rc::new(NoService)).await,
     }
 }
 

@@ -1,8 +1,10 @@
 //! Remoting requests between a master and its slaves.
 use crate::base::error::BrokerError;
+use crate::base::findings::Level;
 use crate::base::off_shard::run_off_shard;
 use crate::config::HostPort;
 use crate::control::Control;
+use crate::control::identity::{self, IdentifyError, OwnGroup};
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
 use crate::shard::Shard;
@@ -65,11 +67,36 @@ pub(super) enum CopyError {
     Compacted { topic: Arc<str>, queue: u32, source: Box<CopyError> },
 }
 
+pub(super) fn not_identified(error: IdentifyError) -> SyncError {
+    match error {
+        IdentifyError::Call(error) => error.into(),
+        error => SyncError::Address(error.to_string()),
+    }
+}
+
+/// Connects to another replica. Fails if the broker at that address belongs to another group.
 pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
     connect_with(shard, conns, master, Rc::new(NoService)).await
 }
 
 pub(crate) async fn connect_with(
+    shard: &Shard,
+    conns: &Rc<Conns>,
+    master: &str,
+    service: Rc<impl Service>,
+) -> Result<Rc<Conn>, SyncError> {
+    let conn = connect_unchecked(shard, conns, master, service).await?;
+    let id = OwnGroup::of(&shard.config()).check_peer(&conn, TIMEOUT).await.map_err(not_identified)?;
+    // Without two ids, only a slave's comparison of the logs reveals another group of the same name.
+    let has_ids = id.is_some() && shard.config().group_ids.in_store.get().is_some();
+    if !has_ids && shard.findings.level(identity::FINDING) == Some(Level::Fault) {
+        conn.close("the master belongs to another group");
+        return Err(SyncError::Address(format!("the broker at {master} is not known to belong to this group")));
+    }
+    Ok(conn)
+}
+
+pub(super) async fn connect_unchecked(
     shard: &Shard,
     conns: &Rc<Conns>,
     master: &str,

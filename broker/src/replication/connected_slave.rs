@@ -22,6 +22,8 @@ pub struct Slave {
     pub replica: Cell<Option<i64>>,
     pub learner: Cell<bool>,
     pub(super) from_last_file: Cell<bool>,
+    /// The slave has checked that this master belongs to its group.
+    pub(super) has_greeted: Cell<bool>,
     /// A sample of the master's log end offset, and the time of that sample. Once the slave reports this offset, it
     /// counts as caught up as of that time.
     goal: Cell<(u64, Instant)>,
@@ -73,6 +75,7 @@ impl Slave {
             brought: Cell::default(),
             learner: Cell::default(),
             from_last_file: Cell::default(),
+            has_greeted: Cell::default(),
             goal: Cell::new((0, Instant::now())),
         }
     }

@@ -3,7 +3,7 @@ use futures_lite::{AsyncRead, AsyncWrite};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::time::Duration;
 use uringmq_remoting::greeting;
@@ -53,6 +53,13 @@ impl Link {
             self.tls = Some(RefCell::new(session));
         }
         Ok(self)
+    }
+
+    /// Lets the peer read the end of the stream, unless the connection uses TLS.
+    pub(super) fn end_plain_writes(&self) {
+        if self.tls.is_none() {
+            let _ = self.stream.borrow().socket().shutdown(Shutdown::Write); // fails if the peer has closed already
+        }
     }
 
     /// Reads at least one byte. Fails with `UnexpectedEof` if the peer has closed the connection.

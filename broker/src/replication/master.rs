@@ -11,7 +11,7 @@ use crate::replication::backlog::Backlog;
 use crate::replication::link::Link;
 use crate::replication::pace::Pace;
 use crate::replication::sync_set::{self, ControllerModeState};
-use crate::replication::{Replication, healing};
+use crate::replication::{Replication, greeting, healing};
 use crate::shard::Shard;
 use crate::shard::records::Located;
 use crate::shard::tail_cache::TailCache;
@@ -122,6 +122,7 @@ async fn run(shard: Rc<Shard>, link: Link) {
     });
     let ended = ended.await;
     replication(&shard).remove_slave(&shard, &slave);
+    greeting::update_finding(&shard);
     if matches!(ended, Err(Disconnect::Store(_))) {
         let at = slave.acked.get().max(shard.marks.min().0);
         shard.run_on(0, move |s| healing::repair_from(s, at)).await;
@@ -174,6 +175,9 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect
         if slave.next.get().is_none() && buffer[..kept].starts_with(&[0x16, 3]) {
             return Err(Disconnect::Tls);
         }
+        if greeting::respond(shard, slave, &buffer[..kept]).await? {
+            kept = 0;
+        }
         if let Some(switch) = &replication(shard).switch
             && slave.next.get().is_none()
         {
@@ -191,6 +195,7 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect
         buffer.copy_within(taken..kept, 0);
         kept -= taken;
         let Some(newest) = newest else { continue };
+        greeting::check_report(shard, slave)?;
         let written = shard.marks.written.load(Ordering::Acquire);
         let sent = slave.next.get().unwrap_or(written);
         if newest > sent {
@@ -205,6 +210,7 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect
             info!(peer = %slave.link.peer, asked = newest, start, written, "replicating to slave");
             slave.brought.set(newest);
             slave.next.set(Some(start));
+            greeting::update_finding(shard);
             slave.bell.set();
         }
         if let (Some(switch), Some(id)) = (&replication(shard).switch, slave.replica.get()) {

@@ -101,7 +101,11 @@ async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, 
     let reached = async {
         let slave = MasterLogClient::connect(shard, at).await?;
         let log = slave.bounds().await?;
-        Ok((log, slave, shard.get::<Control>().peers.connect("slave", &at.broker, REPLY_WAIT).await?))
+        Ok((
+            log,
+            slave,
+            shard.get::<Control>().peers.connect(&shard.config().broker_name, &at.broker, REPLY_WAIT).await?,
+        ))
     };
     let late = async {
         shard.sleep(REPLY_WAIT).await;

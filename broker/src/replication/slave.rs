@@ -17,7 +17,8 @@ use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::ControllerModeState;
-use crate::replication::{Replication, calls, epoch_file, qualify, truncate, users};
+use crate::replication::whole_log::peers::first_offset;
+use crate::replication::{Replication, calls, epoch_file, greeting, master_identity, qualify, truncate, users};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
@@ -28,6 +29,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_base::wake::Event;
+use uringmq_proto::body::identity::GroupIdentity;
 use uringmq_proto::codes::request;
 use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha::{self, TransferHead};
@@ -325,23 +327,56 @@ async fn connect(shard: &Shard, master: &str) -> Result<Link, Ended> {
     Ok(link.secure_as_slave(&config.transport).await?)
 }
 
+/// Connects to the HA port. With `greets`, checks that this port belongs to the group too.
+async fn open_link(shard: &Shard, master: &str, greets: bool) -> Result<Link, Ended> {
+    let link = connect(shard, master).await?;
+    if greets {
+        greeting::check_master(shard, &link).await?;
+    }
+    shard.findings.clear(greeting::HA_ADDRESS_FINDING);
+    Ok(link)
+}
+
+/// Returns the address of the master's broker port, and the group that it names.
+async fn identify(shard: &Rc<Shard>, master: &str) -> Result<Option<(String, GroupIdentity)>, Ended> {
+    if switch(shard).is_none()
+        && !shard.config().ha_master_address.is_empty()
+        && let Some(greeting) = greeting::probe(shard, connect(shard, master).await?).await?
+    {
+        return Ok(Some((greeting.address, greeting.group)));
+    }
+    let address = match switch(shard) {
+        Some(_) => Some(master.to_owned()),
+        None => master_broker(shard).await.map(|named| named.broker),
+    };
+    let Some(address) = address else { return Ok(None) };
+    Ok(master_identity::ask(shard, &address).await?.map(|group| (address, group)))
+}
+
 async fn follow_master(shard: &Rc<Shard>, master: &str) -> Result<(), Ended> {
+    let named = identify(shard, master).await?;
+    if let Some((address, group)) = &named {
+        master_identity::check(shard, address, group).await?;
+    }
+    let group = named.map(|(_, group)| group);
+    master_identity::report_accepted(shard, group.as_ref());
+    let greets = group.is_some_and(|group| group.id.is_some());
     let master = &match switch(shard) {
         Some(_) => ha_address(shard, master).await?,
         None => master.to_owned(),
     };
     if let Some(switch) = switch(shard).filter(|_| !shard.config().learner) {
         switch.set_qualified(false);
-        follow_once(shard, master, true).await?;
+        follow_once(shard, master, greets, true).await?;
         switch.set_qualified(true);
     }
-    follow_once(shard, master, false).await
+    follow_once(shard, master, greets, false).await
 }
 
 /// Replicates over one connection. With `qualifying`, connects as a learner and returns `Ok` once this slave could
 /// serve as master.
-async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Result<(), Ended> {
-    let mut link = connect(shard, master).await?;
+async fn follow_once(shard: &Rc<Shard>, master: &str, greets: bool, qualifying: bool) -> Result<(), Ended> {
+    let mut link = open_link(shard, master, greets).await?;
     let end = shard.run_on(shard.writer_shard, |s| async move {
         let writer = s.get::<Writer>();
         let end = writer.copier.as_ref().expect("a slave has a copier").end().await;
@@ -360,13 +395,15 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, qualifying: bool) -> Resul
             return Err(truncate::settle(shard, &broker, end, mismatch).await.into());
         }
         if begun.elapsed() > SILENCE_MAX {
-            link = connect(shard, master).await?;
+            link = open_link(shard, master, greets).await?;
             shake_hands(shard, &link, end, qualifying).await?;
         }
     }
     info!(master, end, "replicating from master");
     *following(shard).master.borrow_mut() = Some(master.to_owned());
-    let intake = Intake::new(end);
+    let (from, known) = if end == 0 { first_offset(shard, master_broker(shard).await).await } else { (end, &[][..]) };
+    let intake = Intake::new(from);
+    intake.received.borrow_mut().bytes.extend_from_slice(known);
     report(shard, &link, &intake).await?;
     shard.marks.following.store(1, Ordering::Relaxed);
     let qualified = async {

@@ -195,7 +195,7 @@ async fn slaves(shard: &Shard) -> BTreeSet<String> {
 
 async fn fetch_report(shard: &Shard, addr: &str) -> Result<Report, ReportError> {
     let asked = async {
-        let conn = shard.get::<Control>().peers.connect("slave", addr, TIMEOUT).await?;
+        let conn = shard.get::<Control>().peers.connect(&shard.config().broker_name, addr, TIMEOUT).await?;
         let answer = calls::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
         Report::parse(&answer?.body)
     };

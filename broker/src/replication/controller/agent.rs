@@ -1,6 +1,7 @@
 //! The agent thread: finds the controller leader, obtains this broker's id, reports that the broker is alive, and polls
 //! for the state of its replica group.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
+mod check_in;
 mod resign;
 mod resume;
 
@@ -14,6 +15,7 @@ use crate::base::lease::MasterLease;
 use crate::base::stop_signal::StopHandle;
 use crate::config::{BrokerConfig, HostPort};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use check_in::CheckInState;
 use flume::RecvTimeoutError;
 use resign::Resignation;
 use std::collections::BTreeSet;
@@ -58,6 +60,8 @@ enum AskError {
     UnknownId { id: i64, path: String },
     #[error("{0} broker ids in a row were taken by other brokers")]
     Taken(usize),
+    #[error("{0}")]
+    NotAdmitted(String),
     #[error(
         "this broker has just restarted and is still listed as master of its previous epoch {0}; waiting for the controller to time it \
          out and elect a master"
@@ -94,15 +98,18 @@ pub struct Agent {
     lease: Arc<MasterLease>,
     master: Arc<ArcSwapOption<Master>>,
     resignation: Resignation,
+    check_in: CheckInState,
     findings: Arc<Findings>,
     taking_over: Arc<AtomicBool>,
     dead: Arc<ArcSwap<BTreeSet<i64>>>,
     id: Option<i64>,
     registered: bool,
+    /// True until this broker has a role.
+    is_starting: bool,
     leader: Option<ControllerConnection>,
     beats: Heartbeats,
     view: View,
-    /// The commit log's last epoch at startup. Cleared once this broker has a role.
+    /// The commit log's last epoch at startup, or one that it has declined. Cleared once this broker has a role.
     own: Option<i32>,
     /// Set when a SyncStateSet change got no conclusive response: the master epoch and set epoch that the request
     /// carried. The controller may still apply the change until it has newer epochs.
@@ -148,6 +155,7 @@ impl Agent {
         let mut standing = Standing::default();
         standing.is_incomplete = agent.findings.missing().is_some();
         agent.beats.standing().store(Arc::new(standing));
+        agent.is_starting = true;
         let role = loop {
             if stop.requested() {
                 return Ok(None);
@@ -167,7 +175,7 @@ impl Agent {
             }
             std::thread::sleep(FAST_POLL.min(agent.times.poll));
         };
-        agent.own = None;
+        (agent.own, agent.is_starting) = (None, false);
         let id = agent.id.expect("a broker with a role has an id");
         info!(id, ?role, view = ?agent.view, "controller assigned a role");
         agent.taking_over.store(role != Role::Slave && agent.view.set.len() > 1, Ordering::Release);
@@ -205,6 +213,7 @@ impl Agent {
     ) -> io::Result<Self> {
         let ms = |ms: u64| Duration::from_millis(ms);
         let controllers = Roster::open(config)?;
+        let check_in = CheckInState::new(config, offsets.clone());
         let beats = Heartbeats::start(config, endpoint.clone(), offsets, &controllers.all())?;
         Ok(Agent {
             endpoint,
@@ -219,11 +228,13 @@ impl Agent {
             lease: Arc::new(MasterLease::new(Instant::now())),
             master: Arc::default(),
             resignation: Resignation::new(config),
+            check_in,
             findings: Arc::default(),
             taking_over: Arc::default(),
             dead: Arc::default(),
             id: None,
             registered: false,
+            is_starting: false,
             leader: None,
             beats,
             view: View::default(),
@@ -284,6 +295,7 @@ impl Agent {
                 self.poll_and_publish(&running, stop);
                 poll = Instant::now() + if self.view.master.is_none() { FAST_POLL } else { self.times.poll };
             }
+            self.check_in_if_due(stop);
             let wait = poll.saturating_duration_since(Instant::now());
             match self.orders.recv_timeout(wait) {
                 Ok(Order::Look) => poll = Instant::now(),
@@ -294,6 +306,7 @@ impl Agent {
                     let _ = done.send(altered); // the caller may have stopped waiting
                 }
                 Ok(Order::End(done)) => {
+                    self.check_out(stop);
                     let _ = done.send(self.beats.end());
                     return;
                 }
@@ -352,17 +365,17 @@ impl Agent {
         let asked = Instant::now();
         self.controllers.take_lookup();
         self.beats.send_to(&self.controllers.all());
-        let id = match self.id {
-            Some(id) => id,
-            None => self.obtain_id()?,
-        };
+        let id = self.claim_id()?;
         self.id = Some(id);
-        if self.own.is_some() {
+        if self.own.is_some() || self.is_starting {
             // Query before registering: the response to a registration depends on whether the controller considers this
             // broker alive.
             match self.fetch_view() {
                 Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
                 Err(e) => return Err(e),
+            }
+            if self.is_starting && !self.registered {
+                self.decline_if_damaged(id);
             }
             if self.awaits_new_epoch() {
                 return Err(AskError::AwaitsNewEpoch(self.view.epoch));
@@ -413,6 +426,7 @@ impl Agent {
             (Some(Err(e)), _) => return Err(AskError::Answer { code, why: format!("masterBrokerId: {e}") }),
             _ => None,
         };
+        self.check_master_address(master.as_ref())?;
         let number = |key: &str| answer.get(key).and_then(|text| text.parse::<i32>().ok());
         let epoch = number("masterEpoch").unwrap_or(self.view.epoch);
         let set_epoch = set_epoch.or(number("syncStateSetEpoch")).unwrap_or(self.view.set_epoch);

@@ -60,6 +60,8 @@ struct Thread {
 pub struct Heartbeats {
     content: Arc<Content>,
     threads: Vec<Thread>,
+    /// Whether this start continues the connections of a restart within the process.
+    pub(super) are_inherited: bool,
     socket_sender: flume::Sender<(HostPort, TcpStream)>,
     /// Receives each thread's open socket when the thread exits.
     sockets: flume::Receiver<(HostPort, TcpStream)>,
@@ -85,8 +87,9 @@ impl Heartbeats {
             periodic_id: OnceLock::new(),
         });
         let (socket_sender, sockets) = flume::unbounded(); // holds at most one socket per thread
-        let mut beats = Heartbeats { content, threads: Vec::new(), socket_sender, sockets };
         let mut inherited = HeartbeatSockets::take_over().0;
+        let are_inherited = !inherited.is_empty();
+        let mut beats = Heartbeats { content, threads: Vec::new(), are_inherited, socket_sender, sockets };
         for at in controllers {
             let stream = inherited.extract_if(.., |(of, _)| of == at).next().map(|(_, stream)| stream);
             beats.spawn(at.clone(), stream, true)?;

@@ -11,6 +11,7 @@ mod call;
 pub(crate) mod heartbeat_sockets;
 pub mod identity;
 pub(super) mod last_master;
+mod registration_file;
 mod roster;
 
 #[doc(hidden)]

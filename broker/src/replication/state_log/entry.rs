@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tracing::error;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::body::mapping::TopicQueueMappingDetail;
 use uringmq_proto::body::pop::{OrderInfo, SetMessageRequestMode};
 use uringmq_proto::body::topic::TopicConfig;
@@ -60,6 +61,8 @@ pub(super) enum Entry {
     TopicsDeleted(Vec<Arc<str>>, u64),
     /// The steps of the masters' wall clocks, by which a replica converts store times to steady time.
     ClockSteps(LogSteps),
+    /// The id of the broker group.
+    GroupId(RandomId),
     /// The values of the keys that belong to the group.
     Settings(SettingsTable),
     Topics(Vec<TopicRow>),

@@ -1,7 +1,7 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
 use super::entry::{Entry, Lines, Progress, SnapshotHead};
 use super::renewal::Written;
-use super::{StateLog, control_rows, doubt, progress, queue_rows};
+use super::{StateLog, control_rows, doubt, identity_rows, progress, queue_rows};
 use crate::base::clock::LogSteps;
 use crate::base::error::stopping;
 use crate::base::off_shard::run_off_shard;
@@ -136,6 +136,7 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         last.progress = progress.clone().or(last.progress.take());
     }
     if is_snapshot {
+        identity_rows::collect(shard, &mut lines);
         lines.push(&Entry::SnapshotEnds);
     } else if lines.is_empty() && (wants_record || names_users) {
         lines.push(&Entry::Barrier);

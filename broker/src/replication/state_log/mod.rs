@@ -13,6 +13,8 @@ mod queue_rows;
 
 mod control_rows;
 
+mod identity_rows;
+
 mod progress;
 
 mod position;

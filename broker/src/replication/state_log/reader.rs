@@ -1,6 +1,6 @@
 //! Applies the state log to the tables: continuously on a slave, and at the start on a master.
 use super::entry::{self, Decoder, Entry, Progress};
-use super::{StateLog, control_rows, deletion, doubt, edits, queue_rows, snapshot};
+use super::{StateLog, control_rows, deletion, doubt, edits, identity_rows, queue_rows, snapshot};
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::{generations, settings};
 use crate::delivery::delay::Delay;
@@ -133,6 +133,7 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
             clock_file::save(shard).await;
         }
         Entry::Settings(table) => settings::apply_logged(shard, table, phy >= state.opened_end.get()).await,
+        Entry::GroupId(id) => identity_rows::apply(shard, id).await,
         Entry::Topics(rows) => control_rows::apply_topics(shard, rows),
         Entry::Groups(rows) => control_rows::apply_groups(shard, rows),
         Entry::Modes(rows) => control_rows::apply_modes(shard, rows),

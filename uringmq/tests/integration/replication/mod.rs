@@ -217,8 +217,8 @@ fn a_sync_flush_slave_catches_up_while_producers_have_priority() {
 }
 
 #[test]
-fn an_empty_slave_begins_with_the_last_segment() {
-    let mut pair = Pair::new("replication-late", "", WAITING);
+fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
+    let mut pair = Pair::new("replication-late", "syncFromLastFile=true", WAITING);
     pair.master.start();
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 1);
@@ -491,9 +491,11 @@ fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
     client.sent(TOPIC, 0, "", b"of the first master");
     pulled(&pair.slave, 0, 0, 1);
 
-    // The master loses its disk, so the slave is ahead of it.
+    // The master loses all but the group's id, so the slave is ahead of it.
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
+    std::fs::create_dir_all(pair.master.store().join("config")).unwrap();
+    std::fs::copy(pair.slave.store().join("config/groupId"), pair.master.store().join("config/groupId")).unwrap();
     pair.master.set("slaveTimeout=60000", "slaveTimeout=300");
     pair.master.start();
     until("the slave's log line", || {

@@ -57,6 +57,18 @@ impl Agent {
         }
     }
 
+    /// Declines an election from before this start, if the log may have lost its end since. The inherited members still
+    /// have that end, and would truncate it if they followed this broker.
+    pub(super) fn decline_if_damaged(&mut self, id: i64) {
+        let may_have_changed = !self.beats.are_inherited || self.findings.missing().is_some();
+        let is_winner = self.leads() && self.view.set.len() > 1 && self.own < Some(self.view.epoch);
+        if is_winner && may_have_changed && self.beats.reports_unverified() {
+            warn!("this broker's commit log may have lost messages since it was elected; declining the role");
+            self.own = Some(self.view.epoch);
+            self.resign(id).unwrap_or_else(|error| self.log_failure(&error));
+        }
+    }
+
     fn resign(&mut self, own: i64) -> Result<(), AskError> {
         let mut outcome = self.ask_election(own, false);
         // Apache's controller ignores the resignation, but accepts an election that designates another member.

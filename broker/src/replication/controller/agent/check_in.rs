@@ -1,0 +1,301 @@
+//! The broker's side of `CONTROLLER_CHECK_IN`. A starting broker neither registers nor sends heartbeats until the
+//! controllers have confirmed that its store is the one that holds its broker id. A running broker repeats the request,
+//! and keeps its [`Registration`] up to date.
+use super::{Agent, AskError, expect_ok};
+use crate::base::findings::Level;
+use crate::base::stop_signal::StopHandle;
+use crate::config::BrokerConfig;
+use crate::control::identity::OwnGroup;
+use crate::replication::controller::identity::{self, Identity, IdentityError};
+use crate::replication::controller::registration_file::{Registration, RegistrationFile};
+use crate::replication::controller::{HeartbeatOffsets, Master};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::{debug, warn};
+use uringmq_proto::body::controller::{BrokerReplicasInfo, Replica};
+use uringmq_proto::body::identity::{Admission, Admitted, CheckIn, GroupRecord};
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::fastjson;
+use uringmq_proto::headers::controller::UNVERIFIED_LOG;
+use uringmq_proto::in_sync::SyncStateVersion;
+
+const FINDING: &str = "replicaIdentity";
+/// How often the serial is raised while the log grows. A copy of the store that is younger counts as an unclean stop.
+const SERIAL_PERIOD: Duration = Duration::from_secs(60);
+/// How often controllers that do not know the request are asked again.
+const UNSUPPORTED_PERIOD: Duration = Duration::from_secs(60);
+/// How long the agent waits for the disk while it runs, and when the broker stops.
+const SAVE_WAIT: Duration = Duration::from_millis(50);
+const LAST_SAVE_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) struct CheckInState {
+    group: OwnGroup,
+    offsets: Arc<HeartbeatOffsets>,
+    file: RegistrationFile,
+    /// The controllers have called this store outdated at its start, so its log began as unverified.
+    began_outdated: bool,
+    admitted: Option<Admitted>,
+    /// When the next check-in is due, unless the view changes from this version before.
+    next: Option<(Instant, SyncStateVersion)>,
+    /// When the serial was last raised, with the end of the log and the record at that time.
+    raised: Option<(Instant, i64, GroupRecord)>,
+}
+
+impl CheckInState {
+    pub fn new(config: &BrokerConfig, offsets: Arc<HeartbeatOffsets>) -> Self {
+        CheckInState {
+            group: OwnGroup::of(config),
+            offsets,
+            file: RegistrationFile::open(config),
+            began_outdated: false,
+            admitted: None,
+            next: None,
+            raised: None,
+        }
+    }
+
+    fn log_end(&self) -> i64 {
+        self.offsets.max_offset.load(Ordering::Relaxed)
+    }
+
+    fn record(&self) -> Option<&GroupRecord> {
+        let saved = self.file.saved.as_ref().map(|saved| &saved.record);
+        self.admitted.as_ref().map(|admitted| &admitted.record).or(saved)
+    }
+
+    fn mark_outdated(&mut self) {
+        self.began_outdated = true;
+        self.offsets.confirm_offset.store(UNVERIFIED_LOG, Ordering::Relaxed);
+    }
+
+    fn is_raise_due(&self) -> bool {
+        self.raised.as_ref().is_none_or(|(at, log_end, record)| {
+            self.record() != Some(record) || (*log_end != self.log_end() && at.elapsed() >= SERIAL_PERIOD)
+        })
+    }
+
+    /// Starts to save a higher serial. An outdated store keeps its serial until it has caught up, so that it
+    /// is recognized again after a restart.
+    fn raise_serial(&mut self, broker_id: i64) {
+        let Some(admitted) = &self.admitted else { return };
+        let is_unverified = self.offsets.confirm_offset.load(Ordering::Relaxed) == UNVERIFIED_LOG;
+        let group = self.group.identity();
+        if admitted.is_outdated && (is_unverified || !self.began_outdated) {
+            return;
+        }
+        let (serial, record) = (self.file.serial().max(admitted.serial).saturating_add(1), admitted.record.clone());
+        let raised = (Instant::now(), self.log_end(), record.clone());
+        if self.file.begin_save(Registration { cluster: group.cluster, name: group.name, broker_id, serial, record }) {
+            self.raised = Some(raised);
+        }
+    }
+}
+
+impl Agent {
+    /// Returns the broker id once this store may use it. A copy of a live replica's store gets a new one.
+    pub(super) fn claim_id(&mut self) -> Result<i64, AskError> {
+        if let Some(id) = self.id.filter(|_| self.registered || !self.is_starting) {
+            return Ok(id);
+        }
+        self.id = None;
+        self.reconcile_id_files()?;
+        let id = self.obtain_id()?;
+        let path = self.files.kept.display().to_string();
+        match self.send_check_in(id)? {
+            Some(Admission::Admitted(admitted)) if admitted.is_outdated => {
+                warn!(
+                    id,
+                    "this store is not the one that last ran with its broker id; it catches up before it may lead"
+                );
+                self.check_in.mark_outdated();
+            }
+            Some(Admission::Admitted(_) | Admission::Relearning(_)) => {}
+            Some(Admission::HeldBy(holder)) => {
+                self.forget_registration()?;
+                remove(&self.files.asking).and_then(|()| remove(&self.files.kept))?;
+                self.check_in.mark_outdated();
+                let why =
+                    format!("broker id {id} is in use at {holder}; this copy of its store joins as a new replica");
+                return Err(AskError::NotAdmitted(why));
+            }
+            Some(Admission::Refused(why)) => return Err(AskError::NotAdmitted(why)),
+            Some(Admission::UnknownId) => return Err(AskError::UnknownId { id, path }),
+            None => {
+                if let Some(holder) = self.other_holder(id)? {
+                    let why = format!(
+                        "broker id {id} is in use at {holder}; to join as a new replica, delete {path} in this store"
+                    );
+                    return Err(AskError::NotAdmitted(why));
+                }
+            }
+        }
+        Ok(id)
+    }
+
+    /// Restores a lost or damaged `brokerIdentity` from the registration, if the controllers still list that id at this
+    /// address. Otherwise a registration for another id is obsolete.
+    fn reconcile_id_files(&mut self) -> Result<(), AskError> {
+        let Some(id) = self.check_in.file.saved.as_ref().map(|saved| saved.broker_id) else { return Ok(()) };
+        let (cluster, broker) = (self.endpoint.cluster.clone(), self.endpoint.broker.clone());
+        let found = identity::read(&self.files.kept, &cluster, &broker);
+        if matches!(&found, Ok(Some(kept)) if kept.id == id) {
+            return Ok(());
+        }
+        if self.listed(id)?.is_some_and(|replica| self.is_own_address(&replica.broker_address)) {
+            warn!(id, path = %self.files.kept.display(), "restoring the lost broker id");
+            return Ok(identity::write(&self.files.kept, &Identity { cluster, broker, id, check_code: None })?);
+        }
+        Ok(found.and_then(|_| self.forget_registration())?)
+    }
+
+    fn forget_registration(&mut self) -> Result<(), IdentityError> {
+        (self.check_in.file.saved, self.check_in.admitted) = (None, None);
+        remove(&self.check_in.file.path)
+    }
+
+    /// Refuses a view whose master has this broker's id at another address, so that two copies of a store never both lead.
+    pub(super) fn check_master_address(&mut self, master: Option<&Master>) -> Result<(), AskError> {
+        let is_copy = |master: &&Master| Some(master.id) == self.id && !self.is_own_address(&master.address);
+        let Some(Master { id, address }) = master.filter(is_copy).filter(|_| self.registered) else { return Ok(()) };
+        self.registered = !self.is_starting;
+        self.check_in.next = None;
+        Err(AskError::NotAdmitted(format!("broker id {id} is in use at {address}")))
+    }
+
+    /// Checks a running broker in, and restarts it if it has lost its claim to the broker id.
+    pub(super) fn check_in_if_due(&mut self, stop: &StopHandle) {
+        let Some(id) = self.id.filter(|_| self.leader.is_some() && !stop.requested()) else { return };
+        let is_due = self.check_in.next.is_none_or(|(at, seen)| at <= Instant::now() || seen != self.view.stamp());
+        if !self.check_in.file.finish_save(Duration::ZERO) && !is_due {
+            return;
+        }
+        self.check_in.next = Some((Instant::now() + self.times.poll / 2, self.view.stamp()));
+        match self.renew_claim(id) {
+            Ok(true) => {}
+            Ok(false) => {
+                warn!(id, "another copy of this store has used its broker id; restarting the broker");
+                self.lease.revoke();
+                stop.request_restart();
+            }
+            Err(error) => debug!(%error, "failed to check in with the controller"),
+        }
+    }
+
+    /// Returns whether this broker may go on with its id.
+    fn renew_claim(&mut self, id: i64) -> Result<bool, AskError> {
+        match self.send_check_in(id)? {
+            None => {
+                self.check_in.next = Some((Instant::now() + UNSUPPORTED_PERIOD, self.view.stamp()));
+                return Ok(self.other_holder(id)?.is_none());
+            }
+            Some(Admission::HeldBy(_)) => return Ok(false),
+            Some(Admission::Admitted(now)) if now.is_outdated && !self.check_in.began_outdated => return Ok(false),
+            Some(Admission::Admitted(_)) if self.check_in.is_raise_due() => {
+                self.check_in.raise_serial(id);
+                if self.check_in.file.finish_save(SAVE_WAIT) {
+                    self.send_check_in(id)?;
+                }
+            }
+            Some(_) => {}
+        }
+        Ok(true)
+    }
+
+    /// Raises the serial when the broker stops, which outdates all copies that were taken while it ran.
+    pub(super) fn check_out(&mut self, stop: &StopHandle) {
+        let Some(id) = self.id.filter(|_| !stop.should_restart()) else { return };
+        self.check_in.file.finish_save(LAST_SAVE_WAIT);
+        self.check_in.raise_serial(id);
+        if self.check_in.file.finish_save(LAST_SAVE_WAIT)
+            && let Some(mut leader) = self.leader.take()
+            && let Err(error) = leader.call(request::CONTROLLER_CHECK_IN, &[], &self.check_in_body(id))
+        {
+            debug!(%error, "failed to report the store's last serial");
+        }
+    }
+
+    fn check_in_body(&self, broker_id: i64) -> Vec<u8> {
+        let state = &self.check_in;
+        let body = CheckIn {
+            group: state.group.identity(),
+            broker_id,
+            address: self.endpoint.address.to_string(),
+            is_starting: self.is_starting,
+            serial: state.file.serial(),
+            log_epoch: state.offsets.epoch.load(Ordering::Relaxed) as i32,
+            log_end: state.log_end(),
+            record: state.record().cloned(),
+        };
+        serde_json::to_vec(&body).expect("numbers and texts")
+    }
+
+    /// Returns `None` if the controller does not know the request.
+    fn send_check_in(&mut self, id: i64) -> Result<Option<Admission>, AskError> {
+        let (code, body) = (request::CONTROLLER_CHECK_IN, self.check_in_body(id));
+        let answer = self.ask(code, &[], &body)?;
+        let admission = match answer.code {
+            response::REQUEST_CODE_NOT_SUPPORTED => None,
+            _ => Some(serde_json::from_slice(&expect_ok(code, answer)?.body).map_err(unreadable(code))?),
+        };
+        let (level, text) = self.finding(id, admission.as_ref());
+        self.findings.set(FINDING, level, text);
+        let mut group_id = None;
+        if let Some(Admission::Admitted(admitted)) = &admission {
+            group_id = admitted.group_id;
+            self.check_in.began_outdated &= admitted.is_outdated;
+            // A foreign store must not come to hold this group's record.
+            self.check_in.admitted = Some(admitted.clone());
+            self.check_in.admitted.take_if(|_| self.check_in.group.identity().contradicts(group_id));
+        }
+        self.check_in.group.ids.at_controllers.replace(group_id);
+        Ok(admission)
+    }
+
+    fn finding(&self, id: i64, admission: Option<&Admission>) -> (Level, String) {
+        match admission {
+            Some(Admission::Admitted(_)) => (Level::Fine, format!("the controllers know this store as broker {id}")),
+            Some(Admission::Relearning(why) | Admission::Refused(why)) => (Level::Fault, why.clone()),
+            Some(Admission::HeldBy(holder)) => (Level::Warning, format!("broker id {id} is in use at {holder}")),
+            Some(Admission::UnknownId) => {
+                (Level::Fault, AskError::UnknownId { id, path: self.files.kept.display().to_string() }.to_string())
+            }
+            None => {
+                let text = "the controllers cannot recognize an old copy of a store, or recover from the loss of their \
+                            files; upgrade them";
+                (Level::Warning, text.to_owned())
+            }
+        }
+    }
+
+    /// The address of another live broker with this id, according to a request that all controllers know.
+    fn other_holder(&mut self, id: i64) -> Result<Option<String>, AskError> {
+        let address = self.listed(id)?.filter(|replica| replica.alive).map(|replica| replica.broker_address);
+        Ok(address.filter(|address| !self.is_own_address(address)))
+    }
+
+    fn listed(&mut self, id: i64) -> Result<Option<Replica>, AskError> {
+        let (code, name) = (request::CONTROLLER_GET_SYNC_STATE_DATA, self.endpoint.broker.clone());
+        let answer = expect_ok(code, self.ask(code, &[], &fastjson::to_vec(&[&name]))?)?;
+        let mut all: BrokerReplicasInfo = fastjson::from_slice(&answer.body).map_err(unreadable(code))?;
+        let group = all.replicas_info_table.remove(&name).unwrap_or_default();
+        Ok(group.in_sync_replicas.into_iter().chain(group.not_in_sync_replicas).find(|one| one.broker_id == id))
+    }
+
+    fn is_own_address(&self, address: &str) -> bool {
+        address == self.endpoint.address.to_string()
+    }
+}
+
+fn unreadable<E: ToString>(code: i32) -> impl Fn(E) -> AskError {
+    move |error| AskError::Answer { code, why: error.to_string() }
+}
+
+fn remove(path: &Path) -> Result<(), IdentityError> {
+    match std::fs::remove_file(path) {
+        Err(source) if source.kind() != ErrorKind::NotFound => Err(IdentityError::Io { path: path.to_owned(), source }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! `config/registration`: the store's serial, and its copy of the controllers' record of the group.
+#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
+use crate::base::sealed_file;
+use crate::config::BrokerConfig;
+use crate::control::table_file;
+use flume::RecvTimeoutError;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+use tracing::warn;
+use uringmq_proto::body::identity::GroupRecord;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Registration {
+    pub cluster: String,
+    pub name: String,
+    pub broker_id: i64,
+    pub serial: u64,
+    pub record: GroupRecord,
+}
+
+pub(super) struct RegistrationFile {
+    pub path: PathBuf,
+    /// What is durable in the file.
+    pub saved: Option<Registration>,
+    saving: Option<flume::Receiver<io::Result<Registration>>>,
+}
+
+impl RegistrationFile {
+    pub fn open(config: &BrokerConfig) -> Self {
+        let path = table_file::path(&config.store_root, "registration");
+        let is_own = |saved: &Registration| saved.cluster == config.cluster_name && saved.name == config.broker_name;
+        RegistrationFile { saved: sealed_file::read(&path).filter(is_own), path, saving: None }
+    }
+
+    pub fn serial(&self) -> u64 {
+        self.saved.as_ref().map_or(0, |saved| saved.serial)
+    }
+
+    /// Starts a save, and returns false if one is running. It has a thread of its own, because the agent must be able
+    /// to resign while the disk hangs.
+    pub fn begin_save(&mut self, registration: Registration) -> bool {
+        if self.saving.is_some() {
+            return false;
+        }
+        let ((done, outcome), path) = (flume::bounded(1), self.path.clone());
+        let save = move || drop(done.send(sealed_file::write(&path, &registration).map(|()| registration)));
+        self.saving = std::thread::Builder::new().name("registration".to_owned()).spawn(save).ok().map(|_| outcome);
+        self.saving.is_some()
+    }
+
+    /// Waits up to `limit` for a running save. Returns true if that has now succeeded.
+    pub fn finish_save(&mut self, limit: Duration) -> bool {
+        let Some(saving) = self.saving.take() else { return false };
+        match saving.recv_timeout(limit) {
+            Ok(Ok(saved)) => {
+                self.saved = Some(saved);
+                return true;
+            }
+            Ok(Err(error)) => warn!(path = %self.path.display(), %error, "failed to save the registration"),
+            Err(RecvTimeoutError::Timeout) => self.saving = Some(saving),
+            Err(RecvTimeoutError::Disconnected) => {}
+        }
+        false
+    }
+}

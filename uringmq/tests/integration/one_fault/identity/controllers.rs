@@ -1,0 +1,174 @@
+//! Controllers lose nothing by a damaged file, and learn the groups again if they have lost all files.
+use super::*;
+use crate::common::findings::finding;
+use crate::common::{Client, free_port, test_dir};
+use crate::controllers::{apply_id, await_leader, state};
+use crate::failover::ALL_ACK;
+use std::fs;
+
+fn wipe_controller(group: &mut Group) {
+    fs::remove_dir_all(group.servers[0].store()).unwrap();
+    group.start_controller();
+}
+
+/// Waits until every broker has saved a record with this SyncStateSet.
+fn await_records(group: &Group, set: &str) {
+    for broker in &group.brokers {
+        let read = || fs::read_to_string(broker.store().join("config/registration")).ok();
+        until("a saved record", || read().filter(|text| text.contains(&format!("\"syncStateSet\":{set}"))));
+    }
+}
+
+#[test]
+fn controllers_learn_a_running_group_again_after_a_loss_or_a_rollback() {
+    let mut group = Group::start("identity-relearn", 3, ALL_ACK);
+    await_records(&group, "[1,2,3]");
+    send(&group, "first");
+    let (store, copy) = (group.servers[0].store(), group.servers[0].store().with_extension("copy"));
+    group.servers[0].kill();
+    copy_dir(&store, &copy);
+    wipe_controller(&mut group);
+    let (master, epoch) = group.master();
+    assert!(master == 0 && epoch > 1, "{master} in {epoch}");
+    group.in_sync(&[1, 2, 3]);
+    send(&group, "second");
+
+    group.servers[0].kill();
+    copy_dir(&copy, &store);
+    group.start_controller();
+    let (master, _) = until("a new epoch", || group.try_master().filter(|(_, now)| *now > epoch));
+    group.in_sync(&[1, 2, 3]);
+    group.brokers[master].kill();
+    await_master_other_than(&group, master);
+    assert_serves(&group, &["first", "second"]);
+}
+
+#[test]
+fn controllers_that_have_lost_a_group_wait_for_its_logs() {
+    let mut group = Group::start("identity-relearn-stopped", 2, ALL_ACK);
+    await_records(&group, "[1,2]");
+    assert!(group.brokers[1].stop().success());
+    group.in_sync(&[1]);
+    send(&group, "only on the master");
+    group.servers[0].kill();
+    group.brokers[0].kill();
+    wipe_controller(&mut group);
+    group.brokers[1].launch();
+    await_log(&group.brokers[1], "no replica of group could be elected");
+    assert_eq!(group.try_master(), None);
+    group.brokers[0].start();
+    group.in_sync(&[1, 2]);
+    assert_serves(&group, &["only on the master"]);
+
+    // A running master reports the loss, and an operator settles it.
+    let (_, epoch) = group.master();
+    group.servers[0].kill();
+    group.brokers[1].kill();
+    wipe_controller(&mut group);
+    let master = group.brokers[0].addr;
+    await_finding(master, "replicaIdentity", "electMaster");
+    group.elect(0);
+    assert!(group.master().1 > epoch);
+    until("the end of the finding", || finding(master, "replicaIdentity").contains("know this store").then_some(()));
+}
+
+fn controllers(name: &str, count: usize) -> Vec<Node> {
+    let (dir, ports) = (test_dir(name), Vec::from_iter((0..count).map(|_| free_port())));
+    let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
+    let start = |(n, port): (usize, &u16)| {
+        let conf = format!(
+            "controllerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
+             controllerStorePath={}\ncontrollerSnapshotEntries=10\n",
+            dir.join(format!("n{n}/store")).display()
+        );
+        let mut node = Node::new("controller", dir.join(format!("n{n}")), conf, *port);
+        node.start();
+        node
+    };
+    ports.iter().enumerate().map(start).collect()
+}
+
+fn leader(nodes: &[Node]) -> Client {
+    nodes[await_leader(&Vec::from_iter(nodes.iter().map(|node| node.addr)))].client()
+}
+
+#[test]
+fn a_damaged_last_frame_loses_no_committed_entry() {
+    let mut all = controllers("identity-journal", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    let journal = |node: &Node, n: usize| node.store().join(format!("uringmq-n{n}/raft.log"));
+    for (n, node) in all.iter().enumerate() {
+        let read = || fs::read(journal(node, n)).ok();
+        until("the entry", || read().filter(|bytes| String::from_utf8_lossy(bytes).contains("ApplyBrokerId")));
+    }
+    all[2].kill();
+    apply_id(&mut leader(&all[..2]), "g", 2, "127.0.0.1:2");
+    all.iter_mut().for_each(|node| node.kill());
+    // Without the entry, n0 would form a majority with n2, which never had it.
+    flip_bit(&journal(&all[0], 0), 5);
+    all[0].start();
+    all[2].start();
+    await_log(&all[0], "waits for its peers: n1");
+    all[1].start();
+    await_log(&all[0], "copying the newest log");
+    assert_eq!(state(&mut leader(&all), "g").not_in_sync_replicas.len(), 2);
+}
+
+#[test]
+fn a_controller_whose_directory_was_rolled_back_catches_up() {
+    let mut all = controllers("identity-rolled-back", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    let first = await_leader(&Vec::from_iter(all.iter().map(|node| node.addr)));
+    all.swap(0, first);
+    all.iter().for_each(|node| await_log(node, "of group c, peers"));
+    let (store, copy) = (all[1].store(), all[1].store().with_extension("copy"));
+    all[1].kill();
+    copy_dir(&store, &copy);
+    // The third controller is down during each write, so the second must take part.
+    for id in [2, 3] {
+        let logged = all[1].log().len();
+        all[1].start();
+        until("its Raft node", || all[1].log()[logged..].contains("of group c, peers").then_some(()));
+        all[2].kill();
+        apply_id(&mut leader(&all[..2]), "g", id, "127.0.0.1:1");
+        assert_eq!(state(&mut leader(&all[..2]), "g").not_in_sync_replicas.len(), id as usize);
+        all[1].kill();
+        all[2].start();
+        copy_dir(&copy, &store);
+    }
+}
+
+#[test]
+fn a_lone_controller_names_any_file_that_has_lost_entries() {
+    let mut all = controllers("identity-lone-controller", 1);
+    let dir = all[0].store().join("uringmq-n0");
+    let [old, good] = ["old", "good"].map(|name| dir.with_extension(name));
+    for (ids, copy) in [(1..=30, &old), (31..=75, &good)] {
+        let mut client = leader(&all);
+        ids.for_each(|id| apply_id(&mut client, "g", id, "127.0.0.1:1"));
+        assert!(all[0].stop().success());
+        copy_dir(&dir, copy);
+        all[0].start();
+    }
+    let faults: [&dyn Fn(&str); 4] = [
+        &|file| flip_bit(&dir.join(file), 5),
+        &|file| fs::write(dir.join(file), "").unwrap(),
+        &|file| fs::remove_file(dir.join(file)).unwrap(),
+        &|file| _ = fs::copy(old.join(file), dir.join(file)).unwrap(),
+    ];
+    let conf = fs::read_to_string(all[0].conf_path()).unwrap();
+    for (file, fault) in ["raft.log", "snapshot", "raft.mark"].into_iter().flat_map(|file| faults.map(|it| (file, it)))
+    {
+        all[0].kill();
+        copy_dir(&good, &dir);
+        fault(file);
+        let logged = all[0].log().len();
+        // A start is right too if the other files hold all entries.
+        match crate::common::Process::start(&mut all[0], &conf) {
+            Ok(()) => assert_eq!(state(&mut leader(&all), "g").not_in_sync_replicas.len(), 75, "{file}"),
+            Err(why) => {
+                assert!(file != "raft.mark" && all[0].log()[logged..].contains(&format!("{file} is damaged")), "{why}")
+            }
+        }
+    }
+}

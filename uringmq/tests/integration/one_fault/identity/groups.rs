@@ -1,0 +1,133 @@
+//! A slave follows only the master of its own group.
+use super::*;
+use crate::common::findings::finding;
+use crate::common::{Pair, stays};
+use crate::failover::ALL_ACK;
+use crate::replication::WAITING;
+use crate::tiering::{self, log_range};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use uringmq_proto::ha_switch::{self, Handshake};
+
+const ID_FILES: [&str; 2] = ["config/groupId", "config/groupId.bak"];
+
+fn lose_id(node: &Node) {
+    ID_FILES.iter().for_each(|file| std::fs::remove_file(node.store().join(file)).unwrap());
+}
+
+#[test]
+fn a_foreign_master_at_the_masters_address_changes_nothing() {
+    let mut group = Group::start("identity-address", 2, ALL_ACK);
+    group.in_sync(&[1, 2]);
+    send(&group, "own");
+    let (slave, own_id) = (group.brokers[1].addr, group_id(group.brokers[0].addr));
+    assert_eq!(group_id(slave), own_id);
+    // The other group has the same names and epoch, and its log begins after the end of this one.
+    let mut other = Group::start("identity-address-other", 1, "commitLogBytesMax=2097152\ncleanResourceInterval=100");
+    let mut client = other.client_of_master();
+    tiering::fill(&mut client, 4 << 20);
+    until("the expiry of a segment", || (log_range(&mut client).start > 0).then_some(()));
+    let other_id = group_id(other.brokers[0].addr);
+    assert!(other.brokers[0].stop().success());
+
+    group.servers[0].kill();
+    group.brokers[0].kill();
+    move_to(&mut other.brokers[0], group.brokers[0].addr.port());
+    other.brokers[0].start();
+    let said = await_finding(slave, "groupIdentity", &other_id);
+    assert!(said.contains(&own_id) && said.contains("To keep this log"), "{said}");
+    assert_ne!(group.brokers[1].client().send(TOPIC, 0, "", b"forwarded").code, 0);
+
+    other.brokers[0].kill();
+    other.brokers[0].set("enableControllerMode=true", "");
+    other.brokers[0].set("brokerName=group", "brokerName=another");
+    other.brokers[0].start();
+    await_finding(slave, "groupIdentity", "belongs to group another");
+
+    group.start_controller();
+    await_master_other_than(&group, 0);
+    assert_serves(&group, &["own"]);
+    assert_eq!(group_id(slave), own_id);
+}
+
+#[test]
+fn a_slave_without_name_servers_checks_the_master_at_its_ha_address() {
+    let mut pair = Pair::new("identity-ha-address", "", WAITING);
+    pair.namesrv.kill();
+    let ha_port = pair.master.addr.port() + 1;
+    pair.slave.set("brokerName=pair", &format!("brokerName=another\nhaMasterAddress=127.0.0.1:{ha_port}"));
+    pair.master.start();
+    pair.slave.start();
+    await_finding(pair.slave.addr, "groupIdentity", "but this slave to group another");
+    assert_eq!(log_range(&mut pair.slave.client()), 0..0);
+    pair.slave.kill();
+    pair.slave.set("brokerName=another", "brokerName=pair");
+    pair.slave.start();
+    pair.master.client().sent(TOPIC, 0, "", b"own");
+
+    // The master returns empty, and its log soon passes the slave's.
+    pair.master.kill();
+    std::fs::remove_dir_all(pair.master.store()).unwrap();
+    pair.master.set("slaveTimeout=60000", "slaveTimeout=300");
+    pair.master.start();
+    await_finding(pair.slave.addr, "groupIdentity", "restart this slave with brokerId=0");
+    let kept = log_range(&mut pair.slave.client());
+    assert_eq!(pair.master.client().send(TOPIC, 0, "", &[b'x'; 200_000]).code, 12, "no slave confirms it");
+    assert!(stays(|| log_range(&mut pair.slave.client()) == kept));
+}
+
+#[test]
+fn lost_id_files_do_not_split_a_group() {
+    let mut pair = Pair::new("identity-lost-id", "", WAITING);
+    pair.master.start();
+    pair.slave.start();
+    pair.master.client().sent(TOPIC, 0, "", b"first");
+    let id = group_id(pair.master.addr);
+    for file in ID_FILES {
+        pair.master.kill();
+        flip_bit(&pair.master.store().join(file), 14);
+        pair.master.start();
+        assert_eq!(group_id(pair.master.addr), id, "{file}");
+    }
+    pair.slave.kill();
+    lose_id(&pair.slave);
+    pair.slave.start();
+    assert_eq!(group_id(pair.slave.addr), id);
+
+    // The group now has two ids, as after a master that died before it had passed its own on.
+    pair.master.kill();
+    lose_id(&pair.master);
+    pair.master.start();
+    pair.master.client().sent(TOPIC, 0, "", b"second");
+    assert_ne!(group_id(pair.master.addr), id);
+    let [of_master, of_slave] = [&pair.master, &pair.slave].map(|node| std::fs::read(node.store().join(ID_FILES[0])));
+    assert_eq!(of_master.unwrap(), of_slave.unwrap());
+}
+
+#[test]
+fn a_stranger_cannot_acknowledge_for_a_member() {
+    let group = Group::start("identity-stranger", 2, &format!("{ALL_ACK}\nhaHousekeepingInterval=600000"));
+    group.in_sync(&[1, 2]);
+    let master = &group.brokers[0];
+    let report_as = |broker_id| {
+        let mut link = TcpStream::connect(("127.0.0.1", master.addr.port() + 1)).unwrap();
+        link.write_all(&Handshake { from_last_file: false, learner: true, broker_id }.encode()).unwrap();
+        link.read_exact(&mut [0; ha_switch::REPLY_HEAD_BYTES]).unwrap();
+        link.write_all(&ha_switch::report(0)).unwrap();
+        link
+    };
+    let _refused = report_as(2);
+    await_log(master, "broker id 2 belongs to the slave at");
+    assert_eq!(finding(master.addr, "slaveIdentity"), "");
+    let _named = report_as(9);
+    await_finding(master.addr, "slaveIdentity", "do not check which group");
+}
+
+#[test]
+fn a_restore_from_the_tier_keeps_the_id() {
+    let (mut server, mut client) = tiering::start("identity-restore", "");
+    tiering::await_snapshot(&mut client);
+    let before = std::fs::read(server.store().join(ID_FILES[0])).unwrap();
+    tiering::lose_and_restore(&mut server);
+    ID_FILES.iter().for_each(|file| assert_eq!(std::fs::read(server.store().join(file)).unwrap(), before));
+}
