@@ -12,6 +12,7 @@ pub mod consume_queue;
 pub mod dispatch;
 pub mod index;
 pub mod index_file;
+pub mod inventory;
 
 use crate::StoreError;
 use crate::derived::consume_queue::ConsumeQueue;

@@ -4,6 +4,8 @@
 //! The writer announces each written batch with a hint, which normally carries all the data needed. Any gap between the
 //! cursor and a hint is read from the commit log. A hint without work for the shard is quiet: it does not wake the
 //! shard, and waits until the shard runs for another reason.
+mod source;
+
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_shard_dispatch::*;
 use crate::shard::Shard;
@@ -23,7 +25,7 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::consume_queue::extension::Unit;
-use uringmq_store::consume_queue::{Appended, Entry as QueueEntry, QueueType};
+use uringmq_store::consume_queue::{Appended, BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
 use uringmq_store::dispatch;
 
 /// Bytes read at a time while catching up.
@@ -118,6 +120,20 @@ pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash
         numbered: d.queued && d.sys_flag & sys_flag::TRANSACTION_PREPARED == 0,
         hash_from,
         hash_count,
+    }
+}
+
+/// Keeps the places of the records before the offset `next`, which the catch-up has skipped as damaged.
+#[cold]
+fn fill_gap(queue: &Queue, next: QueueOffset, log_min: PhyOffset) {
+    let (expected, phy) = (queue.cq.max(), PhyOffset(queue.known_to.get().0.saturating_sub(1)).max(log_min));
+    let Some(missing) = u16::try_from(next.0 - expected.0).ok().filter(|count| *count <= BATCH_COUNT_MAX) else {
+        return;
+    };
+    error!(topic = %queue.topic.name, queue = queue.key.queue, at = %next, %expected, "queue offset gap");
+    let count = if queue.cq.form() == QueueType::Plain { 1 } else { missing };
+    for offset in (expected.0..next.0).step_by(count.into()) {
+        queue.cq.append(QueueOffset(offset), QueueEntry { count, ..QueueEntry::hole(phy) });
     }
 }
 
@@ -280,6 +296,9 @@ impl Shard {
             1.. if self.is_slave() => _ = queue.cq.begin_at(e.queue_offset),
             _ => {}
         }
+        if e.queue_offset > queue.cq.max() {
+            fill_gap(&queue, e.queue_offset, self.marks.min());
+        }
         queue.known_to.set(PhyOffset(e.phy.0 + 1));
         let entry = QueueEntry::new(e.phy, e.bytes, e.tags_code);
         let entry = match queue.cq.form() {
@@ -376,7 +395,7 @@ impl Shard {
             if at >= limit {
                 return;
             }
-            let bytes = match self.read_records(at, CATCH_UP_BYTES, limit).await {
+            let bytes = match self.read_intact_records(at, CATCH_UP_BYTES, limit).await {
                 Ok(bytes) => bytes,
                 Err(e) => {
                     error!(shard = self.id, %at, error = %e, "catch-up read failed");

@@ -20,7 +20,7 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::spawn_local;
-use uringmq_store::consume_queue::{Bounds, Entry, QueueType};
+use uringmq_store::consume_queue::{Bounds, Entry, QueueType, Source};
 use uringmq_store::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
 use uringmq_tier::{Cursor, QueueId, Row, Tier};
@@ -120,6 +120,9 @@ impl Queue {
     }
 }
 
+/// Gives a queue its view of the commit log.
+type SourceOf = Box<dyn Fn(&Queue) -> Box<dyn Source>>;
+
 pub struct Queues {
     io: Io,
     store: StoreConfig,
@@ -138,6 +141,7 @@ pub struct Queues {
     pub(super) tiering: Option<Rc<Tiering>>,
     /// Wakes this shard's compaction task, for example after messages were added to a queue's compacted files.
     pub(crate) compaction_due: Event,
+    source_of: OnceCell<SourceOf>,
 }
 
 impl Queues {
@@ -155,11 +159,18 @@ impl Queues {
             numbers: Numbers::default(),
             tiering: None,
             compaction_due: Event::default(),
+            source_of: OnceCell::new(),
         }
     }
 
     pub(crate) fn with_tiering(self, tiering: Option<Tiering>) -> Self {
         Queues { tiering: tiering.map(Rc::new), ..self }
+    }
+
+    /// Makes all present and future queues check their entries against the commit log.
+    pub(super) fn check_against(&self, source_of: SourceOf) {
+        let source_of = self.source_of.get_or_init(|| source_of);
+        self.table.borrow().values().for_each(|queue| queue.cq.check_against(source_of(queue)));
     }
 
     /// Installs the recovered queues that this shard owns. `end` is the end offset of the recovered log.
@@ -207,6 +218,9 @@ impl Queues {
             touched: Cell::new(false),
             due_ms: Cell::new(i64::MAX),
         };
+        if let Some(source_of) = self.source_of.get() {
+            queue.cq.check_against(source_of(&queue));
+        }
         if attributes::is_compaction(&queue.topic.config) {
             self.compacted_store(&queue);
         }

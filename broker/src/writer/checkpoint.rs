@@ -1,4 +1,6 @@
 //! Writes the checkpoint, and trims the consume queues and the index after retention deletes segments. Runs on shard 0.
+pub(crate) mod inventory;
+
 use crate::ConsumeQueue;
 use crate::base::placement;
 use crate::shard::upkeep::{TICK_MS, files_max};
@@ -43,6 +45,10 @@ async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreEr
 pub async fn checkpoint_periodically(shard: Rc<Shard>) {
     let mut done = (shard.dispatch.at(), Instant::now());
     let mut trimmed = shard.marks.min();
+    {
+        let _turn = shard.checkpoint_turn.take().await;
+        inventory::save(&shard).await; // Recovery may have moved the checkpoint.
+    }
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
         clock_file::save(&shard).await;
@@ -121,6 +127,7 @@ async fn write_next_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
     };
     if let Some(covered) = shard.run_on(placement::indexer(shard.shards), advance).await {
         shard.marks.checkpointed.fetch_max(covered?.0, Ordering::AcqRel);
+        inventory::save(shard).await;
     }
     Ok(())
 }

@@ -7,24 +7,32 @@
 //!
 //! In a batch queue ([`QueueType::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count
 //! entries, while offsets count messages. In other queues, slot and offset are equal.
+mod checks;
 mod entry;
 pub mod extension;
+mod removal;
+mod repair;
+mod source;
+pub(crate) mod sums;
 mod units;
 
+pub use checks::Summary;
 pub use entry::{BATCH_COUNT_MAX, BATCH_ENTRY_BYTES, Bounds, ENTRY_BYTES, Entry, QueueType};
+pub use source::Source;
 
 use crate::StoreError;
-use crate::io::seeded::{Bug, bug};
 use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, write_all};
 use extension::{Extension, Unit};
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
+/// The directory of the queues' checksums and of their inventory, relative to the store root.
+pub const SUMS_DIR: &str = "queuesums";
 /// Maximum number of entries that a queue keeps in memory after a flush.
 const RECENT_MAX: usize = 1024;
 /// A buffer of entries that has grown beyond this capacity during a slow flush is shrunk afterwards.
@@ -62,6 +70,18 @@ pub struct ConsumeQueue<I: Io> {
     /// Async lock held while modifying the queue's files.
     lock: AsyncLock,
     state: RefCell<State<I::File>>,
+    /// Set if the queue checks what it reads from its files.
+    checks: OnceCell<Box<Checks>>,
+}
+
+struct Checks {
+    source: Box<dyn Source>,
+    /// The checksum of the newest written entries.
+    last_sum: Cell<sums::Sum>,
+    /// The slot and commit log offset of a recent last entry, which saves reading it for each inventory.
+    last_phy: Cell<Option<(u64, u64)>>,
+    /// Async lock held during a repair, which reads the commit log and must not hold up flushes.
+    repairing: AsyncLock,
 }
 
 struct State<F: File> {
@@ -89,15 +109,15 @@ struct State<F: File> {
     used: bool,
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
-    chunks: VecDeque<Chunk<F>>,
+    chunks: VecDeque<Chunk>,
 }
 
 /// Consecutive encoded entries, cached from one file read.
-struct Chunk<F: File> {
+struct Chunk {
     /// Slot of the chunk's first entry.
     from: u64,
     count: u64,
-    bytes: F::Buf,
+    bytes: Vec<u8>,
 }
 
 impl<F: File> State<F> {
@@ -126,7 +146,7 @@ impl<F: File> State<F> {
         let first = (from - chunk.from) as usize;
         let last = (first as u64 + count).min(chunk.count) as usize;
         let (form, size) = (self.form, self.form.entry_bytes());
-        let bytes = chunk.bytes.as_ref()[first * size..last * size].chunks_exact(size);
+        let bytes = chunk.bytes[first * size..last * size].chunks_exact(size);
         out.extend(
             bytes
                 .zip(from..)
@@ -144,7 +164,7 @@ impl<F: File> State<F> {
         }
         let size = self.form.entry_bytes();
         self.chunks.iter().find_map(|chunk| {
-            let at = |n: u64| self.form.decode(chunk.from + n, &chunk.bytes.as_ref()[n as usize * size..][..size]);
+            let at = |n: u64| self.form.decode(chunk.from + n, &chunk.bytes[n as usize * size..][..size]);
             let holds = at(0)?.base <= offset && offset < at(chunk.count - 1)?.end();
             let (mut low, mut high) = (0, chunk.count);
             while holds && low < high {
@@ -224,6 +244,7 @@ impl<I: Io> ConsumeQueue<I> {
             extension: None,
             lock: AsyncLock::default(),
             state: RefCell::new(state),
+            checks: OnceCell::new(),
         }
     }
     /// Creates a queue like `of_form`, with `pending` as its last entries. Recovery could not write these on a full
@@ -320,8 +341,8 @@ impl<I: Io> ConsumeQueue<I> {
         all
     }
     /// Appends up to `count` entries from queue offset `from` to `out`, reading the files if needed. May return fewer,
-    /// for example at the end of a file, but at least one if `from` is in `min..max`. A missing entry is returned as a
-    /// placeholder (`Entry::hole`).
+    /// for example at the end of a file, but at least one if `from` is in `min..max`. An offset without a record is
+    /// returned as a placeholder (`Entry::hole`).
     pub async fn read(&self, from: QueueOffset, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let before = out.len();
         loop {
@@ -352,39 +373,46 @@ impl<I: Io> ConsumeQueue<I> {
             None => self.slot_of(from.0).await?,
         };
         let size = self.form.entry_bytes() as u64;
-        let (at, start, wanted) = {
+        let slots = {
             let s = self.state.borrow();
             if !(s.min..s.max).contains(&from) {
                 return Ok(()); // The queue was trimmed or destroyed during the await.
             }
-            if s.read_memory(from, (count as u64).min(s.max - from), out) {
+            // A chunk of entries without a checksum is only as long as its first reader needed.
+            let wanted = (count as u64).min(s.recent_from().min(self.file_of(from).end).saturating_sub(from));
+            let before = out.len();
+            if s.read_memory(from, (count as u64).min(s.max - from), out)
+                && (self.checks.get().is_none() || (out.len() - before) as u64 >= wanted.min(CHUNK_ENTRIES))
+            {
                 return Ok(());
             }
-            let at = from * size;
-            let start = at - at % self.file_bytes;
-            let file_end = (start + self.file_bytes) / size;
-            (at, start, CHUNK_ENTRIES.min(s.written - from).min(file_end - from))
+            out.truncate(before);
+            from..self.file_of(from).end.min(s.written).min(from + CHUNK_ENTRIES)
         };
-        let file = self.reader(start).await?;
-        let bytes = file.read_at(at - start, (wanted * size) as usize).await;
-        let bytes = bytes.map_err(|e| self.failed("read", start, e))?;
-        let got = bytes.as_ref().len() as u64 / size;
+        let (bytes, was_rebuilt) = match self.checks.get() {
+            Some(checks) => {
+                let checked = Box::pin(self.checked(checks, slots, count as u64)).await?;
+                (checked.bytes, checked.was_rebuilt)
+            }
+            None => (self.stored(slots).await?, false),
+        };
+        let got = bytes.len() as u64 / size;
         if got == 0 {
-            return Err(self.failed("read", start, ErrorKind::UnexpectedEof.into()));
+            return Err(self.failed("read", self.file_of(from).start * size, ErrorKind::UnexpectedEof.into()));
         }
         let mut s = self.state.borrow_mut();
         if !(s.min..s.max).contains(&from) {
             return Ok(()); // The queue was trimmed or destroyed during the read.
         }
+        s.chunks.retain(|chunk| !(chunk.from..chunk.from + chunk.count).contains(&from));
         if s.chunks.len() == CHUNKS {
             s.chunks.pop_front();
         }
         s.chunks.push_back(Chunk { from, count: got, bytes });
-        let found = s.chunks.len() - 1;
-        // `read_memory` uses the first matching chunk, so move the new one to the front temporarily.
-        s.chunks.swap(0, found);
         s.read_memory(from, count as u64, out);
-        s.chunks.swap(0, found);
+        if was_rebuilt {
+            s.chunks.pop_back(); // It may have holes, which the next read looks up again.
+        }
         Ok(())
     }
     /// Returns the base queue offset and the slot of the entry containing the message at `offset`, or of the next entry
@@ -400,21 +428,10 @@ impl<I: Io> ConsumeQueue<I> {
     }
     /// The slot of the entry that holds the message at `offset`, or of the next one.
     async fn slot_of(&self, offset: u64) -> Result<u64, StoreError> {
-        let (mut low, mut high) = {
-            let s = self.state.borrow();
-            (s.min, s.max)
-        };
-        if self.form == QueueType::Plain {
-            return Ok(offset.clamp(low, high));
+        match self.form {
+            QueueType::Plain => Ok(offset.clamp(self.bounds().first, self.bounds().end)),
+            QueueType::Batch => Box::pin(self.partition(|entry| entry.end() <= offset)).await,
         }
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.entry(middle).await?.is_none_or(|e| e.end() <= offset) {
-                true => low = middle + 1,
-                false => high = middle,
-            }
-        }
-        Ok(low)
     }
     pub fn dirty(&self) -> bool {
         self.unflushed() > 0
@@ -459,10 +476,18 @@ impl<I: Io> ConsumeQueue<I> {
             };
             self.state.borrow_mut().mark_unsynced(start);
             let at = from * size as u64 - start;
+            let sums = self.sums_after_flush(from..from + count, buf.as_ref());
             write_all(&*file, at, buf).await.0.map_err(|e| self.failed("write", start, e))?;
+            self.save_sums(&sums).await;
             let mut s = self.state.borrow_mut();
+            if let (Some(checks), Some(sum)) = (self.checks.get(), sums.last()) {
+                checks.last_sum.set(*sum);
+                checks.last_phy.set(s.recent.back().map(|last| (s.max - 1, last.phy.0)));
+            }
             s.written = from + count;
-            s.trim_recent(RECENT_MAX);
+            // Only a read from the file looks for the record of a hole.
+            let has_hole = s.recent.range((from - s.recent_from()) as usize..).take(count as usize).any(Entry::is_hole);
+            s.trim_recent(if has_hole { 0 } else { RECENT_MAX });
         }
     }
     /// Syncs the files written since the last sync, and their directory if it changed. After a failed file sync, every
@@ -484,10 +509,14 @@ impl<I: Io> ConsumeQueue<I> {
             let held = self.state.borrow().writer.clone().filter(|(held, _)| *held == start);
             let file = match held {
                 Some((_, file)) => file,
-                None => {
-                    let path = self.path(start);
-                    Rc::new(self.io.open(&path, WRITE).await.map_err(|e| self.failed("open", start, e))?)
-                }
+                None => match self.io.open(&self.path(start), WRITE).await {
+                    // The file was lost. The next read or start rebuilds it.
+                    Err(e) if e.kind() == ErrorKind::NotFound && self.checks.get().is_some() => {
+                        self.state.borrow_mut().unsynced.retain(|s| *s != start);
+                        continue;
+                    }
+                    opened => Rc::new(opened.map_err(|e| self.failed("open", start, e))?),
+                },
             };
             if let Err(e) = file.datasync().await {
                 self.state.borrow_mut().failed = true;
@@ -551,152 +580,6 @@ impl<I: Io> ConsumeQueue<I> {
         }
         synced.map_err(|source| StoreError::File { op: "sync", path: dir.to_owned(), source })
     }
-    /// Drops the entries that point below `log_min`, the commit log's new start: raises the queue's minimum offset and
-    /// deletes the files that hold only such entries.
-    pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
-        let _guard = self.lock.take().await;
-        let starts = self.file_starts().await?;
-        let mut first_kept = 0;
-        let size = self.form.entry_bytes() as u64;
-        for pair in starts.windows(2) {
-            let last = (pair[0] + self.file_bytes) / size - 1;
-            if last >= self.state.borrow().written || self.entry_of_file(last).await?.is_some_and(|e| e.phy >= log_min)
-            {
-                break;
-            }
-            first_kept = pair[1] / size;
-        }
-        let (mut low, mut high) = {
-            let s = self.state.borrow();
-            (s.min.max(first_kept), s.max)
-        };
-        // Binary search, as entries are in commit log order. Those before `low` point below `log_min`; those from
-        // `high` on do not.
-        let mut probe = low;
-        while low < high {
-            let entry = self.entry(probe).await?;
-            if entry.is_none_or(|e| e.phy < log_min) {
-                low = probe + 1;
-            } else {
-                high = probe;
-            }
-            probe = low + (high - low) / 2;
-        }
-        let first = if low < self.state.borrow().max { self.entry(low).await? } else { None };
-        // Raise the minimum before deleting files, so that no new read tries to open them.
-        {
-            let mut s = self.state.borrow_mut();
-            s.min = s.min.max(low).min(s.max);
-            let min_offset = match self.form {
-                QueueType::Plain => s.min,
-                QueueType::Batch => first.map_or(s.max_offset, |e| e.base),
-            };
-            s.min_offset = s.min_offset.max(min_offset);
-        }
-        for start in starts.into_iter().take_while(|start| start / size < first_kept) {
-            self.remove_file(start).await?;
-        }
-        if let (Some(extension), Some(first)) = (&self.extension, first.filter(|first| first.unit != 0)) {
-            extension.trim(first.unit).await?;
-        }
-        Ok(())
-    }
-    /// Truncates the queue to end at `max`, in memory and on disk, and zeroes the rest of the last file. For recovery
-    /// only: no other operation may be in progress. The next `sync` also covers the directories, which a killed process
-    /// may have left unsynced.
-    pub async fn cut(&self, max: QueueOffset) -> Result<(), StoreError> {
-        let _guard = self.lock.take().await;
-        let end = match self.state.borrow().bounds() {
-            bounds if bounds.max == max => Some(bounds.end),
-            _ if self.form == QueueType::Plain => Some(max.0),
-            _ if max.0 == 0 => Some(0),
-            _ => None,
-        };
-        let end = match end {
-            Some(end) => end,
-            None => self.slot_of(max.0).await?,
-        };
-        {
-            let mut s = self.state.borrow_mut();
-            assert!(max.0 <= s.max_offset && end <= s.max, "cut at {max}, end {}", s.max_offset);
-            let keep = (end.saturating_sub(s.recent_from())) as usize;
-            s.recent.truncate(keep);
-            s.units.retain(|(slot, _)| *slot < end);
-            (s.max, s.max_offset) = (end, max.0);
-            (s.min, s.min_offset) = (s.min.min(end), s.min_offset.min(max.0));
-            s.written = s.written.min(end);
-            s.forget_files();
-            s.names_unsynced = true;
-            s.dir_made = true;
-        }
-        if let Some(extension) = &self.extension {
-            match end {
-                0 => extension.clear().await?,
-                _ => extension.forget(),
-            }
-        }
-        let at = end * self.form.entry_bytes() as u64;
-        for start in self.file_starts().await?.into_iter().rev() {
-            if start >= at {
-                self.remove_file(start).await?;
-                continue;
-            }
-            if start + self.file_bytes > at && !bug(Bug::QueueTailKept) {
-                let file = self.io.open(&self.path(start), WRITE).await.map_err(|e| self.failed("open", start, e))?;
-                // Punch a hole instead of truncating and extending. After a crash, a file of the wrong size is treated
-                // as corrupt and fully rebuilt.
-                file.punch_hole(at - start, self.file_bytes).await.map_err(|e| self.failed("zero", start, e))?;
-                self.state.borrow_mut().mark_unsynced(start);
-            }
-            break;
-        }
-        Ok(())
-    }
-    /// Destroys `former`, the queue that previously used this directory. Once the future is first polled, this queue's
-    /// flushes wait for it. If it fails, later syncs return `Poisoned`, because the files may still hold entries of
-    /// `former`.
-    pub async fn replace_former(&self, former: &Self) -> Result<(), StoreError> {
-        let _guard = self.lock.take().await;
-        former.destroy().await.inspect_err(|_| self.state.borrow_mut().failed = true)
-    }
-    /// Deletes all of the queue's files, when its topic is deleted. Entries appended afterwards are never written.
-    pub async fn destroy(&self) -> Result<(), StoreError> {
-        self.state.borrow_mut().destroyed = true;
-        let _guard = self.lock.take().await;
-        for start in self.file_starts().await? {
-            self.remove_file(start).await?;
-        }
-        if let Some(extension) = &self.extension {
-            extension.destroy().await?;
-        }
-        {
-            let mut s = self.state.borrow_mut();
-            s.forget_files();
-            s.recent = VecDeque::new();
-            s.units = VecDeque::new();
-            (s.min, s.min_offset) = (s.max, s.max_offset);
-            s.written = s.max;
-            s.unsynced.clear();
-            s.names_unsynced = false;
-        }
-        let mut dirs = self.dir.ancestors();
-        for _ in 0..2 {
-            let dir = dirs.next().expect("a queue lies two directories deep");
-            match self.io.remove_dir(dir).await {
-                Ok(()) => {}
-                Err(e) if e.kind() == ErrorKind::NotFound => {}
-                Err(e) if e.kind() == ErrorKind::DirectoryNotEmpty => break,
-                Err(source) => return Err(StoreError::File { op: "remove", path: dir.to_owned(), source }),
-            }
-        }
-        let parent = dirs.next().expect("a queue lies below the store");
-        match self.io.sync_dir(parent).await {
-            Err(e) if e.kind() != ErrorKind::NotFound => {
-                Err(StoreError::File { op: "sync", path: parent.to_owned(), source: e })
-            }
-            _ => Ok(()),
-        }
-    }
     /// Approximate bytes held in memory.
     pub fn memory_bytes(&self) -> usize {
         let s = self.state.borrow();
@@ -752,19 +635,6 @@ impl<I: Io> ConsumeQueue<I> {
             Err(source) => Err(StoreError::File { op: "list", path: self.dir.clone(), source }),
         }
     }
-    async fn remove_file(&self, start: u64) -> Result<(), StoreError> {
-        self.io.remove(&self.path(start)).await.map_err(|e| self.failed("remove", start, e))?;
-        let mut s = self.state.borrow_mut();
-        s.names_unsynced = true;
-        s.unsynced.retain(|u| *u != start);
-        if s.reader.as_ref().is_some_and(|(held, _)| *held == start) {
-            s.reader = None;
-        }
-        if s.writer.as_ref().is_some_and(|(held, _)| *held == start) {
-            s.writer = None;
-        }
-        Ok(())
-    }
     async fn reader(&self, start: u64) -> Result<Rc<I::File>, StoreError> {
         {
             let s = self.state.borrow();
@@ -779,7 +649,7 @@ impl<I: Io> ConsumeQueue<I> {
         Ok(file)
     }
     /// Opens the file at `start` for writing entry number `from`, creating it at full size if needed. In a non-batch
-    /// queue, earlier slots that were never written are filled with placeholder entries.
+    /// queue, unwritten slots before the first entry are filled with placeholder entries.
     async fn writer(&self, start: u64, from: u64) -> Result<Rc<I::File>, StoreError> {
         if let Some((held, file)) = &self.state.borrow().writer
             && *held == start
@@ -802,7 +672,8 @@ impl<I: Io> ConsumeQueue<I> {
             self.state.borrow_mut().names_unsynced = true;
             file.set_len(self.file_bytes).await.map_err(|e| self.failed("extend", start, e))?;
         }
-        let before = (from * self.form.entry_bytes() as u64 - start) as usize;
+        let first = from.min(self.state.borrow().min);
+        let before = (first * self.form.entry_bytes() as u64).saturating_sub(start) as usize;
         if before > 0 && self.form == QueueType::Plain {
             let last = file.read_at((before - ENTRY_BYTES) as u64, ENTRY_BYTES).await;
             let last = last.map_err(|e| self.failed("read", start, e))?;
@@ -838,12 +709,8 @@ impl<I: Io> ConsumeQueue<I> {
         self.entry_of_file(at).await
     }
     async fn entry_of_file(&self, at: u64) -> Result<Option<Entry>, StoreError> {
-        let size = self.form.entry_bytes();
-        let (slot, at) = (at, at * size as u64);
-        let start = at - at % self.file_bytes;
-        let file = self.reader(start).await?;
-        let bytes = file.read_at(at - start, size).await.map_err(|e| self.failed("read", start, e))?;
-        Ok(if bytes.as_ref().len() == size { self.form.decode(slot, bytes.as_ref()) } else { None })
+        let bytes = self.stored(at..at + 1).await?;
+        Ok(if bytes.len() == self.form.entry_bytes() { self.form.decode(at, &bytes) } else { None })
     }
 }
 

@@ -3,6 +3,10 @@
 //! Items, slots and the header are written in that order, with a sync after each. So a header never counts a missing
 //! item, and a slot that points beyond the header's count still points to an item from which its chain can be followed
 //! back.
+mod sums;
+
+pub use sums::FileSum;
+
 use crate::derived::index_file::{
     HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, PAGE_BYTES, PAGE_SLOTS, SLOT_BYTES, Table,
 };
@@ -43,6 +47,7 @@ pub struct Index<I: Io> {
     /// Names of the first corrupt index file and all newer files. Recovery deletes them when it truncates the index
     /// (`cut`).
     bad: RefCell<Vec<u64>>,
+    sums: RefCell<Vec<FileSum>>,
 }
 
 #[derive(Default)]
@@ -98,6 +103,7 @@ impl<I: Io> Index<I> {
             failed: Cell::new(false),
             synced_ms: Cell::new(0),
             bad: RefCell::default(),
+            sums: RefCell::default(),
         };
         let mut lost = IndexDamage::default();
         if index.enabled {

@@ -15,6 +15,7 @@ impl<I: Io> Recovery<'_, I> {
     pub(super) async fn finish(mut self, end: u64) -> Result<Opened, StoreError> {
         for i in 0..self.queues.len() {
             self.cut_at_log_end(i, end).await?;
+            self.keep_damaged_end(i).await?;
         }
         self.save_kept_ends().await?;
         for i in 0..self.queues.len() {

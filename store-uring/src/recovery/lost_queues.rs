@@ -1,5 +1,7 @@
-//! Detects consume queues that lost files, using the queue ends saved at a clean shutdown, the checkpoint and the start
-//! of the log. Determines where the log scan must begin in order to rebuild them.
+//! Detects consume queues that lost files, using the inventory, the queue ends saved at a clean shutdown, the
+//! checkpoint and the start of the log. Determines where the log scan must begin in order to rebuild them.
+mod listed;
+
 use super::{Queue, Recovery};
 use crate::StoreError;
 use crate::derived::consume_queue::{Bounds, QueueType};
@@ -10,24 +12,45 @@ use crate::recovery::queue_scan::QueueFound;
 use crate::state::queue_ends;
 use uringmq_proto::types::PhyOffset;
 
+impl<I: Io> Queue<I> {
+    /// Schedules a rebuild from the last entry on.
+    fn mark_short(&mut self) {
+        self.found.damage.get_or_insert("entries are missing at its end");
+        self.found.tail |= self.last_phy.is_some();
+    }
+
+    /// Schedules a rebuild of the whole queue.
+    fn forget_entries(&mut self, why: &'static str) {
+        self.found.damage = Some(why);
+        self.found.tail = true;
+        self.bounds = Bounds::default();
+        (self.max, self.last_phy) = (0, None);
+    }
+}
+
 impl<I: Io> Recovery<'_, I> {
-    /// Marks a queue as damaged if its files end before the offset saved at the last clean shutdown.
+    /// Returns the index of a queue, which is added if it has no files.
+    fn queue_named(&mut self, topic: &str, queue: u32) -> usize {
+        let known = self.by_name.get(topic).and_then(|queues| queues.get(&queue)).copied();
+        known.unwrap_or_else(|| {
+            let form = self.form_of(topic, false);
+            self.add_queue(QueueFound { form, topic: topic.to_owned(), queue, ..QueueFound::default() })
+        })
+    }
+
+    /// Marks a queue as damaged if its files do not end as the last checkpoint or clean shutdown left them.
     pub(super) async fn compare_queue_ends(&mut self) -> Result<(), StoreError> {
+        self.compare_inventory().await?;
         let saved_ends = match queue_ends::read(&self.io, &self.config.root, &self.checkpoint).await? {
             Some(saved_ends) if self.clean => saved_ends,
             _ => return Ok(()),
         };
         for (topic, queues) in saved_ends {
             for (queue, max) in queues {
-                let known = self.by_name.get(&topic).and_then(|queues| queues.get(&queue)).copied();
-                let form = self.form_of(&topic, false);
-                let i = known.unwrap_or_else(|| {
-                    self.add_queue(QueueFound { form, topic: topic.clone(), queue, ..QueueFound::default() })
-                });
+                let i = self.queue_named(&topic, queue);
                 let q = &mut self.queues[i];
                 if q.max < max && q.found.damage.is_none() {
-                    q.found.damage = Some("entries are missing at its end");
-                    q.found.tail |= q.last_phy.is_some();
+                    q.mark_short();
                 }
             }
         }
@@ -56,10 +79,7 @@ impl<I: Io> Recovery<'_, I> {
                 let q = &mut self.queues[i];
                 notes.push(format!("{}: its oldest entries are missing; rebuilding it", q.found.name()));
                 from = min;
-                q.found.damage = Some("oldest entries are missing");
-                q.bounds = Bounds::default();
-                (q.max, q.last_phy) = (0, None);
-                q.found.tail = true;
+                q.forget_entries("oldest entries are missing");
             }
         }
         notes.into_iter().for_each(|note| self.report.note(note));

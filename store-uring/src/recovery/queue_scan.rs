@@ -1,6 +1,6 @@
 //! Finds where each consume queue begins and ends by reading only a few of its pages. The end of the newest file is
 //! found by galloping search, not by scanning. Read-only; used by recovery only.
-use crate::derived::consume_queue::{Bounds, Entry, QueueType, file_start};
+use crate::derived::consume_queue::{Bounds, Entry, QueueType, Summary, file_start};
 use crate::io::{Access, File, Io, Open, is_unreadable};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
@@ -31,6 +31,8 @@ pub(crate) struct QueueFound {
     /// The queue offset up to which the entries in `bad_files` point to expired records. These entries cannot be
     /// rebuilt from the log, but the rebuilt queue must still reach this offset, so that offsets are not reused.
     pub expired_to: u64,
+    /// The queue as the inventory lists it.
+    pub listed: Option<Summary>,
 }
 
 impl QueueFound {
@@ -351,6 +353,6 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     fn page_in_use(&self, at: u64) -> bool {
         let Some((from, page)) = &self.page else { return false };
         let behind = at.saturating_sub(*from) as usize * self.form.entry_bytes();
-        page.as_ref().get(behind..).is_some_and(|rest| rest.iter().any(|b| *b != 0))
+        page.as_ref().get(behind..).is_some_and(|rest| rest.iter().fold(0, |all, byte| all | byte) != 0)
     }
 }

@@ -108,27 +108,61 @@ impl<I: Io> Recovery<'_, I> {
             self.report.note(format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
             return Ok(());
         }
-        if known_to.is_none() {
+        if known_to.is_none() && !self.restart_before_damage(i, at).await? {
             // All earlier records of this queue have expired, so the queue starts here.
             return self.restart_with(i, at, entry).await;
         }
-        let (max, missing) = (q.max, at - q.max);
-        if missing > HOLES_MAX {
+        let max = self.queues[i].max;
+        if at - max > HOLES_MAX {
             self.report.note(format!(
                 "{name}: record at {} has queue offset {at}, expected {max}; not added to any queue",
                 entry.phy
             ));
             return Ok(());
         }
-        self.report.note(format!("{name}: no record in the log for offsets {max}..{at}"));
-        let most = if self.queues[i].found.form == QueueType::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
-        let mut hole = max;
-        while hole < at {
-            let count = most.min(at - hole);
-            self.append(i, hole, Entry { count: count as u16, ..Entry::hole(PhyOffset(reach)) }).await?;
+        self.append_holes(i, at).await?;
+        self.append(i, at, entry).await
+    }
+
+    /// Fills queue `i` with holes up to the offset `to`. The broker looks for their records whenever they are read.
+    async fn append_holes(&mut self, i: usize, to: u64) -> Result<(), StoreError> {
+        let q = &self.queues[i];
+        let (mut hole, phy) = (q.max, PhyOffset(q.last_phy.unwrap_or(0).max(self.segments.min())));
+        let most = if q.found.form == QueueType::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
+        self.report.note(format!("{}: no record in the log for offsets {hole}..{to}", q.found.name()));
+        while hole < to {
+            let count = most.min(to - hole);
+            self.append(i, hole, Entry { count: count as u16, ..Entry::hole(phy) }).await?;
             hole += count;
         }
-        self.append(i, at, entry).await
+        Ok(())
+    }
+
+    /// Handles a queue of which the scan has found no record before the offset `at`. If the scan has passed damage,
+    /// and the inventory lists earlier offsets, restarts the queue at the first of them and returns true.
+    async fn restart_before_damage(&mut self, i: usize, at: u64) -> Result<bool, StoreError> {
+        let found = &self.queues[i].found;
+        let first = found.listed.map_or(at, |listed| listed.bounds.min.0.max(found.expired_to));
+        let is_hidden = !self.report.damaged.is_empty() && first < at && at - first <= HOLES_MAX;
+        if is_hidden {
+            self.restart(i, first).await?;
+        }
+        Ok(is_hidden)
+    }
+
+    /// Keeps the offsets of the last records of queue `i`, if the scan has skipped them as damaged.
+    pub(super) async fn keep_damaged_end(&mut self, i: usize) -> Result<(), StoreError> {
+        let q = &self.queues[i];
+        let Some(listed) = q.found.listed else { return Ok(()) };
+        let end = listed.bounds.max.0;
+        if q.max >= end || !self.report.damaged.iter().any(|(_, to)| listed.last_phy < *to) {
+            return Ok(());
+        }
+        let has_records = q.last_phy.is_some_and(|last| last >= self.segments.min());
+        if has_records || self.restart_before_damage(i, end).await? {
+            self.append_holes(i, end).await?;
+        }
+        Ok(())
     }
 
     /// Recreates queue `i` with `entry` as its first entry. Syncs the log first, because once the old files are

@@ -363,7 +363,10 @@ impl<I: Io> Extension<I> {
 
     async fn sync_files(&self, files: &[u64], names: bool) -> Result<(), StoreError> {
         for start in files {
-            let file = self.io.open(&self.path(*start), WRITE).await.map_err(|e| self.failed("open", *start, e))?;
+            let file = match self.io.open(&self.path(*start), WRITE).await {
+                Err(e) if e.kind() == ErrorKind::NotFound => continue, // Readers do without lost units.
+                opened => opened.map_err(|e| self.failed("open", *start, e))?,
+            };
             file.datasync().await.map_err(|e| self.failed("sync", *start, e))?;
         }
         // If files were created or deleted, sync every directory up to the store root, because even `consumequeue_ext`

@@ -13,7 +13,7 @@ impl<F: File> State<F> {
             self.units.pop_front();
         }
     }
-    fn unit(&self, slot: u64) -> Option<&Unit> {
+    pub(super) fn unit(&self, slot: u64) -> Option<&Unit> {
         let found = self.units.binary_search_by_key(&slot, |(slot, _)| *slot).ok()?;
         Some(&self.units[found].1)
     }
@@ -78,14 +78,9 @@ impl<I: Io> ConsumeQueue<I> {
         let low = self.state.borrow().min.max(from.saturating_sub(CHUNK_ENTRIES));
         let mut to = from;
         while to > low {
-            let at = (to - 1) * ENTRY_BYTES as u64;
-            let start = at - at % self.file_bytes;
-            let first = low.max(start / ENTRY_BYTES as u64);
-            let file = self.reader(start).await?;
-            let bytes = (to - first) as usize * ENTRY_BYTES;
-            let bytes = file.read_at(first * ENTRY_BYTES as u64 - start, bytes).await;
-            let bytes = bytes.map_err(|e| self.failed("read", start, e))?;
-            let entries = bytes.as_ref().chunks_exact(ENTRY_BYTES).rev().filter_map(Entry::decode);
+            let first = low.max(self.file_of(to - 1).start);
+            let bytes = self.stored(first..to).await?;
+            let entries = bytes.chunks_exact(ENTRY_BYTES).rev().filter_map(Entry::decode);
             if let Some(entry) = entries.into_iter().find(|entry| entry.unit != 0) {
                 return Ok(Some(entry.unit));
             }

@@ -1,0 +1,244 @@
+//! Checks the entries that a queue reads from its files. An entry is trusted if the checksum of its block matches. Any
+//! other is compared with its record, and rebuilt from the commit log if it differs. A hole is never trusted, because
+//! its record may have been repaired since.
+use super::sums::Sum;
+use super::{Bounds, Checks, ConsumeQueue, Entry, Source};
+use crate::StoreError;
+use crate::io::{File, Io, is_unreadable};
+use std::io::ErrorKind;
+use std::ops::Range;
+use uringmq_proto::types::PhyOffset;
+
+/// What a queue knows about itself that its files could lose.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub(crate) bounds: Bounds,
+    /// The commit log offset in the last entry.
+    pub(crate) last_phy: u64,
+    pub(crate) last_sum: Sum,
+}
+
+/// What the checksums say about an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Intact,
+    Unknown,
+    Suspect,
+}
+
+/// Encoded entries from a file.
+pub(super) struct Checked {
+    pub bytes: Vec<u8>,
+    /// The slots from the first wrong entry to the last.
+    wrong: Option<Range<u64>>,
+    /// The size of the records that the check had to read.
+    record_bytes: u64,
+    /// Whether the entries had to be looked up in the commit log.
+    pub was_rebuilt: bool,
+}
+
+impl<I: Io> ConsumeQueue<I> {
+    /// Turns on checksums, checks and repairs.
+    pub fn check_against(&self, source: Box<dyn Source>) {
+        let (last_sum, last_phy, repairing) = Default::default();
+        self.checks.get_or_init(|| Box::new(Checks { source, last_sum, last_phy, repairing }));
+    }
+
+    /// Returns the queue's row for the inventory, or `None` if it has never had an entry.
+    pub async fn summary(&self) -> Option<Summary> {
+        let (checks, bounds) = (self.checks.get()?, self.bounds());
+        let (last, last_sum) = (bounds.end.checked_sub(1)?, checks.last_sum.get());
+        let last_phy = match checks.last_phy.get() {
+            Some((slot, phy)) if slot == last => phy,
+            _ => self.entry(last).await.ok()??.phy.0,
+        };
+        checks.last_phy.set(Some((last, last_phy)));
+        Some(Summary { bounds, last_phy, last_sum })
+    }
+
+    /// Adopts the summary from before the restart. Recovery takes damaged entries at the front of a queue for expired
+    /// ones, so a first offset that has risen since is determined again.
+    pub async fn resume(&self, saved: &Summary) -> Result<(), StoreError> {
+        let (Some(checks), bounds) = (self.checks.get(), self.bounds()) else { return Ok(()) };
+        checks.last_sum.set(saved.last_sum);
+        if saved.bounds == bounds {
+            checks.last_phy.set(bounds.end.checked_sub(1).map(|last| (last, saved.last_phy)));
+        }
+        let has_risen = saved.bounds.first <= bounds.first && saved.bounds.min < bounds.min;
+        let has_wrong_base = saved.bounds.min != bounds.min && Bounds { min: bounds.min, ..saved.bounds } == bounds;
+        if !has_risen && !has_wrong_base {
+            return Ok(());
+        }
+        let first_byte = saved.bounds.first * self.form.entry_bytes() as u64;
+        if self.file_starts().await?.first().is_none_or(|start| *start > first_byte) {
+            return Ok(());
+        }
+        {
+            let mut s = self.state.borrow_mut();
+            (s.min, s.min_offset) = (saved.bounds.first, saved.bounds.min.0);
+        }
+        self.trim(checks.source.log_min()).await
+    }
+
+    /// Checks and repairs the next block at or after `slot`, and gives it a checksum if it lacks a valid one. Returns
+    /// the slot to continue at and the bytes read, or `None` at the end of the queue.
+    pub async fn scrub(&self, slot: u64) -> Result<Option<(u64, u64)>, StoreError> {
+        let from = slot.max(self.state.borrow().min);
+        let to = self.block_of(from).end.min(self.state.borrow().written);
+        let Some(checks) = self.checks.get().filter(|_| from < to) else { return Ok(None) };
+        self.close_idle(); // An open handle would hide that its file was deleted or replaced.
+        self.extension.iter().for_each(|extension| extension.shrink());
+        let Checked { bytes, record_bytes, was_rebuilt, .. } = self.checked(checks, from..to, to - from).await?;
+        if record_bytes > 0 || was_rebuilt {
+            let sum = Sum { from, to, entries: crc32fast::hash(&bytes), units: self.crc_of_units(&bytes).await? };
+            let _guard = self.lock.take().await;
+            if self.state.borrow().min < to {
+                self.save_sums(&[sum]).await;
+            }
+            if self.state.borrow().written == to {
+                checks.last_sum.set(sum);
+            }
+        }
+        self.close_idle();
+        Ok(Some((to, bytes.len() as u64 + record_bytes)))
+    }
+
+    /// Reads correct entries from the start of `slots`, which are written and lie in one file. Goes beyond the first
+    /// `needed` only as far as checksums vouch for them.
+    pub(super) async fn checked(&self, checks: &Checks, slots: Range<u64>, needed: u64) -> Result<Checked, StoreError> {
+        let checked = self.check(checks, slots.clone(), needed).await?;
+        if checked.wrong.is_none() {
+            return Ok(checked);
+        }
+        let _turn = checks.repairing.take().await;
+        self.close_idle();
+        // Another reader may have repaired the entries meanwhile.
+        let slots = slots.start..slots.end.min(slots.start.saturating_add(needed));
+        let checked = self.check(checks, slots.clone(), needed).await?;
+        let Some(wrong) = checked.wrong else { return Ok(checked) };
+        Box::pin(self.repair(&*checks.source, wrong)).await?;
+        Ok(Checked { bytes: self.stored(slots).await?, wrong: None, was_rebuilt: true, ..checked })
+    }
+
+    async fn check(&self, checks: &Checks, slots: Range<u64>, needed: u64) -> Result<Checked, StoreError> {
+        let first = self.block_of(slots.start).start;
+        let blocks = first..self.block_of(slots.end - 1).end.min(self.state.borrow().written);
+        let sums = self.load_sums(blocks.clone(), checks.last_sum.get()).await;
+        let bytes = self.stored(blocks.clone()).await?;
+        let (verdicts, mut wrong) = self.judge(blocks, &bytes, &sums).await?;
+        let entry_at = |slot: u64| self.form.decode(slot, &bytes[self.bytes_of(&(slot..slot + 1), first)]);
+        let follows = |slot: u64, phy: PhyOffset| slot == first || entry_at(slot - 1).is_some_and(|e| e.phy <= phy);
+        let (log_min, mut end) = (checks.source.log_min(), slots.end);
+        let (mut unsure_slots, mut unsure) = (Vec::new(), Vec::new());
+        for slot in slots.clone() {
+            match (verdicts[(slot - first) as usize], entry_at(slot)) {
+                (Verdict::Intact, Some(entry)) if !entry.is_hole() || entry.phy < log_min => {}
+                // An expired entry has no record to be compared with.
+                (Verdict::Unknown, Some(entry)) if entry.phy < log_min && follows(slot, entry.phy) => {}
+                _ if slot - slots.start >= needed => {
+                    end = slot;
+                    break;
+                }
+                (_, Some(entry)) if !entry.is_hole() => {
+                    unsure_slots.push(slot);
+                    unsure.push(entry);
+                }
+                _ => wrong.push(slot),
+            }
+        }
+        let confirmed = self.confirm(&*checks.source, &mut unsure).await?;
+        wrong.extend(unsure_slots.into_iter().zip(confirmed).filter(|(_, is_right)| !is_right).map(|(slot, _)| slot));
+        Ok(Checked {
+            bytes: bytes[self.bytes_of(&(slots.start..end), first)].to_vec(),
+            wrong: wrong.iter().min().zip(wrong.iter().max()).map(|(first, last)| *first..last + 1),
+            record_bytes: unsure.iter().map(|entry| u64::from(entry.bytes)).sum(),
+            was_rebuilt: false,
+        })
+    }
+
+    /// Compares `bytes`, the entries of `slots`, with `sums`. Also returns the slots whose extension units are in
+    /// doubt. These count as wrong, because a record cannot confirm a bitmap.
+    async fn judge(
+        &self,
+        slots: Range<u64>,
+        bytes: &[u8],
+        sums: &[Sum],
+    ) -> Result<(Vec<Verdict>, Vec<u64>), StoreError> {
+        let (mut verdicts, mut wrong) = (vec![Verdict::Unknown; (slots.end - slots.start) as usize], Vec::new());
+        for sum in sums {
+            let entries = &bytes[self.bytes_of(&(sum.from..sum.to), slots.start)];
+            let verdict = if crc32fast::hash(entries) != sum.entries {
+                Verdict::Suspect
+            } else if self.crc_of_units(entries).await? == sum.units {
+                Verdict::Intact
+            } else {
+                // Retention deletes the units of expired entries, which is no damage.
+                wrong.extend((sum.from..sum.to).filter(|_| sum.from >= self.state.borrow().min));
+                Verdict::Unknown
+            };
+            verdicts[(sum.from - slots.start) as usize..(sum.to - slots.start) as usize].fill(verdict);
+        }
+        Ok((verdicts, wrong))
+    }
+
+    /// Returns for each entry whether it agrees with the record that it points to.
+    pub(super) async fn confirm(&self, source: &dyn Source, entries: &mut [Entry]) -> Result<Vec<bool>, StoreError> {
+        self.resolve(entries).await?;
+        let derived = source.entries_at(entries).await?;
+        let agree = |(stored, derived): (&Entry, Option<Entry>)| derived.is_some_and(|it| source.agree(stored, &it));
+        Ok(entries.iter().zip(derived).map(agree).collect())
+    }
+
+    /// Reads the unchecked bytes of `slots`, which lie in one file. If the queue can be repaired, bytes that are
+    /// missing or unreadable are returned as zeros.
+    pub(super) async fn stored(&self, slots: Range<u64>) -> Result<Vec<u8>, StoreError> {
+        let first = self.file_of(slots.start).start;
+        let (start, place) = (first * self.form.entry_bytes() as u64, self.bytes_of(&slots, first));
+        let read = async {
+            let read = self.reader(start).await?.read_at(place.start as u64, place.len()).await;
+            read.map(|buf| buf.as_ref().to_vec()).map_err(|e| self.failed("read", start, e))
+        };
+        let is_lost = |e: &std::io::Error| e.kind() == ErrorKind::NotFound || is_unreadable(e);
+        let mut bytes = match read.await {
+            read if self.checks.get().is_none() => return read,
+            Err(StoreError::File { source, .. }) if is_lost(&source) => Vec::new(),
+            read => read?,
+        };
+        bytes.resize(place.len(), 0);
+        Ok(bytes)
+    }
+
+    /// Like `entry`, but checked.
+    pub(super) async fn checked_entry(&self, slot: u64) -> Result<Option<Entry>, StoreError> {
+        let is_in_file = slot < self.state.borrow().recent_from();
+        match self.checks.get().filter(|_| is_in_file) {
+            Some(checks) => Ok(self.form.decode(slot, &Box::pin(self.checked(checks, slot..slot + 1, 1)).await?.bytes)),
+            None => self.entry(slot).await,
+        }
+    }
+
+    /// Returns the first slot whose entry is not `before`. Searches the unchecked entries, and checks those at the
+    /// result. If damage has misled that search, repeats it with checked entries.
+    pub(super) async fn partition(&self, before: impl Fn(Entry) -> bool) -> Result<u64, StoreError> {
+        let Bounds { first, end, .. } = self.bounds();
+        let is_before = async |slot: u64, is_checked: bool| {
+            let entry = if is_checked { self.checked_entry(slot).await } else { self.entry(slot).await };
+            entry.map(|entry| entry.is_none_or(&before))
+        };
+        let search = async |is_checked: bool| {
+            let (mut low, mut high, mut probe) = (first, end, first);
+            while low < high {
+                match is_before(probe, is_checked).await? {
+                    true => low = probe + 1,
+                    false => high = probe,
+                }
+                probe = low + (high - low) / 2;
+            }
+            Ok::<u64, StoreError>(low)
+        };
+        let found = search(false).await?;
+        let is_late = found > first && !is_before(found - 1, true).await?;
+        let is_early = found < end && is_before(found, true).await?;
+        if is_late || is_early { search(true).await } else { Ok(found) }
+    }
+}

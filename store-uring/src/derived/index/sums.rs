@@ -1,0 +1,165 @@
+//! Checksums of the key index's files, which the [inventory](crate::derived::inventory) stores. The scrub compares the
+//! files with them. A file that differs is rebuilt by the next start.
+use super::{Index, PIECE_BYTES};
+use crate::derived::consume_queue::sums::continued;
+use crate::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
+use crate::io::{Access, File, Io, Open, is_unreadable};
+use crate::{StoreConfig, StoreError, file_failed};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+const PIECE_ITEMS: u32 = (PIECE_BYTES / ITEM_BYTES) as u32;
+/// The most pieces that one update reads, so that files from before the checksums do not hold up a checkpoint.
+const UPDATE_PIECES: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileSum {
+    pub(crate) name: u64,
+    /// The synced header.
+    pub(crate) header: Header,
+    /// `crc` and `heads` cover the items below this number.
+    pub(crate) summed_to: u32,
+    pub(crate) crc: u32,
+    /// The sum of all hash slots. Each item raises its slot from its predecessor's number to its own.
+    pub(crate) heads: u64,
+    pub(crate) is_damaged: bool,
+}
+
+/// Reads a range of a file. The result is shorter if the file is missing, truncated or unreadable.
+async fn read<I: Io>(io: &I, path: &Path, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
+    let read = async {
+        let file = io.open(path, Open { access: Access::Read, direct: false }).await?;
+        file.read_at(range.start, (range.end - range.start) as usize).await
+    };
+    match read.await {
+        Ok(bytes) => Ok(bytes.as_ref().to_vec()),
+        Err(e) if e.kind() == ErrorKind::NotFound || is_unreadable(&e) => Ok(Vec::new()),
+        Err(e) => Err(file_failed("read", path, e)),
+    }
+}
+
+impl FileSum {
+    fn new(name: u64, header: Header) -> Self {
+        FileSum { name, header, summed_to: 1, crc: 0, heads: 0, is_damaged: false }
+    }
+
+    /// Whether `header` is the listed one, or a later one of the same file.
+    fn precedes(&self, header: &Header) -> bool {
+        let has_grown = header.count > self.header.count && header.begin_ms == self.header.begin_ms;
+        has_grown || *header == Header { slots_used: header.slots_used, ..self.header }
+    }
+
+    async fn has_header<I: Io>(&self, io: &I, path: &Path, layout: &Layout) -> Result<bool, StoreError> {
+        let stored = read(io, path, 0..HEADER_BYTES as u64).await?;
+        Ok(Header::decode(&stored, layout).is_some_and(|header| self.precedes(&header)))
+    }
+
+    /// Empties the file if it is damaged, missing or older than listed. Recovery then rebuilds the index from there.
+    pub(crate) async fn empty_if_wrong<I: Io>(&self, io: &I, config: &StoreConfig) -> Result<(), StoreError> {
+        let path = config.root.join("index").join(format!("{:017}", self.name));
+        let layout = Layout { slots: config.index_slots, items: config.index_items };
+        if !self.is_damaged && self.has_header(io, &path, &layout).await? {
+            return Ok(());
+        }
+        let empty = async { io.open(&path, Open { access: Access::Create, direct: false }).await?.set_len(0).await };
+        empty.await.map_err(|e| file_failed("truncate", &path, e))
+    }
+}
+
+impl<I: Io> Index<I> {
+    /// The names and synced headers of the files that have items.
+    fn synced_files(&self) -> Vec<(u64, Header)> {
+        let s = self.state.borrow();
+        let open = s.full.iter().chain(&s.newest).filter_map(|table| Some((table.name, table.synced?)));
+        s.closed.iter().copied().chain(open).filter(|(_, header)| header.count > 1).collect()
+    }
+
+    /// Adopts the checksums from before the restart, except those of files that have been truncated since.
+    pub async fn resume_sums(&self, saved: &[FileSum]) -> Result<(), StoreError> {
+        for (name, header) in self.synced_files() {
+            let Some(sum) = saved.iter().find(|sum| sum.name == name && sum.precedes(&header)) else { continue };
+            let at = self.layout.item_at(sum.header.count - 1);
+            let last = read(&self.io, &self.path(name), at..at + ITEM_BYTES as u64).await?;
+            if last.first_chunk().is_some_and(|last| Item::decode(last).phy == sum.header.end_phy) {
+                self.sums.borrow_mut().push(*sum);
+            }
+        }
+        Ok(())
+    }
+
+    /// Extends the checksums over the items that were synced since the last call, and returns them.
+    pub async fn update_sums(&self) -> Result<Vec<FileSum>, StoreError> {
+        let _guard = self.lock.take().await;
+        let (mut sums, mut pieces) = (Vec::new(), 0..UPDATE_PIECES);
+        for (name, header) in self.synced_files().into_iter().rev() {
+            let mut sum = self.sum_of(name).map_or(FileSum::new(name, header), |sum| FileSum { header, ..sum });
+            while sum.summed_to < header.count && pieces.next().is_some() {
+                self.add_piece(&mut sum, header.count).await?;
+            }
+            sums.insert(0, sum);
+        }
+        self.sums.replace(sums.clone());
+        Ok(sums)
+    }
+
+    fn sum_of(&self, name: u64) -> Option<FileSum> {
+        self.sums.borrow().iter().find(|sum| sum.name == name).copied()
+    }
+
+    /// Adds the next items below the number `end` to `sum`, and returns their size.
+    async fn add_piece(&self, sum: &mut FileSum, end: u32) -> Result<u64, StoreError> {
+        let to = end.min(sum.summed_to.saturating_add(PIECE_ITEMS));
+        let range = self.layout.item_at(sum.summed_to)..self.layout.item_at(to);
+        let bytes = read(&self.io, &self.path(sum.name), range).await?;
+        let items = bytes.as_chunks().0.iter().map(Item::decode).zip(sum.summed_to..);
+        sum.heads += items.map(|(item, number)| u64::from(number.saturating_sub(item.previous))).sum::<u64>();
+        sum.crc = continued(sum.crc, &bytes);
+        sum.summed_to = to;
+        Ok(bytes.len() as u64)
+    }
+
+    /// Compares every file with its checksums, and returns the path of the first damaged one. Calls `pace` with the
+    /// size of each read, and stops if that fails.
+    pub async fn scrub(
+        &self,
+        pace: impl AsyncFn(u64) -> Result<(), StoreError>,
+    ) -> Result<Option<PathBuf>, StoreError> {
+        let sums = self.sums.borrow().clone();
+        for saved in sums {
+            let mut found = FileSum::new(saved.name, saved.header);
+            while found.summed_to < saved.summed_to {
+                pace(self.add_piece(&mut found, saved.summed_to).await?).await?;
+            }
+            pace(self.layout.item_at(0)).await?;
+            let _guard = self.lock.take().await;
+            if !self.synced_files().iter().any(|(name, _)| *name == saved.name) {
+                continue; // expired meanwhile
+            }
+            if saved.is_damaged || found.crc != saved.crc || !self.is_front_intact(saved.name).await? {
+                self.sums.borrow_mut().iter_mut().for_each(|sum| sum.is_damaged |= sum.name == saved.name);
+                return Ok(Some(self.path(saved.name)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks a file's header and, unless a checkpoint has just changed them, its hash slots. Requires the lock.
+    async fn is_front_intact(&self, name: u64) -> Result<bool, StoreError> {
+        let (Some(sum), path) = (self.sum_of(name), self.path(name)) else { return Ok(true) };
+        if !sum.has_header(&self.io, &path, &self.layout).await? {
+            return Ok(false);
+        }
+        let is_summed = self.synced_files().iter().any(|(of, header)| *of == name && header.count == sum.summed_to);
+        if self.has_prepared() || !is_summed {
+            return Ok(true);
+        }
+        let (end, mut heads) = (self.layout.item_at(0), 0);
+        for at in (self.layout.slot_at(0)..end).step_by(PIECE_BYTES) {
+            let bytes = read(&self.io, &path, at..end.min(at + PIECE_BYTES as u64)).await?;
+            let slots = bytes.as_chunks::<SLOT_BYTES>().0.iter();
+            heads += slots.map(|slot| u64::from(u32::from_be_bytes(*slot))).sum::<u64>();
+        }
+        Ok(heads == sum.heads)
+    }
+}

@@ -1,0 +1,47 @@
+//! Compares the consume queues and the key index with the [inventory](crate::derived::inventory), and schedules the
+//! rebuild of what differs.
+use crate::StoreError;
+use crate::derived::consume_queue::Summary;
+use crate::derived::inventory;
+use crate::io::Io;
+use crate::recovery::Recovery;
+use std::cmp::Ordering::{Equal, Greater, Less};
+
+impl<I: Io> Recovery<'_, I> {
+    pub(super) async fn compare_inventory(&mut self) -> Result<(), StoreError> {
+        let listed = inventory::load(&self.io, &self.config.root).await;
+        let is_current = |listed: &inventory::Inventory| listed.covered >= self.checkpoint.logics_phy.0;
+        let Some(mut listed) = listed.filter(is_current) else { return Ok(()) };
+        let min = self.segments.min();
+        let has_older_segments = min < listed.log_min;
+        for file in listed.index.iter_mut().filter(|file| self.config.index_enabled && file.header.end_phy >= min) {
+            file.is_damaged |= has_older_segments;
+            file.empty_if_wrong(&self.io, self.config).await?;
+        }
+        for (topic, queue, summary) in listed.queues {
+            if self.deleted.get(&topic).is_none_or(|below| summary.last_phy >= *below) {
+                let i = self.queue_named(&topic, queue);
+                self.compare_queue(i, summary);
+            }
+        }
+        if has_older_segments {
+            self.queues.iter_mut().for_each(|q| q.forget_entries("the commit log has gained older segments"));
+        }
+        Ok(())
+    }
+
+    fn compare_queue(&mut self, i: usize, listed: Summary) {
+        let was_synced = self.clean || listed.last_phy < self.checkpoint.logics_phy.0;
+        let q = &mut self.queues[i];
+        q.found.listed = Some(listed);
+        if listed.last_phy < self.segments.min() {
+            q.found.expired_to = q.found.expired_to.max(listed.bounds.max.0);
+        }
+        match (q.max.cmp(&listed.bounds.max.0), q.last_phy.unwrap_or(0).cmp(&listed.last_phy)) {
+            (Equal, Equal) | (Greater, Greater) => {}
+            (Less, Less | Equal) if was_synced => q.mark_short(),
+            (Less, Less | Equal) => {}
+            _ => q.forget_entries("its last entry is damaged"),
+        }
+    }
+}
