@@ -1,6 +1,7 @@
 //! Serves pull requests. The shard that owns the queue finds the record positions or holds the request (`held.rs`). The
 //! connection's shard reads the records and sends the response.
 use crate::base::descriptors;
+use crate::base::findings::Level;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_shard_pulls::*;
 use crate::config::BrokerRole;
@@ -158,7 +159,9 @@ impl Shard {
     /// down. UringMQ treats the pull as if it were at the end of the queue, so it can be held.
     fn outside(&self, offset: i64, min: i64, max: i64) -> Option<ScanResult> {
         let uncorrected = self.is_slave() && !self.config.borrow().offset_check_in_slave;
-        let (status, next) = if uncorrected && (offset < min || offset > max) {
+        // While lost segments are being fetched, no consumer is moved past their messages.
+        let may_return = (0..min).contains(&offset) && self.findings.level("commitLog") == Some(Level::Incomplete);
+        let (status, next) = if may_return || (uncorrected && (offset < min || offset > max)) {
             (PullStatus::OffsetFoundNull, offset)
         } else if max == 0 {
             (PullStatus::NoMessageInQueue, 0)
