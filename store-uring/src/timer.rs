@@ -1,9 +1,11 @@
 //! Opens and recovers the timer's files (log, wheel and checkpoint) at startup. Used by the timer service on shard 0.
+pub mod seal;
 pub mod timer_check;
 pub mod timer_log;
 pub mod timer_wheel;
 
 use crate::io::Io;
+use crate::timer::seal::Seal;
 use crate::timer::timer_check::TimerCheck;
 use crate::timer::timer_log::{TimerLog, UNIT_BYTES, Unit};
 use crate::timer::timer_wheel::{SLOTS_TOTAL, Wheel, each_slot};
@@ -123,14 +125,21 @@ pub async fn stored_layout<I: Io>(
 ) -> Result<TimerFiles, StoreError> {
     let mut files = wanted.clone();
     let (dir, wheel) = (files.root.join("timerlog"), files.root.join("timerwheel"));
+    // A file may have been truncated, so its size counts only without a seal.
+    let sealed_bytes = Seal::read(io, check_path).await?.map(|seal| seal.log_file_bytes).filter(|bytes| *bytes > 0);
     // Ignore errors here; `TimerLog::open` reports them.
     let names = io.list(&dir).await.unwrap_or_default();
     if let Some(first) = names.iter().find(|name| crate::commit_log::segment::parse_name(name).is_some())
         && let Ok(found) = io.metadata(&dir.join(first)).await
-        && ![0, files.log_file_bytes].contains(&found.bytes)
+        && let bytes = sealed_bytes.unwrap_or(found.bytes)
+        && ![0, files.log_file_bytes].contains(&bytes)
     {
-        tracing::warn!("mappedFileSizeTimerLog is ignored: the files in {} have {} bytes", dir.display(), found.bytes);
-        files.log_file_bytes = found.bytes;
+        tracing::warn!("mappedFileSizeTimerLog is ignored: the files in {} have {bytes} bytes", dir.display());
+        files.log_file_bytes = bytes;
+    }
+    if io.metadata(&wheel).await.is_ok_and(|found| ![0, timer_wheel::FILE_BYTES].contains(&found.bytes)) {
+        tracing::warn!("{} has the wrong size; rebuilding it from the timer log", wheel.display());
+        remove_wheel(io, &files).await?;
     }
     let (mut newest, mut last_key) = (None, 0);
     each_slot(io, &wheel, |key, slot| (newest, last_key) = (newest.max(Some((slot.last, key))), last_key.max(key)))
@@ -157,6 +166,17 @@ pub async fn stored_layout<I: Io>(
         files.precision_ms = stored_ms;
     }
     Ok(files)
+}
+
+/// Compares the files with the `seal` that covers `check`, and returns false if the timer log is damaged. A wheel that
+/// differs is removed, to be rebuilt from the timer log.
+pub async fn verify<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck, seal: &Seal) -> Result<bool, StoreError> {
+    if !seal.fits_wheel(io, &files.root.join("timerwheel"), files.precision_ms).await? {
+        tracing::info!("the timer wheel differs from its checkpoint; rebuilding it from the timer log");
+        remove_wheel(io, files).await?;
+    }
+    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    seal.fits_log(&log, check).await
 }
 
 /// Durably removes the timers of truncated messages, so that none points to a new record at the same offset. The commit

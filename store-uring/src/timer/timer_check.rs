@@ -7,7 +7,7 @@
 //! | 16 | 8     | `queue_offset` |
 //! | 24 | 8     | `master_queue_offset` |
 //! | 32 | 24    | `version`: state version, timestamp, counter |
-//! | 56 | 4040  | zero |
+//! | 56 | 4040  | zero, or a [seal](super::seal) and zeros |
 use crate::StoreError;
 use crate::io::{Access, File, Io, Open, write_all};
 use std::io::ErrorKind;
@@ -82,11 +82,15 @@ pub async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<TimerCheck>, Stor
 /// Overwrites the timer checkpoint and syncs it. The update is atomic, because all fields lie in one sector. The
 /// directory must exist.
 pub async fn write<I: Io>(io: &I, path: &Path, check: &TimerCheck) -> Result<(), StoreError> {
+    write_start(io, path, &check.encode()).await
+}
+
+pub(super) async fn write_start<I: Io>(io: &I, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     let file =
         io.open(path, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", path, e))?;
     let before = file.len().await.map_err(|e| failed("stat", path, e))?;
-    let mut buf = file.buffer(FILE_BYTES);
-    buf.as_mut()[..CHECK_BYTES].copy_from_slice(&check.encode());
+    let mut buf = file.buffer(if before < FILE_BYTES as u64 { FILE_BYTES } else { bytes.len() });
+    buf.as_mut()[..bytes.len()].copy_from_slice(bytes);
     write_all(&file, 0, buf).await.0.map_err(|e| failed("write", path, e))?;
     file.datasync().await.map_err(|e| failed("sync", path, e))?;
     if before == 0 {

@@ -10,20 +10,22 @@
 //! | 28 | 8     | `phy` |
 //! | 36 | 4     | `bytes` |
 //! | 40 | 4     | `topic_hash` |
-//! | 44 | 8     | zero |
+//! | 44 | 4     | CRC-32 of the bytes before it; 0 if the Apache broker or an earlier release wrote the unit |
+//! | 48 | 4     | zero |
 //!
 //! A position is the file's start offset, which is also its name, plus the offset within the file. A unit never spans
 //! two files: when there is no space for both a unit and a blank, the file ends with a blank (i32 bytes left, i64 0,
 //! i32 0xCBD43194). Zeros follow the last unit.
 use crate::StoreError;
 use crate::io::turn::AsyncLock;
-use crate::io::{Access, File, Io, Open, write_all};
+use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
 pub const UNIT_BYTES: usize = 52;
+const CRC_AT: usize = 44;
 const BLANK_BYTES: usize = 16;
 const BLANK_MAGIC: u32 = 0xCBD4_3194;
 /// Flag in `Unit::magic` that is set on every unit.
@@ -91,7 +93,9 @@ impl Unit {
             bytes: u32::try_from(i32_at(36)).ok()?,
             topic_hash: i32_at(40),
         };
-        (i32_at(0) == UNIT_BYTES as i32 && (0..=MAGIC_MAX).contains(&unit.magic)).then_some(unit)
+        let is_intact = i32_at(CRC_AT) == 0 || i32_at(CRC_AT) as u32 == crc32fast::hash(&bytes[..CRC_AT]);
+        (is_intact && unit.bytes > 0 && i32_at(0) == UNIT_BYTES as i32 && (0..=MAGIC_MAX).contains(&unit.magic))
+            .then_some(unit)
     }
 }
 
@@ -128,6 +132,9 @@ pub struct TimerLog<I: Io> {
     /// Start positions of the files written since their last sync.
     unsynced: RefCell<Vec<u64>>,
     has_sync_failed: Cell<bool>,
+    /// The units before this position are in the files.
+    written: Cell<u64>,
+    is_damaged: Cell<bool>,
     lock: AsyncLock,
 }
 
@@ -164,6 +171,8 @@ impl<I: Io> TimerLog<I> {
             unwritten: RefCell::default(),
             unsynced: RefCell::default(),
             has_sync_failed: Cell::new(false),
+            written: Cell::new(first),
+            is_damaged: Cell::new(false),
             lock: AsyncLock::default(),
         })
     }
@@ -176,6 +185,20 @@ impl<I: Io> TimerLog<I> {
     }
     pub fn file_bytes(&self) -> u64 {
         self.file_bytes
+    }
+    /// Whether a written unit was found damaged or missing. The timers must then be enqueued again.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.get()
+    }
+
+    /// Decodes the unit at `at`. Fails if there is none, although it was written and has not expired.
+    fn unit_in(&self, window: &Window<I::File>, at: u64, written: u64) -> Result<Option<Unit>, StoreError> {
+        let unit = window.get(at).and_then(Unit::decode);
+        if unit.is_none() && (self.first.get()..written).contains(&at) {
+            self.is_damaged.set(true);
+            return Err(StoreError::Refused { path: self.path(self.start(at)), what: format!("unit {at} is damaged") });
+        }
+        Ok(unit)
     }
 
     fn path(&self, start: u64) -> PathBuf {
@@ -203,7 +226,10 @@ impl<I: Io> TimerLog<I> {
             at = start + self.file_bytes;
             unwritten.push((at, Vec::new()));
         }
-        push(&mut unwritten, at, &unit.encode());
+        let mut bytes = unit.encode();
+        let crc = crc32fast::hash(&bytes[..CRC_AT]);
+        bytes[CRC_AT..][..4].copy_from_slice(&crc.to_be_bytes());
+        push(&mut unwritten, at, &bytes);
         self.end.set(at + UNIT_BYTES as u64);
         at
     }
@@ -221,6 +247,7 @@ impl<I: Io> TimerLog<I> {
                 self.unwritten.borrow_mut().insert(0, (at, bytes));
                 return Err(e);
             }
+            self.written.set(at + bytes.len() as u64);
         }
     }
 
@@ -268,18 +295,26 @@ impl<I: Io> TimerLog<I> {
             if self.has_sync_failed.get() {
                 return Err(failed("sync", &path, std::io::Error::other("an earlier sync failed; restart the broker")));
             }
-            let file = self.open_file(&path, Access::Write).await?;
-            file.sync().await.inspect_err(|_| self.has_sync_failed.set(true)).map_err(|e| failed("sync", &path, e))?;
+            let opened = self.open_file(&path, Access::Write).await;
+            if matches!(&opened, Err(StoreError::File { source, .. }) if source.kind() == ErrorKind::NotFound) {
+                self.is_damaged.set(true);
+            }
+            opened?
+                .sync()
+                .await
+                .inspect_err(|_| self.has_sync_failed.set(true))
+                .map_err(|e| failed("sync", &path, e))?;
             self.unsynced.borrow_mut().retain(|other| *other != start);
         }
     }
 
-    /// Reads the unit at position `at`. Returns `None` if there is no valid unit there or its file was deleted.
+    /// Reads the unit at position `at`. Returns `None` if it has expired or is not written yet.
     pub async fn unit(&self, at: u64, window: &mut Window<I::File>) -> Result<Option<Unit>, StoreError> {
         if at < self.first.get() || at >= self.end.get() {
             return Ok(None);
         }
-        if window.get(at).is_none() {
+        let written = self.written.get();
+        if window.get(at).and_then(Unit::decode).is_none() {
             // The caller follows `prev` links backwards through the timer log, so cache the range that ends at this
             // unit.
             let start = self.start(at);
@@ -287,7 +322,7 @@ impl<I: Io> TimerLog<I> {
             let from = to.saturating_sub(WINDOW_BYTES).max(start);
             self.fill(window, from, to).await?;
         }
-        Ok(window.get(at).and_then(Unit::decode))
+        self.unit_in(window, at, written)
     }
 
     /// Reads up to `WINDOW_BYTES` of units, starting at timer log position `from`. Returns them with their positions,
@@ -300,10 +335,12 @@ impl<I: Io> TimerLog<I> {
             return Ok((Vec::new(), start + self.file_bytes));
         }
         let to = stop.min(from + WINDOW_BYTES / UNIT_BYTES as u64 * UNIT_BYTES as u64);
-        let mut window = Window::default();
+        let (mut window, written, mut units) = (Window::default(), self.written.get(), Vec::new());
         self.fill(&mut window, from, to).await?;
-        let units = (from..to).step_by(UNIT_BYTES).filter_map(|at| Some((at, Unit::decode(window.get(at)?)?)));
-        Ok((units.collect(), to))
+        for at in (from..to).step_by(UNIT_BYTES) {
+            units.extend(self.unit_in(&window, at, written)?.map(|unit| (at, unit)));
+        }
+        Ok((units, to))
     }
 
     /// Reads `from..to`, which lies within one file, into `window`. The window is left empty if the file is missing.
@@ -316,7 +353,9 @@ impl<I: Io> TimerLog<I> {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(failed("open", &path, e)),
         };
-        let bytes = file.read_at(from - start, (to - from) as usize).await.map_err(|e| failed("read", &path, e))?;
+        let read = file.read_at(from - start, (to - from) as usize).await;
+        self.is_damaged.set(self.is_damaged.get() || read.as_ref().is_err_and(is_unreadable));
+        let bytes = read.map_err(|e| failed("read", &path, e))?;
         *window = Window { from, bytes: Some(bytes) };
         Ok(())
     }
@@ -351,6 +390,7 @@ impl<I: Io> TimerLog<I> {
             at = start;
         }
         self.end.set(end);
+        self.written.set(end);
         self.cut().await
     }
 
@@ -423,9 +463,11 @@ impl<I: Io> TimerLog<I> {
                 return Ok(());
             }
             let path = self.path(first);
-            match self.io.remove(&path).await {
-                Err(e) if e.kind() != ErrorKind::NotFound => return Err(failed("remove", &path, e)),
-                _ => self.first.set(first + self.file_bytes),
+            // Raise the start first, so that no read takes the missing file for damage.
+            self.first.set(first + self.file_bytes);
+            if let Some(e) = self.io.remove(&path).await.err().filter(|e| e.kind() != ErrorKind::NotFound) {
+                self.first.set(first);
+                return Err(failed("remove", &path, e));
             }
             self.unsynced.borrow_mut().retain(|start| *start != first);
         }

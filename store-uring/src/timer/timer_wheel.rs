@@ -13,7 +13,7 @@
 //! overwritten; every slot before the timer's read time counts as processed.
 use crate::StoreError;
 use crate::io::{Access, File, Io, Open, write_all};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ const SLOT_BYTES: usize = 32;
 /// precision.
 pub const SLOTS_TOTAL: i64 = 7 * 86_400;
 const SLOTS: i64 = 2 * SLOTS_TOTAL;
-const FILE_BYTES: u64 = SLOTS as u64 * SLOT_BYTES as u64;
+pub(super) const FILE_BYTES: u64 = SLOTS as u64 * SLOT_BYTES as u64;
 const PIECE_BYTES: usize = 256 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub struct Wheel<I: Io> {
     dirty: RefCell<BTreeMap<i64, Slot>>,
     /// Whether the wheel file was missing or empty at startup.
     missing: bool,
+    /// The XOR of the hashes of `slots`.
+    sum: Cell<u64>,
 }
 
 fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
@@ -90,7 +92,17 @@ impl<I: Io> Wheel<I> {
             }
         })
         .await?;
-        Ok(Wheel { io, path, precision_ms, slots: RefCell::new(slots), dirty: RefCell::default(), missing: !found })
+        let (sum, slots) = (Cell::new(sum_of(&slots)), RefCell::new(slots));
+        Ok(Wheel { io, path, precision_ms, slots, dirty: RefCell::default(), missing: !found, sum })
+    }
+
+    pub(super) fn sum(&self) -> u64 {
+        self.sum.get()
+    }
+
+    /// Adds a slot to the sum, or takes it out again.
+    fn toggle(&self, key: i64, slot: Option<Slot>) {
+        self.sum.update(|sum| sum ^ slot.map_or(0, |slot| hash_of(key, &slot)));
     }
 
     /// Whether there was no saved wheel at startup, so that it must be rebuilt from the timer log.
@@ -112,7 +124,8 @@ impl<I: Io> Wheel<I> {
 
     pub fn put(&self, time_ms: i64, slot: Slot) {
         let key = self.key(time_ms);
-        self.slots.borrow_mut().insert(key, slot);
+        self.toggle(key, self.slots.borrow_mut().insert(key, slot));
+        self.toggle(key, Some(slot));
         self.dirty.borrow_mut().insert(key, slot);
     }
 
@@ -129,7 +142,8 @@ impl<I: Io> Wheel<I> {
 
     /// Drops the slot for `time_ms` from memory once it has been processed. It is still flushed, and stays in the file.
     pub fn remove(&self, time_ms: i64) {
-        self.slots.borrow_mut().remove(&self.key(time_ms));
+        let key = self.key(time_ms);
+        self.toggle(key, self.slots.borrow_mut().remove(&key));
     }
 
     /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
@@ -144,13 +158,15 @@ impl<I: Io> Wheel<I> {
             !beyond
         });
         self.dirty.borrow_mut().retain(|_, slot| slot.last < end);
+        self.sum.set(sum_of(&self.slots.borrow()));
         first
     }
 
     /// Drops all slots before `time_ms` from memory.
     pub fn drop_before(&self, time_ms: i64) {
         let kept = self.slots.borrow_mut().split_off(&self.key(time_ms));
-        *self.slots.borrow_mut() = kept;
+        let dropped = self.slots.replace(kept);
+        self.sum.update(|sum| sum ^ sum_of(&dropped));
     }
 
     /// Returns the time and contents of the first occupied slot at or after `time_ms`.
@@ -217,6 +233,16 @@ impl<I: Io> Wheel<I> {
         }
         file.sync().await.map_err(|e| failed("sync", path, e))
     }
+}
+
+/// Hashes a slot. Unlike a CRC it is not linear, so equal changes to two slots do not cancel out in a sum.
+pub(super) fn hash_of(key: i64, slot: &Slot) -> u64 {
+    let mix = |hash: u64, field: u64| (hash ^ field).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
+    [key as u64, slot.first, slot.last, slot.num as u64].into_iter().fold(0, mix)
+}
+
+fn sum_of(slots: &BTreeMap<i64, Slot>) -> u64 {
+    slots.iter().fold(0, |sum, (key, slot)| sum ^ hash_of(*key, slot))
 }
 
 fn encode(key: i64, slot: &Slot, out: &mut [u8]) {

@@ -23,6 +23,7 @@ pub mod acting;
 mod carried;
 pub(crate) mod carry;
 mod counts;
+pub(crate) mod damage;
 mod dates;
 mod fire;
 mod follow;
@@ -65,6 +66,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::spawn_local;
 use uringmq_store::open::Opened;
+use uringmq_store::timer::seal::Seal;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
 use uringmq_store::timer_log::{Unit, Window};
@@ -178,9 +180,10 @@ impl Timers {
     }
 
     /// The due time from which deliveries are paused for any reason: the earlier of [`Timers::held_from`] and the first
-    /// slot with a recall that is not on the wheel yet. All are paused while dates are moved after a clock step.
+    /// slot with a recall that is not on the wheel yet. All are paused while dates are moved after a clock step,
+    /// and once the timer log is damaged.
     fn paused_from(&self) -> Option<i64> {
-        if self.carried.misplaced_to().is_some() {
+        if self.carried.misplaced_to().is_some() || self.is_damaged() {
             return Some(i64::MIN);
         }
         self.held_from().into_iter().chain(self.recalls.first_slot(self.queue_offset.get())).min()
@@ -283,6 +286,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         return Ok(());
     }
     let timers = shard.get::<Timers>();
+    damage::discard_if_damaged(shard).await?;
     let check = timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?;
     let parse = |text: &[u8]| fastjson::from_slice::<TimerMetrics>(text).map_err(|e| e.to_string());
     match json_table::load(&shard.io, &path(shard, METRICS_FILE), parse).await {
@@ -313,7 +317,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     carried::load(shard, log_end).await?;
     stops::load(shard, &check).await?;
     progress::start(shard, &check);
-    look_back(shard, last).await?;
+    look_back(shard, last).await.or_else(|error| if timers.is_damaged() { Ok(()) } else { Err(error) })?;
     let walked = timers.walked.get();
     info!(
         from = timers.queue_offset.get(),
@@ -561,12 +565,13 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     let log_at = store.log.end() as i64;
     store.log.write().await?;
     store.log.sync().await?;
+    let seal = Seal::of(&store.log, &store.wheel, timers.read_ms.get());
     store.wheel.flush().await?;
     carried::save(shard).await?;
     let changed = (read_ms, queue_offset) != (before.read_ms, before.queue_offset);
     let version = if changed { before.version.next(0, shard.now_ms()) } else { before.version };
     let check = TimerCheck { read_ms, log_at, queue_offset, master_queue_offset: queue_offset, version };
-    timer_check::write(&shard.io, &path(shard, CHECK_FILE), &check).await?;
+    Seal::write(&shard.io, &path(shard, CHECK_FILE), &check, Some(seal)).await?;
     timers.saved.set(check);
     timers.saved_work.set(work);
     timers.saved_at_ms.set(now_ms);

@@ -1,9 +1,10 @@
 //! The timer delivery progress that a master replicates through the state log, so that a new master repeats no
 //! delivery. A timer is "finished" once it is delivered, rolled, recalled or skipped. Brokers may put the same timer in
 //! different wheel slots, so the progress refers to a slot computed from the record alone (`own_slot`).
+use super::damage::enqueue_again;
 use super::follow::{LATE_MS, own_slot};
 use super::times::{Times, times_of};
-use super::{CHECK_FILE, Timers, files_of, is_in_use, path};
+use super::{Timers, is_in_use};
 use crate::delivery::delivered::Delivered;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -11,8 +12,8 @@ use std::cell::Cell;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
-use uringmq_store::timer::{self as files, floor_ms};
-use uringmq_store::timer_check::{self, TimerCheck};
+use uringmq_store::timer::floor_ms;
+use uringmq_store::timer_check::TimerCheck;
 
 /// How long the replicated `done_ms` keeps advancing after the last timer activity. It must exceed [`LATE_MS`]: a
 /// replica that reads `timercheck` counts a timer as delivered only once the progress is that far past its store time.
@@ -145,8 +146,7 @@ pub(super) fn advance(shard: &Shard) {
 pub(crate) async fn inherit(shard: &Shard, progress: TimerProgress, is_promoted: bool) -> Result<(), StoreError> {
     shard.get::<Timers>().sampler.inherited.set(Some(progress));
     if is_promoted && is_in_use(shard) {
-        files::discard(&shard.io, &files_of(&shard.config())).await?;
-        timer_check::write(&shard.io, &path(shard, CHECK_FILE), &progress.check()).await?;
+        enqueue_again(shard, &progress.check()).await?;
     }
     Ok(())
 }

@@ -1,0 +1,53 @@
+//! Replaces damaged timer files. They are derived from the timer topic's queue, so a start discards them and enqueues
+//! the waiting timers again, as a promoted slave does. The state log says which timers were delivered.
+use super::{CHECK_FILE, Timers, files_of, path};
+use crate::base::findings::Level;
+use crate::shard::Shard;
+use tracing::warn;
+use uringmq_store::StoreError;
+use uringmq_store::timer::{self as files, seal::Seal};
+use uringmq_store::timer_check::{self, TimerCheck};
+
+impl Timers {
+    /// Whether a read has found the timer log damaged. No timer is delivered until the broker has restarted.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.store.get().is_some_and(|store| store.log.is_damaged())
+    }
+}
+
+/// Discards the wheel and the timer log, so that the timer service starts from `check`.
+pub(super) async fn enqueue_again(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
+    files::discard(&shard.io, &files_of(&shard.config())).await?;
+    Seal::write(&shard.io, &path(shard, CHECK_FILE), check, None).await
+}
+
+/// Call before the timer files are opened.
+pub(super) async fn discard_if_damaged(shard: &Shard) -> Result<(), StoreError> {
+    let path = path(shard, CHECK_FILE);
+    let Some(seal) = Seal::read(&shard.io, &path).await? else { return Ok(()) };
+    let check = timer_check::read(&shard.io, &path).await?.unwrap_or_default();
+    let logged = shard.get::<Timers>().sampler.inherited.get().map(|progress| progress.check());
+    let is_usable = match seal.covers(&check) {
+        true => files::verify(&shard.io, &files_of(&shard.config()), &check, &seal).await?,
+        // The state log has no progress after another broker has run on the store, which leaves such a seal.
+        false => logged.is_none(),
+    };
+    if is_usable {
+        return Ok(());
+    }
+    warn!("the timer log or its checkpoint is damaged; enqueuing the waiting timers again; check this disk");
+    shard.findings.set("timerRepairs", Level::Fine, "rebuilt the damaged timer files from the commit log");
+    enqueue_again(shard, &logged.unwrap_or(TimerCheck { log_at: 0, queue_offset: 0, ..check })).await
+}
+
+/// Reads the timer log, which notices any damage. Calls `pace` with the size of each read.
+pub(crate) async fn scrub(shard: &Shard, pace: impl AsyncFn(u64) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    let Some(store) = shard.get::<Timers>().store.get() else { return Ok(()) };
+    let (mut at, end) = (store.log.first(), store.log.end());
+    while at < end {
+        let (units, next) = store.log.units_from(at).await?;
+        pace(size_of_val(units.as_slice()) as u64).await?;
+        at = next;
+    }
+    Ok(())
+}

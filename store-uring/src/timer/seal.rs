@@ -1,0 +1,91 @@
+//! Describes the timer's files as they were when `timercheck` was saved, so that a start notices damage to any of them.
+//! It follows the fields of `timercheck`, in the same sector, where the Apache broker neither reads nor writes.
+//!
+//! | at  | bytes | field of a [`Seal`] |
+//! | 56  | 48    | `check_crc`, `wheel_from_ms`, `wheel_sum`, `log_first`, `log_file_bytes`, `is_log_damaged` |
+//! | 104 | 8     | CRC-32 of these 48 bytes |
+use crate::StoreError;
+use crate::io::Io;
+use crate::state::json_table;
+use crate::timer::timer_check::{self, CHECK_BYTES, TimerCheck};
+use crate::timer::timer_log::TimerLog;
+use crate::timer::timer_wheel::{Wheel, each_slot, hash_of};
+use std::path::Path;
+
+const SEAL_BYTES: usize = 56;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Seal {
+    check_crc: u64,
+    /// `wheel_sum` covers the slots from this time on.
+    wheel_from_ms: i64,
+    wheel_sum: u64,
+    log_first: u64,
+    /// 0 if the timer log has no file.
+    pub(super) log_file_bytes: u64,
+    is_log_damaged: bool,
+}
+
+fn crc_of(bytes: &[u8]) -> u64 {
+    crc32fast::hash(bytes).into()
+}
+
+impl Seal {
+    /// Describes the files as the wheel's next flush leaves them, which must begin before the wheel changes. The wheel
+    /// has no slot before `read_ms`.
+    pub fn of<I: Io>(log: &TimerLog<I>, wheel: &Wheel<I>, read_ms: i64) -> Self {
+        Seal {
+            check_crc: 0,
+            wheel_from_ms: wheel.next_from(0).map_or(read_ms, |(first_ms, _)| first_ms.min(read_ms)),
+            wheel_sum: wheel.sum(),
+            log_first: log.first(),
+            log_file_bytes: if log.end() > 0 { log.file_bytes() } else { 0 },
+            is_log_damaged: log.is_damaged(),
+        }
+    }
+
+    /// Returns `None` if `timercheck` at `path` has no intact seal.
+    pub async fn read<I: Io>(io: &I, path: &Path) -> Result<Option<Self>, StoreError> {
+        let file = json_table::read(io, path).await?.unwrap_or_default();
+        let Some(bytes) = file.get(CHECK_BYTES..CHECK_BYTES + SEAL_BYTES) else { return Ok(None) };
+        let field = |index: usize| u64::from_be_bytes(bytes.as_chunks().0[index]);
+        Ok((field(6) == crc_of(&bytes[..SEAL_BYTES - 8])).then(|| Seal {
+            check_crc: field(0),
+            wheel_from_ms: field(1) as i64,
+            wheel_sum: field(2),
+            log_first: field(3),
+            log_file_bytes: field(4),
+            is_log_damaged: field(5) != 0,
+        }))
+    }
+
+    /// Saves `check` together with `seal`, or without the former seal.
+    pub async fn write<I: Io>(io: &I, path: &Path, check: &TimerCheck, seal: Option<Self>) -> Result<(), StoreError> {
+        let mut bytes = check.encode().to_vec();
+        if let Some(Seal { wheel_from_ms, wheel_sum, log_first, log_file_bytes, is_log_damaged, .. }) = seal {
+            let fields =
+                [crc_of(&bytes), wheel_from_ms as u64, wheel_sum, log_first, log_file_bytes, is_log_damaged.into()];
+            bytes.extend(fields.into_iter().flat_map(u64::to_be_bytes));
+            bytes.extend(crc_of(&bytes[CHECK_BYTES..]).to_be_bytes());
+        }
+        bytes.resize(CHECK_BYTES + SEAL_BYTES, 0);
+        timer_check::write_start(io, path, &bytes).await
+    }
+
+    /// False if `check` is damaged, or was saved by a slave or by the Apache broker.
+    pub fn covers(&self, check: &TimerCheck) -> bool {
+        self.check_crc == crc_of(&check.encode())
+    }
+
+    /// Whether the timer log still has both of its ends. Each unit in between is checked when it is read.
+    pub(super) async fn fits_log<I: Io>(&self, log: &TimerLog<I>, check: &TimerCheck) -> Result<bool, StoreError> {
+        let has_end = check.log_at == 0 || log.found_before(check.log_at as u64).await?.is_some();
+        Ok(has_end && log.first() <= self.log_first && !self.is_log_damaged)
+    }
+
+    pub(super) async fn fits_wheel<I: Io>(&self, io: &I, path: &Path, precision_ms: i64) -> Result<bool, StoreError> {
+        let (from, mut sum) = (self.wheel_from_ms / precision_ms, 0);
+        each_slot(io, path, |key, slot| sum ^= if key >= from { hash_of(key, &slot) } else { 0 }).await?;
+        Ok(sum == self.wheel_sum)
+    }
+}
