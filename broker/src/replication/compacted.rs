@@ -73,10 +73,43 @@ async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) ->
     let source = Source { conn: client.conn(), topic, queue: key.queue };
     while let Some(gap) = kept.gap_below(queue.cq.min().0) {
         let mut draft = kept.draft(gap.start).await?;
-        let to = source.pull_into(&mut draft, &gap).await?;
+        let to = source.pull_into(&mut draft, &gap, Draft::is_full).await?;
         kept.add(draft, to).await?;
         shard.queues.compaction_due.set();
         info!(topic, queue = key.queue, from = gap.start, to, "copied compacted messages from the master");
+    }
+    Ok(())
+}
+
+/// Pulls all messages at `offsets` of a queue from the master into `draft`.
+pub(super) async fn pull_all(
+    shard: &Rc<Shard>,
+    master: &Master,
+    (topic, queue): (&str, u32),
+    offsets: &Range<u64>,
+    draft: &mut Draft<Io>,
+) -> Result<(), CopyError> {
+    let client = MasterLogClient::connect(shard, master).await?;
+    Source { conn: client.conn(), topic, queue }.pull_into(draft, offsets, |_| false).await.map(drop)
+}
+
+/// Adds the records of a response to request `code` to `draft`, as far as they lie within `offsets`.
+pub(super) async fn add_records(
+    draft: &mut Draft<Io>,
+    offsets: &Range<u64>,
+    code: i32,
+    mut body: &[u8],
+) -> Result<(), CopyError> {
+    while !body.is_empty() {
+        let Ok(Found::Record(record)) = record::parse(body, true) else {
+            return Err(
+                SyncError::Body { code, why: format!("a record after offset {} is damaged", draft.end()) }.into()
+            );
+        };
+        if offsets.contains(&(record.queue_offset as u64)) {
+            draft.push(record.queue_offset as u64, body).await?;
+        }
+        body = &body[record.bytes..];
     }
     Ok(())
 }
@@ -91,21 +124,17 @@ struct Source<'a> {
 impl Source<'_> {
     /// Pulls the messages at the queue offsets `gap` into `draft`, the compacted file being built, until all are copied
     /// or the file is full. Returns the next queue offset to pull.
-    async fn pull_into(&self, draft: &mut Draft<Io>, gap: &Range<u64>) -> Result<u64, CopyError> {
+    async fn pull_into(
+        &self,
+        draft: &mut Draft<Io>,
+        gap: &Range<u64>,
+        is_full: fn(&Draft<Io>) -> bool,
+    ) -> Result<u64, CopyError> {
         let code = request::PULL_MESSAGE;
         let mut at = gap.start;
-        while at < gap.end && !draft.is_full() {
+        while at < gap.end && !is_full(draft) {
             let answer = self.pull(at).await?;
-            let mut rest = &answer.body[..];
-            while !rest.is_empty() {
-                let Ok(Found::Record(record)) = record::parse(rest, true) else {
-                    return Err(SyncError::Body { code, why: format!("a record after offset {at} is damaged") }.into());
-                };
-                if gap.contains(&(record.queue_offset as u64)) {
-                    draft.push(record.queue_offset as u64, rest).await?;
-                }
-                rest = &rest[record.bytes..];
-            }
+            add_records(draft, gap, code, &answer.body).await?;
             at = match calls::offset_field(&answer, code, "nextBeginOffset")? {
                 next if next > at => next.min(gap.end),
                 _ => return Err(SyncError::Body { code, why: format!("the queue ends before offset {at}") }.into()),

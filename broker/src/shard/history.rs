@@ -4,6 +4,7 @@
 //! address when the record is read.
 use crate::CompactionStore;
 use crate::base::error::stopping;
+use crate::base::findings::Level;
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::addresses::{address, parts};
@@ -14,6 +15,22 @@ use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
 
 impl Shard {
+    /// The finding about damaged compacted files. Their repair runs while it is `Incomplete`.
+    pub(crate) const COMPACTED_FILES: &str = "compactedFiles";
+
+    /// Reports a damaged compacted file of the queue, if one is known.
+    pub(crate) fn report_compacted(&self, queue: &Queue) {
+        let is_new = self.findings.level(Self::COMPACTED_FILES) != Some(Level::Incomplete);
+        if let Some(offsets) = queue.compacted().and_then(CompactionStore::damaged).filter(|_| is_new) {
+            let text = format!(
+                "the compacted file for offsets {offsets:?} of {}/{} is damaged or missing, and is being repaired; \
+                 keep the other replicas running",
+                queue.topic.name, queue.key.queue
+            );
+            self.findings.set(Self::COMPACTED_FILES, Level::Incomplete, text);
+        }
+    }
+
     /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If that
     /// message is gone but earlier ones are not, starts at the next remaining message.
     pub(crate) async fn entries(
@@ -73,7 +90,7 @@ impl Shard {
         let first = out.len();
         loop {
             let end = compacted.end();
-            Box::pin(compacted.entries(from, count, out)).await?;
+            Box::pin(compacted.entries(from, count, out)).await.inspect_err(|_| self.report_compacted(queue))?;
             if out.len() > first {
                 break;
             }
@@ -126,7 +143,7 @@ impl Shard {
                     }
                 }
             }
-            compacted.record(offset, &mut records).await?;
+            compacted.record(offset, &mut records).await.inspect_err(|_| self.report_compacted(&queue))?;
         }
         Ok(records)
     }

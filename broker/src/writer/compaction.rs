@@ -41,7 +41,18 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
             taken.await.ok_or_else(stopping)??;
         }
     }
+    shard.run_on_all(|owner| async move { find_damage(&owner) }).await;
     Ok(())
+}
+
+/// Reports damaged files, and missing ones: a queue's files cover every offset that has left the commit log.
+fn find_damage(shard: &Shard) {
+    for queue in shard.queues.all() {
+        if let Some(compacted) = queue.compacted() {
+            compacted.expect_all_below(queue.cq.min().0);
+            shard.report_compacted(&queue);
+        }
+    }
 }
 
 async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
@@ -159,6 +170,7 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
                     Err(_) if compacted.is_destroyed() => break,
                     Err(e) => {
                         error!(%topic, queue = id, error = %e, "failed to compact a queue; it keeps its older messages");
+                        shard.report_compacted(&queue);
                         break;
                     }
                 }

@@ -134,6 +134,16 @@ header! {
         crc: Option<i64> = "crc",
         repair: bool = "repair" or false,
     }
+    /// Header of `READ_COMPACTED`. The response has the first records of a compaction topic's queue from `offset` to
+    /// `endOffset`, and their end as `nextOffset`.
+    pub struct ReadCompacted<'c> {
+        topic: &'c str = "topic",
+        queue_id: i32 = "queueId",
+        offset: i64 = "offset",
+        end_offset: i64 = "endOffset",
+        /// As in [`ReadCommitLog`].
+        lineage: &'c str = "lineage",
+    }
     /// Header of `DRAIN_BROKER`. Without `draining`, the request only queries the current state.
     pub struct DrainBroker {
         draining: Option<bool> = "draining",

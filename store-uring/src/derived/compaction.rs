@@ -6,6 +6,7 @@
 //! run is synced and renamed into place before the runs that it replaces are deleted. Startup deletes any replaced runs
 //! left by a crash.
 mod apache;
+mod damage;
 mod pass;
 mod run;
 
@@ -108,7 +109,10 @@ impl<I: Io> CompactionStore<I> {
         for span in spans {
             match runs.last().is_some_and(|last| span.to <= last.span.to) {
                 true => spare.push(span.name()),
-                false => runs.push(Rc::new(Run::open(&self.io, &self.dir, span).await?)),
+                false => runs.push(Rc::new(match Run::open(&self.io, &self.dir, span).await {
+                    Err(e) if run::is_damage(&e) => Run::unreadable(span),
+                    opened => opened?,
+                })),
             }
         }
         for name in spare {
@@ -190,13 +194,18 @@ impl<I: Io> CompactionStore<I> {
 
     /// Starts a temporary file for the messages from queue offset `from` onward. `add` makes it readable.
     pub async fn draft(&self, from: u64) -> Result<Draft<I>, StoreError> {
-        if self.runs.borrow().is_empty() {
-            self.io.create_dir(&self.dir).await.map_err(|e| file_failed("create", &self.dir, e))?;
-            for parent in self.dir.ancestors().skip(1).take(3) {
-                self.io.sync_dir(parent).await.map_err(|e| file_failed("sync", parent, e))?;
-            }
+        if self.runs.borrow().is_empty() || self.damaged().is_some() {
+            self.make_dir().await?;
         }
-        Draft::create(&self.io, &self.dir, self.form, from).await
+        Draft::create(&self.io, self.dir.join(format!("{from:020}{}", run::UNFINISHED)), self.form, from).await
+    }
+
+    async fn make_dir(&self) -> Result<(), StoreError> {
+        self.io.create_dir(&self.dir).await.map_err(|e| file_failed("create", &self.dir, e))?;
+        for parent in self.dir.ancestors().skip(1).take(3) {
+            self.io.sync_dir(parent).await.map_err(|e| file_failed("sync", parent, e))?;
+        }
+        Ok(())
     }
 
     /// Finishes the temporary file `draft` and durably adds it to the queue, covering queue offsets up to `to`. Offsets

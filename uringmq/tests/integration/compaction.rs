@@ -312,8 +312,9 @@ fn the_store_tools_read_compacted_messages_and_damage_is_reported() {
     fs::write(&run, bytes).unwrap();
     assert!(String::from_utf8_lossy(&check().stdout).contains("WRONG   compacted/State/0/"), "{:?}", check());
     server.start_stopped();
-    let pulled = server.client().pull(&Pull::at(TOPIC, 0, 0).now());
-    assert!(pulled.code == response::SYSTEM_ERROR && pulled.remark.contains("damaged"), "{pulled:?}");
+    assert!(eventually(|| server.client().pull(&Pull::at(TOPIC, 0, 0).now()).code == response::SUCCESS));
+    assert_eq!(read(&mut server.client(), 0), [&NEWEST[..], &["5 b=6"]].concat());
+    assert!(eventually(|| server.log().contains("corrected a damaged compacted file")));
 }
 
 fn from_fixture(name: &str, settings: &str) -> Server {

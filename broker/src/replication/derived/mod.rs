@@ -1,2 +1,35 @@
 //! Scrubs the files that are derived from the commit log, and makes the repairs that their readers cannot. Runs on
 //! shard 0.
+mod compacted_files;
+mod scrub;
+
+pub(crate) use compacted_files::read_for_peer;
+pub(crate) use scrub::scrub;
+
+use crate::base::findings::Level;
+use crate::delivery::timer::Timers;
+use crate::replication::Replication;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tracing::error;
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// Repairs the damage that reads and scrubs report, until shutdown begins.
+pub(crate) async fn run(shard: Rc<Shard>) {
+    compacted_files::report_losses(&shard).await;
+    let mut complete_at = Instant::now();
+    while !shard.stopping.is_closed() {
+        if shard.get::<Timers>().is_damaged() {
+            error!("the timer log is damaged; restarting to rebuild it from the commit log");
+            shard.run_on(shard.ha_shard, |s| async move { s.get::<Replication>().stop.request_restart() }).await;
+            return;
+        }
+        match shard.findings.level(Shard::COMPACTED_FILES) {
+            Some(Level::Incomplete) => compacted_files::repair(&shard, complete_at.elapsed()).await,
+            _ => complete_at = Instant::now(),
+        }
+        shard.sleep(POLL).await;
+    }
+}

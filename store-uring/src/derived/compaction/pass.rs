@@ -49,7 +49,8 @@ impl<I: Io> CompactionStore<I> {
         let runs = self.runs.borrow();
         let bytes = |is_new| runs.iter().filter(|run| run.span.is_new == is_new).map(|run| run.bytes()).sum::<u64>();
         let new_runs = runs.iter().filter(|run| run.span.is_new).count();
-        new_runs > 0 && (bytes(false) <= SMALL_BYTES.max(2 * bytes(true)) || new_runs >= NEW_RUNS_MAX)
+        let has_grown = bytes(false) <= SMALL_BYTES.max(2 * bytes(true)) || new_runs >= NEW_RUNS_MAX;
+        new_runs > 0 && has_grown && self.damaged().is_none()
     }
 
     /// Runs one compaction pass and returns the number of bytes removed. Tombstones (messages with an empty body)

@@ -9,8 +9,10 @@
 //! | 4     | `UMC1` |
 use crate::derived::consume_queue::{Entry, QueueType};
 use crate::derived::dispatch;
-use crate::io::{Access, File, Io, Open, write_all};
+use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use crate::{StoreError, UNSYNCED_BYTES_MAX, file_failed};
+use std::cell::Cell;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
@@ -61,12 +63,20 @@ struct BlockIndexEntry {
 pub(super) struct Run {
     pub span: Span,
     block_index: Rc<[BlockIndexEntry]>,
+    /// Whether a read has found the file damaged or missing.
+    pub is_damaged: Cell<bool>,
 }
 
 fn damaged(path: &Path) -> StoreError {
-    let what = "damaged, or of a newer format; restore it from a replica, or stop the broker and remove it to go on \
-                without its messages";
-    StoreError::Refused { path: path.to_owned(), what: what.into() }
+    StoreError::Refused { path: path.to_owned(), what: "damaged; it cannot be read until it is repaired".into() }
+}
+
+/// Whether a failed read of a run shows damage, rather than a passing failure.
+pub(super) fn is_damage(error: &StoreError) -> bool {
+    match error {
+        StoreError::File { source, .. } => source.kind() == ErrorKind::NotFound || is_unreadable(source),
+        other => matches!(other, StoreError::Refused { .. }),
+    }
 }
 
 /// Reads `bytes` bytes at position `at`, or fewer if the file ends first.
@@ -126,7 +136,49 @@ pub fn records_of(file: &[u8]) -> Option<&[u8]> {
     parse_block_index(list, list_at)?.iter().all(matches).then_some(records)
 }
 
+/// Corrects the blocks of a run file in which one bit has changed. Returns whether all blocks then match their
+/// checksums, or `None` if the block index is damaged.
+pub(super) fn correct_blocks(file: &mut [u8]) -> Option<bool> {
+    let list_at = list_start(file, file.len() as u64)?;
+    let (records, list) = file.split_at_mut(list_at as usize);
+    let mut are_intact = true;
+    for entry in parse_block_index(list, list_at)?.iter() {
+        are_intact &= correct_bit(&mut records[entry.at as usize..][..entry.bytes as usize], entry.crc);
+    }
+    Some(are_intact)
+}
+
+/// Flips the bit, if any, that keeps `bytes` from having the checksum `crc`, and returns whether they have it now. The
+/// change that one bit makes to a CRC depends only on its distance from the end.
+fn correct_bit(bytes: &mut [u8], crc: u32) -> bool {
+    const POLYNOMIAL: u32 = 0xEDB8_8320;
+    let difference = crc32fast::hash(bytes) ^ crc;
+    if difference == 0 {
+        return true;
+    }
+    let changes = std::iter::successors(Some(POLYNOMIAL), |change| Some((change >> 1) ^ ((change & 1) * POLYNOMIAL)));
+    let found = (0..bytes.len() * 8).rev().zip(changes).find(|(_, change)| *change == difference);
+    if let Some((bit, _)) = found {
+        bytes[bit / 8] ^= 1 << (bit % 8);
+    }
+    found.is_some()
+}
+
 impl Run {
+    fn new(span: Span, block_index: Rc<[BlockIndexEntry]>) -> Run {
+        Run { span, block_index, is_damaged: Cell::new(false) }
+    }
+
+    /// Stands for a file that is missing or has no valid block index. Its only block fails its checksum.
+    pub fn unreadable(span: Span) -> Run {
+        let block = BlockIndexEntry { end: span.to, at: 0, bytes: 0, crc: !crc32fast::hash(&[]) };
+        Run { span, block_index: Rc::new([block]), is_damaged: Cell::new(true) }
+    }
+
+    pub fn mark_if_damage(&self, error: &StoreError) {
+        self.is_damaged.set(self.is_damaged.get() || is_damage(error));
+    }
+
     pub async fn open<I: Io>(io: &I, dir: &Path, span: Span) -> Result<Run, StoreError> {
         let path = dir.join(span.name());
         let file = open(io, &path, Access::Read).await?;
@@ -134,13 +186,13 @@ impl Run {
         let trailer = read_at(&file, &path, length.saturating_sub(TRAILER_BYTES as u64), TRAILER_BYTES).await?;
         let list_at = list_start(&trailer, length).ok_or_else(|| damaged(&path))?;
         let list = read_at(&file, &path, list_at, (length - list_at) as usize).await?;
-        Ok(Run { span, block_index: parse_block_index(&list, list_at).ok_or_else(|| damaged(&path))? })
+        Ok(Run::new(span, parse_block_index(&list, list_at).ok_or_else(|| damaged(&path))?))
     }
 
     /// Returns a copy of this file's metadata marked as compacted, for use once all older messages with the same keys
     /// are removed.
     pub fn compacted(&self) -> Run {
-        Run { span: Span { is_new: false, ..self.span }, block_index: self.block_index.clone() }
+        Run::new(Span { is_new: false, ..self.span }, self.block_index.clone())
     }
 
     /// Returns the total size of the run's records.
@@ -159,19 +211,23 @@ impl Run {
 
     pub async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
         let path = dir.join(self.span.name());
-        Ok(Reader { file: open(io, &path, Access::Read).await?, path, block_index: &self.block_index })
+        let file = open(io, &path, Access::Read).await.inspect_err(|e| self.mark_if_damage(e))?;
+        Ok(Reader { file, path, run: self })
     }
 }
 
 pub(super) struct Reader<'a, F> {
     file: F,
     path: PathBuf,
-    block_index: &'a [BlockIndexEntry],
+    run: &'a Run,
 }
 
 impl<F: File> Reader<'_, F> {
     pub async fn block(&self, index: usize) -> Result<Block, StoreError> {
-        let entry = self.block_index[index];
+        self.read(self.run.block_index[index]).await.inspect_err(|e| self.run.mark_if_damage(e))
+    }
+
+    async fn read(&self, entry: BlockIndexEntry) -> Result<Block, StoreError> {
         let records = read_at(&self.file, &self.path, entry.at, entry.bytes as usize).await?;
         if crc32fast::hash(&records) != entry.crc {
             return Err(damaged(&self.path));
@@ -242,8 +298,7 @@ pub struct Draft<I: Io> {
 }
 
 impl<I: Io> Draft<I> {
-    pub(super) async fn create(io: &I, dir: &Path, form: QueueType, from: u64) -> Result<Self, StoreError> {
-        let path = dir.join(format!("{from:020}{UNFINISHED}"));
+    pub(super) async fn create(io: &I, path: PathBuf, form: QueueType, from: u64) -> Result<Self, StoreError> {
         let file = open(io, &path, Access::Create).await?;
         file.set_len(0).await.map_err(|e| file_failed("truncate", &path, e))?;
         let (block, block_index) = (Vec::new(), Vec::new());
@@ -253,6 +308,11 @@ impl<I: Io> Draft<I> {
     /// Returns the queue offset just after the last message added.
     pub fn end(&self) -> u64 {
         self.end
+    }
+
+    /// The size of the block index and the trailer that would end the file now.
+    pub(super) fn index_bytes(&self) -> usize {
+        (self.block_index.len() + usize::from(!self.block.is_empty())) * INDEX_ENTRY_BYTES + TRAILER_BYTES
     }
 
     pub fn is_full(&self) -> bool {
@@ -320,6 +380,6 @@ impl<I: Io> Draft<I> {
         self.sync().await?;
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let span = Span { from: self.from, to: to.max(self.end), is_new };
-        Ok((name, Run { span, block_index: self.block_index.into() }))
+        Ok((name, Run::new(span, self.block_index.into())))
     }
 }

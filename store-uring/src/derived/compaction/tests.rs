@@ -200,6 +200,27 @@ fn damage_anywhere_in_a_run_is_reported_with_its_path() {
 }
 
 #[test]
+fn one_flipped_bit_anywhere_in_a_run_is_repaired_without_a_loss() {
+    let (io, all) = (disk(1), [row(0, "a", "1"), row(1, "b", "2")]);
+    add(&loaded(&io).unwrap(), 0..2, &all).unwrap();
+    let path = Path::new("/s/compacted/T/3/00000000000000000000-00000000000000000002.new");
+    let intact = io.contents(path).unwrap();
+    for at in 0..intact.len() {
+        assert!(io.flip_bit(path, at as u64, (at % 8) as u8));
+        let kept = loaded(&io).unwrap();
+        block_on(kept.scrub(0)).unwrap();
+        assert_eq!(kept.damaged(), Some(0..2), "byte {at}");
+        let (draft, is_complete) = block_on(kept.salvage(&(0..2))).unwrap();
+        block_on(kept.replace_damaged(&(0..2), draft)).unwrap();
+        assert!(is_complete && io.contents(path).unwrap() == intact, "byte {at}");
+    }
+    for length in 0..records_of(&intact).unwrap().len() {
+        io.plant(path, &intact[..length]);
+        assert!(!block_on(loaded(&io).unwrap().salvage(&(0..2))).unwrap().1, "{length} bytes are not all");
+    }
+}
+
+#[test]
 fn apaches_files_fill_the_gaps_below_a_limit() {
     let (io, history) = (disk(1), history());
     let dir = Path::new("/s/compaction/compactionLog/T/3");

@@ -1,1 +1,63 @@
+//! Damage to the files that are derived from the commit log: queues, key index, compacted files and timer files.
+mod compacted;
+mod queues;
+mod timers;
 
+use crate::common::{Client, Message, Pull, Server, until};
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use uringmq_proto::codes::response;
+
+const SCRUB: &str = "scrubIntervalSeconds=1\nscrubBytesPerSecond=1000000000";
+
+fn first_file(store: &Path, dir: &str) -> PathBuf {
+    fs::read_dir(store.join(dir)).expect(dir).map(|entry| entry.unwrap().path()).min().expect(dir)
+}
+
+fn open(path: &Path) -> File {
+    File::options().read(true).write(true).open(path).unwrap()
+}
+
+fn flip(path: &Path, at: u64) {
+    let (file, mut byte) = (open(path), [0]);
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+}
+
+fn zero(path: &Path, at: u64, bytes: usize) {
+    open(path).write_all_at(&vec![0; bytes], at).unwrap();
+}
+
+/// Stops the server, lets `damage` change its store, and starts it.
+fn restart(server: &mut Server, damage: impl FnOnce(&Path)) -> Client {
+    assert!(server.stop().success());
+    damage(&server.store());
+    server.start_stopped();
+    server.client()
+}
+
+/// Consumes a queue as a client does: it retries after an error, and otherwise continues where the broker says.
+fn consume(client: &mut Client, mut pull: Pull<'_>) -> Vec<Message> {
+    let (end, mut all) = (client.bounds(pull.topic, pull.queue).1, Vec::new());
+    while pull.offset < end {
+        let pulled = until("a pull", || Some(client.pull(&pull.now())).filter(|it| it.code != response::SYSTEM_ERROR));
+        assert!(pulled.next > pull.offset, "at {}: {pulled:?}", pull.offset);
+        pull.offset = pulled.next;
+        all.extend(pulled.messages);
+    }
+    all
+}
+
+fn bodies_of(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
+    consume(client, pull).iter().map(|message| String::from_utf8_lossy(&message.body).into()).collect()
+}
+
+fn bodies(client: &mut Client, topic: &str) -> Vec<String> {
+    bodies_of(client, Pull::at(topic, 0, 0))
+}
+
+/// The bodies of [`Client::send_many`].
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}

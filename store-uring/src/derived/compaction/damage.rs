@@ -1,0 +1,114 @@
+//! Finds and replaces damaged runs. Reads of a damaged or missing run fail until it is replaced, so no reader skips
+//! its messages. A run whose messages could not all be restored stays behind as `<name>.damaged`.
+use super::run::{self, Draft, Run, Span};
+use super::{CompactionStore, names_in};
+use crate::io::{Access, File, Io};
+use crate::state::json_table;
+use crate::{StoreError, file_failed};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use uringmq_proto::record::{self, Found};
+
+const DAMAGED: &str = ".damaged";
+
+impl<I: Io> CompactionStore<I> {
+    /// Treats the offsets below `limit` that no file covers as damaged runs.
+    pub fn expect_all_below(&self, limit: u64) {
+        while let Some(gap) = self.gap_below(limit) {
+            self.list(Run::unreadable(Span { from: gap.start, to: gap.end, is_new: true }));
+        }
+    }
+
+    /// The queue offsets of the first run that is known to be damaged.
+    pub fn damaged(&self) -> Option<Range<u64>> {
+        self.runs.borrow().iter().find(|run| run.is_damaged.get()).map(|run| run.span.from..run.span.to)
+    }
+
+    /// The files that stand for lost messages.
+    pub async fn losses(&self) -> Result<Vec<PathBuf>, StoreError> {
+        let names = names_in(&self.io, &self.dir).await?;
+        Ok(names.iter().filter(|name| name.ends_with(DAMAGED)).map(|name| self.dir.join(name)).collect())
+    }
+
+    /// Reads the next run at or after `offset`, so that [`CompactionStore::damaged`] knows its state. Returns the
+    /// offset to continue at and the bytes read, or `None` after the last run.
+    pub async fn scrub(&self, offset: u64) -> Result<Option<(u64, u64)>, StoreError> {
+        let Some(run) = self.runs.borrow().iter().find(|run| run.span.to > offset).cloned() else { return Ok(None) };
+        // If compaction replaces the run meanwhile, only the former run is marked.
+        let read = async {
+            let reader = run.reader(&self.io, &self.dir).await?;
+            for index in 0..run.blocks() {
+                reader.block(index).await?;
+            }
+            Run::open(&self.io, &self.dir, run.span).await.inspect_err(|e| run.mark_if_damage(e))
+        };
+        match read.await {
+            Err(e) if !run.is_damaged.get() => Err(e),
+            _ => Ok(Some((run.span.to, run.bytes()))),
+        }
+    }
+
+    fn run_of(&self, offsets: &Range<u64>) -> Option<Rc<Run>> {
+        self.runs.borrow().iter().find(|run| (run.span.from..run.span.to) == *offsets).cloned()
+    }
+
+    /// Reads what is left of the run for `offsets`, with zeros for unreadable parts.
+    async fn remains(&self, offsets: &Range<u64>) -> Result<Vec<u8>, StoreError> {
+        let Some(path) = self.run_of(offsets).map(|run| self.dir.join(run.span.name())) else { return Ok(Vec::new()) };
+        let file = match run::open(&self.io, &path, Access::Read).await {
+            Err(e) if run::is_damage(&e) => return Ok(Vec::new()),
+            opened => opened?,
+        };
+        let (length, mut bytes) = (file.len().await.map_err(|e| file_failed("stat", &path, e))?, Vec::new());
+        for at in (0..length).step_by(run::BLOCK_BYTES) {
+            bytes.extend(match run::read_at(&file, &path, at, run::BLOCK_BYTES).await {
+                Err(e) if run::is_damage(&e) => vec![0; run::BLOCK_BYTES],
+                read => read?,
+            });
+        }
+        Ok(bytes)
+    }
+
+    /// Starts the replacement for the damaged run of `offsets`. Only one may be in progress.
+    pub async fn replacement(&self, offsets: &Range<u64>) -> Result<Draft<I>, StoreError> {
+        self.make_dir().await?;
+        Draft::create(&self.io, self.dir.join(format!("repair{}", run::UNFINISHED)), self.form, offsets.start).await
+    }
+
+    /// Fills a replacement with the intact messages of the damaged run. Also returns whether these are all.
+    pub async fn salvage(&self, offsets: &Range<u64>) -> Result<(Draft<I>, bool), StoreError> {
+        let (mut bytes, mut draft) = (self.remains(offsets).await?, self.replacement(offsets).await?);
+        let are_blocks_intact = run::correct_blocks(&mut bytes);
+        let (mut at, mut unbroken_to) = (0, 0);
+        while at < bytes.len() {
+            match record::parse(&bytes[at..], true) {
+                Ok(Found::Record(record)) if offsets.contains(&(record.queue_offset as u64)) => {
+                    if draft.push(record.queue_offset as u64, &bytes[at..]).await? && unbroken_to == at {
+                        unbroken_to += record.bytes;
+                    }
+                    at += record.bytes;
+                }
+                _ => at += 1,
+            }
+        }
+        let rest = &bytes[unbroken_to..];
+        let is_index = rest.len() == draft.index_bytes() && record::stated_bytes(rest).is_none();
+        Ok((draft, is_index && are_blocks_intact != Some(false)))
+    }
+
+    /// Keeps the remains of the damaged run for `offsets`, as a lasting sign that messages were lost.
+    pub async fn record_loss(&self, offsets: &Range<u64>) -> Result<(), StoreError> {
+        let name = Span { from: offsets.start, to: offsets.end, is_new: false }.name() + DAMAGED;
+        json_table::save_without_backup(&self.io, &self.dir.join(name), &self.remains(offsets).await?).await
+    }
+
+    /// Puts `draft` in the place of the damaged run for `offsets`.
+    pub async fn replace_damaged(&self, offsets: &Range<u64>, draft: Draft<I>) -> Result<(), StoreError> {
+        let (name, run) = draft.finish(offsets.end, true).await?;
+        match self.run_of(offsets) {
+            Some(_) => self.replace(&name, run).await,
+            None => self.remove(&name).await,
+        }
+    }
+}
