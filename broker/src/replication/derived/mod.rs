@@ -4,7 +4,6 @@ mod compacted_files;
 mod scrub;
 
 pub(crate) use compacted_files::read_for_peer;
-pub(crate) use scrub::scrub;
 
 use crate::base::findings::Level;
 use crate::delivery::timer::Timers;
@@ -13,11 +12,13 @@ use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::error;
+use uringmq_runtime::spawn_local;
 
 const POLL: Duration = Duration::from_millis(500);
 
 /// Repairs the damage that reads and scrubs report, until shutdown begins.
 pub(crate) async fn run(shard: Rc<Shard>) {
+    spawn_local(scrub::run(shard.clone())).detach();
     compacted_files::report_losses(&shard).await;
     let mut complete_at = Instant::now();
     while !shard.stopping.is_closed() {

@@ -6,16 +6,30 @@ use crate::delivery::timer;
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
 const FINDING: &str = "derivedScrub";
+const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The longest sleep, which bounds how late a configuration change is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 
-/// Makes one pass. Call on shard 0.
-pub(crate) async fn scrub(shard: &Rc<Shard>) {
+/// Scrubs periodically until shutdown begins. It does not wait for the commit log's scrub, which can take days.
+pub(super) async fn run(shard: Rc<Shard>) {
+    let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
+    while !shard.stopping.is_closed() {
+        let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
+        shard.sleep(pause.min(SLEEP_MAX)).await;
+        if since.elapsed() >= pause && rate(&shard).is_some() {
+            pass(&shard).await;
+            (since, pause_max) = (Instant::now(), Duration::MAX);
+        }
+    }
+}
+
+async fn pass(shard: &Rc<Shard>) {
     let mut outcomes = shard.run_on_all(scrub_shard).await;
     outcomes.push(timer::damage::scrub(shard, async |bytes| pace(shard, bytes).await).await);
     compacted_files::report_losses(shard).await;
