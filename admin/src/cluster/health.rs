@@ -1,5 +1,5 @@
 //! Looks for the usual faults of a cluster, and names the remedy of each.
-use super::{Broker, Cluster, findings, parse};
+use super::{Broker, Cluster, Outcome, agreement, findings, parse};
 use crate::time::{now_ms, show_span};
 use serde::Serialize;
 use uringmq_monitor::conflicts::{Conflict, Kind};
@@ -112,7 +112,18 @@ pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
             )),
         }
     }
+    checks.extend(agreement::compare(cluster, &brokers).into_iter().map(of_agreement));
     checks
+}
+
+fn of_agreement((name, differences): (&str, Outcome<Vec<String>>)) -> Check {
+    match differences {
+        Ok(found) if found.is_empty() => {
+            Check::ok(name, "its replicas agree on the keys that should be equal".to_owned())
+        }
+        Ok(found) => Check::warn(name, format!("{}; give all replicas the same values", found.join("; ")), ""),
+        Err(failure) => Check::warn(name, format!("its replicas' keys are not compared: {}", failure.text), ""),
+    }
 }
 
 fn of_missing(broker: &MissingBroker) -> Check {

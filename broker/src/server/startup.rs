@@ -20,7 +20,7 @@ use crate::server::embedded::{self, EmbeddedService, Host};
 use crate::server::error::RunError;
 use crate::server::inherited::{self, Kind, Ports, RestartSockets, Socket};
 use crate::server::succession::ShutdownContext;
-use crate::server::{security, start_checks};
+use crate::server::{kept_config, security, start_checks};
 use crate::shard::Marks;
 use crate::shard::memory::Pools;
 use crate::shard::mesh::Wires;
@@ -109,12 +109,14 @@ pub fn run(run: BrokerRun) -> Ended {
 
 /// As [`run`], and also starts an in-process service such as the gRPC gateway.
 pub fn run_with(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
-    let stop = run.stop.clone();
+    let (stop, updates) = (run.stop.clone(), run.config.updates.clone());
     let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
     match try_run(run, embedded, restart_tx) {
         Ok(heartbeat_sockets) if stop.commits_to_restart() => Ended::Again {
             variable: HeartbeatSockets::VARIABLE,
-            value: heartbeat_sockets.hand_on() + &inherited::hand_on(sockets.drain().collect()),
+            value: heartbeat_sockets.hand_on()
+                + &kept_config::hand_on(&updates.load())
+                + &inherited::hand_on(sockets.drain().collect()),
         },
         Ok(_) => Ended::Status(0),
         Err(error) => {
@@ -164,6 +166,7 @@ fn try_run(
     if let Err(e) = lock.guard_all(log_dirs.all()) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
+    config.open_group_settings();
     let users = security::open(&mut config)?;
     log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir))?;
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {

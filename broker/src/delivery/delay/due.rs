@@ -1,7 +1,8 @@
 //! The steady time at which a delayed message is due. Its queue entry holds the store time plus the delay that its
 //! level had then. If `messageDelayLevel` has changed since, the shorter delay applies, so that old messages do not
-//! hold up new ones.
+//! hold up new ones. A new slave computes entries with the levels of its own file, so the group's replace those.
 use super::Delay;
+use crate::control::confirm;
 use crate::delivery::append;
 use crate::shard::Shard;
 use uringmq_store::StoreError;
@@ -13,7 +14,10 @@ fn delay_ms(shard: &Shard, level: usize) -> Option<i64> {
 }
 
 pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) -> i64 {
-    let waits_ms = entry.tags_code.saturating_sub(store_ms).min(delay_ms(shard, level).unwrap_or(i64::MAX));
+    let waits_ms = match delay_ms(shard, level) {
+        Some(delay_ms) if entry.phy.0 >= shard.config.borrow().delay_levels_since() => delay_ms,
+        delay_ms => entry.tags_code.saturating_sub(store_ms).min(delay_ms.unwrap_or(i64::MAX)),
+    };
     shard.steady_of(store_ms, entry.phy).saturating_add(waits_ms)
 }
 
@@ -21,10 +25,10 @@ pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) 
 pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
     let delay_ms = delay_ms(shard, level).unwrap_or(0);
     let latest_ms = shard.steady_ms().saturating_add(delay_ms);
-    let has_stepped = shard.clock.has_stepped();
+    let needs_store_time = shard.clock.has_stepped() || confirm::is_replicated(shard);
     for entry in entries.iter_mut().filter(|entry| !entry.is_hole()) {
         let mut found_ms = due_ms(shard, level, entry, entry.tags_code.saturating_sub(delay_ms));
-        if found_ms > latest_ms || (has_stepped && entry.phy.0 < shard.get::<Delay>().started_at.get()) {
+        if found_ms > latest_ms || (needs_store_time && entry.phy.0 < shard.get::<Delay>().started_at.get()) {
             let stored = shard.stored_record(entry.phy, entry.bytes).await?.unwrap_or_default();
             found_ms =
                 append::parse(&stored).map_or(0, |record| due_ms(shard, level, entry, record.store_timestamp_ms));
