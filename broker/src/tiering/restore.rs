@@ -102,7 +102,9 @@ pub fn restore(
     };
     let backup = tier.claim_for_restore()?;
     let (snapshot, tables_of_ms) = backup.snapshot()?.unzip();
-    let mut tables = Tables::of(snapshot.unwrap_or_default())?;
+    let snapshot = snapshot.unwrap_or_default();
+    config.restore_group_settings(&snapshot.files).map_err(at(root))?;
+    let mut tables = Tables::of(snapshot)?;
     let (done, total) = (std::cell::Cell::new(0), backup.bytes());
     let advance = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);
     backup.write_compacted(&advance)?;
