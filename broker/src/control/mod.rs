@@ -185,7 +185,7 @@ impl Control {
             new_topic: Event::default(),
             cold: RefCell::default(),
             registration: Registration::default(),
-            peers: Peers::secured(&config.transport),
+            peers: Peers::of(config),
             making: PendingCreations::default(),
             deletions: Rc::default(),
             deleted_turn: AsyncLock::default(),
