@@ -8,6 +8,7 @@ mod configuration;
 pub mod create;
 pub(crate) mod drain;
 pub mod group;
+pub(crate) mod identity;
 mod lifecycle;
 mod listing;
 pub mod lite;
