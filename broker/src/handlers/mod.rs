@@ -4,6 +4,7 @@ pub mod admin;
 pub mod balance;
 pub mod client;
 pub mod cold;
+pub(crate) mod compacted;
 mod configuration;
 pub mod create;
 pub(crate) mod drain;

@@ -140,6 +140,8 @@ requests! {
     FOLLOW_STATE_LOG         => Control, Light, task, NODE, h::replicas::follow_state_log;
     FORWARD_FOR_CLIENT       => Local,   Light, sync, SUPER, forwarding::accept_link;
     PREPARE_HAND_OVER        => Control, Light, task, NODE, succession::prepare;
+    GET_GROUP_IDENTITY       => Local,   Light, sync, NODE, h::identity::group_identity;
+    READ_COMPACTED           => Control, Light, task, NODE, h::compacted::read_compacted;
     READ_COMMIT_LOG          => Control, Light, task, NODE, h::replicas::read_commit_log;
     END_POPS                 => Local,   Light, task, LEAVE, forwarding::pops::end;
     DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;

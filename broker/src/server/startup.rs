@@ -13,6 +13,7 @@ use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::base::{descriptors, machine};
 use crate::config::{BrokerConfig, BrokerRole, IoMode};
+use crate::control::identity;
 use crate::replication;
 use crate::replication::controller::{HeartbeatSockets, Replicas};
 use crate::server::cores::Cores;
@@ -168,6 +169,7 @@ fn try_run(
     }
     config.open_group_settings();
     let users = security::open(&mut config)?;
+    identity::load(&config);
     log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir))?;
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {
         info!(error = %e, "no huge pages for the block cache");
@@ -208,6 +210,7 @@ fn try_run(
     if let Some(tier) = tier.as_ref().filter(|_| config.role != BrokerRole::Slave) {
         tiering::check_master(tier, &config, opened.end.0)?;
     }
+    identity::establish(&config, &findings);
     let ha = match config.role {
         BrokerRole::Slave => None,
         _ => Some(bind_ha(&mut config)?),

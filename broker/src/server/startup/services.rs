@@ -17,7 +17,7 @@ use crate::server::succession;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::tiering::start as tiering;
-use crate::writer::checkpoint::checkpoint_periodically;
+use crate::writer::checkpoint::{checkpoint_periodically, inventory};
 use crate::writer::{Writer, compaction};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -50,6 +50,7 @@ pub(super) async fn start_services(
             }
         })
         .await;
+    inventory::load(shard).await;
     compaction::load(shard).await?;
     control::load_offsets(shard).await?;
     pop::load_orders(shard).await?;
@@ -104,6 +105,7 @@ pub(super) async fn start_services(
     spawn_local(pop::handover::run(shard.clone())).detach();
     replication::healing::adopt(shard, &parts.opened);
     spawn_local(replication::healing::run(shard.clone())).detach();
+    spawn_local(replication::derived::run(shard.clone())).detach();
     spawn_local(stats::sample(shard.clone())).detach();
     spawn_local(stats::metrics::answer(shard.clone())).detach();
     resume(parts, clients).await;

@@ -381,7 +381,7 @@ pub const BROKER: &[Request] = &[
     head(31000, &[may("topic", Text, "P"), may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
     // An unknown key only causes a warning, so this body changes no setting.
     Request { takes: BodyFormat::Lines, ..with_body(25, "someUnknownKey=1") },
-    head(26, &[]),
+    head(26, &[may("groupSettings", Text, "false"), may("withSources", Text, "false")]),
     head(28, &[]),
     head(306, &[]),
     head(316, &[]),
@@ -391,6 +391,17 @@ pub const BROKER: &[Request] = &[
     head(31001, &[]),
     head(31002, &[must("clientAddress", Text, "127.0.0.1:1")]),
     head(31004, &[]),
+    head(31029, &[]),
+    head(
+        31030,
+        &[
+            must("topic", Text, "x"),
+            must("queueId", Int, "0"),
+            must("offset", Long, "0"),
+            must("endOffset", Long, "1"),
+            must("lineage", Text, "x"),
+        ],
+    ),
     head(
         31005,
         &[

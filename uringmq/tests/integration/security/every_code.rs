@@ -97,7 +97,8 @@ fn every_broker_request_is_served_only_to_authorized_users() {
     // such as an invalid recall.
     let (mut entitled, mut successes) = (login(server.broker, "entitled"), 0);
     for request in requests() {
-        let needs_super = [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005, 31027].contains(&request.code);
+        let needs_super =
+            [50, 51, 53, 905, 906, 1008, 31001, 31002, 31004, 31005, 31027, 31029, 31030].contains(&request.code);
         let answer = ask(if needs_super { &mut root } else { &mut entitled }, request, &half_at);
         assert_eq!(answer.code, ask(&mut anyone, request, &open_half_at).code, "{}: {answer:?}", request.code);
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
