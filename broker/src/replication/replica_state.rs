@@ -4,10 +4,11 @@ use crate::control::table_file;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use tracing::warn;
 use uringmq_proto::epochs::Epochs;
+use uringmq_proto::record;
 use uringmq_store::turn::AsyncLock;
 use uringmq_store::{StoreError, json_table};
 
@@ -27,13 +28,35 @@ pub(crate) struct ReplicaState {
     pub lacks_history: bool,
 }
 
+/// The contents of the file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    state: ReplicaState,
+    /// Absent in the files of earlier releases.
+    crc: Option<u32>,
+}
+
 impl ReplicaState {
+    fn crc(&self) -> u32 {
+        record::body_crc(&serde_json::to_vec(self).expect("serializable"))
+    }
+
+    fn encode(self) -> Vec<u8> {
+        serde_json::to_vec(&Stored { state: self, crc: Some(self.crc()) }).expect("serializable")
+    }
+
+    fn decode(text: &[u8]) -> io::Result<Self> {
+        let Stored { state, crc } = serde_json::from_slice(text)?;
+        if crc.is_some_and(|crc| crc != state.crc()) { Err(io::Error::other("checksum mismatch")) } else { Ok(state) }
+    }
+
     /// Loads the saved state and reconciles it with a log that ends at offset `end`. An unreadable file counts as an
     /// unclean stop.
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub(crate) fn read(root: &Path, epochs: &Epochs, end: u64, stopped_clean: bool) -> Self {
         let text = std::fs::read(table_file::path(root, FILE));
-        let mut state = match text.and_then(|text| Ok(serde_json::from_slice::<ReplicaState>(&text)?)) {
+        let mut state = match text.and_then(|text| Self::decode(&text)) {
             Ok(stored) => stored,
             Err(error) if error.kind() == ErrorKind::NotFound => ReplicaState::default(),
             Err(error) => {
@@ -91,7 +114,7 @@ impl ReplicaStateFile {
         let _turn = self.saving.take().await;
         let state = self.get();
         if self.saved.get() != Some(state) {
-            let text = serde_json::to_vec(&state).expect("serializable");
+            let text = state.encode();
             json_table::save_without_backup(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text)
                 .await?;
             self.saved.set(Some(state));
@@ -104,6 +127,17 @@ impl ReplicaStateFile {
 mod tests {
     use super::*;
     use uringmq_proto::epochs::Epoch;
+
+    #[test]
+    fn no_flipped_bit_changes_the_state() {
+        let state = ReplicaState { confirmed: 90, confirmed_epoch: 1, unverified: true, lacks_history: false };
+        assert_eq!(ReplicaState::decode(&state.encode()).unwrap(), state);
+        for bit in 0..8 * state.encode().len() {
+            let mut text = state.encode();
+            text[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(ReplicaState::decode(&text).unwrap_or(state), state, "bit {bit}");
+        }
+    }
 
     #[test]
     fn the_confirmed_offset_holds_only_for_the_log_that_it_was_saved_with() {
