@@ -1,5 +1,5 @@
 //! One bad member of three does not stop the other two.
-use crate::common::state::bodies;
+use crate::common::state::{bodies, log_offset};
 use crate::common::{Client, free_port, stays, test_dir, until};
 use crate::controllers::ok_at_leader;
 use crate::failover::ALL_ACK;
@@ -77,6 +77,27 @@ fn a_winner_that_nobody_can_follow_is_replaced_and_rejoins() {
     until("the next election", || (group.master().0 != 1).then_some(()));
     group.in_sync(&[1, 2, 3]);
     assert_serves_without_loss(&group);
+    group.same_logs();
+}
+
+#[test]
+fn a_winner_that_has_lost_its_log_tail_since_the_election_declines() {
+    let mut group = start("winner-declines", ["", "controllerHeartBeatTimeoutMills=600000", ""]);
+    let lost = log_offset(&group.client_of_master().sent(TOPIC, 0, "", b"acknowledged"));
+    // The key lets a paused broker win. The controller then misses its crash.
+    group.controller().ok(request::UPDATE_CONTROLLER_CONFIG, &[], b"enableElectUncleanMaster=true");
+    group.brokers[1].signal("STOP");
+    group.elect(1);
+    group.controller().ok(request::UPDATE_CONTROLLER_CONFIG, &[], b"enableElectUncleanMaster=false");
+    group.servers[0].kill();
+    group.brokers[1].kill();
+    group.erase_log_tail(1, lost);
+    group.start_controller();
+    group.brokers[1].start();
+    assert_ne!(group.master().0, 1);
+    send(&group, "after");
+    assert_eq!(bodies(&mut group.client_of_master(), TOPIC)[..3], ["before", "acknowledged", "after"]);
+    group.in_sync(&[1, 2, 3]);
     group.same_logs();
 }
 
