@@ -1,6 +1,6 @@
 //! Checksums of the key index's files, which the [inventory](crate::derived::inventory) stores. The scrub compares the
 //! files with them. A file that differs is rebuilt by the next start.
-use super::{Index, PIECE_BYTES};
+use super::{Index, PIECE_BYTES, file_name};
 use crate::derived::consume_queue::sums::continued;
 use crate::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
 use crate::io::{Access, File, Io, Open, is_unreadable};
@@ -55,15 +55,28 @@ impl FileSum {
         Ok(Header::decode(&stored, layout).is_some_and(|header| self.precedes(&header)))
     }
 
-    /// Empties the file if it is damaged, missing or older than listed. Recovery then rebuilds the index from there.
-    pub(crate) async fn empty_if_wrong<I: Io>(&self, io: &I, config: &StoreConfig) -> Result<(), StoreError> {
-        let path = config.root.join("index").join(format!("{:017}", self.name));
-        let layout = Layout { slots: config.index_slots, items: config.index_items };
-        if !self.is_damaged && self.has_header(io, &path, &layout).await? {
+    /// Empties the first file that is damaged, missing or older than listed. Recovery then rebuilds the index from
+    /// there. Does nothing if no listed file is left, since the whole index has then been replaced or removed.
+    pub(crate) async fn empty_wrong_files<I: Io>(
+        listed: &[Self],
+        io: &I,
+        config: &StoreConfig,
+    ) -> Result<(), StoreError> {
+        let (dir, layout) =
+            (config.root.join("index"), Layout { slots: config.index_slots, items: config.index_items });
+        let names = io.list(&dir).await.map_err(|e| file_failed("list", &dir, e))?;
+        if !names.iter().any(|name| listed.iter().any(|file| file_name(name) == Some(file.name))) {
             return Ok(());
         }
-        let empty = async { io.open(&path, Open { access: Access::Create, direct: false }).await?.set_len(0).await };
-        empty.await.map_err(|e| file_failed("truncate", &path, e))
+        for file in listed {
+            let path = dir.join(format!("{:017}", file.name));
+            if file.is_damaged || !file.has_header(io, &path, &layout).await? {
+                let how = Open { access: Access::Create, direct: false };
+                let emptied = async { io.open(&path, how).await?.set_len(0).await };
+                return emptied.await.map_err(|e| file_failed("truncate", &path, e));
+            }
+        }
+        Ok(())
     }
 }
 

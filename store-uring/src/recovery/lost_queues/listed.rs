@@ -2,6 +2,7 @@
 //! rebuild of what differs.
 use crate::StoreError;
 use crate::derived::consume_queue::Summary;
+use crate::derived::index::FileSum;
 use crate::derived::inventory;
 use crate::io::Io;
 use crate::recovery::Recovery;
@@ -14,9 +15,10 @@ impl<I: Io> Recovery<'_, I> {
         let Some(mut listed) = listed.filter(is_current) else { return Ok(()) };
         let min = self.segments.min();
         let has_older_segments = min < listed.log_min;
-        for file in listed.index.iter_mut().filter(|file| self.config.index_enabled && file.header.end_phy >= min) {
-            file.is_damaged |= has_older_segments;
-            file.empty_if_wrong(&self.io, self.config).await?;
+        if self.config.index_enabled {
+            listed.index.retain(|file| file.header.end_phy >= min);
+            listed.index.iter_mut().for_each(|file| file.is_damaged |= has_older_segments);
+            FileSum::empty_wrong_files(&listed.index, &self.io, self.config).await?;
         }
         for (topic, queue, summary) in listed.queues {
             if self.deleted.get(&topic).is_none_or(|below| summary.last_phy >= *below) {
