@@ -41,6 +41,7 @@ impl<I: Io> Recovery<'_, I> {
         }
         match (q.max.cmp(&listed.bounds.max.0), q.last_phy.unwrap_or(0).cmp(&listed.last_phy)) {
             (Equal, Equal) | (Greater, Greater) => {}
+            (Less, Equal) if q.last_phy.is_some() => q.forget_entries("its last entry is damaged"),
             (Less, Less | Equal) if was_synced => q.mark_short(),
             (Less, Less | Equal) => {}
             _ => q.forget_entries("its last entry is damaged"),

@@ -48,12 +48,12 @@ fn a_start_rebuilds_damaged_timer_files() {
         ("LogDeleted", |store| fs::remove_file(store.join(LOG)).unwrap()),
         ("LogProgressFlipped", |store| flip(&store.join("config/timercheck"), 1)),
     ];
-    for (topic, damage) in damages {
+    for (round, (topic, damage)) in (1..).zip(damages) {
         send(&mut server.client(), topic);
         restart(&mut server, damage);
         assert_eq!(!finding(server.broker, "timerRepairs").is_empty(), topic.starts_with("Log"), "{topic}");
         assert!(topic != "Intact" || !server.log().contains("the timer wheel differs"));
-        clock.elapse(3700).unwrap();
+        clock.elapse(round * 3700).unwrap();
         assert_each_fires_once(&server, topic);
     }
 }
