@@ -1,4 +1,5 @@
 //! One bad member of three does not stop the other two.
+use crate::common::findings::await_finding;
 use crate::common::state::{bodies, log_offset};
 use crate::common::{Client, free_port, stays, test_dir, until};
 use crate::controllers::ok_at_leader;
@@ -6,7 +7,8 @@ use crate::failover::ALL_ACK;
 use crate::failover::group::{Group, NAME};
 use crate::faults::full_disk::Disk;
 use std::net::TcpListener;
-use std::time::Instant;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::SyncStateSet;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
@@ -115,13 +117,24 @@ fn a_silent_member_is_passed_over_in_a_handover() {
 }
 
 #[test]
-fn a_master_with_a_full_disk_hands_over() {
+fn a_master_with_a_full_disk_hands_over_and_stays_out_while_it_is_incomplete() {
     let Some(disk) = Disk::mount(&test_dir("full-master-image")) else { return };
     let store = format!("storePathRootDir={}/store\nmappedFileSizeConsumeQueue=6000", disk.0.display());
-    let group = start("full-master", [&format!("{store}\ncleanResourceInterval=200"), "", ""]);
+    let mut group = start("full-master", [&format!("{store}\ncleanResourceInterval=200"), "", ""]);
+    (0..3).for_each(|_| _ = group.client_of_master().sent(TOPIC, 1, "", &vec![7; 600_000]));
     disk.fill_to(93);
     until("another master", || (group.master().0 != 0).then_some(()));
     assert_serves_without_loss(&group);
+
+    group.in_sync(&[1, 2, 3]);
+    group.brokers[0].stop();
+    group.in_sync(&[2, 3]);
+    std::fs::remove_file(disk.0.join(format!("store/commitlog/{:020}", 0))).unwrap();
+    disk.fill_to(93);
+    group.brokers[0].start();
+    await_finding(group.brokers[0].addr, "commitLog", "free disk space");
+    group.await_copy(0, group.master().0);
+    assert!(stays(|| !group.set().contains(&1)));
     disk.fill_to(0);
     group.in_sync(&[1, 2, 3]);
 }
@@ -139,6 +152,27 @@ fn a_member_that_delays_sends_is_dropped_and_returns_after_probation() {
     group.brokers[1].signal("CONT");
     group.in_sync(&[1, 2, 3]);
     assert!(paused.elapsed().as_secs() >= 10, "it rejoined without probation"); // load only makes this longer
+}
+
+#[test]
+fn a_broker_that_keeps_pausing_is_replaced_as_master_and_left_out_as_slave() {
+    let group = start("stutter", ["controllerHeartBeatTimeoutMills=600000", "slaveTimeout=3000", "slaveTimeout=3000"]);
+    let run_briefly = || {
+        group.brokers[0].signal("CONT");
+        sleep(Duration::from_millis(300));
+        group.brokers[0].signal("STOP");
+    };
+    until("another master", || {
+        run_briefly();
+        sleep(Duration::from_secs(4));
+        (group.master().0 != 0).then_some(())
+    });
+    for _ in 0..5 {
+        run_briefly();
+        assert_serves_without_loss(&group);
+    }
+    group.brokers[0].signal("CONT");
+    group.in_sync(&[1, 2, 3]);
 }
 
 #[test]
@@ -185,7 +219,7 @@ fn view(group: &Group) -> (String, Vec<i64>) {
     (info.get("masterBrokerId").unwrap_or_default().to_owned(), Vec::from_iter(set.sync_state_set))
 }
 
-/// Real replicas heal too fast to stay incomplete, so this test sends the heartbeats itself.
+/// The test sends the heartbeats itself, because real members heal before they can be compared.
 #[test]
 fn an_incomplete_member_leads_only_if_no_complete_one_can() {
     const INCOMPLETE: Option<&str> = Some(r#"{"isIncomplete":true}"#);
