@@ -7,6 +7,7 @@
 mod carried;
 mod controller;
 mod features;
+mod member;
 mod names;
 mod renamed_enums;
 mod replicated;
