@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
 
 /// A broker's identity, stored as `cluster#broker#id`. The temporary file appends `#registerCheckCode`.
@@ -24,7 +25,8 @@ pub enum IdentityError {
     #[error("{} contains '{text}'; expected cluster#broker#id", .path.display())]
     Text { path: PathBuf, text: String },
     #[error(
-        "{} belongs to broker {broker} in {cluster}, not to this broker; brokers cannot share a store",
+        "{} belongs to broker {broker} in {cluster}, not to this broker; brokers cannot share a store. Correct \
+         brokerName, brokerClusterName or storePathRootDir, or delete the file if it is damaged",
         .path.display()
     )]
     Another { path: PathBuf, cluster: String, broker: String },
@@ -70,6 +72,7 @@ pub fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>
         return Err(IdentityError::Text { path: path.to_owned(), text: text.chars().take(100).collect() });
     };
     if found.cluster != cluster || found.broker != broker {
+        warn!("brokerName is {broker} and brokerClusterName is {cluster}, but {} has other names", path.display());
         return Err(IdentityError::Another { path: path.to_owned(), cluster: found.cluster, broker: found.broker });
     }
     Ok(Some(found))
