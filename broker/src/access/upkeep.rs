@@ -28,7 +28,10 @@ pub async fn with_keeper<T: Send + 'static>(
     let work = move || {
         // Keep a reference to the old user table on this helper thread, so that no shard spends time freeing it.
         let before = Arc::clone(&keeper.table());
-        (call(&keeper), !Arc::ptr_eq(&before, &keeper.table()))
+        let outcome = call(&keeper);
+        // A change of role keeps the files as they were last loaded, so load those that the call has written.
+        reload(&keeper);
+        (outcome, !Arc::ptr_eq(&before, &keeper.table()))
     };
     let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
     if has_changed {
@@ -40,7 +43,7 @@ pub async fn with_keeper<T: Send + 'static>(
 /// Reloads the files of ACL 1.0 until the broker stops.
 pub async fn watch_files(shard: Rc<Shard>) {
     while shard.get::<Access>().keeper.is_plain() && !shard.stopping.is_closed() {
-        with_keeper(&shard, reload).await;
+        with_keeper(&shard, |_| ()).await;
         sleep(RELOAD_PERIOD).await;
     }
 }
