@@ -14,6 +14,8 @@ use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
@@ -122,6 +124,7 @@ async fn read_half(
     sender: &Sender,
     named: HalfMessageRef,
 ) -> Result<(HalfMessageRef, Option<Vec<u8>>), BrokerError> {
+    await_readable(shard, named.phy as u64).await;
     let original = read_for(shard, sender, named.phy).await?;
     if original.is_some() && named.phy >= shard.marks.min().0 as i64 {
         return Ok((named, original));
@@ -133,6 +136,17 @@ async fn read_half(
         Some(half) => (HalfMessageRef { half_offset: half.queue_offset, phy: half.phy_offset, ..named }, copy),
         None => (named, original),
     })
+}
+
+/// Waits up to `slaveTimeout` for a written record to become readable. A producer can respond to a check before the
+/// replicas have confirmed the copy that it names.
+async fn await_readable(shard: &Shard, phy: u64) {
+    const POLL: Duration = Duration::from_millis(2);
+    let is_unconfirmed = || (shard.marks.readable().0..shard.marks.written.load(Ordering::Acquire)).contains(&phy);
+    let (since, timeout) = (Instant::now(), Duration::from_millis(shard.config.borrow().slave_timeout_ms));
+    while is_unconfirmed() && since.elapsed() < timeout && !shard.stopping.is_closed() {
+        shard.sleep(POLL).await;
+    }
 }
 
 fn real_topic<'a>(half: &Record<'a>) -> &'a str {
