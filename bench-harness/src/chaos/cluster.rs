@@ -192,9 +192,7 @@ impl Run {
                     .filter(is_wanted)
                     .any(|action| self.history.has_succeeded(workload, *action, since_ms))
             };
-            wait::require(&format!("progress of {workload:?} after {}", self.history.last_fault()), || {
-                has(true) && has(false)
-            })?;
+            wait::require(&format!("progress of {workload:?}"), || has(true) && has(false))?;
         }
         Ok(())
     }
@@ -215,8 +213,11 @@ impl Run {
             (None, None) => Instant::now() < end || round < kinds.len(),
         } {
             let nemesis = kinds[round % kinds.len()];
-            let pause_ms = if matches!(nemesis, Nemesis::Flaw(_)) { 0 } else { 1000 + rng.below(2000) };
-            self.serve(Duration::from_millis(pause_ms))?;
+            match nemesis {
+                Nemesis::Passing(_) => self.serve(Duration::from_millis(1000 + rng.below(2000)))?,
+                // The group has served throughout the last trial. Waiting for the slowest workload would double a run.
+                Nemesis::Flaw(_) => wait::sleep(Duration::from_secs(1))?,
+            }
             wait::require("a master", || self.history.live().master.is_some())?;
             let Some(master) = self.history.live().master else { continue };
             // The first round targets the master, so that even a short run hits the master with every kind of fault.

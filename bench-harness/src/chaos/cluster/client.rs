@@ -110,10 +110,12 @@ struct Link {
 impl Clients {
     /// Polls controller `index` for the group's master and SyncStateSet. Only the leading controller returns them.
     async fn watch(&self, index: usize) {
+        // Under a light load, these polls would be most of the controllers' work.
+        let every = (4 * self.plan.pause).clamp(WATCH_EVERY, ROUTES_EVERY);
         let body = format!("[\"{GROUP_NAME}\"]");
         let mut caller = None;
         while !self.controls.ended() {
-            Timer::new(WATCH_EVERY).await;
+            Timer::new(every).await;
             let one = match caller.take() {
                 Some(one) => one,
                 None => match Caller::dial_within(self.plan.controllers[index], REQUEST_TIMEOUT).await {

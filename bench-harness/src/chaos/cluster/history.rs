@@ -240,14 +240,6 @@ impl History {
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    pub(super) fn last_fault(&self) -> String {
-        let described = |event: &Event| match event {
-            Event::Fault { what, .. } | Event::Detail { what, .. } => Some(what.clone()),
-            _ => None,
-        };
-        self.with(|inner| inner.events.iter().rev().find_map(described)).unwrap_or_else(|| "no fault".to_owned())
-    }
-
     pub(super) fn live(&self) -> ClusterState {
         self.with(|inner| inner.live)
     }

@@ -3,7 +3,7 @@ use crate::chaos::cluster::rng::SeededRng;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 const SECTOR_BYTES: usize = 512;
@@ -23,7 +23,7 @@ pub(super) fn harm_one(store: &Path, harm: Harm<'_>, rng: &mut SeededRng) -> io:
     list(store, Path::new(""), &mut files)?;
     files.sort();
     while !files.is_empty() {
-        let file = draw(&files, 0, rng).clone();
+        let file = if rng.below(3) == 0 { draw_by_size(store, &files, rng) } else { draw(&files, 0, rng) }.clone();
         match apply(store, &file, harm, rng) {
             Ok(Some(how)) => return Ok((file, how)),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -43,6 +43,17 @@ fn list(store: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Draws a file by its space on the disk, as a bad sector would.
+fn draw_by_size<'a>(store: &Path, files: &'a [PathBuf], rng: &mut SeededRng) -> &'a PathBuf {
+    let mut total = 0;
+    let ends = Vec::from_iter(files.iter().map(|file| {
+        total += 1 + fs::metadata(store.join(file)).map_or(0, |found| found.blocks());
+        total
+    }));
+    let block = rng.below(total);
+    &files[ends.partition_point(|end| *end <= block)]
 }
 
 /// Descends the sorted listing one level at a time. Entries whose names differ only in digits count as one, and weigh
