@@ -30,9 +30,6 @@ def test_a_synchronous_pair_is_backed_up_while_it_takes_sends_and_is_restored_an
     filler = [URINGMQ, "admin", "-n", servers.namesrv, "produce", "-t", "Filler"]
     servers.create("Filler", "-b", master)
     subprocess.run(filler, input=b"\n".join(os.urandom(500_000).hex().encode() for _ in range(10)), check=True)
-    (servers.directory / "backup/commitlog").mkdir(parents=True)
-    for closed in sorted((servers.directory / "master/commitlog").glob("0000*"))[:2]:
-        shutil.copy(closed, servers.directory / "backup/commitlog")
     until("a commit", lambda: servers.run("consume", "-t", "Orders", "-g", "billing").stdout)
     servers.start("backup", "brokerName=pair", "brokerRole=SLAVE", "brokerId=9", "asyncLearner=true")
     send()

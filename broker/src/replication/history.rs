@@ -3,7 +3,7 @@
 use crate::control::registration::Master;
 use crate::replication::agree::MasterLogClient;
 use crate::replication::calls::{self, CopyError};
-use crate::replication::{compacted, qualify, queue_ends};
+use crate::replication::{compacted, qualify, queue_ends, whole_log};
 use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::rc::Rc;
@@ -48,13 +48,14 @@ async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result
         return Ok(());
     }
     let own = shard.marks.min().0;
-    if !shard.config().sync_from_last_file || own <= MasterLogClient::connect(shard, master).await?.bounds().await?.min
-    {
+    let stays_short = shard.config().sync_from_last_file;
+    let has_all_it_can_get = !stays_short && whole_log::is_settled(shard);
+    if has_all_it_can_get || own <= MasterLogClient::connect(shard, master).await?.bounds().await?.min {
         qualify::history_copied(shard).await;
-    } else if !std::mem::replace(&mut copied.has_warned_of_short_log, true) {
+    } else if stays_short && !std::mem::replace(&mut copied.has_warned_of_short_log, true) {
         warn!(
-            "this replica stays out of the SyncStateSet until the master's log before offset {own} has expired; to let \
-             it join without those messages, restart it with syncFromLastFile=false"
+            "this replica stays out of the SyncStateSet until the master's log before offset {own} has expired; to make \
+             it fetch those messages, restart it with syncFromLastFile=false"
         );
     }
     Ok(())

@@ -73,7 +73,7 @@ impl<I: Io> SegmentFiles<I> {
         }
     }
 
-    /// Whether anything was written at `at`, where a record should start.
+    /// Whether any of the 8 bytes from `at` on was written.
     pub async fn has_data_at(&self, at: u64) -> Result<bool, StoreError> {
         Ok(self.read_if_readable(at, BLANK_BYTES_MIN).await?.is_none_or(|head| head != [0; BLANK_BYTES_MIN]))
     }

@@ -15,6 +15,7 @@ mod watch;
 
 pub(crate) use watch::start;
 
+use crate::base::findings::Level;
 use crate::shard::Shard;
 use extent::Extent;
 use std::cell::{Cell, RefCell};
@@ -74,12 +75,11 @@ impl WholeLog {
     }
 }
 
-fn files(shard: &Shard) -> Files {
-    Files::new(shard.io.clone(), &shard.config().to_store_config())
+/// Whether this log has every segment that it should have, or no peer can supply the rest.
+pub(super) fn is_settled(shard: &Shard) -> bool {
+    matches!(shard.findings.level(FINDING), Some(Level::Fine | Level::Fault))
 }
 
-/// Whether this slave is configured to keep less or more of the log than its master.
-fn has_own_retention(shard: &Shard) -> bool {
-    let config = shard.config();
-    shard.is_slave() && (config.learner || config.sync_from_last_file)
+fn files(shard: &Shard) -> Files {
+    Files::new(shard.io.clone(), &shard.config().to_store_config())
 }

@@ -7,6 +7,7 @@ use super::{FINDING, Files};
 use crate::Io;
 use crate::base::findings::{Findings, Level};
 use crate::config::{BrokerConfig, BrokerRole, HostPort};
+use crate::control::identity::OwnGroup;
 use crate::control::registration::resolve::look_up;
 use crate::replication::healing::fresh_start;
 use futures_util::future::join_all;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use tracing::warn;
-use uringmq_proto::record::RECORD_BYTES_MIN;
+use uringmq_proto::record::{BLANK_BYTES_MIN, RECORD_BYTES_MIN};
 use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::Conns;
@@ -138,7 +139,10 @@ impl<'a> Opening<'a> {
     async fn fetch_from_slaves(&mut self, sizes: &BTreeMap<u64, u64>, newest: Option<u64>) -> Result<(), StoreError> {
         let kept_from = self.extent.start.max(self.extent.indexed_from);
         let lost_start = kept_from..sizes.keys().next().filter(|_| newest.is_some()).map_or(0, |first| *first);
-        if lost_start.is_empty() && self.holes.is_empty() && !self.has_damaged_end() {
+        // After a crash, only a slave can show a loss beyond the checkpoint. A ring has those records itself.
+        let has_crashed = checkpoint::is_marked_running(self.io, &self.config.store_root).await?;
+        let asks_for_end = has_crashed && !self.config.uses_ring();
+        if lost_start.is_empty() && self.holes.is_empty() && !self.has_damaged_end() && !asks_for_end {
             return Ok(());
         }
         let (conns, mut slaves) = (Rc::new(Conns::default()), Vec::new());
@@ -158,19 +162,22 @@ impl<'a> Opening<'a> {
                 break;
             }
         }
-        let outcome =
-            if self.has_damaged_end() { self.fetch_end(&slaves, newest.unwrap_or(kept_from)).await } else { Ok(()) };
+        let outcome = self.fetch_end(&slaves, newest.unwrap_or(kept_from)).await;
         conns.close_all("the commit log was fetched");
         outcome
     }
 
-    /// Fetches the longest log of any slave, from the segment at `from` on.
+    /// Fetches the longest log of any slave, from the segment at `from` on, if this log has lost its end.
     async fn fetch_end(&mut self, slaves: &[Peer], from: u64) -> Result<(), StoreError> {
+        let end = slaves.first().map_or(0, |longest| longest.status.end);
+        if !self.has_damaged_end() && (end <= from || self.reaches(end).await?) {
+            return Ok(());
+        }
         let mut has_all = !slaves.is_empty();
-        for start in self.starts(from..slaves.first().map_or(0, |longest| longest.status.end)) {
+        for start in self.starts(from..end) {
             has_all = has_all && self.fetch(slaves, start).await;
         }
-        if !has_all {
+        if !has_all && self.has_damaged_end() {
             let what = format!(
                 "the commit log has lost its end, and no slave ({}) has supplied it; start a slave first, promote one, \
                  or remove this file to go on without those messages",
@@ -182,11 +189,22 @@ impl<'a> Opening<'a> {
         self.files.order_rebuild(from, 0).await
     }
 
+    /// Whether this log is written up to the end of a slave's. A record ends with its topic and properties, never with zeros
+    /// alone.
+    async fn reaches(&self, end: u64) -> Result<bool, StoreError> {
+        match end == self.files.start_of(end) {
+            true => self.files.is_closed(end - self.config.segment_bytes).await,
+            false => self.files.has_data_at(end.saturating_sub(BLANK_BYTES_MIN as u64)).await,
+        }
+    }
+
     /// Returns the slave if it responds, and the last segment that both logs have begins with the same record.
     async fn connect(&self, conns: &Rc<Conns>, address: &str, sizes: &BTreeMap<u64, u64>) -> Option<Peer> {
         let found = look_up(&address.parse::<HostPort>().ok()?).await.ok()?;
         let connect = |at| client::connect(at, conns, Rc::new(NoService), Limits::default(), peers::TIMEOUT);
-        let mut slave = Peer::new(self.config, address, found.try_each(connect).await.ok()?, None);
+        let conn = found.try_each(connect).await.ok()?;
+        OwnGroup::of(self.config).check_peer(&conn, peers::TIMEOUT).await.ok()?;
+        let mut slave = Peer::new(self.config, address, conn, None);
         slave.status = slave.ask_status().await.ok()??;
         let is_shared = |start: &&u64| {
             (slave.status.min..slave.status.end).contains(*start) && sizes[*start] >= RECORD_BYTES_MIN as u64
@@ -233,7 +251,8 @@ impl<'a> Opening<'a> {
         }
         extent.indexed_from = log.start;
         extent.lost_record.take_if(|at| *at < log.end);
-        extent.suspect.take_if(|start| !log.contains(start));
+        let was_read_intact = |start: u64| report.scanned_from <= start && report.damaged.is_empty();
+        extent.suspect.take_if(|start| !log.contains(start) || was_read_intact(*start));
         let closed = log.start..self.files.start_of(log.end);
         self.holes.retain(|start| closed.contains(start) || extent.suspect == Some(*start));
         extent.unindexed.retain(|start| self.holes.contains(start));

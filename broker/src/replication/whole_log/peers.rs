@@ -1,7 +1,7 @@
 //! What replicas report to each other about their logs. The fields are additions to `READ_COMMIT_LOG`, which release
 //! 79e0e642 ignores.
 use super::space::Disks;
-use super::{WholeLog, files, has_own_retention};
+use super::{WholeLog, files};
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::control::Control;
@@ -198,7 +198,7 @@ async fn status(shard: &Shard) -> Status {
         start: extent.start,
         expired: extent.expired,
         has_room,
-        has_own_retention: has_own_retention(shard),
+        has_own_retention: shard.config().has_own_retention(),
         is_complete: shard.findings.missing().is_none(),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A slave needs a reason of its own, and its master must no longer have the segment. So neither its own full disk nor
 //! the master's loss of a segment makes it delete one.
-use super::{WholeLog, has_own_retention, peers};
+use super::{WholeLog, peers};
 use crate::control::Control;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ pub(crate) async fn permits(shard: Rc<Shard>, end: PhyOffset, is_forced: bool) -
         return false;
     }
     if shard.is_slave() {
-        return has_own_retention(&shard) || is_deleted_by_master(&shard, end.0).await;
+        return shard.config().has_own_retention() || is_deleted_by_master(&shard, end.0).await;
     }
     let is_alone = state.extent.borrow().peers.is_empty() && shard.marks.in_sync() <= 1;
     !is_forced || is_alone || permits_force(&shard, end.0).await
@@ -62,7 +62,7 @@ pub(crate) async fn release(shard: &Shard, end: PhyOffset) -> bool {
     state.released.set(end.0);
     {
         let mut extent = state.extent.borrow_mut();
-        if has_own_retention(shard) {
+        if shard.config().has_own_retention() {
             extent.start = end.0;
         } else if !state.is_kept_by_slaves.get() {
             extent.expire(end.0);

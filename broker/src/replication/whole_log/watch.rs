@@ -4,7 +4,7 @@ use super::mending::{Mending, Outcome};
 use super::peers::{self, Poll};
 use super::space::Disks;
 use super::survey::Survey;
-use super::{FINDING, Files, LOSS_FINDING, WholeLog, files, has_own_retention};
+use super::{FINDING, Files, LOSS_FINDING, WholeLog, files};
 use crate::base::findings::Level;
 use crate::replication::{Replication, calls, outdated};
 use crate::shard::Shard;
@@ -142,7 +142,7 @@ impl Watch<'_> {
             extent.start = self.files.start_of(master.start).max(extent.expired);
             self.knows_master = true;
         }
-        if has_own_retention(shard) || extent.peers.is_empty() {
+        if shard.config().has_own_retention() || extent.peers.is_empty() {
             extent.start = first;
         }
         extent.indexed_from = shard.marks.min().0;
@@ -174,7 +174,7 @@ impl Watch<'_> {
     fn report_whole(&self) {
         let (shard, min) = (self.shard, self.shard.marks.min());
         let text = format!("the commit log has every segment from {min} on");
-        if self.awaits_master() && min.0 > 0 && !has_own_retention(shard) {
+        if self.awaits_master() && min.0 > 0 && !shard.config().has_own_retention() {
             let remedy = "this slave needs a NameServer and its master to compare them";
             shard.findings.set(
                 FINDING,

@@ -1,8 +1,9 @@
 //! Every member has the whole commit log, whatever happens to one disk or one segment.
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::{count_in_log, json_of};
-use crate::common::{Client, Node, Pair, Pull, props, stays, until};
+use crate::common::{Client, Node, Pair, Pull, props, stays, test_dir, until};
 use crate::failover::group::{Group, SEGMENT_BYTES};
+use crate::faults::full_disk::Disk;
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -301,4 +302,38 @@ fn a_replica_gets_its_only_segment_back() {
         assert_serves(&mut node.client(), 7);
     }
     send(&mut pair.master.client(), 7..8);
+}
+
+#[test]
+fn a_master_gets_back_what_a_power_cut_took_after_its_checkpoint() {
+    let mut pair = filled_pair("history-power-cut", 1, "");
+    pair.master.stop();
+    let checkpoint = pair.master.store().join("checkpoint");
+    let earlier = fs::read(&checkpoint).unwrap();
+    pair.master.start();
+    send(&mut pair.master.client(), 1..7);
+    pair.master.kill();
+    fs::write(checkpoint, earlier).unwrap();
+    inflict(&pair.master, FIRST, RolledBack);
+    pair.master.start();
+    send(&mut pair.master.client(), 7..8);
+    assert_serves(&mut pair.master.client(), 8);
+}
+
+#[test]
+fn a_slave_without_space_keeps_its_log_and_catches_up_later() {
+    let Some(disk) = Disk::mount(&test_dir("history-no-space-disk")) else { return };
+    let mut pair = Pair::new("history-no-space", RETENTION, "");
+    pair.slave.set("brokerId=1", &format!("brokerId=1\nstorePathCommitLog={}", disk.0.join("commitlog").display()));
+    pair.master.start();
+    pair.slave.start();
+    send(&mut pair.master.client(), 0..COUNT);
+    assert_serves(&mut pair.slave.client(), COUNT);
+    disk.fill_to(99);
+    until("the spent reserve", || pair.slave.log().contains("disk full: pops").then_some(()));
+    send(&mut pair.master.client(), COUNT..2 * COUNT);
+    await_finding(pair.slave.addr, "diskFull", "this slave");
+    assert!(stays(|| pair.slave.client().bounds(TOPIC, 0) == (0, COUNT as i64)));
+    disk.fill_to(0);
+    assert_serves(&mut pair.slave.client(), 2 * COUNT);
 }

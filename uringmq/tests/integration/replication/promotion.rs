@@ -13,7 +13,8 @@ pub(super) fn promote(pair: &mut Pair) -> Client {
 #[test]
 fn queues_that_are_older_than_a_slaves_log_keep_their_offsets() {
     const LIGHT: &str = "%LMQ%idle";
-    let mut pair = Pair::new("replication-idle-queues", "enableLmq=true\nenableMultiDispatch=true", "");
+    let mut pair =
+        Pair::new("replication-idle-queues", "enableLmq=true\nenableMultiDispatch=true\nsyncFromLastFile=true", "");
     pair.master.start();
     let mut client = pair.master.client();
     client.create_topic(TOPIC, 3);
