@@ -125,6 +125,8 @@ impl Agent {
             Some(Admission::UnknownId) => return Err(AskError::UnknownId { id, path }),
             None => {
                 if let Some(holder) = self.other_holder(id)? {
+                    // This copy gets the id if the holder dies, but lacks what that has acknowledged until then.
+                    self.check_in.mark_outdated();
                     let why = format!(
                         "broker id {id} is in use at {holder}; to join as a new replica, delete {path} in this store"
                     );
