@@ -60,6 +60,8 @@ pub(crate) struct Recovery<'a, I: Io> {
     index_from: u64,
     /// The commit log offset at which reindexing began.
     keys_from: u64,
+    /// The log offset from which the key index lacks items that the inventory lists.
+    index_lacks_from: Option<PhyOffset>,
     /// The checkpoint as it is on the disk.
     checkpoint: Checkpoint,
     deleted: Deleted,
@@ -124,6 +126,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             index: None,
             index_from: 0,
             keys_from: 0,
+            index_lacks_from: None,
             checkpoint: Checkpoint::default(),
             deleted: Deleted::default(),
             walk_from: 0,
@@ -350,6 +353,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         notes.into_iter().for_each(|note| self.report.note(note));
         self.index = Some(index);
         self.index_from = start.at;
+        let replay_from = replay_from.into_iter().chain(self.index_lacks_from).min();
         let Some(PhyOffset(lost_from)) = replay_from else { return Ok(from) };
         let lost_from = lost_from.max(self.segments.min());
         if lost_from < self.index_from {

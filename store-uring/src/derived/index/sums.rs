@@ -8,6 +8,7 @@ use crate::{StoreConfig, StoreError, file_failed};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_proto::types::PhyOffset;
 
 const PIECE_ITEMS: u32 = (PIECE_BYTES / ITEM_BYTES) as u32;
 /// The most pieces that one update reads, so that files from before the checksums do not hold up a checkpoint.
@@ -39,6 +40,10 @@ async fn read<I: Io>(io: &I, path: &Path, range: Range<u64>) -> Result<Vec<u8>, 
     }
 }
 
+async fn header_of<I: Io>(io: &I, path: &Path, layout: &Layout) -> Result<Option<Header>, StoreError> {
+    Ok(Header::decode(&read(io, path, 0..HEADER_BYTES as u64).await?, layout))
+}
+
 impl FileSum {
     fn new(name: u64, header: Header) -> Self {
         FileSum { name, header, summed_to: 1, crc: 0, heads: 0, is_damaged: false }
@@ -50,33 +55,32 @@ impl FileSum {
         has_grown || *header == Header { slots_used: header.slots_used, ..self.header }
     }
 
-    async fn has_header<I: Io>(&self, io: &I, path: &Path, layout: &Layout) -> Result<bool, StoreError> {
-        let stored = read(io, path, 0..HEADER_BYTES as u64).await?;
-        Ok(Header::decode(&stored, layout).is_some_and(|header| self.precedes(&header)))
-    }
-
-    /// Empties the first file that is damaged, missing or older than listed. Recovery then rebuilds the index from
-    /// there. Does nothing if no listed file is left, since the whole index has then been replaced or removed.
-    pub(crate) async fn empty_wrong_files<I: Io>(
+    /// Looks for the first file that is not as listed. If it is only behind, as after an interrupted recovery, returns
+    /// the log offset to index again from. If it is damaged or missing, empties it, which makes recovery rebuild it.
+    pub(crate) async fn compare_files<I: Io>(
         listed: &[Self],
         io: &I,
         config: &StoreConfig,
-    ) -> Result<(), StoreError> {
-        let (dir, layout) =
-            (config.root.join("index"), Layout { slots: config.index_slots, items: config.index_items });
+    ) -> Result<Option<PhyOffset>, StoreError> {
+        let dir = config.root.join("index");
+        let layout = Layout { slots: config.index_slots, items: config.index_items };
         let names = io.list(&dir).await.map_err(|e| file_failed("list", &dir, e))?;
         if !names.iter().any(|name| listed.iter().any(|file| file_name(name) == Some(file.name))) {
-            return Ok(());
+            return Ok(None); // The whole index was replaced or removed.
         }
         for file in listed {
             let path = dir.join(format!("{:017}", file.name));
-            if file.is_damaged || !file.has_header(io, &path, &layout).await? {
-                let how = Open { access: Access::Create, direct: false };
-                let emptied = async { io.open(&path, how).await?.set_len(0).await };
-                return emptied.await.map_err(|e| file_failed("truncate", &path, e));
+            match header_of(io, &path, &layout).await?.filter(|_| !file.is_damaged) {
+                Some(header) if file.precedes(&header) => {}
+                Some(header) if header.begin_ms == file.header.begin_ms => return Ok(Some(PhyOffset(header.end_phy))),
+                _ => {
+                    let how = Open { access: Access::Create, direct: false };
+                    let emptied = async { io.open(&path, how).await?.set_len(0).await };
+                    return emptied.await.map(|()| None).map_err(|e| file_failed("truncate", &path, e));
+                }
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
@@ -160,7 +164,7 @@ impl<I: Io> Index<I> {
     /// Checks a file's header and, unless a checkpoint has just changed them, its hash slots. Requires the lock.
     async fn is_front_intact(&self, name: u64) -> Result<bool, StoreError> {
         let (Some(sum), path) = (self.sum_of(name), self.path(name)) else { return Ok(true) };
-        if !sum.has_header(&self.io, &path, &self.layout).await? {
+        if header_of(&self.io, &path, &self.layout).await?.is_none_or(|header| !sum.precedes(&header)) {
             return Ok(false);
         }
         let is_summed = self.synced_files().iter().any(|(of, header)| *of == name && header.count == sum.summed_to);

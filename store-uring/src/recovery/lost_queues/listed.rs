@@ -18,7 +18,7 @@ impl<I: Io> Recovery<'_, I> {
         if self.config.index_enabled {
             listed.index.retain(|file| file.header.end_phy >= min);
             listed.index.iter_mut().for_each(|file| file.is_damaged |= has_older_segments);
-            FileSum::empty_wrong_files(&listed.index, &self.io, self.config).await?;
+            self.index_lacks_from = FileSum::compare_files(&listed.index, &self.io, self.config).await?;
         }
         for (topic, queue, summary) in listed.queues {
             if self.deleted.get(&topic).is_none_or(|below| summary.last_phy >= *below) {
