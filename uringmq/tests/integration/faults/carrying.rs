@@ -402,6 +402,8 @@ fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
 /// `slave_expires`, the slave deletes its old segments too.
 fn fail_over(name: &str, slave_expires: bool) {
     let mut pair = Pair::new(name, SETTINGS, "");
+    // A learner has its own retention.
+    pair.slave.set("slaveReadEnable=true", "slaveReadEnable=true\nasyncLearner=true");
     pair.master.start();
     pair.slave.start();
     let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
@@ -427,6 +429,7 @@ fn fail_over(name: &str, slave_expires: bool) {
     }
     limit_log(&mut master, 3 * MIB);
     assert!(eventually(|| log_range(&mut master).start > 0));
+    limit_log(&mut master, 0);
     catch_up(&mut master, &mut slave);
     assert!(eventually(|| (log_range(&mut slave).start > 0) == slave_expires));
     pair.master.kill();
