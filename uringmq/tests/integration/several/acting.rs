@@ -311,7 +311,7 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     assert_eq!((client.bounds(RETRIES, 0).1, at_other.bounds(RETRIES, 0).1), (2, 3), "none was revived twice");
 }
 
-/// The master returns with an empty disk and stores new messages at offsets that the slave has already delivered. It
+/// The master returns with an empty log and stores new messages at offsets that the slave has already delivered. It
 /// must not adopt the slave's progress.
 #[test]
 fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
@@ -324,7 +324,11 @@ fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
     let old = fill(&group.leader, "old");
     group.leader.kill();
     exactly(&group.other, &old.iter().map(String::as_str).collect::<Vec<_>>());
+    // The master keeps the group's id, so that only the logs tell the two apart.
+    let id = std::fs::read(group.leader.store().join("config/groupId")).unwrap();
     std::fs::remove_dir_all(group.leader.store()).expect("the master's store");
+    std::fs::create_dir_all(group.leader.store().join("config")).unwrap();
+    std::fs::write(group.leader.store().join("config/groupId"), id).unwrap();
     group.leader.set("inSyncReplicas=2", "inSyncReplicas=1");
     group.leader.start();
     group.leader.client().create_topic(DELAYED, QUEUES);
