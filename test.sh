@@ -372,6 +372,7 @@ run_stage() {
     bulk) stage bulk cargo test --test integration --quiet -- --ignored --nocapture a_hundred_thousand_ ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
+    small-files) stage small-files cargo test --test integration --quiet -- --ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
       echo "unknown stage '$1'; stages: $(printf '%s\n' release availability tiering model-30 differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
@@ -389,7 +390,7 @@ QUICK=(unit interop-short operations security-short grpc-short pairs-short store
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial dledger s3 chaos kill kill-sync)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables deb kill-20 kill-sync-20 deny)
+SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
 

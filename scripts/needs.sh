@@ -8,7 +8,7 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
 needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
-    tools | build | release | campaign* | deny | unit | unit-short | model* | million-timers | large-tables) ;;
+    tools | build | release | campaign* | deny | unit | unit-short | model* | million-timers | large-tables | small-files) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git ;;
