@@ -171,11 +171,11 @@ pub async fn stored_layout<I: Io>(
 /// Compares the files with the `seal` that covers `check`, and returns false if the timer log is damaged. A wheel that
 /// differs is removed, to be rebuilt from the timer log.
 pub async fn verify<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck, seal: &Seal) -> Result<bool, StoreError> {
-    if !seal.fits_wheel(io, &files.root.join("timerwheel"), files.precision_ms).await? {
+    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    if !seal.fits_wheel(io, &files.root.join("timerwheel"), &log, files.precision_ms).await? {
         tracing::info!("the timer wheel differs from its checkpoint; rebuilding it from the timer log");
         remove_wheel(io, files).await?;
     }
-    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
     seal.fits_log(&log, check).await
 }
 

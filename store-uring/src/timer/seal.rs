@@ -2,17 +2,17 @@
 //! It follows the fields of `timercheck`, in the same sector, where the Apache broker neither reads nor writes.
 //!
 //! | at  | bytes | field of a [`Seal`] |
-//! | 56  | 48    | `check_crc`, `wheel_from_ms`, `wheel_sum`, `log_first`, `log_file_bytes`, `is_log_damaged` |
-//! | 104 | 8     | CRC-32 of these 48 bytes |
+//! | 56  | 56    | `check_crc`, `wheel_from_ms`, `wheel_sum`, `log_first`, `log_file_bytes`, `is_log_damaged`, `wheel_to` |
+//! | 112 | 8     | CRC-32 of these 56 bytes |
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::json_table;
 use crate::timer::timer_check::{self, CHECK_BYTES, TimerCheck};
-use crate::timer::timer_log::TimerLog;
-use crate::timer::timer_wheel::{Wheel, each_slot, hash_of};
+use crate::timer::timer_log::{TimerLog, Window};
+use crate::timer::timer_wheel::{Slot, Wheel, each_slot, hash_of};
 use std::path::Path;
 
-const SEAL_BYTES: usize = 56;
+const SEAL_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Seal {
@@ -24,6 +24,8 @@ pub struct Seal {
     /// 0 if the timer log has no file.
     pub(super) log_file_bytes: u64,
     is_log_damaged: bool,
+    /// `wheel_sum` covers the units before this position of the timer log.
+    wheel_to: u64,
 }
 
 fn crc_of(bytes: &[u8]) -> u64 {
@@ -41,6 +43,7 @@ impl Seal {
             log_first: log.first(),
             log_file_bytes: if log.end() > 0 { log.file_bytes() } else { 0 },
             is_log_damaged: log.is_damaged(),
+            wheel_to: wheel.added_to(),
         }
     }
 
@@ -49,22 +52,30 @@ impl Seal {
         let file = json_table::read(io, path).await?.unwrap_or_default();
         let Some(bytes) = file.get(CHECK_BYTES..CHECK_BYTES + SEAL_BYTES) else { return Ok(None) };
         let field = |index: usize| u64::from_be_bytes(bytes.as_chunks().0[index]);
-        Ok((field(6) == crc_of(&bytes[..SEAL_BYTES - 8])).then(|| Seal {
+        Ok((field(7) == crc_of(&bytes[..SEAL_BYTES - 8])).then(|| Seal {
             check_crc: field(0),
             wheel_from_ms: field(1) as i64,
             wheel_sum: field(2),
             log_first: field(3),
             log_file_bytes: field(4),
             is_log_damaged: field(5) != 0,
+            wheel_to: field(6),
         }))
     }
 
     /// Saves `check` together with `seal`, or without the former seal.
     pub async fn write<I: Io>(io: &I, path: &Path, check: &TimerCheck, seal: Option<Self>) -> Result<(), StoreError> {
         let mut bytes = check.encode().to_vec();
-        if let Some(Seal { wheel_from_ms, wheel_sum, log_first, log_file_bytes, is_log_damaged, .. }) = seal {
-            let fields =
-                [crc_of(&bytes), wheel_from_ms as u64, wheel_sum, log_first, log_file_bytes, is_log_damaged.into()];
+        if let Some(Seal { wheel_from_ms, wheel_sum, log_first, log_file_bytes, is_log_damaged, wheel_to, .. }) = seal {
+            let fields = [
+                crc_of(&bytes),
+                wheel_from_ms as u64,
+                wheel_sum,
+                log_first,
+                log_file_bytes,
+                is_log_damaged.into(),
+                wheel_to,
+            ];
             bytes.extend(fields.into_iter().flat_map(u64::to_be_bytes));
             bytes.extend(crc_of(&bytes[CHECK_BYTES..]).to_be_bytes());
         }
@@ -83,9 +94,27 @@ impl Seal {
         Ok(has_end && log.first() <= self.log_first && !self.is_log_damaged)
     }
 
-    pub(super) async fn fits_wheel<I: Io>(&self, io: &I, path: &Path, precision_ms: i64) -> Result<bool, StoreError> {
-        let (from, mut sum) = (self.wheel_from_ms / precision_ms, 0);
-        each_slot(io, path, |key, slot| sum ^= if key >= from { hash_of(key, &slot) } else { 0 }).await?;
+    /// Whether the wheel at `path` is the sealed one, apart from the units that were added to it just before a kill.
+    pub(super) async fn fits_wheel<I: Io>(
+        &self,
+        io: &I,
+        path: &Path,
+        log: &TimerLog<I>,
+        precision_ms: i64,
+    ) -> Result<bool, StoreError> {
+        let (from, mut slots) = (self.wheel_from_ms / precision_ms, Vec::new());
+        each_slot(io, path, |key, slot| slots.extend((key >= from).then_some((key, slot)))).await?;
+        let (mut sum, mut window) = (0, Window::default());
+        for (key, slot) in slots {
+            let mut last = Some(slot.last);
+            while let Some(at) = last.filter(|at| *at >= self.wheel_to) {
+                match log.read_unit(at, &mut window).await? {
+                    Some(unit) if unit.slot_ms() / precision_ms == key && unit.prev < Some(at) => last = unit.prev,
+                    _ => return Ok(false),
+                }
+            }
+            sum ^= last.map_or(0, |last| hash_of(key, &Slot { last, ..slot }));
+        }
         Ok(sum == self.wheel_sum)
     }
 }

@@ -313,6 +313,11 @@ impl<I: Io> TimerLog<I> {
         if at < self.first.get() || at >= self.end.get() {
             return Ok(None);
         }
+        self.read_unit(at, window).await
+    }
+
+    /// Like [`unit`](Self::unit), but may be called before [`recover`](Self::recover).
+    pub(super) async fn read_unit(&self, at: u64, window: &mut Window<I::File>) -> Result<Option<Unit>, StoreError> {
         let written = self.written.get();
         if window.get(at).and_then(Unit::decode).is_none() {
             // The caller follows `prev` links backwards through the timer log, so cache the range that ends at this

@@ -47,6 +47,8 @@ pub struct Wheel<I: Io> {
     missing: bool,
     /// The XOR of the hashes of `slots`.
     sum: Cell<u64>,
+    /// A timer log position after the newest unit on the wheel, and not after the next to be added.
+    added_to: Cell<u64>,
 }
 
 fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
@@ -92,12 +94,17 @@ impl<I: Io> Wheel<I> {
             }
         })
         .await?;
+        let added_to = Cell::new(slots.values().map(|slot| slot.last + 1).max().unwrap_or(0));
         let (sum, slots) = (Cell::new(sum_of(&slots)), RefCell::new(slots));
-        Ok(Wheel { io, path, precision_ms, slots, dirty: RefCell::default(), missing: !found, sum })
+        Ok(Wheel { io, path, precision_ms, slots, dirty: RefCell::default(), missing: !found, sum, added_to })
     }
 
     pub(super) fn sum(&self) -> u64 {
         self.sum.get()
+    }
+
+    pub(super) fn added_to(&self) -> u64 {
+        self.added_to.get()
     }
 
     /// Adds a slot to the sum, or takes it out again.
@@ -126,6 +133,7 @@ impl<I: Io> Wheel<I> {
         let key = self.key(time_ms);
         self.toggle(key, self.slots.borrow_mut().insert(key, slot));
         self.toggle(key, Some(slot));
+        self.added_to.update(|to| to.max(slot.last + 1));
         self.dirty.borrow_mut().insert(key, slot);
     }
 
@@ -158,6 +166,7 @@ impl<I: Io> Wheel<I> {
             !beyond
         });
         self.dirty.borrow_mut().retain(|_, slot| slot.last < end);
+        self.added_to.update(|to| to.min(end));
         self.sum.set(sum_of(&self.slots.borrow()));
         first
     }
@@ -235,10 +244,11 @@ impl<I: Io> Wheel<I> {
     }
 }
 
-/// Hashes a slot. Unlike a CRC it is not linear, so equal changes to two slots do not cancel out in a sum.
+/// Hashes a slot without its count, which each start corrects. Unlike a CRC the hash is not linear, so equal changes to
+/// two slots do not cancel out in a sum.
 pub(super) fn hash_of(key: i64, slot: &Slot) -> u64 {
     let mix = |hash: u64, field: u64| (hash ^ field).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
-    [key as u64, slot.first, slot.last, slot.num as u64].into_iter().fold(0, mix)
+    [key as u64, slot.first, slot.last].into_iter().fold(0, mix)
 }
 
 fn sum_of(slots: &BTreeMap<i64, Slot>) -> u64 {

@@ -58,6 +58,19 @@ fn a_start_rebuilds_damaged_timer_files() {
     }
 }
 
+/// A kill between the flush of the wheel and its checkpoint leaves these files.
+#[test]
+fn a_wheel_that_is_ahead_of_its_checkpoint_is_kept() {
+    let (mut server, clock) = clock::start("derived-timers-ahead", "");
+    let (check, mut older) = (server.store().join("config/timercheck"), Vec::new());
+    send(&mut server.client(), "Before");
+    send(&mut restart(&mut server, |_| older = fs::read(&check).unwrap()), "After");
+    restart(&mut server, |_| fs::write(&check, older).unwrap());
+    clock.elapse(3700).unwrap();
+    ["Before", "After"].iter().for_each(|topic| assert_each_fires_once(&server, topic));
+    assert!(!server.log().contains("the timer wheel differs"));
+}
+
 #[test]
 fn a_running_broker_restarts_to_rebuild_a_damaged_timer_log() {
     for (finder, settings) in [("Scrub", SCRUB), ("Read", "")] {
