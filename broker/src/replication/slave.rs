@@ -5,10 +5,11 @@
 //!
 //! A report covers data written with direct I/O (and made durable, under SYNC_FLUSH). Apache's slave reports data that
 //! has reached its page cache.
+use crate::base::findings::Level;
 use crate::config::HostPort;
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
-use crate::control::{self, Control};
+use crate::control::{self, Control, identity};
 use crate::delivery::light_queues::admit;
 use crate::delivery::lite::expiry;
 use crate::replication::agree::{self, Disagreement};
@@ -39,6 +40,7 @@ use uringmq_remoting::connection::Conns;
 use uringmq_runtime::{sleep, spawn_local, yield_to_io};
 use uringmq_store::StoreError;
 
+const FINDING: &str = "divergedLog";
 /// The shortest pause before reconnecting; `RETRY` is the longest. Only controller mode starts short, because sends may
 /// wait for this slave.
 const RETRY_MIN: Duration = Duration::from_millis(10);
@@ -94,6 +96,13 @@ enum Ended {
     Stopping,
 }
 
+impl Ended {
+    fn needs_operator(&self) -> bool {
+        use Disagreement::{Behind, Settled};
+        matches!(self, Ended::NoCommonEpoch | Ended::Disagreement(Behind { .. } | Settled(_)))
+    }
+}
+
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
     let (mut last_error, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
@@ -103,7 +112,13 @@ pub async fn follow(shard: Rc<Shard>) {
                 future::or(shard.stopping.closed(), another_master(&shard)).await;
                 Err(if shard.stopping.is_closed() { Ended::Stopping } else { Ended::AnotherMaster })
             });
-            let ended = ended.await.err().map(|e| e.to_string()).unwrap_or_default();
+            let ended = ended.await.err();
+            // The check of the master's group reports its own refusals.
+            match ended.as_ref().filter(|_| shard.findings.level(identity::FINDING) != Some(Level::Fault)) {
+                Some(ended) if ended.needs_operator() => shard.findings.set(FINDING, Level::Fault, ended.to_string()),
+                _ => shard.findings.clear(FINDING),
+            }
+            let ended = ended.map(|e| e.to_string()).unwrap_or_default();
             *following(&shard).master.borrow_mut() = None;
             let has_followed = shard.marks.following.swap(0, Ordering::Relaxed) != 0;
             if master != last_master || (has_followed && ended != last_error) {
@@ -399,6 +414,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, greets: bool, qualifying: 
             shake_hands(shard, &link, end, qualifying).await?;
         }
     }
+    shard.findings.clear(FINDING);
     info!(master, end, "replicating from master");
     *following(shard).master.borrow_mut() = Some(master.to_owned());
     let (from, known) = if end == 0 { first_offset(shard, master_broker(shard).await).await } else { (end, &[][..]) };

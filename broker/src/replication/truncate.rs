@@ -96,7 +96,8 @@ async fn decide(
     if records > 0 && bytes > limit {
         return Ok(format!(
             "{found}; the two agree up to {at}, and the {bytes} bytes ({records} records) after that are kept: \
-             slaveTruncateBytesMax={limit} does not allow truncating them. Set it to {bytes} or more, or {CURE}"
+             slaveTruncateBytesMax={limit} does not allow truncating them. They may have been acknowledged: to keep them, stop \
+             the master and promote this slave. To give them up, set it to {bytes} or more, or {CURE}"
         ));
     }
     let order = order(shard, own, divergence, found).await?;

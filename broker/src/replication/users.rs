@@ -12,8 +12,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_security::acl::{AclError, REVISION_FIELD, StoredUsers, VERSION_FIELD};
+use uringmq_security::acl::{AclError, AclStore, REVISION_FIELD, StoredUsers, VERSION_FIELD};
 
 /// The most attempts to copy the users and policies, if they keep changing on the master during the copy.
 const TRIES: usize = 20;
@@ -51,7 +52,7 @@ async fn copy_from_peers(shard: &Rc<Shard>) {
     let ask = async |address: &String| {
         let conn = calls::connect(shard, &conns, address).await.ok()?;
         let users = calls::call_within(&conn, request::AUTH_LIST_USER, &[], PEER_TIMEOUT).await.ok()?;
-        Some((users.get(REVISION_FIELD).and_then(|text| text.parse::<u64>().ok()), conn))
+        Some((revision_of(&users), conn))
     };
     let peers = copies::peers(shard).await;
     let offers = join_all(peers.iter().map(ask)).await.into_iter().flatten();
@@ -61,6 +62,21 @@ async fn copy_from_peers(shard: &Rc<Shard>) {
         shard.get::<Control>().log_queue.users_changed.set(true);
     }
     conns.close_all("asked");
+}
+
+fn revision_of(users: &OwnedCommand) -> Option<u64> {
+    users.get(REVISION_FIELD)?.parse().ok()
+}
+
+/// Before the shards start: a master that takes the end of its log from a slave takes that slave's users too, unless its
+/// own are newer. Otherwise an old store would bring revoked users back.
+pub(super) async fn take_if_newer(keeper: &AclStore, slave: &Conn) -> Result<(), SyncError> {
+    let users = call(slave, request::AUTH_LIST_USER, &[]).await?;
+    if revision_of(&users) > Some(keeper.revision()) {
+        let acls = call(slave, request::AUTH_LIST_ACL, &[]).await?;
+        keeper.copy_from_master(&users.body, &acls.body).map_err(SyncError::body(request::AUTH_LIST_USER))?;
+    }
+    Ok(())
 }
 
 /// Copies and saves the users and policies. A slave must do so before it stores a state log record that announces their

@@ -190,7 +190,7 @@ fn try_run(
     let in_store = |error| RunError::OpenStore { root, source: Box::new(error) };
     let reserve = Reserve::for_rings(shards + 1);
     let (opened, timers, timeline, log_end) =
-        open_store(&config, &store, findings.clone(), cpus[0]).map_err(in_store)?;
+        open_store(&config, &store, findings.clone(), users.clone(), cpus[0]).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
     let cores = Cores::place(&config, &cpus, shards);
     let spare_cpus = embedded::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);

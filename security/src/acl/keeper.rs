@@ -258,6 +258,11 @@ impl AclStore {
         }
     }
 
+    /// The value of [`REVISION_FIELD`]. It takes a lock, so do not call it on a shard.
+    pub fn revision(&self) -> u64 {
+        self.state().revision
+    }
+
     /// Replaces the table with a master's lists of users and of policies.
     pub fn copy_from_master(&self, users: &[u8], acls: &[u8]) -> Result<(), AclError> {
         fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, AclError> {

@@ -11,7 +11,7 @@ mod upkeep;
 
 pub(crate) use copies::{CHUNK_BYTES, read_for_peer, take_announcement};
 pub(crate) use repair::{ask_master, record, repair_from};
-pub(crate) use upkeep::{adopt, run};
+pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
 use crate::shard::Shard;
 use std::cell::{Cell, OnceCell};

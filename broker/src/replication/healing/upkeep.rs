@@ -1,7 +1,7 @@
 //! Starts the background tasks of repairs, and retries the places that could not be repaired.
 use super::repair::{self, REFUSED_RECORD, Start, WINDOW_BYTES};
 use super::{Healing, copies, fresh_start, scrub};
-use crate::base::findings::Level;
+use crate::base::findings::{Findings, Level};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tracing::debug;
 use uringmq_runtime::spawn_local;
 use uringmq_store::open::Opened;
 
+pub(crate) const LOST_END: &str = "damagedLogEnd";
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const PLACES_PER_RETRY: usize = 8;
 
@@ -18,12 +19,16 @@ pub(crate) fn adopt(shard: &Shard, opened: &Opened) {
     Healing::of(shard).damage.replace(&shard.findings, 0..0, &damaged);
     // A clean stop leaves no interrupted write. A slave fetches the end of its log again.
     if let Some(at) = opened.report.cut_at.filter(|_| opened.clean && !shard.is_slave()) {
-        let text = format!(
-            "the commit log was damaged at its end, offset {at}, and this start truncated it there; see \
-             config/repairReport.json, check the disk, and restart the broker"
-        );
-        shard.findings.set("damagedLogEnd", Level::Fault, text);
+        report_lost_end(&shard.findings, at);
     }
+}
+
+pub(crate) fn report_lost_end(findings: &Findings, at: u64) {
+    let text = format!(
+        "the commit log was damaged or lost from offset {at} on, and this start truncated it there; see \
+         config/repairReport.json, check the disk or the restored files, and restart the broker"
+    );
+    findings.set(LOST_END, Level::Fault, text);
 }
 
 /// Runs until shutdown begins.

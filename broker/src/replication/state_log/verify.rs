@@ -44,6 +44,18 @@ pub(super) async fn corrected(
     // Without a snapshot, every record that is known to be valid brings an older table closer to the truth.
     let earliest = position.next.map(|next| if position.valid_from.is_some() { next.min(floor) } else { next });
     if !is_member && snapshot.is_none() {
+        // All of `config/` was lost, so no table is newer than the records.
+        if is_unknown
+            && position.next.is_none()
+            && lacks_topics(shard)
+            && !shard.is_slave()
+            && !shard.config().controller_mode
+        {
+            let text = "config/ was lost, and the tables were rebuilt from the retained state log, which may lack older \
+                        changes; check the topics, groups and offsets, and restart the broker";
+            shard.findings.set(FINDING, Level::Fault, text);
+            return Ok(Some(Position { next: Some(floor), is_master: true, is_alone: true, ..position }));
+        }
         return Ok(Some(of_lone_broker(shard, position, &differences, earliest, queue.end)));
     }
     position.next = snapshot.or(earliest);
@@ -59,8 +71,12 @@ pub(super) async fn corrected(
 /// An elected master that begins the state log has no stamps to check. If it has messages but lacks a table that every
 /// start creates, its snapshots must not remove the members' rows.
 pub(super) fn doubt_at_first_use(shard: &Shard, log_end: u64) -> Option<String> {
-    let is_lost = shard.get::<Control>().files.at_start(stamps::TOPICS) == Condition::Absent;
-    (is_lost && log_end > 0 && shard.config().controller_mode).then(|| "config/topics.json was lost".to_owned())
+    (lacks_topics(shard) && log_end > 0 && shard.config().controller_mode)
+        .then(|| "config/topics.json was lost".to_owned())
+}
+
+fn lacks_topics(shard: &Shard) -> bool {
+    shard.get::<Control>().files.at_start(stamps::TOPICS) == Condition::Absent
 }
 
 fn differences(shard: &Shard, stored: &Stored, has_records: bool) -> Differences {

@@ -10,6 +10,7 @@ use crate::config::{BrokerConfig, BrokerRole, HostPort};
 use crate::control::identity::OwnGroup;
 use crate::control::registration::resolve::look_up;
 use crate::replication::healing::fresh_start;
+use crate::replication::users;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,6 +20,7 @@ use uringmq_proto::record::{BLANK_BYTES_MIN, RECORD_BYTES_MIN};
 use uringmq_remoting::Limits;
 use uringmq_remoting::client::{self, NoService};
 use uringmq_remoting::connection::Conns;
+use uringmq_security::acl::AclStore;
 use uringmq_store::open::Opened;
 use uringmq_store::retention::SpaceLimits;
 use uringmq_store::{StoreError, checkpoint};
@@ -31,6 +33,7 @@ const MISSING_MAX: u64 = 4096;
 pub(crate) struct Opening<'a> {
     io: &'a Io,
     config: &'a BrokerConfig,
+    keeper: &'a AclStore,
     files: Files,
     extent: Extent,
     stored: Extent,
@@ -40,12 +43,12 @@ pub(crate) struct Opening<'a> {
 
 impl<'a> Opening<'a> {
     /// Prepares the log for recovery. Returns `None` for a broker that knows no peer.
-    pub async fn begin(io: &'a Io, config: &'a BrokerConfig) -> Result<Option<Self>, StoreError> {
+    pub async fn begin(io: &'a Io, config: &'a BrokerConfig, keeper: &'a AclStore) -> Result<Option<Self>, StoreError> {
         let Some(extent) = Extent::load(io, config).await else { return Ok(None) };
         let files = Files::new(io.clone(), &config.to_store_config());
         // Recovery creates or reports a missing directory.
         let Ok(sizes) = files.list().await else { return Ok(None) };
-        let mut opening = Opening { io, config, files, stored: extent.clone(), extent, holes: BTreeSet::new() };
+        let mut opening = Opening { io, config, keeper, files, stored: extent.clone(), extent, holes: BTreeSet::new() };
         opening.prepare(&sizes).await?;
         Ok(Some(opening))
     }
@@ -139,9 +142,10 @@ impl<'a> Opening<'a> {
     async fn fetch_from_slaves(&mut self, sizes: &BTreeMap<u64, u64>, newest: Option<u64>) -> Result<(), StoreError> {
         let kept_from = self.extent.start.max(self.extent.indexed_from);
         let lost_start = kept_from..sizes.keys().next().filter(|_| newest.is_some()).map_or(0, |first| *first);
-        // After a crash, only a slave can show a loss beyond the checkpoint. A ring has those records itself.
+        // Only a slave can show a loss beyond the checkpoint, or that this store is an old copy. After a crash, a ring has
+        // the last records itself.
         let has_crashed = checkpoint::is_marked_running(self.io, &self.config.store_root).await?;
-        let asks_for_end = has_crashed && !self.config.uses_ring();
+        let asks_for_end = !(has_crashed && self.config.uses_ring());
         if lost_start.is_empty() && self.holes.is_empty() && !self.has_damaged_end() && !asks_for_end {
             return Ok(());
         }
@@ -172,6 +176,11 @@ impl<'a> Opening<'a> {
         let end = slaves.first().map_or(0, |longest| longest.status.end);
         if !self.has_damaged_end() && (end <= from || self.reaches(end).await?) {
             return Ok(());
+        }
+        if let Some(longest) = slaves.first().filter(|_| self.config.security.authentication)
+            && let Err(error) = users::take_if_newer(self.keeper, &longest.conn).await
+        {
+            warn!(from = longest.address, %error, "failed to copy a slave's users; check listUser for revoked ones");
         }
         let mut has_all = !slaves.is_empty();
         for start in self.starts(from..end) {

@@ -45,7 +45,7 @@ pub(super) struct Peer {
     pub status: Status,
     /// False for Apache's broker.
     pub serves_segments: bool,
-    conn: Rc<Conn>,
+    pub conn: Rc<Conn>,
     group: String,
     /// `None` for a starting master, which no slave follows yet. It compares the logs itself.
     lineage: Option<String>,

@@ -6,13 +6,14 @@ use crate::base::findings::Findings;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
-use crate::replication::healing::fresh_start;
+use crate::replication::healing::{self, fresh_start};
 use crate::replication::whole_log::opening::Opening;
 use crate::server::error::OpenError;
 use crate::shard::clock_file;
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
+use uringmq_security::acl::AclStore;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::io::Io as _;
 use uringmq_store::open::{self, Opened, Progress};
@@ -24,6 +25,7 @@ pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
     findings: Arc<Findings>,
+    users: Arc<AclStore>,
     cpu: usize,
 ) -> Result<(Opened, TimerFiles, Option<Timeline>, LogEnd), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
@@ -45,11 +47,15 @@ pub(super) fn open_store(
             }
             store.topic_forms = control::topic_forms(&io, &config).await?;
             let checkpoint_ms = io.metadata(&store.root.join("checkpoint")).await.map_or(0, |found| found.modified_ms);
-            let opening = Opening::begin(&io, &config).await?;
+            let synced = checkpoint::read_or_nothing(&io, &store.root).await?.logics_phy;
+            let opening = Opening::begin(&io, &config, &users).await?;
             let replayed = replay(&io, &store).await?;
             let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
             if let Some(opening) = opening {
                 opening.finish(&opened, &findings).await;
+            }
+            if !slave && synced.0 > 0 && synced >= opened.end {
+                healing::report_lost_end(&findings, opened.end.0);
             }
             let timers = timer::stored_files(&io, &config, opened.clean).await?;
             if opened.report.ordered_cut.is_some() {

@@ -62,6 +62,8 @@ pub(super) async fn start_services(
     if let Some(cut) = &parts.opened.report.ordered_cut {
         finish_truncation(shard, &parts.store.root).await?;
         info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
+    } else if shard.findings.level(replication::healing::LOST_END).is_some() {
+        finish_truncation(shard, &parts.store.root).await?;
     }
     match logged_ms {
         Some(logged_ms) => pop::recover::restore_since(shard, logged_ms).await?,

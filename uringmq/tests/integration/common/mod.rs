@@ -20,6 +20,6 @@ pub use launch::{Running, binary, uringmq};
 pub use messages::{Message, Pull, Sent, batch_of, longest_accepted, props, send_ext};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms, popped_offsets, stored_topic};
-pub use server::{Lease, Process, Server, Shared, free_port, test_dir};
+pub use server::{Lease, Process, Server, Shared, copy_dir, free_port, test_dir};
 pub use skip::{Lack, skip};
 pub use wait::{eventually, pause, stays, until};

@@ -251,3 +251,11 @@ impl Shared {
         Lease(server)
     }
 }
+
+/// Replaces the directory `to` with a copy of `from`.
+pub fn copy_dir(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to); // it may not exist
+    assert!(
+        std::process::Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status().unwrap().success()
+    );
+}

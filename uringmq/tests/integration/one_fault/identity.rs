@@ -3,25 +3,19 @@ mod controllers;
 mod copies;
 mod groups;
 
+use crate::common::copy_dir;
 use crate::common::findings::await_finding;
 use crate::common::state::bodies;
 use crate::common::{Node, until};
 use crate::failover::group::Group;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 const TOPIC: &str = "T";
 
 fn group_id(broker: SocketAddr) -> String {
     let identity = await_finding(broker, "groupIdentity", "(id ");
     identity.rsplit_once("(id ").unwrap().1[..16].to_owned()
-}
-
-/// Replaces the directory `to` with a copy of `from`.
-fn copy_dir(from: &Path, to: &Path) {
-    let _ = std::fs::remove_dir_all(to); // it may not exist
-    assert!(Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status().unwrap().success());
 }
 
 fn flip_bit(file: &Path, from_end: usize) {

@@ -1,5 +1,6 @@
 //! One wrong file, setting, address or disk must not cost a group a message.
 mod derived;
+mod directories;
 mod elections;
 mod history;
 mod identity;

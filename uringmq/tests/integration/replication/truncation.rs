@@ -3,10 +3,9 @@
 use super::state::start_slave;
 use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, master_log_end, pulled, same_logs, until};
 use crate::common::state::{log_offset, log_records, records_in, shards};
-use crate::common::{Client, Node, Pair, Pull, props};
+use crate::common::{Client, Node, Pair, Pull, copy_dir, props};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
@@ -19,18 +18,6 @@ fn send(client: &mut Client, count: usize, text: &str, body_bytes: usize) {
     for n in 0..count {
         let body = format!("{text} {n} {}", "x".repeat(body_bytes));
         client.sent(TOPIC, n as i32 % 2, &unwaited, body.as_bytes());
-    }
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a directory");
-    for entry in std::fs::read_dir(from).expect("the store") {
-        let entry = entry.expect("an entry");
-        let target = to.join(entry.file_name());
-        match entry.file_type().expect("its type").is_dir() {
-            true => copy_dir(&entry.path(), &target),
-            false => drop(std::fs::copy(entry.path(), target).expect("a copy")),
-        }
     }
 }
 
@@ -102,6 +89,8 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     pair.master.kill();
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
     std::fs::rename(copy, pair.master.store()).expect("the copy in its place");
+    // A master that knows its slave would fetch what it lacks.
+    let _ = std::fs::remove_file(pair.master.store().join("config/logExtent.json"));
     (pair, kept_to)
 }
 

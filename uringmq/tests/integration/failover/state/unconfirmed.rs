@@ -106,8 +106,7 @@ fn truncated_deliveries_are_made_once_by_the_next_master() {
 
 #[test]
 fn truncated_deliveries_are_made_once_by_the_same_broker_when_it_leads_again() {
-    let delivers_nothing = "timerStopDequeue=true\nmessageDelayLevel=1h";
-    truncated_deliveries_are_made_once("state-redelivered-same", stop, delivers_nothing);
+    truncated_deliveries_are_made_once("state-redelivered-same", stop, "timerStopDequeue=true");
 }
 
 #[test]

@@ -1,0 +1,69 @@
+//! A whole directory is lost, or replaced by an old copy.
+use crate::common::findings::{await_finding, finding};
+use crate::common::{Pair, Server, copy_dir};
+use crate::failover::state::tables::as_root;
+use crate::replication::WAITING;
+use crate::replication::state::start_slave;
+use crate::replication::truncation::ahead;
+use crate::security::{ACL, add_user, login};
+use uringmq_proto::codes::request::AUTH_DELETE_USER;
+use uringmq_proto::codes::response::{NO_PERMISSION, SUCCESS};
+
+#[test]
+fn a_master_on_an_old_store_takes_messages_tables_and_users_from_its_slave() {
+    let _root = as_root();
+    let mut pair = Pair::new("old-store", ACL, WAITING);
+    pair.master.start();
+    start_slave(&mut pair);
+    add_user(&mut pair.master.client(), "revoked", &["Topic:* Pub"]);
+    await_finding(pair.master.addr, "commitLog", "known peers: 1");
+    assert!(pair.master.stop().success());
+    let old = pair.master.dir.join("old");
+    copy_dir(&pair.master.store(), &old);
+    pair.master.start();
+    let mut client = pair.master.client();
+    client.create_topic("Later", 1);
+    client.send_many("Later", 0, "", 5);
+    assert_eq!(client.commit("readers", "Later", 0, 3).code, SUCCESS);
+    client.ok(AUTH_DELETE_USER, &[("username", "revoked")], b"");
+    assert!(pair.master.stop().success());
+    copy_dir(&old, &pair.master.store());
+    pair.master.start();
+    let mut client = pair.master.client();
+    assert_eq!(login(pair.master.addr, "revoked").send("Later", 0, "", b"x").code, NO_PERMISSION);
+    assert_eq!((client.bounds("Later", 0), client.committed("readers", "Later", 0)), ((0, 5), Some(3)));
+    client.sent("Later", 0, "", b"confirmed by the slave");
+}
+
+#[test]
+fn a_slave_that_stays_ahead_says_how_to_keep_its_messages() {
+    let (mut pair, _) = ahead("stays-ahead", "", 5);
+    pair.master.start();
+    assert!(await_finding(pair.slave.addr, "divergedLog", "promote this slave").starts_with("Fault"));
+}
+
+#[test]
+fn a_lone_broker_rebuilds_lost_tables_and_reports_an_old_log() {
+    let mut server = Server::start("lone-directories", "mappedFileSizeCommitLog=1048576");
+    let (log, old) = (server.store().join("commitlog"), server.dir.join("old"));
+    server.client().create_topic("T", 1);
+    server.client().send_many("T", 0, "", 4);
+    assert!(server.stop().success());
+    copy_dir(&log, &old);
+    server.start_stopped();
+    server.client().send_many("T", 0, "", 6);
+    assert_eq!(server.client().commit("readers", "T", 0, 8).code, SUCCESS);
+    assert!(server.stop().success());
+
+    std::fs::remove_dir_all(server.store().join("config")).unwrap();
+    server.start_stopped();
+    assert_eq!(server.client().pull_all("T", 0, 0, 10).len(), 10);
+    assert_eq!(server.client().committed("readers", "T", 0), Some(8));
+    assert!(finding(server.broker, "tables").starts_with("Fault: config/ was lost"));
+    assert!(server.stop().success());
+
+    copy_dir(&old, &log);
+    server.start_stopped();
+    assert!(finding(server.broker, "damagedLogEnd").starts_with("Fault"));
+    assert_eq!(server.client().committed("readers", "T", 0), Some(4), "a higher offset would skip new messages");
+}
