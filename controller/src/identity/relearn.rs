@@ -22,7 +22,7 @@ impl Controller {
     /// Learns from the broker's record if that is newer than the controllers'. Returns what the group still waits for.
     pub(super) async fn relearn(&self, broker: &CheckIn) -> Result<Option<String>, NodeError> {
         let name = broker.group.name.as_str();
-        if let Some(record) = broker.record.as_ref().filter(|record| self.has_forgotten(name, record)) {
+        if let Some(record) = broker.record.as_ref().filter(|record| self.has_forgotten(broker, record)) {
             self.note_loss(broker, record).await?;
             self.add_replicas(broker, record).await?;
         }
@@ -38,10 +38,13 @@ impl Controller {
         }))
     }
 
-    fn has_forgotten(&self, name: &str, record: &GroupRecord) -> bool {
+    fn has_forgotten(&self, broker: &CheckIn, record: &GroupRecord) -> bool {
+        let name = broker.group.name.as_str();
+        let serial = self.note(name).and_then(|note| note.serials.get(&broker.broker_id).copied());
+        let lacks_serial = serial.is_some_and(|known| known < broker.confirmed_serial);
         self.group(name).is_none_or(|group| {
             let is_same_record = self.note(name).is_none_or(|note| note.record_id == record.record_id);
-            is_same_record && (group.master_epoch, group.sync_state_set_epoch) < record.epochs
+            is_same_record && (lacks_serial || (group.master_epoch, group.sync_state_set_epoch) < record.epochs)
         })
     }
 

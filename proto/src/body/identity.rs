@@ -88,6 +88,8 @@ pub struct CheckIn {
     pub is_starting: bool,
     /// A number that the broker raises in its store before it reports it. An old copy of the store has a lower one.
     pub serial: u64,
+    /// A serial that the controllers have confirmed. If they know only a lower one, their files are an old copy.
+    pub confirmed_serial: u64,
     pub log_epoch: i32,
     pub log_end: i64,
     pub record: Option<GroupRecord>,

@@ -18,6 +18,7 @@ pub(super) struct Registration {
     pub name: String,
     pub broker_id: i64,
     pub serial: u64,
+    pub confirmed_serial: u64,
     pub record: GroupRecord,
 }
 

@@ -88,7 +88,8 @@ impl CheckInState {
         }
         let (serial, record) = (self.file.serial().max(admitted.serial).saturating_add(1), admitted.record.clone());
         let raised = (Instant::now(), self.log_end(), record.clone());
-        if self.file.begin_save(Registration { cluster: group.cluster, name: group.name, broker_id, serial, record }) {
+        let (cluster, name, confirmed_serial) = (group.cluster, group.name, admitted.serial);
+        if self.file.begin_save(Registration { cluster, name, broker_id, serial, confirmed_serial, record }) {
             self.raised = Some(raised);
         }
     }
@@ -206,17 +207,27 @@ impl Agent {
         Ok(true)
     }
 
-    /// Raises the serial when the broker stops, which outdates all copies that were taken while it ran.
+    /// Raises the serial when the broker stops, which outdates all copies that were taken while it ran. A second round
+    /// saves the confirmation of the first, which outdates copies of the controllers' files too.
     pub(super) fn check_out(&mut self, stop: &StopHandle) {
         let Some(id) = self.id.filter(|_| !stop.should_restart()) else { return };
         self.check_in.file.finish_save(LAST_SAVE_WAIT);
-        self.check_in.raise_serial(id);
-        if self.check_in.file.finish_save(LAST_SAVE_WAIT)
-            && let Some(mut leader) = self.leader.take()
-            && let Err(error) = leader.call(request::CONTROLLER_CHECK_IN, &[], &self.check_in_body(id))
-        {
+        if let Err(error) = (0..2).try_for_each(|_| self.report_next_serial(id)) {
             debug!(%error, "failed to report the store's last serial");
         }
+    }
+
+    /// Uses only an open connection, so that absent controllers do not delay a stop.
+    fn report_next_serial(&mut self, id: i64) -> Result<(), AskError> {
+        self.check_in.raise_serial(id);
+        let is_saved = self.check_in.file.finish_save(LAST_SAVE_WAIT);
+        let (code, body) = (request::CONTROLLER_CHECK_IN, self.check_in_body(id));
+        let Some(leader) = self.leader.as_mut().filter(|_| is_saved) else { return Ok(()) };
+        let answer = expect_ok(code, leader.call(code, &[], &body).map_err(unreadable(code))?)?;
+        if let Admission::Admitted(admitted) = serde_json::from_slice(&answer.body).map_err(unreadable(code))? {
+            self.check_in.admitted = Some(admitted);
+        }
+        Ok(())
     }
 
     fn check_in_body(&self, broker_id: i64) -> Vec<u8> {
@@ -227,6 +238,7 @@ impl Agent {
             address: self.endpoint.address.to_string(),
             is_starting: self.is_starting,
             serial: state.file.serial(),
+            confirmed_serial: state.file.saved.as_ref().map_or(0, |saved| saved.confirmed_serial),
             log_epoch: state.offsets.epoch.load(Ordering::Relaxed) as i32,
             log_end: state.log_end(),
             record: state.record().cloned(),
