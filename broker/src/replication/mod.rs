@@ -22,6 +22,7 @@ pub mod master;
 pub(crate) mod master_clock;
 mod master_identity;
 mod outdated;
+pub(crate) mod own_writes;
 mod pace;
 pub mod piece;
 mod polling;

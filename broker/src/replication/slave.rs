@@ -19,7 +19,9 @@ use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::ControllerModeState;
 use crate::replication::whole_log::peers::first_offset;
-use crate::replication::{Replication, calls, epoch_file, greeting, master_identity, qualify, truncate, users};
+use crate::replication::{
+    Replication, calls, epoch_file, greeting, master_identity, own_writes, qualify, truncate, users,
+};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
@@ -214,7 +216,7 @@ impl Intake {
 /// The outcome of a handshake.
 #[derive(Default)]
 struct HandshakeOutcome {
-    /// Whether the handshake showed that the logs match. False if this log has no epochs to compare.
+    /// Whether the handshake showed that the logs match. False if the epochs do not describe this log.
     logs_agree: bool,
     master_end: u64,
 }
@@ -260,7 +262,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
     if end > 0 && end / config.segment_bytes < reply.end / config.segment_bytes {
         start_afresh_if_behind(shard, end).await?;
     }
-    if end == 0 || epochs.entries().is_empty() {
+    if end == 0 || epochs.entries().is_empty() || own_writes::may_exist(&shard.io, &config.store_root).await {
         return Ok(HandshakeOutcome { logs_agree: end == 0, master_end: reply.end });
     }
     let point = epochs.common_prefix_end(end, &reply.epochs, reply.end).ok_or(Ended::NoCommonEpoch)?;
@@ -409,6 +411,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &str, greets: bool, qualifying: 
         if let Err(mismatch) = agree::check(shard, &broker, end).await {
             return Err(truncate::settle(shard, &broker, end, mismatch).await.into());
         }
+        own_writes::forget(&shard.io, &shard.config().store_root).await;
         if begun.elapsed() > SILENCE_MAX {
             link = open_link(shard, master, greets).await?;
             shake_hands(shard, &link, end, qualifying).await?;

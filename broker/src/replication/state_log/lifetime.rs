@@ -2,6 +2,7 @@
 use super::position::{self, Position};
 use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
 use crate::base::error::stopping;
+use crate::base::findings::Level;
 use crate::control::{Control, confirm, generations, persist, stamps};
 use crate::delivery::delay::Delay;
 use crate::delivery::delivered::Delivered;
@@ -13,11 +14,11 @@ use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::warn;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::open::Opened;
 
+const UNSAVED: &str = "unsavedTables";
 /// How long a stopping master waits for its slaves to get the last changes.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
@@ -195,10 +196,14 @@ pub(crate) async fn save(shard: &Rc<Shard>) {
         reader::catch_up(shard).await?;
         position::save(shard).await
     };
-    if let Err(error) = saved.await {
-        warn!(%error, "failed to save the position in the state log");
-        persist::save_or_warn(shard).await;
-    }
+    let Err(error) = saved.await else { return shard.findings.clear(UNSAVED) };
+    let remedy = "check the disk and the store's config directory; a restart replaces lost files";
+    shard.findings.set(
+        UNSAVED,
+        Level::Fault,
+        format!("failed to save the position in the state log: {error}; {remedy}"),
+    );
+    persist::save_or_warn(shard).await;
 }
 
 /// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an

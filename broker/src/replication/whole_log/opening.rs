@@ -3,7 +3,7 @@
 use super::extent::{self, Extent};
 use super::fetch::Fetcher;
 use super::peers::{self, Peer};
-use super::{FINDING, Files};
+use super::{FINDING, Files, rivals};
 use crate::Io;
 use crate::base::findings::{Findings, Level};
 use crate::config::{BrokerConfig, BrokerRole, HostPort};
@@ -142,17 +142,14 @@ impl<'a> Opening<'a> {
     async fn fetch_from_slaves(&mut self, sizes: &BTreeMap<u64, u64>, newest: Option<u64>) -> Result<(), StoreError> {
         let kept_from = self.extent.start.max(self.extent.indexed_from);
         let lost_start = kept_from..sizes.keys().next().filter(|_| newest.is_some()).map_or(0, |first| *first);
-        // Only a slave can show a loss beyond the checkpoint, or that this store is an old copy. After a crash, a ring has
-        // the last records itself.
-        let has_crashed = checkpoint::is_marked_running(self.io, &self.config.store_root).await?;
-        let asks_for_end = !(has_crashed && self.config.uses_ring());
-        if lost_start.is_empty() && self.holes.is_empty() && !self.has_damaged_end() && !asks_for_end {
-            return Ok(());
-        }
         let (conns, mut slaves) = (Rc::new(Conns::default()), Vec::new());
         conns.secure(&self.config.transport);
-        for address in &self.extent.peers {
+        let own = self.config.store_host(self.config.listen_port).to_string();
+        for address in self.extent.peers.iter().filter(|address| **address != own) {
             slaves.extend(self.connect(&conns, address, sizes).await);
+        }
+        if let Some(what) = rivals::objection(&slaves) {
+            return Err(StoreError::Refused { path: self.config.store_root.clone(), what });
         }
         slaves.sort_by_key(|slave| std::cmp::Reverse(slave.status.end));
         slaves.iter().for_each(|slave| self.extent.expire(slave.status.expired));
@@ -174,7 +171,11 @@ impl<'a> Opening<'a> {
     /// Fetches the longest log of any slave, from the segment at `from` on, if this log has lost its end.
     async fn fetch_end(&mut self, slaves: &[Peer], from: u64) -> Result<(), StoreError> {
         let end = slaves.first().map_or(0, |longest| longest.status.end);
-        if !self.has_damaged_end() && (end <= from || self.reaches(end).await?) {
+        // Only a slave can show a loss beyond the checkpoint, or that this store is an old copy. After a crash, a ring has
+        // the last records itself.
+        let has_ring =
+            self.config.uses_ring() && checkpoint::is_marked_running(self.io, &self.config.store_root).await?;
+        if !self.has_damaged_end() && (has_ring || end <= from || self.reaches(end).await?) {
             return Ok(());
         }
         if let Some(longest) = slaves.first().filter(|_| self.config.security.authentication)

@@ -38,6 +38,8 @@ pub(super) struct Status {
     pub has_room: bool,
     pub has_own_retention: bool,
     pub is_complete: bool,
+    pub is_master: bool,
+    pub has_controller: bool,
 }
 
 pub(super) struct Peer {
@@ -101,7 +103,7 @@ pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
     addresses.sort();
     addresses.dedup();
     let lineage = copies::lineage(shard).await;
-    let ask_one = async |address: &String| ask(shard, address, lineage.clone()?).await;
+    let ask_one = async |address: &String| ask(shard, address, Some(lineage.clone()?)).await;
     let peers = Vec::from_iter(join_all(addresses.iter().map(ask_one)).await.into_iter().flatten());
 
     let state = WholeLog::of(shard);
@@ -117,10 +119,10 @@ pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
     Poll { peers, awaited: if is_patient { silent } else { 0 }, has_all: silent == 0, own_end }
 }
 
-async fn ask(shard: &Rc<Shard>, address: &str, lineage: String) -> Option<Peer> {
+pub(super) async fn ask(shard: &Rc<Shard>, address: &str, lineage: Option<String>) -> Option<Peer> {
     let config = shard.config();
     let conn = shard.get::<Control>().peers.connect(&config.broker_name, address, TIMEOUT).await.ok()?;
-    let mut peer = Peer::new(&config, address, conn, Some(lineage));
+    let mut peer = Peer::new(&config, address, conn, lineage);
     let apache_conns = &WholeLog::of(shard).apache_conns;
     let is_apache = || apache_conns.borrow().iter().any(|conn| Rc::ptr_eq(conn, &peer.conn));
     apache_conns.borrow_mut().retain(|conn| conn.is_open());
@@ -200,5 +202,7 @@ async fn status(shard: &Shard) -> Status {
         has_room,
         has_own_retention: shard.config().has_own_retention(),
         is_complete: shard.findings.missing().is_none(),
+        is_master: !shard.is_slave(),
+        has_controller: shard.config().controller_mode,
     }
 }

@@ -31,6 +31,9 @@ pub(crate) async fn start(shard: &Rc<Shard>) {
     state.extent.replace(stored.unwrap_or_else(|| Extent::new(&config, shard.marks.min().0)));
     state.is_running.set(true);
     spawn_local(run(shard.clone())).detach();
+    if !config.controller_mode && !shard.is_slave() {
+        spawn_local(super::rivals::watch(shard.clone())).detach();
+    }
 }
 
 async fn run(shard: Rc<Shard>) {

@@ -7,6 +7,7 @@ use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
 use crate::replication::healing::{self, fresh_start};
+use crate::replication::own_writes;
 use crate::replication::whole_log::opening::Opening;
 use crate::server::error::OpenError;
 use crate::shard::clock_file;
@@ -53,6 +54,9 @@ pub(super) fn open_store(
             let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
             if let Some(opening) = opening {
                 opening.finish(&opened, &findings).await;
+            }
+            if !slave {
+                own_writes::mark(&io, &store.root).await?;
             }
             if !slave && synced.0 > 0 && synced >= opened.end {
                 healing::report_lost_end(&findings, opened.end.0);

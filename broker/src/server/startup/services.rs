@@ -37,6 +37,7 @@ pub(super) async fn start_services(
 ) -> Result<SocketAddr, RunError> {
     if let (Some((replicas, _)), false) = (&parts.replicas, shard.is_slave()) {
         shard.get::<Control>().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
+        replication::own_writes::forget(&shard.io, &parts.store.root).await;
     }
     shard.get::<Control>().publish(shard);
     let topics = shard.topics.borrow().clone();

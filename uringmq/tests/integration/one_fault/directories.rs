@@ -1,6 +1,7 @@
 //! A whole directory is lost, or replaced by an old copy.
 use crate::common::findings::{await_finding, finding};
-use crate::common::{Pair, Server, copy_dir};
+use crate::common::{Pair, Server, copy_dir, eventually};
+use crate::failover::group::Group;
 use crate::failover::state::tables::as_root;
 use crate::replication::WAITING;
 use crate::replication::state::start_slave;
@@ -66,4 +67,29 @@ fn a_lone_broker_rebuilds_lost_tables_and_reports_an_old_log() {
     server.start_stopped();
     assert!(finding(server.broker, "damagedLogEnd").starts_with("Fault"));
     assert_eq!(server.client().committed("readers", "T", 0), Some(4), "a higher offset would skip new messages");
+
+    std::fs::rename(server.store().join("config"), server.dir.join("moved")).unwrap();
+    server.client().commit("readers", "T", 0, 2);
+    await_finding(server.broker, "unsavedTables", "Fault");
+}
+
+#[test]
+fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
+    let mut group = Group::start("old-controllers", 2, "");
+    group.in_sync(&[1, 2]);
+    let (files, old) = (group.servers[0].store(), group.servers[0].dir.join("old"));
+    group.servers[0].signal("STOP");
+    copy_dir(&files, &old);
+    group.servers[0].signal("CONT");
+    assert!(group.brokers[1].stop().success());
+    group.client_of_master().send_many("T", 0, "", 5);
+    assert!(group.brokers[0].stop().success());
+    group.servers[0].kill();
+    copy_dir(&old, &files);
+    group.start_controller();
+    group.brokers[1].launch();
+    assert!(eventually(|| group.servers[0].log().contains("learning the group again")), "{}", group.servers[0].log());
+    group.brokers[0].start();
+    group.in_sync(&[1, 2]);
+    assert_eq!(group.client_of_master().bounds("T", 0), (0, 5));
 }

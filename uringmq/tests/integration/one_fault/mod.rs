@@ -9,4 +9,5 @@ mod records;
 mod settings;
 mod stops;
 mod tables;
+mod two_masters;
 mod users;

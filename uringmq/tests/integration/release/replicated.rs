@@ -60,12 +60,22 @@ fn verify(slave: &mut Node) {
     assert!(slave.stop().success());
 }
 
+/// From format 6 on, the store lists its master, whose port may now belong to another test.
+fn readdress_peer(pair: &Pair) {
+    let path = pair.slave.store().join("config/logExtent.json");
+    let Ok(text) = std::fs::read(&path) else { return };
+    let mut extent: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+    extent["peers"] = json!([pair.master.addr]);
+    std::fs::write(path, extent.to_string()).expect("the extent");
+}
+
 #[test]
 fn a_released_slave_is_promoted_with_all_state() {
     let _root = as_root();
     for archive in fixtures(4, &format!("{NAME}.tar.gz")) {
         let mut pair = stopped("release-replicated");
         unpack(&archive, &pair.slave.dir);
+        readdress_peer(&pair);
         verify(&mut pair.slave);
     }
 }

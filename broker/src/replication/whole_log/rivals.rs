@@ -1,0 +1,35 @@
+//! Finds a second master of a group that has no controller, such as one that returns after its slave was promoted.
+use super::WholeLog;
+use super::peers::{self, Peer};
+use crate::base::findings::Level;
+use crate::shard::Shard;
+use futures_util::future::join_all;
+use std::rc::Rc;
+use std::time::Duration;
+
+const FINDING: &str = "twoMasters";
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// Says why no broker may lead by its own settings beside these replicas.
+pub(super) fn objection(peers: &[Peer]) -> Option<String> {
+    let rival = peers.iter().find(|peer| peer.status.is_master || peer.status.has_controller)?;
+    let why = match rival.status.has_controller {
+        true => "takes its role from the controllers; set enableControllerMode=true here too",
+        false => "is a master too; give the outdated one brokerRole=SLAVE and a brokerId above 0",
+    };
+    Some(format!("the replica at {} {why}", rival.address))
+}
+
+/// Runs on shard 0 of such a master, until shutdown begins.
+pub(super) async fn watch(shard: Rc<Shard>) {
+    while !shard.stopping.is_closed() {
+        let mut addresses = WholeLog::of(&shard).extent.borrow().peers.clone();
+        addresses.retain(|address| *address != shard.store_host.to_string());
+        let asked = join_all(addresses.iter().map(|address| peers::ask(&shard, address, None))).await;
+        match objection(&Vec::from_iter(asked.into_iter().flatten())) {
+            Some(text) => shard.findings.set(FINDING, Level::Fault, text),
+            None => shard.findings.clear(FINDING),
+        }
+        shard.sleep(PERIOD).await;
+    }
+}

@@ -1,0 +1,55 @@
+//! A file makes a second replica the master.
+use crate::common::findings::await_finding;
+use crate::common::{Node, Pair, eventually};
+use crate::failover::ALL_ACK;
+use crate::failover::group::Group;
+
+fn assert_refuses(broker: &mut Node, why: &str) {
+    broker.launch();
+    let is_refusal = |line: &str| line.starts_with("uringmq broker:") && line.contains(why);
+    assert!(eventually(|| broker.log().lines().any(is_refusal)), "{}", broker.log());
+    broker.kill();
+}
+
+#[test]
+fn a_master_that_returns_after_a_promotion_is_reported_and_does_not_start_again() {
+    let mut pair = Pair::new("returning-master", "", "");
+    pair.master.start();
+    pair.slave.start();
+    pair.master.client().sent("T", 0, "", b"x");
+    for broker in [&pair.master, &pair.slave] {
+        await_finding(broker.addr, "commitLog", "known peers: 1");
+    }
+    assert!(pair.slave.stop().success());
+    pair.master.signal("STOP");
+    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
+    pair.slave.start();
+    pair.master.signal("CONT");
+    for broker in [&pair.master, &pair.slave] {
+        await_finding(broker.addr, "twoMasters", "is a master too");
+    }
+    pair.master.kill();
+    assert_refuses(&mut pair.master, "is a master too");
+}
+
+#[test]
+fn a_replica_without_controller_mode_does_not_start_or_keeps_what_it_wrote() {
+    let mut group = Group::start("without-controller", 2, ALL_ACK);
+    group.in_sync(&[1, 2]);
+    group.client_of_master().sent("T", 0, "", b"common");
+    await_finding(group.brokers[1].addr, "commitLog", "known peers: 1");
+    assert!(group.brokers[1].stop().success());
+    group.in_sync(&[1]);
+    group.brokers[1].set("enableControllerMode=true", "enableControllerMode=false");
+    assert_refuses(&mut group.brokers[1], "set enableControllerMode=true");
+
+    group.client_of_master().sent("T", 0, "", &[b'x'; 100_000]);
+    assert!(group.brokers[0].stop().success());
+    group.brokers[1].start();
+    group.brokers[1].client().sent("T", 0, "", b"its own");
+    assert!(group.brokers[1].stop().success());
+    group.brokers[1].set("enableControllerMode=false", "enableControllerMode=true");
+    group.brokers.iter_mut().for_each(Node::start);
+    await_finding(group.brokers[1].addr, "divergedLog", "are kept");
+    assert_eq!(group.set(), [1].into());
+}
