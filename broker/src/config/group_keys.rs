@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use tracing::warn;
+use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::settings::listed::{Listed, Settings};
 
 pub(crate) static GROUP_KEYS: LazyLock<Keys> =
@@ -39,6 +40,7 @@ impl BrokerConfig {
     pub(crate) fn open_group_settings(&mut self) {
         let (mut stored, are_equal) = file::load(&self.store_root);
         let (saved, before) = (stored.sequence, stored.own.clone());
+        stored.store.get_or_insert_with(RandomId::generate);
         stored.own.start_with(self.group_values(), &stored.table);
         stored.sequence += u64::from(!are_equal || stored.own != before);
         // Some keys cannot change once the shards run, so anticipate the edits that will count. The decision itself

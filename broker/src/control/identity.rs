@@ -5,7 +5,8 @@ use crate::base::off_shard::run_off_shard;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, BrokerRole, GroupIds};
 use crate::shard::Shard;
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
@@ -13,19 +14,32 @@ use uringmq_proto::body::identity::{GroupIdentity, RandomId};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::properties;
 use uringmq_remoting::connection::{CallError, Conn};
+use uringmq_store::StoreError;
 
 pub(crate) const FINDING: &str = "groupIdentity";
 pub(crate) const FILE: &str = "groupId";
-/// Two equal copies, because a lone broker has nobody to learn its id from.
-const FILES: [&str; 2] = [FILE, "groupId.bak"];
 
-/// Reads the group's id, and repairs a lost copy. Blocks.
-pub(crate) fn load(config: &BrokerConfig) {
-    let [first, second] = FILES.map(|file| sealed_file::read(&table_file::path(&config.store_root, file)));
+/// Two equal copies, because a lone broker has nobody to learn its id from. The one in the root stays with the log when
+/// `config/` is replaced.
+fn paths(root: &Path) -> [PathBuf; 2] {
+    [table_file::path(root, FILE), root.join(FILE)]
+}
+
+/// Reads the group's id, and repairs a lost copy. Refuses a `config/` of another group. Blocks.
+pub(crate) fn load(config: &BrokerConfig) -> Result<(), StoreError> {
+    let [first, second] = paths(&config.store_root).map(|path| sealed_file::read::<RandomId>(&path));
+    if let Some((theirs, own)) = first.zip(second).filter(|_| first != second) {
+        let what = format!(
+            "config/ is from the group with the id {theirs}, but this store belongs to {own}; put its own config/ back, or \
+             remove this file to go on with those tables and users"
+        );
+        return Err(StoreError::Refused { path: table_file::path(&config.store_root, FILE), what });
+    }
     config.group_ids.in_store.replace(first.or(second));
     if let Some(id) = first.or(second).filter(|_| first != second) {
         save(&config.store_root, id);
     }
+    Ok(())
 }
 
 /// Gives a master without an id that of the controllers, or a new one. Blocks.
@@ -50,8 +64,14 @@ pub(crate) async fn adopt(shard: &Shard, id: RandomId) {
 }
 
 /// A failure does not stop the broker, because replicas also recognize each other by their logs.
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 fn save(root: &Path, id: RandomId) {
-    if let Err(error) = FILES.iter().try_for_each(|file| sealed_file::write(&table_file::path(root, file), &id)) {
+    let paths = paths(root);
+    // A crash between the two writes must not leave two different ids.
+    let has_other = sealed_file::read::<RandomId>(&paths[1]).is_some_and(|stored| stored != id);
+    let cleared =
+        if has_other { fs::remove_file(&paths[1]).and_then(|()| File::open(root)?.sync_all()) } else { Ok(()) };
+    if let Err(error) = cleared.and_then(|()| paths.iter().try_for_each(|path| sealed_file::write(path, &id))) {
         warn!(%error, "failed to save the group id; the next start adopts or creates one");
     }
 }

@@ -167,9 +167,9 @@ fn try_run(
     if let Err(e) = lock.guard_all(log_dirs.all()) {
         warn!(error = %e, "failed to guard the store; only the lock keeps an Apache broker from opening it");
     }
+    identity::load(&config)?;
     config.open_group_settings();
     let users = security::open(&mut config)?;
-    identity::load(&config);
     log_dirs.all().iter().try_for_each(|dir| late_writes::wait(dir))?;
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {
         info!(error = %e, "no huge pages for the block cache");

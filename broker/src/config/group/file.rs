@@ -11,6 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use tracing::warn;
+use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::record::body_crc;
 
 pub(crate) const NAME: &str = "groupSettings.json";
@@ -20,6 +21,8 @@ pub(crate) const NAME: &str = "groupSettings.json";
 pub(crate) struct Stored {
     /// Counts this broker's changes of the other fields.
     pub sequence: u64,
+    /// Tells the copies of one store from a file that was copied from another.
+    pub store: Option<RandomId>,
     pub table: Table,
     pub own: Own,
     /// The other members, also those that are down.
@@ -44,7 +47,7 @@ fn read(path: &Path) -> io::Result<Stored> {
 
 /// Returns the newer intact copy, and whether the other one equals it.
 pub(crate) fn load(root: &Path) -> (Stored, bool) {
-    let copies = dirs(root).map(|dir| match read(&dir.join(NAME)) {
+    let mut copies = dirs(root).map(|dir| match read(&dir.join(NAME)) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             warn!(dir = %dir.display(), %error, "a copy of {NAME} is unreadable, and will be written again");
             None
@@ -52,6 +55,8 @@ pub(crate) fn load(root: &Path) -> (Stored, bool) {
         outcome => outcome.ok(),
     });
     let are_equal = copies[0] == copies[1];
+    let own = copies[1].as_ref().and_then(|in_root| in_root.store);
+    copies[0].take_if(|copy| own.is_some() && copy.store != own);
     (copies.into_iter().flatten().max_by_key(|copy| copy.sequence).unwrap_or_default(), are_equal)
 }
 

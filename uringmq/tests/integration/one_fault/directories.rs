@@ -7,7 +7,9 @@ use crate::replication::WAITING;
 use crate::replication::state::start_slave;
 use crate::replication::truncation::ahead;
 use crate::security::{ACL, add_user, login};
-use uringmq_proto::codes::request::AUTH_DELETE_USER;
+use uringmq_proto::codes::request::{
+    AUTH_DELETE_USER, GET_BROKER_CONFIG, GET_SUBSCRIPTIONGROUP_CONFIG, UPDATE_BROKER_CONFIG,
+};
 use uringmq_proto::codes::response::{NO_PERMISSION, SUCCESS};
 
 #[test]
@@ -25,6 +27,7 @@ fn a_master_on_an_old_store_takes_messages_tables_and_users_from_its_slave() {
     let mut client = pair.master.client();
     client.create_topic("Later", 1);
     client.send_many("Later", 0, "", 5);
+    client.ok(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")], b"");
     assert_eq!(client.commit("readers", "Later", 0, 3).code, SUCCESS);
     client.ok(AUTH_DELETE_USER, &[("username", "revoked")], b"");
     assert!(pair.master.stop().success());
@@ -53,6 +56,7 @@ fn a_lone_broker_rebuilds_lost_tables_and_reports_an_old_log() {
     copy_dir(&log, &old);
     server.start_stopped();
     server.client().send_many("T", 0, "", 6);
+    server.client().ok(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")], b"");
     assert_eq!(server.client().commit("readers", "T", 0, 8).code, SUCCESS);
     assert!(server.stop().success());
 
@@ -92,4 +96,19 @@ fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
     group.brokers[0].start();
     group.in_sync(&[1, 2]);
     assert_eq!(group.client_of_master().bounds("T", 0), (0, 5));
+}
+
+#[test]
+fn the_config_directory_of_another_group_is_refused_and_never_sets_the_retention() {
+    let [mut own, mut other] = ["own-config", "foreign-config"].map(|name| Server::start(name, ""));
+    for hours in 1..6 {
+        other.client().ok(UPDATE_BROKER_CONFIG, &[], format!("fileReservedTime={hours}").as_bytes());
+    }
+    assert!(own.stop().success() && other.stop().success());
+    copy_dir(&other.store().join("config"), &own.store().join("config"));
+    assert!(own.refusal().contains("config/ is from the group with the id"));
+    std::fs::remove_file(own.store().join("config/groupId")).unwrap();
+    own.start_stopped();
+    let settings = String::from_utf8(own.client().ok(GET_BROKER_CONFIG, &[], b"").body).unwrap();
+    assert!(settings.lines().any(|line| line == "fileReservedTime=72"), "{settings}");
 }

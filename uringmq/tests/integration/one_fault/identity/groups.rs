@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use uringmq_proto::ha_switch::{self, Handshake};
 
-const ID_FILES: [&str; 2] = ["config/groupId", "config/groupId.bak"];
+const ID_FILES: [&str; 2] = ["config/groupId", "groupId"];
 
 fn lose_id(node: &Node) {
     ID_FILES.iter().for_each(|file| std::fs::remove_file(node.store().join(file)).unwrap());
