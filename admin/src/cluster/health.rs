@@ -229,7 +229,7 @@ fn of_broker(subject: &str, node: &Node, asked: (i64, i64)) -> Vec<Check> {
     };
     let mut checks = vec![match &node.unready {
         None => Check::ok(subject, format!("responds; {}, {}", node.version, node.role)),
-        Some(why) => Check::fail(subject, why.clone(), "Its log names the address that it cannot reach."),
+        Some(why) => Check::fail(subject, why.clone(), "Its findings or its log name the cause."),
     }];
     for disk in &node.disks {
         let text = format!("the disk of {} is {:.0} % full", disk.path, disk.used * 100.0);

@@ -5,6 +5,7 @@ use super::acting::hand_over::FIELD;
 use super::agree::{Bounds, MasterLogClient};
 use super::calls::{self, SyncError};
 use super::polling;
+use super::whole_log::rivals;
 use crate::base::off_shard::run_off_shard;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::offsets_file::stored_offsets_version;
@@ -71,17 +72,32 @@ struct Accepted {
 /// Merges the slaves' consumer offsets into this master's. A failure is logged and startup continues, because it only
 /// causes redelivery.
 pub async fn take_offsets(shard: &Rc<Shard>) {
+    if let Err(error) = meet_replicas(shard).await {
+        warn!(%error, "took no consumer offsets from slaves");
+    }
+}
+
+/// As [`take_offsets`], but fails if the group's master runs at another address, as when this store is a copy of its.
+pub(crate) async fn meet_replicas(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let config = shard.config();
     if shard.is_slave() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
-        return;
+        return Ok(());
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
     let Some(found) = slaves::find(shard, if expects_slaves { REPLY_WAIT } else { REGISTRATION_WAIT_MAX }).await else {
-        return warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
+        warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
+        return Ok(());
     };
+    let masters = found.iter().filter(|(id, _)| *id == 0).map(|(_, addr)| addr.clone());
+    if let Some(what) = rivals::ask(shard, masters.collect()).await {
+        return Err(StoreError::Refused { path: config.store_root.clone(), what });
+    }
     // The NameServers may still list this address from a time when it was a slave's.
     let own = shard.store_host.to_string();
-    let slaves = found.into_iter().filter(|addr| *addr != own).map(|broker| Master { ha: String::new(), broker });
+    let slaves = found
+        .into_iter()
+        .filter(|(id, addr)| *id > 0 && *addr != own)
+        .map(|(_, broker)| Master { ha: String::new(), broker });
     let slaves = Vec::from_iter(slaves);
     for (slave, fetched) in slaves.iter().zip(join_all(slaves.iter().map(|slave| fetch(shard, slave))).await) {
         let addr = &slave.broker;
@@ -95,6 +111,7 @@ pub async fn take_offsets(shard: &Rc<Shard>) {
     {
         warn!(%error, "failed to save the consumer offsets of the slaves; retrying");
     }
+    Ok(())
 }
 
 async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, SlaveOffsetsError> {

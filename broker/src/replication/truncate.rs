@@ -97,7 +97,8 @@ async fn decide(
         return Ok(format!(
             "{found}; the two agree up to {at}, and the {bytes} bytes ({records} records) after that are kept: \
              slaveTruncateBytesMax={limit} does not allow truncating them. They may have been acknowledged: to keep them, stop \
-             the master and promote this slave. To give them up, set it to {bytes} or more, or {CURE}"
+             the master and promote this slave, which gives up what only the master has. To give them up instead, \
+             set it to {bytes} or more, or {CURE}"
         ));
     }
     let order = order(shard, own, divergence, found).await?;

@@ -11,7 +11,7 @@ use crate::state::{ChangeRequest, FIRST_BROKER_ID, Group, Outcome, Refusal};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tracing::warn;
-use uringmq_proto::body::identity::{CheckIn, GroupRecord};
+use uringmq_proto::body::identity::{CheckIn, GroupRecord, RandomId};
 
 /// The epochs that are skipped, because an absent replica may have led in some that no other has seen.
 const EPOCH_GAP: i32 = 1000;
@@ -31,8 +31,8 @@ impl Controller {
             let absent = attendance::absent(&group, &self.live_replicas(name, &group));
             format!(
                 "the controllers have lost their record of this group, and elect no master until they can compare the \
-                 logs. Start the replicas {absent:?}, or name the newest log with `uringmq admin electMaster -a \
-                 CONTROLLER -c {} -bn {name} -b ID`",
+                 logs. Check controllerAddr first. Then start the replicas {absent:?}, or, if those are lost, name the \
+                 newest log with `uringmq admin electMaster -a CONTROLLER -c {} -bn {name} -b ID`",
                 group.cluster
             )
         }))
@@ -122,7 +122,13 @@ impl Controller {
         let epoch = present.iter().map(|one| one.epoch).fold(lost.epochs.0, i32::max).saturating_add(EPOCH_GAP);
         let (by, alive) = (Some(winner.id), vec![Alive { epoch, ..winner.clone() }]);
         let election = ChangeRequest::Elect { group: name.to_owned(), by, designate: true, unclean: false, alive };
-        self.hold_election(election).await.map(Some)
+        let outcome = self.hold_election(election).await?;
+        // The absent replicas may be running under other controllers, which must not take this record for a newer
+        // version of theirs.
+        if let Some(note) = self.note(name).filter(|_| designated.is_some() && outcome.refusal.is_none()) {
+            self.write_note(name, &Note { record_id: RandomId::generate(), ..note }).await?;
+        }
+        Ok(Some(outcome))
     }
 
     fn successor<'a>(&self, name: &str, group: &Group, lost: &GroupRecord, present: &'a [Alive]) -> Option<&'a Alive> {

@@ -23,9 +23,9 @@ use uringmq_remoting::connection::Conns;
 /// and know no brokers.
 const OTHERS_MAX: Duration = Duration::from_millis(200);
 
-/// Returns the addresses of this broker's slaves; `None` if NameServers are configured but none responds within
+/// Returns the ids and addresses of this broker's group; `None` if NameServers are configured but none responds within
 /// `limit`. The time spent here is deducted from startup's wait for the first registration.
-pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<String>> {
+pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<(i64, String)>> {
     let (config, begun) = (shard.config(), Instant::now());
     if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {
         return Some(BTreeSet::new());
@@ -53,13 +53,13 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
     found.take()
 }
 
-/// Gets the slaves' addresses from one NameServer. Uses `GET_BROKER_CLUSTER_INFO`, because 4.x NameServers lack
+/// Gets the replicas from one NameServer. Uses `GET_BROKER_CLUSTER_INFO`, because 4.x NameServers lack
 /// `GET_BROKER_MEMBER_GROUP`.
-async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<String>, LinkError> {
+async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<(i64, String)>, LinkError> {
     let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await?;
     let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await?;
     let answer = super::expect_ok(answer)?;
     let cluster: ClusterInfo = fastjson::from_slice(&answer.body)?;
     let replicas = cluster.broker_addr_table.get(broker).into_iter().flat_map(|group| group.broker_addrs.iter());
-    Ok(replicas.filter(|(id, _)| **id > 0).map(|(_, addr)| addr.clone()).collect())
+    Ok(replicas.map(|(id, addr)| (*id, addr.clone())).collect())
 }

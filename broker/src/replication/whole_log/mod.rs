@@ -9,7 +9,7 @@ mod mending;
 pub(crate) mod opening;
 pub(crate) mod peers;
 pub(crate) mod retention;
-mod rivals;
+pub(super) mod rivals;
 mod space;
 mod survey;
 mod watch;

@@ -20,13 +20,18 @@ pub(super) fn objection(peers: &[Peer]) -> Option<String> {
     Some(format!("the replica at {} {why}", rival.address))
 }
 
+/// The [`objection`] of the replicas at these addresses.
+pub(in crate::replication) async fn ask(shard: &Rc<Shard>, mut addresses: Vec<String>) -> Option<String> {
+    addresses.retain(|address| *address != shard.store_host.to_string());
+    let asked = join_all(addresses.iter().map(|address| peers::ask(shard, address, None))).await;
+    objection(&Vec::from_iter(asked.into_iter().flatten()))
+}
+
 /// Runs on shard 0 of such a master, until shutdown begins.
 pub(super) async fn watch(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
-        let mut addresses = WholeLog::of(&shard).extent.borrow().peers.clone();
-        addresses.retain(|address| *address != shard.store_host.to_string());
-        let asked = join_all(addresses.iter().map(|address| peers::ask(&shard, address, None))).await;
-        match objection(&Vec::from_iter(asked.into_iter().flatten())) {
+        let addresses = WholeLog::of(&shard).extent.borrow().peers.clone();
+        match ask(&shard, addresses).await {
             Some(text) => shard.findings.set(FINDING, Level::Fault, text),
             None => shard.findings.clear(FINDING),
         }

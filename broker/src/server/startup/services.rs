@@ -75,7 +75,7 @@ pub(super) async fn start_services(
     if let Some(embedded_server) = embedded_server {
         embedded_server(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
     }
-    replication::pre_online::take_offsets(shard).await;
+    replication::pre_online::meet_replicas(shard).await?;
     state_log::begin(shard).await?;
     let (addr, ports) = (bound.addr, &Forwarding::of(shard).ports);
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);

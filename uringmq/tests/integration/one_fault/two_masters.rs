@@ -1,8 +1,9 @@
 //! A file makes a second replica the master.
 use crate::common::findings::await_finding;
-use crate::common::{Node, Pair, eventually};
+use crate::common::{Node, Pair, copy_dir, eventually};
 use crate::failover::ALL_ACK;
-use crate::failover::group::Group;
+use crate::failover::group::{Group, NAME};
+use uringmq_proto::codes::request::{CONTROLLER_ELECT_MASTER, GET_ROUTEINFO_BY_TOPIC};
 
 fn assert_refuses(broker: &mut Node, why: &str) {
     broker.launch();
@@ -52,4 +53,40 @@ fn a_replica_without_controller_mode_does_not_start_or_keeps_what_it_wrote() {
     group.brokers.iter_mut().for_each(Node::start);
     await_finding(group.brokers[1].addr, "divergedLog", "are kept");
     assert_eq!(group.set(), [1].into());
+}
+
+#[test]
+fn a_copy_of_a_masters_store_does_not_start_beside_it() {
+    let mut pair = Pair::new("copied-master", "totalReplicas=2", "");
+    pair.master.start();
+    pair.master.client().sent("T", 0, "", b"x");
+    assert!(pair.master.stop().success());
+    copy_dir(&pair.master.store(), &pair.slave.store());
+    pair.master.start();
+    assert!(eventually(|| pair.namesrv.client().call(GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"").code == 0));
+    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
+    assert_refuses(&mut pair.slave, "is a master too");
+}
+
+#[test]
+fn a_replica_that_other_controllers_elected_does_not_depose_the_master() {
+    let (mut group, other) = (Group::start("own-controllers", 2, ""), Group::start("other-controllers", 0, ""));
+    group.in_sync(&[1, 2]);
+    assert!(group.brokers[1].stop().success());
+    group.in_sync(&[1]);
+    group.client_of_master().send_many("T", 0, "", 5);
+    let before = group.master();
+    let [right, wrong] = [&group, &other].map(|of| format!("controllerAddr={}", of.servers[0].addr));
+    group.brokers[1].set(&right, &wrong);
+    group.brokers[1].launch();
+    let fields =
+        [("clusterName", "DefaultCluster"), ("brokerName", NAME), ("brokerId", "2"), ("designateElect", "true")];
+    assert!(eventually(|| group.brokers[1].log().contains("Check controllerAddr")));
+    assert!(eventually(|| other.controller().call(CONTROLLER_ELECT_MASTER, &fields, b"").code == 0));
+    await_finding(group.brokers[1].addr, "replicaIdentity", "know this store");
+    assert!(group.brokers[1].stop().success());
+    group.brokers[1].set(&wrong, &right);
+    group.brokers[1].start();
+    group.in_sync(&[1, 2]);
+    assert_eq!((group.master(), group.client_of_master().bounds("T", 0)), (before, (0, 5)));
 }
