@@ -109,6 +109,7 @@ public final class Pairs {
                 producer.setMqClientApiTimeout(60_000);
                 producer.setRetryTimesWhenSendFailed(0);
                 producer.start();
+                Checks.await("the master's route", 120, () -> !producer.fetchPublishMessageQueues("TBW102").isEmpty());
                 steps(producer);
             } finally {
                 producer.shutdown();
