@@ -72,7 +72,9 @@ fn a_lone_broker_rebuilds_lost_tables_and_reports_an_old_log() {
     assert!(finding(server.broker, "damagedLogEnd").starts_with("Fault"));
     assert_eq!(server.client().committed("readers", "T", 0), Some(4), "a higher offset would skip new messages");
 
-    std::fs::rename(server.store().join("config"), server.dir.join("moved")).unwrap();
+    // Some saves create the directory again, so a file takes its name.
+    let config = server.store().join("config");
+    assert!(eventually(|| std::fs::remove_dir_all(&config).and_then(|()| std::fs::write(&config, "")).is_ok()));
     server.client().commit("readers", "T", 0, 2);
     await_finding(server.broker, "unsavedTables", "Fault");
 }
