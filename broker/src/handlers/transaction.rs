@@ -1,6 +1,7 @@
 //! END_TRANSACTION (37) on the connection's shard, and RESUME_CHECK_HALF_MESSAGE (323) on the control shard.
 use crate::access::Sender;
 use crate::base::error::{BrokerError, stopping};
+use crate::base::poll;
 use crate::base::responses;
 use crate::control::confirm::confirm;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
@@ -15,7 +16,7 @@ use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{debug, warn};
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
@@ -141,12 +142,9 @@ async fn read_half(
 /// Waits up to `slaveTimeout` for a written record to become readable. A producer can respond to a check before the
 /// replicas have confirmed the copy that it names.
 async fn await_readable(shard: &Shard, phy: u64) {
-    const POLL: Duration = Duration::from_millis(2);
     let is_unconfirmed = || (shard.marks.readable().0..shard.marks.written.load(Ordering::Acquire)).contains(&phy);
-    let (since, timeout) = (Instant::now(), Duration::from_millis(shard.config.borrow().slave_timeout_ms));
-    while is_unconfirmed() && since.elapsed() < timeout && !shard.stopping.is_closed() {
-        shard.sleep(POLL).await;
-    }
+    let timeout = Duration::from_millis(shard.config.borrow().slave_timeout_ms);
+    poll::until(timeout, || !is_unconfirmed() || shard.stopping.is_closed()).await;
 }
 
 fn real_topic<'a>(half: &Record<'a>) -> &'a str {

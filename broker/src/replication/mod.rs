@@ -30,6 +30,7 @@ pub mod pre_online;
 mod qualify;
 mod queue_ends;
 pub(crate) mod replica_state;
+mod scrub_schedule;
 pub mod slave;
 pub(crate) mod state_log;
 pub mod sync_set;

@@ -3,30 +3,27 @@ use super::compacted_files;
 use crate::base::error::stopping;
 use crate::base::findings::Level;
 use crate::delivery::timer;
+use crate::replication::scrub_schedule::{self, SLEEP_MAX};
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
 const FINDING: &str = "derivedScrub";
-const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// The longest sleep, which bounds how late a configuration change is noticed.
-const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// Scrubs periodically until shutdown begins. It does not wait for the commit log's scrub, which can take days.
 pub(super) async fn run(shard: Rc<Shard>) {
-    let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
-    while !shard.stopping.is_closed() {
-        let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
-        shard.sleep(pause.min(SLEEP_MAX)).await;
-        if since.elapsed() >= pause && rate(&shard).is_some() {
+    scrub_schedule::repeat(&shard, async || {
+        let is_on = rate(&shard).is_some();
+        if is_on {
             pass(&shard).await;
-            (since, pause_max) = (Instant::now(), Duration::MAX);
         }
-    }
+        is_on
+    })
+    .await;
 }
 
 async fn pass(shard: &Rc<Shard>) {

@@ -2,28 +2,19 @@
 use super::repair::{self, Start, WINDOW_BYTES};
 use super::{Healing, copies};
 use crate::base::findings::Level;
+use crate::replication::scrub_schedule::{self, SLEEP_MAX};
 use crate::shard::Shard;
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{info, warn};
 
-const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// The longest sleep, which bounds how late a configuration change is noticed.
-const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// Retention removes a file before the start of the log moves, so a failed read counts as damage only after this time.
 const EXPIRY_WAIT: Duration = Duration::from_secs(1);
 
 /// Scrubs the log periodically until shutdown begins.
 pub(super) async fn run(shard: Rc<Shard>) {
-    let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
-    while !shard.stopping.is_closed() {
-        let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
-        shard.sleep(pause.min(SLEEP_MAX)).await;
-        if since.elapsed() >= pause && shard.config().scrub_bytes_per_s > 0 && pass(&shard).await.is_some() {
-            (since, pause_max) = (Instant::now(), Duration::MAX);
-        }
-    }
+    scrub_schedule::repeat(&shard, async || shard.config().scrub_bytes_per_s > 0 && pass(&shard).await.is_some()).await;
 }
 
 /// Scrubs the whole log once; `None` if interrupted. Starts at a random segment, so that frequent restarts do not

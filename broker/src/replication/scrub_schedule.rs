@@ -1,0 +1,19 @@
+//! When the scrubs of the commit log and of the derived files run.
+use crate::shard::Shard;
+use std::time::{Duration, Instant};
+
+const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The longest sleep, which bounds how late a configuration change is noticed.
+pub(super) const SLEEP_MAX: Duration = Duration::from_secs(10);
+
+/// Runs `pass` every `scrubIntervalSeconds` until shutdown begins. One that returns false stays due.
+pub(super) async fn repeat(shard: &Shard, pass: impl AsyncFn() -> bool) {
+    let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
+    while !shard.stopping.is_closed() {
+        let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
+        shard.sleep(pause.min(SLEEP_MAX)).await;
+        if since.elapsed() >= pause && pass().await {
+            (since, pause_max) = (Instant::now(), Duration::MAX);
+        }
+    }
+}
