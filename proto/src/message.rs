@@ -100,7 +100,17 @@ pub mod prop {
         DLQ_ORIGIN_TOPIC = "DLQ_ORIGIN_TOPIC";
         DLQ_ORIGIN_MESSAGE_ID = "DLQ_ORIGIN_MESSAGE_ID";
     }
+
+    /// UringMQ only: the key by which a topic with `dedup.window` recognises a resend. It is a user property, and so
+    /// not in [`ALL`].
+    pub const DEDUP_KEY: &str = "DEDUP_KEY";
+    /// UringMQ only: marks a message that was checked for resends. A send that has it is a copy, and is always stored.
+    /// Applications must be able to pass it on, so it is not in [`ALL`].
+    pub const DEDUP_STAMP: &str = "DEDUP_STAMP";
 }
+
+/// The value of [`prop::DEDUP_STAMP`] on a copy. It is not empty, because clients drop empty properties.
+pub const DEDUP_COPY: &str = "copy";
 
 /// The separator between a property's name and its value.
 pub const NAME_END: char = '\u{1}';

@@ -4,7 +4,9 @@
 pub use crate::compat::errors::in_metadata_attributes::*;
 
 use std::collections::BTreeMap;
-use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig};
+use uringmq_proto::body::topic::{
+    DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig,
+};
 use uringmq_store::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
@@ -85,6 +87,8 @@ const TOPIC_RULES: &[Rule] = &[
     },
     Rule { key: RESERVE_TIME, changeable: true, kind: Kind::Long(-1, i64::MAX) },
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
+    Rule { key: DEDUP_WINDOW, changeable: true, kind: Kind::Long(0, DEDUP_WINDOW_S_MAX as i64) },
+    Rule { key: DEDUP_BY, changeable: true, kind: Kind::OneOf(&["ID", DEDUP_BY_KEY]) },
 ];
 
 /// The supported group attributes. The two `lite.sub.client.*` keys are stored but unused: a proxy enforces the

@@ -15,6 +15,12 @@ text_enum! {
 /// The topic attribute that selects the consume queue type, and its value for batch consume queues.
 pub const QUEUE_TYPE: &str = "queue.type";
 pub const QUEUE_TYPE_BATCH: &str = "BatchCQ";
+/// The topic attribute with the seconds for which a resent message is not stored again, and its largest value.
+pub const DEDUP_WINDOW: &str = "dedup.window";
+pub const DEDUP_WINDOW_S_MAX: u32 = 86_400;
+/// The topic attribute that says how a resend is recognised, and its value for `DEDUP_KEY` alone.
+pub const DEDUP_BY: &str = "dedup.by";
+pub const DEDUP_BY_KEY: &str = "KEY";
 
 /// A topic's configuration on a broker. The numbers are signed, as in Java, and their ranges are not validated here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +60,17 @@ impl TopicConfig {
     pub fn new(name: impl Into<String>, queues: i32) -> Self {
         let topic_name = name.into();
         TopicConfig { topic_name, read_queue_nums: queues, write_queue_nums: queues, ..TopicConfig::default() }
+    }
+
+    /// The value of [`DEDUP_WINDOW`]; 0 if every send is stored.
+    #[inline]
+    pub fn dedup_window_s(&self) -> u32 {
+        self.attributes.get(DEDUP_WINDOW).and_then(|text| text.parse().ok()).unwrap_or(0).min(DEDUP_WINDOW_S_MAX)
+    }
+
+    /// Whether a message without `DEDUP_KEY` is recognised by its id, given a window.
+    pub fn dedups_by_id(&self) -> bool {
+        self.attributes.get(DEDUP_BY).is_none_or(|by| by != DEDUP_BY_KEY)
     }
 }
 
