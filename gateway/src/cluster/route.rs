@@ -93,39 +93,48 @@ impl Route {
         self.groups.iter().any(|group| group.master().is_none())
     }
 
-    pub fn master_of(&self, broker: &str) -> Outcome<&str> {
-        match self.groups.iter().find(|group| group.name == broker) {
-            Some(group) => group.master().ok_or_else(|| Fault {
-                is_unsent: true,
-                ..Fault::new(Code::HaNotAvailable, format!("{broker} has no master"))
-            }),
-            None => {
-                Err(Fault::new(Code::BadRequest, format!("the topic has no queue on a broker named '{broker:.127}'")))
-            }
+    /// The error for a request that has found no queue on `broker`, or on any broker if that is empty. It is temporary
+    /// if a master is missing, and `otherwise` if not.
+    fn no_queue(&self, broker: &str, otherwise: Fault) -> Fault {
+        // A slave that acts as master is listed without the writable queues that its group's share has.
+        let is_served = |name: &str, share: &Share| {
+            self.masters().any(|(group, _)| group.name == name && group.write_queues >= share.queues)
+        };
+        let mut shares = self.shares.iter().filter(|(name, _)| broker.is_empty() || *name == broker);
+        let Some((name, _)) = shares.find(|(name, share)| !is_served(name, share)) else { return otherwise };
+        if self.groups.iter().any(|group| group.name == *name) {
+            return Fault { is_unsent: true, ..Fault::new(Code::HaNotAvailable, format!("{name} has no master")) };
         }
+        Fault::new(Code::HaNotAvailable, format!("{name} is down; if it is retired, run `uringmq admin forgetBroker`"))
+    }
+
+    fn no_writable_queue(&self, broker: &str) -> Fault {
+        self.no_queue(broker, Fault::new(Code::Forbidden, "no writable queue"))
+    }
+
+    pub fn master_of(&self, broker: &str) -> Outcome<&str> {
+        self.masters().find(|(group, _)| group.name == broker).map(|(_, address)| address).ok_or_else(|| {
+            let why = format!("the topic has no queue on a broker named '{broker:.127}'");
+            self.no_queue(broker, Fault::new(Code::BadRequest, why))
+        })
     }
 
     /// Returns the queue for a sharding key. Fails while that queue is unavailable, since another would break the order.
     pub fn queue_of(&self, key: &str) -> Outcome<Target<'_>> {
         let shares = self.shares.iter().map(|(name, share)| (name, share.queues));
-        let (broker, queue) = nth_queue(shares, |count| sharding::queue_of(key, count))?;
-        match self.masters().find(|(group, _)| group.name == *broker && queue < group.write_queues) {
-            Some((_, address)) => Ok(Target { broker, address, queue: queue as i32 }),
-            None => {
-                let why = format!(
-                    "the message's queue is on {broker}, which has no master; \
-                     if it is retired, run `uringmq admin forgetBroker`"
-                );
-                Err(Fault::new(Code::HaNotAvailable, why))
-            }
-        }
+        let chosen = nth_queue(shares, |count| sharding::queue_of(key, count));
+        let (broker, queue) = chosen.ok_or_else(|| self.no_writable_queue(""))?;
+        let master = self.masters().find(|(group, _)| group.name == *broker && queue < group.write_queues);
+        let (_, address) = master.ok_or_else(|| self.no_writable_queue(broker))?;
+        Ok(Target { broker, address, queue: queue as i32 })
     }
 
     /// Picks a writable queue round-robin among the masters whose address `is_wanted` accepts.
     pub fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
         let masters = self.masters().filter(|(_, address)| is_wanted(address));
         let counts = masters.map(|master| (master, master.0.write_queues));
-        let ((group, address), queue) = nth_queue(counts, |count| self.sends.fetch_add(1, Relaxed) % count)?;
+        let chosen = nth_queue(counts, |count| self.sends.fetch_add(1, Relaxed) % count);
+        let ((group, address), queue) = chosen.ok_or_else(|| self.no_writable_queue(""))?;
         Ok(Target { broker: &group.name, address, queue: queue as i32 })
     }
 
@@ -136,8 +145,7 @@ impl Route {
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker.is_empty() || group.name == broker));
         let chosen = groups.clone().nth(if broker.is_empty() { random() % groups.count().max(1) } else { 0 });
         let target = chosen.map(|(group, address)| Target { broker: &group.name, address, queue: -1 });
-        target
-            .ok_or_else(|| Fault { is_unsent: self.lacks_master(), ..Fault::new(Code::Forbidden, "no readable queue") })
+        target.ok_or_else(|| self.no_queue(broker, Fault::new(Code::Forbidden, "no readable queue")))
     }
 }
 
@@ -149,14 +157,14 @@ fn random() -> usize {
 fn nth_queue<T>(
     groups: impl Iterator<Item = (T, usize)> + Clone,
     choose: impl FnOnce(usize) -> usize,
-) -> Outcome<(T, usize)> {
+) -> Option<(T, usize)> {
     let count: usize = groups.clone().map(|(_, queues)| queues).sum();
     let mut index = if count == 0 { 0 } else { choose(count) };
     for (group, queues) in groups {
         if index < queues {
-            return Ok((group, index));
+            return Some((group, index));
         }
         index -= queues;
     }
-    Err(Fault::new(Code::Forbidden, "no writable queue"))
+    None
 }

@@ -112,6 +112,21 @@ fn a_message_group_keeps_its_queue_until_its_broker_is_forgotten() {
 }
 
 #[test]
+fn a_topic_is_forbidden_only_if_no_master_is_missing() {
+    let (names, [a, mut b], grpc) = start("routes-unavailable", "NORMAL");
+    admin(&names, &format!("updateTopicPerm -b {} -t t -p 4", a.addr));
+    let mut from_b = ask("g", "t");
+    from_b.message_queue = grpc.route("t").message_queues.pop();
+    b.kill();
+    let sent = || grpc.try_send(&message("t", "x", |_| {})).unwrap().status.unwrap().code();
+    let codes = || [sent(), grpc.try_receive(&from_b).0.code()];
+    grpc.await_route("t", 2);
+    assert!(eventually(|| codes() == [Code::HaNotAvailable; 2]), "{:?}", codes());
+    admin(&names, "forgetBroker -b b");
+    assert!(eventually(|| codes() == [Code::Forbidden; 2]), "{:?}", codes());
+}
+
+#[test]
 fn a_command_that_moves_message_groups_warns() {
     let (names, [a, b], _) = start("routes-warnings", "FIFO");
     let create_on = |broker: &Node| format!("updateTopic -b {} -t new -a +message.type=FIFO", broker.addr);
