@@ -16,13 +16,17 @@ use std::time::{Duration, Instant};
 
 const LONG: Duration = Duration::from_secs(60);
 
-fn on_both<F: Future<Output = ()> + 'static>(test: fn() -> F) {
+fn backends() -> impl Iterator<Item = Backend> {
     let io_uring = IoBackend::IoUring.select(1).map(|selection| selection.backend);
     if io_uring.is_err() {
         let line = "\nskip  part of uringmq-runtime: io_uring is unavailable [machine]\n";
         std::io::stderr().write_all(line.as_bytes()).unwrap();
     }
-    for backend in io_uring.into_iter().chain([Backend::Epoll]) {
+    io_uring.into_iter().chain([Backend::Epoll])
+}
+
+fn on_both<F: Future<Output = ()> + 'static>(test: fn() -> F) {
+    for backend in backends() {
         let work = move || async move {
             assert_eq!(Backend::current(), backend);
             timeout(LONG, test()).await.expect("the test hangs");
@@ -81,19 +85,22 @@ fn a_timer_is_never_early_and_a_zero_timer_is_ready_at_once() {
     });
 }
 
+async fn socket_is_read_within(steps: u32, step: impl AsyncFn()) {
+    let (mut near, far) = UnixStream::pair().unwrap();
+    let mut far = Stream::adopt(far.into()).unwrap();
+    let mut reader = spawn_local(async move { far.read(&mut [0]).await.unwrap() });
+    yield_to_io().await;
+    near.write_all(b"x").unwrap();
+    for _ in 0..steps {
+        step().await;
+    }
+    assert_eq!(poll_once(&mut reader).await, Some(1));
+}
+
 #[test]
 fn a_busy_task_lets_a_socket_be_read() {
-    on_both(|| async {
-        let (mut near, far) = UnixStream::pair().unwrap();
-        let mut far = Stream::adopt(far.into()).unwrap();
-        let mut reader = spawn_local(async move { far.read(&mut [0]).await.unwrap() });
-        yield_to_io().await;
-        near.write_all(b"x").unwrap();
-        for _ in 0..3 {
-            yield_to_io().await;
-        }
-        assert_eq!(poll_once(&mut reader).await, Some(1));
-    });
+    on_both(|| socket_is_read_within(3, yield_to_io));
+    on_both(|| socket_is_read_within(3 * timer::STEPS_PER_YIELD, yield_if_needed));
 }
 
 #[test]
@@ -141,6 +148,17 @@ fn blocking_calls_keep_their_order() {
 }
 
 #[test]
+fn a_call_on_its_own_thread_holds_up_no_other_call() {
+    on_both(|| async {
+        let (release, released) = mpsc::channel();
+        let slow = spawn_local(blocking::on_own_thread(move || released.recv()));
+        let value = blocking::on_own_thread(|| 7).await.unwrap();
+        blocking::in_order(move || release.send(value)).await.unwrap();
+        assert_eq!(slow.await.unwrap(), Ok(7));
+    });
+}
+
+#[test]
 fn a_log_write_does_not_wait_for_stalled_reads() {
     let test = || async {
         let (release, released) = mpsc::channel::<()>();
@@ -164,8 +182,12 @@ fn pool_threads_do_not_inherit_the_pinning() {
         Vec::from_iter((0..CpuSet::count()).filter(|cpu| set.is_set(*cpu).unwrap()))
     };
     let all = cpus();
-    let work = move || async move { (cpus(), blocking::in_order(cpus).await) };
-    assert_eq!(Executor::new(Backend::Epoll, "test").cpu(Some(all[0])).run(work).unwrap(), (vec![all[0]], all));
+    let work =
+        move || async move { [cpus(), blocking::in_order(cpus).await, blocking::on_own_thread(cpus).await.unwrap()] };
+    for backend in backends() {
+        let found = Executor::new(backend, "test").rings(64, 64 << 10).cpu(Some(all[0])).run(work).unwrap();
+        assert_eq!(found, [&all[..1], &all[..], &all[..]], "{backend:?}");
+    }
     assert!(Executor::new(Backend::Epoll, "test").cpu(Some(CpuSet::count())).run(work).is_err());
 }
 

@@ -1,6 +1,7 @@
 //! Timers, and yields to other tasks and to I/O.
 use crate::Backend;
 use futures_lite::future::{or, poll_once};
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -55,12 +56,17 @@ pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Optio
     or(async { Some(work.await) }, elapsed).await
 }
 
-/// Lets other tasks run if this one has used up its time slice or budget. It is cheap enough for every iteration of a
-/// loop.
+/// One in this many calls of [`yield_if_needed`] on a thread yields.
+pub(crate) const STEPS_PER_YIELD: u32 = 32;
+
+/// Calls [`yield_to_io`] every few steps. It is cheap enough for every iteration of a loop.
 pub async fn yield_if_needed() {
-    match Backend::current() {
-        Backend::IoUring => glommio::yield_if_needed().await,
-        Backend::Epoll => tokio::task::coop::consume_budget().await,
+    thread_local! {
+        static STEPS: Cell<u32> = const { Cell::new(0) };
+    }
+    STEPS.set((STEPS.get() + 1) % STEPS_PER_YIELD);
+    if STEPS.get() == 0 {
+        yield_to_io().await;
     }
 }
 

@@ -24,7 +24,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -204,7 +204,7 @@ impl Io for GlommioIo {
 
     async fn sync_all(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.run_blocking(move || {
+        let sync = move || {
             let mut filesystems = BTreeMap::from([(std::fs::metadata(&dir)?.dev(), dir.clone())]);
             for path in std::fs::read_dir(&dir)?.flatten().map(|entry| entry.path()) {
                 if let Some(found) = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_dir) {
@@ -216,8 +216,12 @@ impl Io for GlommioIo {
                 // SAFETY: the descriptor is open for the whole call, which takes no pointers.
                 if unsafe { libc::syncfs(dir.as_raw_fd()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
             })
-        })
-        .await
+        };
+        // This can take seconds, during which the shard must still create segments and directories.
+        match blocking::on_own_thread(sync.clone()).await {
+            Ok(synced) => synced,
+            Err(_) => self.run_blocking(sync).await,
+        }
     }
 
     async fn set_modified(&self, path: &Path, ms: i64) -> io::Result<()> {
@@ -335,24 +339,24 @@ impl GlommioFile {
         Ok(self.synced.get().expect("set above"))
     }
 
-    /// Makes a system call on the descriptor that glommio has no operation for. `call` returns 0 for success.
-    async fn system_call(&self, call: impl FnOnce(RawFd) -> i32 + Send + 'static) -> io::Result<()> {
-        let checked = move |descriptor| if call(descriptor) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
-        self.with_descriptor(checked).await
-    }
-
-    async fn with_descriptor(&self, call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static) -> io::Result<()> {
-        let descriptor = self.kind.descriptor();
-        match &self.kind {
-            Kind::Plain(file) => file.change(move |file| call(file.as_raw_fd())).await,
-            _ if self.blocking => call(descriptor),
-            _ => blocking::in_order(move || call(descriptor)).await,
+    /// Makes a blocking call on the file. The call owns its descriptor: it outlives a cancelled caller, and by then the
+    /// number of this file's descriptor may belong to another file.
+    async fn change(&self, call: impl FnOnce(&std::fs::File) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        if let Kind::Plain(file) = &self.kind {
+            return file.change(call).await;
         }
+        // SAFETY: `self` keeps the descriptor open while it is duplicated.
+        let file = std::fs::File::from(unsafe { BorrowedFd::borrow_raw(self.kind.descriptor()) }.try_clone_to_owned()?);
+        if self.blocking { call(&file) } else { blocking::in_order(move || call(&file)).await }
     }
 
     async fn fallocate(&self, mode: i32, from: u64, to: u64) -> io::Result<()> {
-        // SAFETY: the caller keeps the file open until the call returns, and `fallocate` takes no pointers.
-        self.system_call(move |file| unsafe { libc::fallocate(file, mode, from as i64, (to - from) as i64) }).await
+        self.change(move |file| {
+            // SAFETY: `file` is open for the whole call, which takes no pointers.
+            let status = unsafe { libc::fallocate(file.as_raw_fd(), mode, from as i64, (to - from) as i64) };
+            if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        })
+        .await
     }
 
     /// Zeroes `from..to` using the `fallocate` mode `how`. Writes zeros instead if the file system does not support
@@ -461,8 +465,7 @@ impl File for GlommioFile {
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
         // An allocation that fails takes all free blocks first, and would make the saves of small files fail too.
         let added = bytes.saturating_sub(self.len().await?);
-        // SAFETY: the caller keeps the file open until the call returns.
-        self.with_descriptor(move |file| super::space::require(unsafe { BorrowedFd::borrow_raw(file) }, added)).await?;
+        self.change(move |file| super::space::require(file.as_fd(), added)).await?;
         let allocated = match &self.kind {
             Kind::Direct(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
             Kind::Buffered(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
@@ -475,12 +478,8 @@ impl File for GlommioFile {
     }
 
     async fn set_len(&self, bytes: u64) -> io::Result<()> {
-        match &self.kind {
-            Kind::Direct(file) => file.truncate(bytes).await,
-            Kind::Buffered(file) => file.truncate(bytes).await,
-            Kind::Plain(file) => return file.change(move |file| file.set_len(bytes)).await,
-        }
-        .map_err(os_error)
+        // glommio's `truncate` would pass a bare descriptor to its blocking thread.
+        self.change(move |file| file.set_len(bytes)).await
     }
 
     /// ext4, XFS and btrfs just mark the range as unwritten extents. On file systems without that support, zeros are
@@ -512,8 +511,7 @@ impl File for GlommioFile {
 
     async fn sync(&self) -> io::Result<()> {
         self.note(OpKind::SyncStart, 0, 0);
-        // SAFETY: the caller keeps the file open until the call returns, and `fsync` takes no pointers.
-        self.system_call(|file| unsafe { libc::fsync(file) }).await?;
+        self.change(std::fs::File::sync_all).await?;
         self.note(OpKind::SyncEnd, 0, 0);
         Ok(())
     }

@@ -2,12 +2,13 @@
 //! read.
 
 use crate::log_files::{SEGMENT_BYTES, config, key, record, scan};
+use futures_lite::future::poll_once;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::Executor;
-use uringmq_runtime::{spawn_local, yield_if_needed};
+use uringmq_runtime::{blocking, spawn_local, yield_if_needed};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Appender;
 use uringmq_store::io::glommio::{GlommioIo, OpKind, OpLog};
@@ -308,4 +309,30 @@ fn a_filesystem_without_direct_io_answers_with_an_error_or_falls_back() {
         assert_eq!(scan(GlommioIo::new(), &config, 0).await.records, [placed]);
     });
     drop(dir);
+}
+
+#[test]
+fn a_cancelled_change_does_not_reach_the_file_that_reuses_its_descriptor() {
+    let dir = Dir::new("cancelled");
+    let root = dir.0.clone();
+    run(move || async move {
+        let io = GlommioIo::new();
+        let how = Open { access: Access::Create, direct: false };
+        let other = root.join("other");
+        std::fs::write(&other, [1; 4096]).unwrap();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _stalled = spawn_local(blocking::in_order(move || released.recv()));
+
+        let closed = io.open(&root.join("closed"), how).await.unwrap();
+        let _ = poll_once(closed.punch_hole(0, 4096)).await;
+        let _ = poll_once(closed.set_len(0)).await;
+        drop(closed);
+        let mut handles = Vec::new();
+        for _ in 0..32 {
+            handles.push(io.open(&other, how).await.unwrap());
+        }
+        drop(release);
+        blocking::in_order(|| ()).await;
+        assert_eq!(std::fs::read(&other).unwrap(), [1; 4096]);
+    });
 }
