@@ -3,6 +3,9 @@
 //!
 //! Both give tasks glommio's behaviour. A spawned task runs at once up to its first wait, which keeps requests in
 //! order, and a dropped task is cancelled. Every function here uses the back end of the calling thread.
+//!
+//! glommio does not promise to run a new task at once, nor tokio to poll I/O during a yield. So the versions of both
+//! are pinned, and this crate's tests check those two properties.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod blocking;
 mod erased;
