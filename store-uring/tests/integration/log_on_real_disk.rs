@@ -2,7 +2,7 @@
 //! read.
 
 use crate::log_files::{SEGMENT_BYTES, config, key, record, scan};
-use futures_lite::future::poll_once;
+use futures_util::future::poll_immediate;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -324,8 +324,8 @@ fn a_cancelled_change_does_not_reach_the_file_that_reuses_its_descriptor() {
         let _stalled = spawn_local(blocking::in_order(move || released.recv()));
 
         let closed = io.open(&root.join("closed"), how).await.unwrap();
-        let _ = poll_once(closed.punch_hole(0, 4096)).await;
-        let _ = poll_once(closed.set_len(0)).await;
+        let _ = poll_immediate(closed.punch_hole(0, 4096)).await;
+        let _ = poll_immediate(closed.set_len(0)).await;
         drop(closed);
         let mut handles = Vec::new();
         for _ in 0..32 {
