@@ -17,7 +17,6 @@ pub use compat::*;
 pub use config::NamesrvConfig;
 
 use disk::{DiskError, Saver};
-use futures_lite::future::or;
 use known::KnownBrokers;
 use kv::Kv;
 use route_table::{MinIdNotice, RouteTable};
@@ -43,7 +42,7 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
-use uringmq_runtime::{Executor, Semaphore, Timer, blocking, spawn_local};
+use uringmq_runtime::{Executor, Semaphore, blocking, spawn_local, timeout};
 use uringmq_security::Transport;
 use uringmq_security::tls::TlsError;
 
@@ -343,20 +342,16 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     Ok(addr)
 }
 
-async fn sleep(time: Duration) {
-    Timer::new(time).await;
-}
-
 async fn hold_routes(server: Rc<Namesrv>, gate: Rc<Gate>) {
     server.warm_up.begin();
-    or(sleep(warm_up::TIME), gate.closed()).await;
+    timeout(warm_up::TIME, gate.closed()).await;
     server.warm_up.end(&*server);
 }
 
 async fn scan_until_closed(server: Rc<Namesrv>, gate: Rc<Gate>) {
     while !gate.is_closed() {
         let pause = Duration::from_millis(server.config.borrow().scan_ms);
-        or(sleep(pause), gate.closed()).await;
+        timeout(pause, gate.closed()).await;
         if !gate.is_closed() {
             server.scan();
         }
@@ -369,9 +364,9 @@ async fn close_connections(server: Rc<Namesrv>, gate: Rc<Gate>) {
         server.saver.idle().await;
         drop(server.config_file.acquire_permit(1).await);
     };
-    or(saved, sleep(STOP_MAX)).await;
+    timeout(STOP_MAX, saved).await;
     server.conns.close_all("the name server is shutting down");
-    or(server.conns.emptied(), sleep(STOP_MAX)).await;
+    timeout(STOP_MAX, server.conns.emptied()).await;
 }
 
 /// Runs a NameServer on its own executor until `stop` resolves, and returns the process exit code. `ready` is called

@@ -1,7 +1,6 @@
 //! Runs a blocking call, or work that grows with a table, on a new thread, so that the shard keeps serving requests.
 //! The executor's blocking thread is not used, because the store's directory operations would queue behind that work.
 use uringmq_runtime::blocking::Worker;
-pub(crate) use uringmq_runtime::blocking::on_own_thread as try_off_shard;
 
 /// Work on up to this many entries takes less than a millisecond, so it runs on the shard's own thread.
 pub(crate) const INLINE_ENTRIES_MAX: usize = 500;

@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
-use uringmq_runtime::{Task, Timer, spawn_local};
+use uringmq_runtime::{Task, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::journal::{self, Journal, JournalPosition, Journaled, Patch, Replayed};
 
@@ -183,7 +183,7 @@ async fn run<T: Table>(shard: Rc<Shard>) {
             }
         };
         let due = async {
-            or(file.saver.due(), async { _ = Timer::new(tick.saturating_duration_since(Instant::now())).await }).await;
+            timeout(tick.saturating_duration_since(Instant::now()), file.saver.due()).await;
             None
         };
         if let Some((position, outcome)) = or(folded, due).await {

@@ -43,7 +43,6 @@ use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
 use crate::shard::tables::GroupChange;
-use futures_lite::future;
 use journaled::JournaledFile;
 use making::{Deletions, PendingCreations};
 use offsets_file::OffsetsFile;
@@ -64,7 +63,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names::{self, BootNames};
 use uringmq_proto::types::{PhyOffset, TopicId};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::Io as _;
@@ -625,10 +624,7 @@ pub async fn stop(shard: &Rc<Shard>) -> Result<(), BrokerError> {
 async fn keep_filters(shard: Rc<Shard>) {
     let control = shard.get::<Control>();
     while !is_stopping(&shard) {
-        let scan = async {
-            Timer::new(SCAN).await;
-        };
-        future::or(control.filters_changed.wait(), scan).await;
+        timeout(SCAN, control.filters_changed.wait()).await;
         let unpublished_table = {
             let mut filters = control.filters.borrow_mut();
             let unused_before_ms = shard.steady_ms().saturating_sub(shard.config.borrow().filter_keep_ms);

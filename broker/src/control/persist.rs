@@ -9,7 +9,7 @@ pub use crate::compat::in_control_persist::*;
 pub use crate::control::offsets_file::OffsetsFile;
 use crate::control::table_file::TableFile;
 pub use crate::control::table_file::{Watch, path};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, timeout};
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::off_shard::run_off_shard;
@@ -21,7 +21,6 @@ use crate::control::{
 };
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
-use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -151,10 +150,7 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
     let saver = saver(control);
     saver.table.note(&shard, saver.file).await;
     loop {
-        let retry = async {
-            Timer::new(RETRY).await;
-        };
-        future::or(saver.due(), retry).await;
+        timeout(RETRY, saver.due()).await;
         let ticket = saver.ticket();
         let outcome = saver.table.save(&shard, saver.file, async { Ok(text(control)) }).await;
         saver.finish(ticket, outcome.map(drop));
@@ -340,7 +336,7 @@ pub(crate) async fn save_start(shard: &Rc<Shard>) {
             return first.get::<Control>().offsets_due.set();
         }
         let saving = spawn_local(async move { save_or_warn(&first).await }).detach();
-        future::or(async { _ = saving.await }, async { _ = Timer::new(START_WAIT_MAX).await }).await;
+        timeout(START_WAIT_MAX, saving).await;
     };
     shard.run_on(0, save).await;
 }
@@ -358,10 +354,10 @@ pub async fn save_offsets_periodically(shard: Rc<Shard>) {
     let (mut shortest, mut longest) = (Duration::ZERO, OFFSETS_FIRST.min(period));
     loop {
         let early = async {
-            Timer::new(shortest).await;
+            sleep(shortest).await;
             shard.get::<Control>().offsets_due.wait().await;
         };
-        future::or(early, async { _ = Timer::new(longest).await }).await;
+        timeout(longest, early).await;
         if is_stopping(&shard) {
             return;
         }

@@ -1,16 +1,16 @@
 //! Shared types for carrying messages forward. Before retention deletes the oldest commit log segment, each delivery
 //! service stores its pending messages from that segment again and reports the counts. `server/expiry.rs` lists the
 //! services.
+use crate::base::poll;
 use crate::shard::Shard;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
 
 /// How long retention waits for another task. The wait is bounded because that task may need the disk space that
 /// retention is about to free.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(1);
 /// A batch of copied messages ends with the record that brings it to this size. Such a batch is small enough to reach
 /// the writer in one submission, so no copy is stored after one that the writer rejected.
 const BATCH_BYTES: u32 = 128 << 10;
@@ -110,15 +110,5 @@ pub(crate) fn batch_len(sizes: impl Iterator<Item = u32>) -> usize {
 
 /// Waits until `holds` is true. Returns false after [`WAIT_TIMEOUT`], or when shutdown begins.
 pub(crate) async fn wait_until(shard: &Shard, holds: impl Fn() -> bool) -> bool {
-    let begun = Instant::now();
-    while !shard.stopping.is_closed() {
-        if holds() {
-            return true;
-        }
-        if begun.elapsed() >= WAIT_TIMEOUT {
-            break;
-        }
-        shard.sleep(POLL).await;
-    }
-    false
+    poll::until(WAIT_TIMEOUT, || shard.stopping.is_closed() || holds()).await && !shard.stopping.is_closed()
 }

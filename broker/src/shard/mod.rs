@@ -52,7 +52,6 @@ use crate::shard::clients::Origin;
 use crate::shard::mesh::{Forward, Mesh, Msg};
 use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
-use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -64,7 +63,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::io::Io as _;
 use uringmq_store::turn::AsyncLock;
 
@@ -263,10 +262,7 @@ impl Shard {
     }
     /// Sleeps for `time`, or until shutdown begins.
     pub async fn sleep(&self, time: Duration) {
-        let timer = async {
-            Timer::new(time).await;
-        };
-        future::or(timer, self.stopping.closed()).await;
+        timeout(time, self.stopping.closed()).await;
     }
 
     /// Runs `job` on shard `to` and returns its result, or `None` during shutdown. It allocates, so use it only on slow

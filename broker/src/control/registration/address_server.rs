@@ -1,11 +1,11 @@
 //! Fetches the list of NameServers from an address server: one HTTP GET, whose response has the list in its first line.
-use crate::base::off_shard::try_off_shard;
 use crate::config::{HostPort, NamesrvAddrs};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use thiserror::Error;
 use ureq::Agent;
 use uringmq_proto::settings::ConfigValue;
+use uringmq_runtime::blocking::on_own_thread;
 
 /// The timeout of the whole HTTP request, including redirects. ureq divides it among a host's addresses, so that an
 /// unresponsive address leaves time for the next.
@@ -52,7 +52,7 @@ impl From<ureq::Error> for FetchError {
 
 /// Fetches the NameServer list from `url` on another thread. An empty list is an error.
 pub(super) async fn fetch(url: String) -> Result<Vec<HostPort>, FetchError> {
-    list_of(&try_off_shard(move || get(&url)).await??)
+    list_of(&on_own_thread(move || get(&url)).await??)
 }
 
 /// Sends an HTTP GET and returns the response body. Blocks for at most [`TIMEOUT`].

@@ -1,13 +1,13 @@
 //! Applies updates of `brokerIP1` and `listenPort` to the routes, while the socket stays. Test harnesses send them once
 //! they know a container's mapped port. A replica keeps its address until it restarts, since its group depends on it.
 use super::resolve;
-use crate::base::off_shard::try_off_shard;
 use crate::config::{HostPort, Machine, check_host};
 use crate::control::settings;
 use crate::shard::Shard;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_runtime::blocking::on_own_thread;
 
 fn is_alone(shard: &Shard) -> bool {
     let config = shard.config();
@@ -58,6 +58,6 @@ async fn listening_ips(shard: &Shard) -> Vec<IpAddr> {
     if !bound.is_unspecified() {
         return vec![bound, shard.store_host.ip()];
     }
-    let all = try_off_shard(|| Machine::this().addresses).await.unwrap_or_default();
+    let all = on_own_thread(|| Machine::this().addresses).await.unwrap_or_default();
     all.iter().map(|address| address.ip).filter(|ip| !ip.is_loopback()).chain([shard.store_host.ip()]).collect()
 }

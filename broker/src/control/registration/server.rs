@@ -2,7 +2,6 @@
 //! NameServer has its own task, so an unreachable NameServer does not delay the others.
 use crate::config::HostPort;
 use crate::control::registration::resolve::{close_if_moved, look_up};
-use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +13,7 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};
-use uringmq_runtime::Timer;
+use uringmq_runtime::{sleep, timeout};
 
 /// The backoff after the first failure. It doubles up to `PAUSE_LAST`.
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
@@ -135,16 +134,12 @@ impl Server {
     /// Waits until `due`, or until there are changes to register. After a failure, first waits out the backoff.
     pub async fn wait(&self, due: Instant) {
         if let Some(at) = self.not_before.take() {
-            Timer::new(at.saturating_duration_since(Instant::now())).await;
+            sleep(at.saturating_duration_since(Instant::now())).await;
         }
         if *self.pending.borrow() != PendingChanges::Nothing {
             return;
         }
-        let wakeup = self.wakeup.wait();
-        let timer = async {
-            Timer::new(due.saturating_duration_since(Instant::now())).await;
-        };
-        future::or(wakeup, timer).await;
+        timeout(due.saturating_duration_since(Instant::now()), self.wakeup.wait()).await;
     }
 
     /// Records a successful registration. Returns true if the NameServer was down or untried before.

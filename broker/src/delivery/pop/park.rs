@@ -25,7 +25,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_runtime::{Timer, spawn_local, yield_to_io};
+use uringmq_runtime::{spawn_local, yield_to_io};
 
 /// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
@@ -133,10 +133,7 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
         let first_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
         let next_ms = first_ms.into_iter().chain(state.again_ms).min();
         let wait_ms = next_ms.map_or(0, |until| until - shard.steady_ms()).clamp(1, pause_ms);
-        let timer = async {
-            Timer::new(Duration::from_millis(wait_ms as u64)).await;
-        };
-        future::or(future::or(list.woken.wait(), timer), shard.stopping.closed()).await;
+        future::or(list.woken.wait(), shard.sleep(Duration::from_millis(wait_ms as u64))).await;
         (try_first, empty_attempts) = (true, 0);
     }
     shard.get::<Pop>().parked.lists.borrow_mut().remove(&list.key);

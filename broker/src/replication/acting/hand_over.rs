@@ -2,6 +2,7 @@
 //! starts (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one
 //! log, so each report names the last record of its log and is accepted only by a broker that has that exact record.
 //! Runs on shard 0.
+use crate::base::poll;
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_replication_acting_hand_over::*;
 use crate::control::peers::PeerError;
@@ -18,12 +19,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 
 /// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
@@ -34,7 +34,6 @@ const FILE: &str = "escaped.json";
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest wait for in-flight sends to finish, or for written records to become readable.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(10);
 
 /// Why a hand-over report is not available.
 #[derive(Debug, thiserror::Error)]
@@ -109,15 +108,8 @@ impl Report {
         // If the report's last record is written but not yet synced here, wait until it is readable. A reconnected
         // slave can receive records before this master has synced them.
         let unsynced = || shard.marks.readable().0..shard.marks.written.load(Ordering::Acquire);
-        wait_while(SETTLE_MAX, || unsynced().contains(&last.phy)).await;
+        poll::until(SETTLE_MAX, || !unsynced().contains(&last.phy)).await;
         Ok(anchor_at(shard, last.phy).await?.is_some_and(|(anchor, _)| anchor == last))
-    }
-}
-
-async fn wait_while(most: Duration, waits: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while waits() && begun.elapsed() < most {
-        sleep(POLL).await;
     }
 }
 
@@ -134,7 +126,7 @@ pub async fn save(shard: &Rc<Shard>) {
 /// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
 pub async fn stop_acting(shard: &Shard) {
     crate::replication::acting::set_acting(shard, false);
-    wait_while(SETTLE_MAX, || shard.get::<Escape>().under_way.get() > 0).await;
+    poll::until(SETTLE_MAX, || shard.get::<Escape>().under_way.get() == 0).await;
 }
 
 /// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
@@ -185,7 +177,7 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
 /// Returns the addresses of this master's slaves, merged from all NameServers that respond.
 async fn slaves(shard: &Shard) -> BTreeSet<String> {
     let (config, registration) = (shard.config(), &shard.get::<Control>().registration);
-    wait_while(REPORT_TIMEOUT, || matches!(registration.up(), (0, 1..))).await;
+    poll::until(REPORT_TIMEOUT, || !matches!(registration.up(), (0, 1..))).await;
     let groups = registration.groups(&config.cluster_name, &config.broker_name).await;
     if groups.is_empty() {
         warn!("no NameServer returned the slave list; messages that slaves delivered may be redelivered");
