@@ -521,6 +521,14 @@ pub fn stated_bytes(bytes: &[u8]) -> Option<usize> {
     matches!(head as u32, MAGIC_V1 | MAGIC_V2).then_some((head >> 32) as usize)
 }
 
+/// Returns the first position at which [`stated_bytes`] finds a record's head. After damage, the log continues at the
+/// first such position whose record is intact and states its own offset. A head can begin in the last 7 bytes unseen.
+#[doc(hidden)]
+pub fn find_head(bytes: &[u8]) -> Option<usize> {
+    let [first, ..] = MAGIC_V1.to_be_bytes();
+    memchr::memchr_iter(first, bytes.get(size_of::<u32>()..)?).find(|at| stated_bytes(&bytes[*at..]).is_some())
+}
+
 /// Returns a record's physical offset field, or `None` if `bytes` is too short.
 pub fn stated_offset(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*bytes.get(PHY_OFFSET_AT..)?.first_chunk()?))

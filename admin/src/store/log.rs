@@ -4,16 +4,13 @@
 //! CRC and stored offset must all be valid.
 use super::ToolError;
 use super::files::{SegmentFile, SegmentFiles, read_at};
-use memchr::memmem::Finder;
 use std::fs::File;
 use std::path::PathBuf;
-use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
+use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, Record, RecordError};
 
 const READ_BYTES: usize = 1 << 20;
 /// A record that claims a larger size is treated as damaged.
-const RECORD_BYTES_MAX: usize = 256 << 20;
-/// The byte offset of the magic code within a record.
-const MAGIC_AT: usize = 4;
+const RECORD_BYTES_MAX: usize = uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 
 /// The result of one step of a log scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,14 +42,12 @@ pub(crate) struct LogScanner<'a> {
     file: Option<(PathBuf, File)>,
     buf: Vec<u8>,
     buf_at: u64,
-    finder: Finder<'static>,
     ended: bool,
 }
 
 impl<'a> LogScanner<'a> {
     /// Starts a scan at offset `at`, which must be the start of a record or of a segment.
     pub(crate) fn new(log: &'a SegmentFiles, at: u64, check_crc: bool) -> Self {
-        const COMMON: &[u8] = &[0xDA, 0xA3, 0x20];
         LogScanner {
             log,
             check_crc,
@@ -62,7 +57,6 @@ impl<'a> LogScanner<'a> {
             file: None,
             buf: Vec::new(),
             buf_at: 0,
-            finder: Finder::new(COMMON),
             ended: false,
         }
     }
@@ -206,28 +200,19 @@ impl<'a> LogScanner<'a> {
         self.at += 1;
         while self.enter()? {
             let part = self.part();
-            let finder = self.finder.clone();
-            let here = self.at;
             let bytes = self.load(READ_BYTES)?;
             let seen = bytes.len();
-            match finder.find(bytes).filter(|found| *found >= MAGIC_AT) {
+            match record::find_head(bytes) {
                 Some(found) => {
-                    // The magic code's last byte may lie beyond the buffer.
-                    let may_be_record = bytes[found..]
-                        .first_chunk()
-                        .is_none_or(|magic| matches!(u32::from_be_bytes(*magic), MAGIC_V1 | MAGIC_V2));
-                    self.at = here + (found - MAGIC_AT) as u64;
-                    if may_be_record && matches!(self.probe()?, Probe::Record(_)) {
+                    self.at += found as u64;
+                    if matches!(self.probe()?, Probe::Record(_)) {
                         return Ok(true);
                     }
-                    self.at = here + (found - MAGIC_AT) as u64 + 1;
+                    self.at += 1;
                 }
-                // This magic code would belong to a record that starts before the current offset, which was already
-                // checked.
-                None if finder.find(bytes).is_some() => self.at += 1,
-                None if here + seen as u64 >= part.end() => self.at = part.end(),
+                None if self.at + seen as u64 >= part.end() => self.at = part.end(),
                 // Overlap the reads, because a record header may span two of them.
-                None => self.at += seen.saturating_sub(2 * MAGIC_AT).max(1) as u64,
+                None => self.at += seen.saturating_sub(BLANK_BYTES_MIN).max(1) as u64,
             }
         }
         Ok(false)

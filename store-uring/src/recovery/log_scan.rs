@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use uringmq_proto::record::{self, Found, MAGIC_V1, MAGIC_V2, Record, RecordError};
+use uringmq_proto::record::{self, Found, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 
 /// Maximum size of one read. Larger reads can hang on older kernels.
@@ -389,7 +389,7 @@ impl<'a, I: Io> Cursor<'a, I> {
             }
             self.load(READ_BYTES.min(segment_end - self.at) as usize).await?;
             let bytes = &self.buf[(self.at - self.buf_at) as usize..];
-            match find_magic(bytes) {
+            match record::find_head(bytes) {
                 Some(found) => {
                     let here = self.at + found as u64;
                     self.seek(here);
@@ -486,12 +486,6 @@ impl<'a, I: Io> Cursor<'a, I> {
         self.file = Some((segment, file.clone()));
         Ok(file)
     }
-}
-
-/// Returns the first position at which a record could start: 4 bytes before a magic code.
-fn find_magic(bytes: &[u8]) -> Option<usize> {
-    let (v1, v2) = (MAGIC_V1.to_be_bytes(), MAGIC_V2.to_be_bytes());
-    bytes.get(4..)?.windows(4).position(|w| w[0] == v1[0] && (w == v1 || w == v2))
 }
 
 #[cfg(all(test, feature = "sim"))]
