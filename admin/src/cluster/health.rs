@@ -45,6 +45,7 @@ impl Cluster {
 pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
     let (mut checks, brokers) = of_name_servers(cluster);
     checks.extend(cluster.missing_brokers().iter().map(|broker| of_missing(broker).about(Area::Replicas)));
+    checks.extend(of_memory(cluster));
     let mut seen = Vec::new();
     for broker in &brokers {
         let subject = format!("{} at {}", broker.name, broker.address);
@@ -61,7 +62,7 @@ pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
     let mut leaders = Vec::new();
     for replicas in seen.chunk_by(|a, b| a.broker.name == b.broker.name) {
         let leader = replicas[0].broker;
-        checks.extend((replicas.len() > 1).then(|| of_agreement(&leader.name, replicas)));
+        checks.extend(of_agreement(&leader.name, replicas));
         checks.extend(servers::check(cluster, leader, &seen));
         leaders.push(leader);
     }
@@ -150,13 +151,16 @@ fn of_unseen(subject: &str, failure: Failure) -> Check {
     Check::fail(subject, failure.text, remedy).about(Area::Replicas)
 }
 
-fn of_agreement(name: &str, replicas: &[Configured<'_>]) -> Check {
+fn of_agreement(name: &str, replicas: &[Configured<'_>]) -> Option<Check> {
+    let count = replicas.iter().filter(|replica| !replica.config.is_empty()).count();
+    if count < 2 {
+        return None;
+    }
     let found = agreement::differences(replicas);
     if found.is_empty() {
-        let count = replicas.iter().filter(|replica| !replica.config.is_empty()).count();
-        return Check::ok(name, format!("{count} of its replicas agree on the keys that should be equal"));
+        return Some(Check::ok(name, format!("{count} of its replicas agree on the keys that should be equal")));
     }
-    Check::warn(name, format!("{}; give all replicas the same values", found.join("; ")), "")
+    Some(Check::warn(name, format!("{}; give all replicas the same values", found.join("; ")), ""))
 }
 
 fn of_outside_address(one: &Configured<'_>, all: &[Configured<'_>]) -> Option<Check> {
@@ -170,6 +174,13 @@ fn of_outside_address(one: &Configured<'_>, all: &[Configured<'_>]) -> Option<Ch
         format!("has no outsideAddress, unlike {}, so outside clients get its inside address", other.broker.address),
         "Set outsideAddress on every broker.",
     ))
+}
+
+/// Apache's NameServer forgets a broker that is down, so the loss of a whole group would pass unseen.
+fn of_memory(cluster: &Cluster) -> Option<Check> {
+    let remembers = |address: &String| cluster.ok(address, request::GET_MISSING_BROKERS, &[], b"").is_ok();
+    let check = Check::unchecked("NameServers", "brokers that are down", "no NameServer lists them");
+    (!cluster.namesrv.iter().any(remembers)).then_some(check.about(Area::Replicas))
 }
 
 fn of_missing(broker: &MissingBroker) -> Check {
