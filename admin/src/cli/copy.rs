@@ -25,6 +25,9 @@ pub(super) struct CopyArgs {
     /// For compaction topics, also send each key's newest message, unless another group has a newer one
     #[arg(id = "withState", long, requires = "chosen")]
     with_state: bool,
+    /// Also copy ordered topics, whose keys then move to other queues; pause their producers first
+    #[arg(id = "moveKeys", long)]
+    move_keys: bool,
     /// Replace what the target has with other values
     #[arg(long)]
     overwrite: bool,
@@ -37,7 +40,8 @@ pub(super) struct CopyArgs {
 }
 
 pub(super) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Result<()> {
-    let CopyArgs { ref from, ref to, ref topics, all_topics, with_state, overwrite, recreate, dry_run } = *args;
+    let CopyArgs { ref from, ref to, ref topics, all_topics, with_state, move_keys, overwrite, recreate, dry_run } =
+        *args;
     if from == to {
         return Err(Error::Usage("--from and --to name the same group"));
     }
@@ -46,7 +50,7 @@ pub(super) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Resul
     if with_state && !dry_run && !source.is_draining {
         return Err(Error::Usage("--withState needs a source that takes no sends; drain it first"));
     }
-    let options = Options { topics, all_topics, overwrite, recreate, with_state, dry_run };
+    let options = Options { topics, all_topics, overwrite, recreate, with_state, move_keys, dry_run };
     let steps = cluster.copy_holdings(&source, &master_named(cluster, to)?, &options)?;
     out.finish(&steps)?;
     match steps.iter().filter(|step| step.needs.is_some()).count() {

@@ -33,7 +33,7 @@ pub(super) struct DrainArgs {
     /// Repeat until no message is left; the status is 1 if stopping is still not safe then
     #[arg(long)]
     wait: bool,
-    /// Do not count dead letters and other topics on which no group has offsets
+    /// Do not count dead letters and other topics on which no group has offsets, or that are broadcast
     #[arg(id = "ignoreUnread", long)]
     ignore_unread: bool,
     /// Give up the topics, compacted state, consumer groups, users and settings that the other groups lack
@@ -120,7 +120,7 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
         ),
         (
             !args.ignore_unread && (unread > 0 || report.omitted > 0),
-            "topics or dead letters have no consumer group",
+            "topics or dead letters have no consumer group, or a broadcasting one",
             "keep them with uringmq admin export -t TOPIC or dlq redrive -g GROUP, and then add --ignoreUnread",
         ),
     ]
@@ -138,7 +138,13 @@ fn backlogs_in(report: &Report) -> Vec<Backlog> {
     let lags = report.subscriptions.iter().filter_map(|row| {
         Some(Backlog { topic: row.topic.clone(), group: Some(row.group.clone()), messages: row.lag? })
     });
-    let consumed = HashSet::<Arc<str>>::from_iter(lags.clone().map(|row| row.topic));
+    let mut consumed = HashSet::<Arc<str>>::from_iter(lags.clone().map(|row| row.topic));
+    // Broadcasting consumers keep their own offsets, so they may be behind when all other groups have no lag.
+    let broadcasting = report.groups.iter().filter(|group| group.mode == "broadcast");
+    let broadcasting = HashSet::<&str>::from_iter(broadcasting.map(|group| &*group.name));
+    for row in report.subscriptions.iter().filter(|row| broadcasting.contains(&*row.group)) {
+        consumed.remove(&row.topic);
+    }
     // Attribute a retry topic to its group even if the group has not committed an offset on it yet.
     let unread = report.topics.iter().filter(|topic| !consumed.contains(&topic.name)).map(|topic| Backlog {
         topic: topic.name.clone(),

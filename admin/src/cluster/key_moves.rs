@@ -8,13 +8,15 @@ use uringmq_proto::names::perm;
 
 const KEYED_TYPES: [&str; 3] = ["FIFO", "LITE", "MIXED"];
 const NAMED_MAX: usize = 10;
-const CONSEQUENCE: &str = "to keep their order, pause the producers until the consumers have no lag";
+/// Remoting clients keep a route for 30 s, so a producer that resumes earlier can still use the former queues.
+pub(super) const CONSEQUENCE: &str = "to keep their order, pause the producers before this, and resume them once the \
+                                      consumers have no lag and 30 s have passed";
 
-fn is_keyed(config: &TopicConfig) -> bool {
+pub(super) fn is_keyed(config: &TopicConfig) -> bool {
     config.order || config.attributes.get("message.type").is_some_and(|kind| KEYED_TYPES.contains(&kind.as_str()))
 }
 
-fn writable_queues(config: &TopicConfig) -> i32 {
+pub(super) fn writable_queues(config: &TopicConfig) -> i32 {
     if config.perm & perm::WRITE == 0 { 0 } else { config.write_queue_nums }
 }
 

@@ -1,5 +1,6 @@
 //! Finds the rows of one broker group that another lacks, or has with other values.
 use super::table::{Holdings, Key, Kind};
+use crate::cluster::key_moves::{is_keyed, writable_queues};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,6 +38,16 @@ impl Holdings {
         })
     }
 
+    /// The ordered topics that a copy would make writable on `other`, which moves their keys to other queues.
+    pub(super) fn moved_by_copy(&self, other: &Holdings) -> impl Iterator<Item = &String> {
+        let keyed = self.topics.iter().filter(|(_, config)| is_keyed(config)).map(|(name, _)| name);
+        keyed.filter(move |name| self.is_writable(name) && !other.is_writable(name))
+    }
+
+    pub(super) fn is_writable(&self, topic: &str) -> bool {
+        self.topics.get(topic).is_some_and(|config| writable_queues(config) > 0)
+    }
+
     fn compares(&self, other: &Holdings, key: &Key) -> bool {
         let is_readable = |side: &Holdings| side.lists_users && side.inner_user.as_ref() != Some(&key.name);
         match key.kind {
@@ -67,9 +78,9 @@ fn differing_fields<'a>(kind: Kind, row: &'a Value, other: &'a Value) -> BTreeSe
     let [ours, theirs] = [row, other].map(|row| fields_of(kind, row));
     let counts = |name: &&str| match *name {
         "password" => ours.contains_key(name) && theirs.contains_key(name),
-        // Each group has its own number of queues, unless they are the levels of a priority topic.
+        // Each group has its own number of queues, unless it has none or they are the levels of a priority topic.
         "readQueueNums" | "writeQueueNums" => {
-            ours[MESSAGE_TYPE] == "PRIORITY" && row[name].as_i64() > other[name].as_i64()
+            (other[name] == 0 || ours[MESSAGE_TYPE] == "PRIORITY") && row[name].as_i64() > other[name].as_i64()
         }
         "perm" => row[name].as_i64().unwrap_or(0) & !other[name].as_i64().unwrap_or(0) != 0,
         _ => true,

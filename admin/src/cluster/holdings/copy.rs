@@ -1,7 +1,8 @@
 //! Copies rows from one broker group to another. A copy sends only what differs, so it can be repeated.
-use super::compare::Difference;
+use super::compare::{Difference, summary};
 use super::table::{Holdings, Kind};
 use super::{compacted, order};
+use crate::cluster::key_moves::CONSEQUENCE;
 use crate::cluster::settings::{Edit, is_on};
 use crate::cluster::{Broker, Cluster, Failure, Fields, Outcome};
 use serde::Serialize;
@@ -18,6 +19,7 @@ pub(crate) struct Options<'a> {
     pub overwrite: bool,
     pub recreate: bool,
     pub with_state: bool,
+    pub move_keys: bool,
     pub dry_run: bool,
 }
 
@@ -129,6 +131,7 @@ impl Copier<'_> {
     fn copy_rows(&mut self) -> Outcome<()> {
         let source = self.source;
         let mut before = Holdings::read_with_offsets(self.cluster, self.target)?;
+        self.check_key_moves(&before)?;
         if self.options.recreate {
             self.delete_unchangeable(&mut before)?;
         }
@@ -166,6 +169,20 @@ impl Copier<'_> {
             }
             self.record(difference.to_string(), needs);
         }
+        Ok(())
+    }
+
+    /// Refuses before anything is copied, because the order is lost by the time that a warning is read.
+    fn check_key_moves(&self, target: &Holdings) -> Outcome<()> {
+        let topics = Vec::from_iter(self.source.moved_by_copy(target).filter(|topic| self.options.has_topic(topic)));
+        if topics.is_empty() || self.options.move_keys {
+            return Ok(());
+        }
+        let why = format!("this moves message groups of {}, so it needs --moveKeys; {CONSEQUENCE}", summary(&topics));
+        if !self.options.dry_run {
+            return Err(why.into());
+        }
+        self.cluster.warn(why);
         Ok(())
     }
 

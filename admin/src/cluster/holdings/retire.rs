@@ -82,7 +82,8 @@ fn compare(cluster: &Cluster, master: &Broker) -> Outcome<Vec<Obstacle>> {
 }
 
 fn copy_command(from: &Holdings, to: &Holdings) -> String {
-    format!("uringmq admin copyMetadata --from {} --to {}", from.broker.name, to.broker.name)
+    let consent = if from.moved_by_copy(to).next().is_some() { " --moveKeys" } else { "" };
+    format!("uringmq admin copyMetadata --from {} --to {}{consent}", from.broker.name, to.broker.name)
 }
 
 /// Returns one obstacle for each command that settles some of the differences.

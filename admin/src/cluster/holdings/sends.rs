@@ -50,10 +50,8 @@ impl Holdings {
 
     /// The topics that producers can write here, but on none of `others`.
     pub fn writable_only_here(&self, others: &[&Holdings]) -> Vec<&String> {
-        let is_writable =
-            |group: &Holdings, name: &str| group.topics.get(name).is_some_and(|topic| topic.perm & perm::WRITE != 0);
-        let writable = self.topics.keys().filter(|name| is_writable(self, name));
-        writable.filter(|name| !others.iter().any(|other| is_writable(other, name))).collect()
+        let writable = self.topics.keys().filter(|name| self.is_writable(name));
+        writable.filter(|name| !others.iter().any(|other| other.is_writable(name))).collect()
     }
 
     fn needed_replicas(&self) -> Option<i32> {

@@ -2,11 +2,11 @@
 use super::{admin, try_admin};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::json_of;
-use crate::common::{Pop, Server, props, until};
+use crate::common::{Pop, Pull, Server, props, until};
 use crate::failover::ALL_ACK;
 use crate::failover::group::{Group, NAME};
-use serde_json::Value;
-use uringmq_proto::codes::request::{CONSUMER_SEND_MSG_BACK, GET_ROUTEINFO_BY_TOPIC};
+use serde_json::{Value, json};
+use uringmq_proto::codes::request::{CONSUMER_SEND_MSG_BACK, GET_ROUTEINFO_BY_TOPIC, HEART_BEAT};
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 
 fn counts(status: &Value) -> [u64; 6] {
@@ -73,6 +73,13 @@ fn stopping_is_safe_only_when_nothing_is_left() {
     );
     assert_eq!(admin(server.namesrv, "drain -b old --wait --ignoreUnread --ignoreDifferences")["safeToStop"], true);
     client.commit("test-group", "Popped", 0, 1);
+    await_counts([0; 6]);
+    let consumer = json!({"groupName": "all", "messageModel": "BROADCASTING"});
+    let mut listener = server.client();
+    listener.ok(HEART_BEAT, &[], json!({"clientID": "one", "consumerDataSet": [consumer]}).to_string().as_bytes());
+    assert_eq!(listener.pull(&Pull { group: "all", ..Pull::at("Pulled", 0, 0) }).code, 0);
+    await_counts([0, 0, 0, 0, 0, 2]);
+    drop(listener);
     await_counts([0; 6]);
     client.pop_all(&Pop::of("Popped", "poppers"), 1);
     await_counts([1, 0, 1, 0, 0, 0]);

@@ -1,8 +1,9 @@
 //! `copyMetadata`, and `drain` with the commands that it names.
 use super::TwoGroups;
 use crate::common::state::json_of;
-use crate::common::{Client, eventually, props};
+use crate::common::{Client, eventually, free_port, props, uringmq};
 use crate::security::{add_user, login};
+use crate::several::name_server;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use uringmq_proto::codes::request::*;
@@ -34,6 +35,7 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
     for line in [
         "updateTopic -t Only -r 1 -w 1",
         "updateTopic -t Fifo -a +message.type=FIFO",
+        "updateTopic -t NoQueues",
         "updateTopic -t Ordered -r 2 -w 2 -o true",
         "updateSubGroup -g ordered -o true",
         "updateBrokerConfig -k fileReservedTime -v 500",
@@ -44,6 +46,7 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
     for line in ["updateTopic -t Fifo -a +reserve.time=5", "updateTopic -t State", "updateSubGroup -g ordered"] {
         groups.on_new(line);
     }
+    groups.new.create_topic("NoQueues", 0);
     add_user(&mut groups.old, "app", &["Topic:Only Pub"]);
     add_user(&mut groups.old, "both", &["Topic:Only Pub"]);
     add_user(&mut groups.new, "both", &["Topic:Fifo Pub"]);
@@ -60,6 +63,7 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
         "message.type NORMAL instead of FIFO",
         "cleanup.policy DELETE instead of COMPACTION",
         "consumeMessageOrderly false instead of true",
+        "writeQueueNums 0 instead of 8",
         "user app is missing",
         "policy of both differs",
         "read ban Fifo@ordered",
@@ -90,6 +94,19 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
     assert_ne!(login(groups.servers.slave.addr, "both").send("Fifo", 0, "", b"denied").code, 0);
     let order = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Ordered")];
     assert_eq!(groups.servers.namesrv.client().ok(GET_KV_CONFIG, &order, b"").get("value"), Some("new:2"));
+}
+
+#[test]
+fn drain_reads_the_ordered_topics_of_every_name_server() {
+    let groups = TwoGroups::start("groups-order", "");
+    groups.admin.ok("updateTopic -t Ordered");
+    let mut second = name_server(&groups.servers.namesrv.dir, "second", [127, 0, 0, 1], free_port());
+    second.start();
+    let list = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Ordered"), ("value", "old:8")];
+    second.client().ok(PUT_KV_CONFIG, &list, b"");
+    let line = format!("admin drain -b old -n {};{} {}", groups.admin.namesrv, second.addr, groups.admin.flags);
+    let output = uringmq().args(line.split(' ')).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ordered topic Ordered"), "{output:?}");
 }
 
 #[test]
@@ -124,7 +141,10 @@ fn drain_and_doctor_fail_while_no_other_group_takes_sends() {
 fn a_copy_changes_only_what_it_is_told_to() {
     let mut groups = TwoGroups::start("groups-copy", "");
     groups.on_old("updateTopic -t Chosen -r 1 -w 1");
-    groups.on_old("updateTopic -t Other");
+    groups.on_old("updateTopic -t Other -a +message.type=FIFO");
+    let refusal = "moves message groups of Other, so it needs --moveKeys";
+    groups.admin.assert_fails(&format!("{COPY} --allTopics"), refusal);
+    assert!(String::from_utf8_lossy(&groups.admin.run(&format!("{COPY} -t Other --dry-run")).stderr).contains(refusal));
     groups.on_old("updateSubGroup -g g -r 3");
     groups.on_new("updateSubGroup -g g -r 5");
     groups.admin.assert_fails(&format!("{COPY} -t Typo"), "old has no topic Typo");
