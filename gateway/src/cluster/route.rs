@@ -3,8 +3,8 @@ use crate::api::{Code, MessageType};
 use crate::base::fault::{Fault, Outcome};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::names::perm;
@@ -43,6 +43,10 @@ pub struct Route {
     pub(super) shares: BTreeMap<String, Share>,
     /// Rotates sends over the queues. If anything else advanced it, sends could always skip the same queues.
     pub(super) sends: Arc<AtomicUsize>,
+    /// Whether the topic has `dedup.window`.
+    pub(super) deduplicates: bool,
+    /// For such a topic, when each unreachable broker group was first found so.
+    pub(super) outages: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 /// The master and queue that a request is sent to.
@@ -80,7 +84,8 @@ impl Route {
         let groups: Vec<BrokerGroup> = groups.into_values().collect();
         let share = |group: &BrokerGroup| Share { queues: group.write_queues, listed: Instant::now() };
         let shares = groups.iter().map(|group| (group.name.clone(), share(group))).collect();
-        Route { groups, kind: None, shares, sends: Arc::new(random().into()) }
+        let sends = Arc::new(random().into());
+        Route { groups, kind: None, shares, sends, deduplicates: false, outages: Arc::default() }
     }
 
     /// The groups that have a master, with its address.
