@@ -85,6 +85,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A member of {{ $labels.consumer_group }} skipped messages of {{ $labels.topic }} that another member subscribes to."
+      - alert: UringMQDedupWindowShort
+        expr: uringmq_dedup_covered_seconds < uringmq_dedup_window_seconds
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} recognises resends to {{ $labels.topic }} for only {{ $value }} s; later ones are stored again."
       - alert: UringMQUnconsumedExpiring
         expr: uringmq_consumer_expiring_messages > 0
         for: 5m

@@ -17,6 +17,10 @@ metrics! {
     BYTES_OUT = Counter "rocketmq_throughput_out_total" [topic consumer_group is_retry is_system] "Bytes given to pulls and pops";
     MESSAGE_SIZE = Histogram "rocketmq_message_size" [] "Stored bytes of each message sent";
     SEND_FAILURES = Counter "uringmq_send_failures_total" [] "Sends that were invalid or could not be stored";
+    DEDUP_DUPLICATES = Counter "uringmq_dedup_duplicates_total" [topic] "Resent messages that were not stored again";
+    DEDUP_CONFLICTS = Counter "uringmq_dedup_conflicts_total" [topic] "Messages stored with a known DEDUP_KEY, because their body or tag differed";
+    DEDUP_WINDOW = Gauge "uringmq_dedup_window_seconds" [topic] "The topic's dedup.window";
+    DEDUP_COVERED = Gauge "uringmq_dedup_covered_seconds" [topic] "The part of that window in which the master recognises every resend";
     LAG = Gauge "rocketmq_consumer_lag_messages" [topic consumer_group is_retry is_system] "Messages stored and neither committed nor acknowledged";
     IN_FLIGHT = Gauge "rocketmq_consumer_inflight_messages" [topic consumer_group is_retry is_system] "The part of the lag that was pulled or popped";
     READY_MESSAGES = Gauge "rocketmq_consumer_ready_messages" [topic consumer_group is_retry is_system] "The part of the lag that was not yet pulled or popped";
