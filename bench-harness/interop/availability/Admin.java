@@ -24,7 +24,7 @@ record Admin(String binary, Path security, String nameServers) {
     }
 
     Output attempt(String command) throws IOException, InterruptedException {
-        List<String> words = new ArrayList<>(List.of("timeout", "300", binary, "admin", "-n", nameServers,
+        List<String> words = new ArrayList<>(List.of("timeout", "600", binary, "admin", "-n", nameServers,
             "--tls-ca", security.resolve("ca.pem").toString(), "--credentials", security.resolve("tools.yml").toString()));
         words.addAll(List.of(command.split(" ")));
         Process process = new ProcessBuilder(words).redirectErrorStream(true).start();

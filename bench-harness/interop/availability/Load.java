@@ -5,8 +5,8 @@ import java.util.List;
 
 /** The streams of one scenario. They have new topics and clients, so no stale route or backlog carries over from another scenario. */
 final class Load {
-    /** Longer than a heartbeat timeout followed by the clients' route refresh of 30 s. */
-    private static final int RECOVERY_SECONDS = 60;
+    /** Longer than a heartbeat timeout followed by two route refreshes of 30 s. The first can go to a NameServer that is down. */
+    private static final int RECOVERY_SECONDS = 90;
     /** A popped message whose response was lost returns after 60 s, and that can happen twice. */
     private static final int DELIVERY_SECONDS = 180;
 

@@ -10,10 +10,13 @@ import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
 import org.apache.rocketmq.acl.common.SessionCredentials;
+import org.apache.rocketmq.client.java.exception.BadRequestException;
+import org.apache.rocketmq.client.java.exception.ForbiddenException;
 
 /** The steps of {@code ../run-nodes}, which builds and starts this. One set of streams runs through all of them. */
 public final class Nodes {
     private static final SessionCredentials USER = new SessionCredentials("application", "a-long-password");
+    private static final int ROUTE_REFRESH_SECONDS = 30;
 
     private final Path work;
     private final String diskTool;
@@ -64,7 +67,21 @@ public final class Nodes {
         }
         List<Result> results = load.finish();
         Report.table("nodes", results, faults);
-        results.forEach(result -> report.requireNone("nodes", result, "lost messages", result.lost()));
+        results.forEach(this::judge);
+    }
+
+    private void judge(Result result) {
+        report.requireNone("nodes", result, "lost messages", result.lost());
+        if (result.kind.ordered()) {
+            report.requireNone("nodes", result, "messages out of order", result.outOfOrder());
+        }
+        if (result.kind.grpc()) {
+            report.requireNone("nodes", result, "sends refused for good", result.failures.stream().filter(send -> isFinal(send.error())).toList());
+        }
+    }
+
+    private static boolean isFinal(Throwable error) {
+        return error != null && (error instanceof ForbiddenException || error instanceof BadRequestException || isFinal(error.getCause()));
     }
 
     private List<Server> startGroup(String... hosts) throws Exception {
@@ -123,9 +140,20 @@ public final class Nodes {
             String fault = begin("SIG" + signal + " " + node + (node == master() ? " (master)" : " (slave)"));
             node.end(signal);
             requireDiagnosis(fault, List.of(node));
+            requireRoutesWithout(fault, node);
             report.check(load.awaitSends(), fault + ": every stream sends without it");
             start(List.of(node));
             settle(fault);
+        }
+    }
+
+    /** Remoting clients can pause for two route refreshes, which must not hide a NameServer that is as slow. */
+    private void requireRoutesWithout(String fault, Server absent) throws Exception {
+        double stopped = Clock.now();
+        Clock.await("the gRPC streams send", () -> streams.stream().filter(stream -> stream.kind.grpc()).allMatch(stream -> stream.steadySince(stopped)));
+        for (Server node : nodes.stream().filter(other -> other != absent).toList()) {
+            Admin.Output sent = admin.at(node + ":9876").attempt("produce -t app-" + Stream.Kind.REMOTING_PLAIN + " " + Integer.MAX_VALUE);
+            report.check(sent.status() == 0, fault + ": a new remoting client sends through " + node + (sent.status() == 0 ? "" : ": " + sent));
         }
     }
 
@@ -178,10 +206,17 @@ public final class Nodes {
             join();
         }
         begin("retire");
-        admin.run("copyMetadata --from broker-a --to broker-b --allTopics");
+        List<Stream> ordered = streams.stream().filter(stream -> stream.kind.ordered()).toList();
+        ordered.forEach(Stream::pause);
+        admin.run("copyMetadata --from broker-a --to broker-b --allTopics --moveKeys");
         admin.run("updateTopic -t forgotten -b " + master() + ":10911");
         admin.run("drain -b broker-a");
         storedSince = Clock.now();
+        Thread.sleep(ROUTE_REFRESH_SECONDS * 1000L);
+        for (Stream stream : ordered) {
+            Clock.await(stream.kind + " has no lag", () -> admin.rows("lag -t " + stream.topic).stream().allMatch(row -> row.getLong("lag") == 0));
+            stream.resume();
+        }
         Admin.Output refusal = admin.attempt("drain -b broker-a --wait");
         report.check(refusal.status() == 1 && refusal.toString().contains("forgotten"), "retire: drain names a topic that only the first group has");
         admin.run("copyMetadata --from broker-a --to broker-b -t forgotten");

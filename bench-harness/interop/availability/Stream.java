@@ -5,6 +5,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.LockSupport;
 
 /** Sends numbered messages one at a time, and records every send and delivery. A failed send is not repeated. */
@@ -42,6 +43,7 @@ final class Stream {
     private final List<Send> sends = new ArrayList<>();
     private final List<Delivery> deliveries = new ArrayList<>();
     private final Set<Integer> delivered = new HashSet<>();
+    private final Semaphore unpaused = new Semaphore(1, true);
     private volatile Client client;
     private Thread sender;
     private volatile boolean stopped;
@@ -67,8 +69,18 @@ final class Stream {
         previous.closeInBackground();
     }
 
+    /** Returns once no send is in flight. */
+    void pause() {
+        unpaused.acquireUninterruptibly();
+    }
+
+    void resume() {
+        unpaused.release();
+    }
+
     private void sendUntilStopped() {
         for (int sequence = 0; !stopped; sequence++) {
+            unpaused.acquireUninterruptibly();
             double begun = Clock.now();
             Exception error = null;
             try {
@@ -76,6 +88,7 @@ final class Stream {
             } catch (Exception e) {
                 error = e;
             }
+            unpaused.release();
             Send send = new Send(sequence, new Clock.Span(begun, Clock.now()), error);
             synchronized (this) {
                 sends.add(send);
