@@ -88,6 +88,7 @@ pub struct Conn {
     /// Requests that were read and await a response.
     unanswered: Cell<usize>,
     is_leaving: Cell<bool>,
+    resets_on_crash: Cell<bool>,
     limits: Limits,
     shared: Rc<Shared>,
     calls: Waiters,
@@ -291,7 +292,18 @@ impl Conn {
     pub fn close(&self, why: &'static str) {
         if self.is_open() {
             debug!(peer = %self.peer(), why, "closing");
+            // Undoes `reset_on_crash`, also that of a server that handed the socket on. A reset would discard output.
+            let _ = self.with_socket(|socket| socket.set_linger(None));
             self.leave_open(Phase::Closing);
+        }
+    }
+
+    /// Has the kernel reset the connection if this process dies. Apache's Java client then retries its open requests at
+    /// once; after an orderly close it can wait for their timeout, and then retries nothing.
+    #[inline]
+    pub fn reset_on_crash(&self) {
+        if !self.resets_on_crash.replace(true) && self.is_open() {
+            let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO)));
         }
     }
 }
@@ -601,6 +613,7 @@ fn register(
         is_greeted: Cell::new(false),
         unanswered: Cell::new(0),
         is_leaving: Cell::new(false),
+        resets_on_crash: Cell::new(false),
         limits: limits.clone(),
         shared: conns.shared().clone(),
         calls: Waiters::default(),
