@@ -15,6 +15,7 @@ use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_b
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, PROPERTIES_BYTES_MAX, RECORD_BYTES_MIN, Record};
@@ -75,7 +76,8 @@ pub(crate) struct NewCopy<'a> {
     topic: Arc<Topic>,
     queue: u32,
     lights: LightKeys,
-    properties: String,
+    contents: Contents<'a>,
+    waits_again: bool,
     link: i64,
     wait_durable: bool,
 }
@@ -83,19 +85,20 @@ pub(crate) struct NewCopy<'a> {
 impl<'a> NewCopy<'a> {
     /// Prepares a copy. [`encoder`] chooses the shard for a waiting source.
     pub fn new(shard: &'a Shard, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
-        let holds = matches!((&source, &to), (Source::Waiting(record, _), To::Wait(..)) if is_held(shard, record));
+        let waits_again = matches!(to, To::Wait(..));
+        let holds = waits_again && matches!(&source, Source::Waiting(record, _) if is_held(shard, record));
         let (source, real) = match source {
             Source::Waiting(record, _) if holds => (record, None),
             Source::Waiting(record, waits_in) => (record, Some(live_destination(shard, &record, waits_in)?)),
             Source::Queued(record) if is_deleted(shard, record.topic, &record) => return Err(DELETED),
             Source::Queued(record) => (record, None),
         };
-        if holds {
-            edits.set(prop::HELD_FROM, &held::offset_of(shard, &source).to_string());
-        } else if held::may_exist(shard) {
+        let mut contents = Contents::as_stored(&source);
+        if held::may_exist(shard) {
+            contents = Contents::of(&source);
             edits.remove(&[prop::HELD_FROM]);
         }
-        if !matches!(to, To::Wait(..)) {
+        if !waits_again {
             edits.keep_if_they_fit(&[prop::REAL_TOPIC, prop::REAL_QID]);
         }
         let (topic, queue) = match to {
@@ -104,14 +107,14 @@ impl<'a> NewCopy<'a> {
             To::Topic(topic) => (topic, 0),
         };
         let mut lights = light_queues::keys_for(shard, &topic, source.properties)?;
-        let max = properties_room(shard, &source, &topic);
+        let max = properties_room(shard, &Record { body: &contents.body, ..source }, &topic);
         let offsets = if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
         let spare = checksums(&shard.config.borrow()).bytes();
-        let properties = edits.apply_within(source.properties, max.saturating_sub(offsets), spare);
-        if properties.len() > max && holds {
-            // Trying again would stop the deliveries of other topics.
-            return Err(NotStored::Obsolete("its topic was deleted, and its properties are too long to hold it"));
+        contents.properties = edits.apply_within(&contents.properties, max.saturating_sub(offsets), spare).into();
+        if holds {
+            contents.hold(held::offset_of(shard, &source), max.saturating_sub(spare));
         }
+        let properties = &contents.properties;
         if properties.len() > max {
             return Err(StoreError::TooLarge { bytes: properties.len(), max }.into());
         }
@@ -120,7 +123,7 @@ impl<'a> NewCopy<'a> {
             warn!(topic = %topic.name, "no room for light queue offsets; the message goes only to its topic");
             lights.clear();
         }
-        Ok(NewCopy { shard, source, topic, queue, lights, properties, link: 0, wait_durable: false })
+        Ok(NewCopy { shard, source, topic, queue, lights, contents, waits_again, link: 0, wait_durable: false })
     }
 
     /// Sets the prepared transaction offset, by which a copy names its source.
@@ -134,7 +137,7 @@ impl<'a> NewCopy<'a> {
     }
 
     pub fn properties(&self) -> &str {
-        &self.properties
+        &self.contents.properties
     }
 
     /// As [`gather`]. No error is final.
@@ -142,7 +145,8 @@ impl<'a> NewCopy<'a> {
         let message = NewMessage {
             prepared_transaction_offset: self.link,
             wait_durable: self.wait_durable,
-            ..NewMessage::copy_of(&self.source, &self.topic, self.queue, &self.properties)
+            body: &self.contents.body,
+            ..NewMessage::copy_of(&self.source, &self.topic, self.queue, self.properties())
         };
         self.shard.gather_in(&message, &self.lights)
     }
@@ -189,20 +193,32 @@ pub(crate) fn encoder<'a>(
     if stays { shard.id } else { fastrand::u16(serving) }
 }
 
+pub(super) struct Stored {
+    pub receipt: Receipt,
+    /// Whether the copy is in a system topic, and so not delivered yet.
+    pub waits_again: bool,
+}
+
 /// Stores a `copy` of each item, in order, on the shard `encoder`. Returns the items with their outcomes.
 pub(super) async fn store_batch<T: Send + 'static>(
     shard: &Rc<Shard>,
     encoder: ShardId,
     items: Vec<T>,
     copy: for<'a> fn(&'a Shard, &'a T) -> Result<NewCopy<'a>, NotStored>,
-) -> Result<Vec<(T, Result<Receipt, NotStored>)>, StoreError> {
+) -> Result<Vec<(T, Result<Stored, NotStored>)>, StoreError> {
     let stored = shard.run_on(encoder, move |encoder| async move {
-        let gathered: Vec<Result<_, NotStored>> =
-            items.iter().map(|item| Ok(copy(&encoder, item)?.gather()?)).collect();
+        let gathered: Vec<Result<_, NotStored>> = items
+            .iter()
+            .map(|item| copy(&encoder, item).and_then(|copy| Ok((copy.gather()?, copy.waits_again))))
+            .collect();
         encoder.push_appends();
         let mut outcomes = Vec::with_capacity(items.len());
         for (item, copy) in items.into_iter().zip(gathered) {
-            outcomes.push((item, async { Ok(copy?.stored().await?) }.await));
+            let stored = async {
+                let (gathered, waits_again) = copy?;
+                Ok(Stored { receipt: gathered.stored().await?, waits_again })
+            };
+            outcomes.push((item, stored.await));
         }
         outcomes
     });
@@ -249,11 +265,6 @@ pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
     let (properties, phy) = (record.properties, PhyOffset(held::offset_of(shard, record)));
     message::property(properties, prop::REAL_TOPIC)
         .is_some_and(|topic| shard.generations.borrow().is_orphan(topic, properties, phy))
-}
-
-/// As [`is_held`], for an encoded record.
-pub(crate) fn is_stored_held(shard: &Shard, stored: &[u8]) -> bool {
-    shard.tier().is_some() && parse(stored).is_ok_and(|record| is_held(shard, &record))
 }
 
 /// Returns the `REAL_TOPIC` of a message that waits in the system topic `waits_in`, or the reason why it can never be

@@ -455,9 +455,9 @@ impl Level {
                 Ok(copies) => copies,
                 Err(e) => return Some(e.into()),
             };
-        for ((index, stored), copy) in copies {
+        for ((index, _), copy) in copies {
             match copy {
-                Ok(_) if append::is_stored_held(&self.shard, &stored) => {}
+                Ok(copy) if copy.waits_again => {}
                 Ok(_) => self.shard.get::<Delay>().delivered.update(|count| count + 1),
                 Err(NotStored::Obsolete(why)) => self.skipped(first + index as u64, &batch[index], why),
                 Err(NotStored::Later(e)) => {
@@ -496,6 +496,9 @@ impl Level {
     async fn escape(&self, entry: Entry) -> Result<(), DeliveryError> {
         let bytes = escape::read(&self.shard, &entry).await?;
         let record = escape::parsed(&bytes)?;
+        if append::is_held(&self.shard, &record) {
+            return Err(EscapeError::Odd("its topic was deleted, and can be brought back").into());
+        }
         if append::is_orphan(&self.shard, &record) {
             return Ok(());
         }

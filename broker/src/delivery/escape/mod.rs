@@ -22,6 +22,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, java_hash, prop, sys_flag};
 use uringmq_proto::names::perm;
 use uringmq_proto::record::{self, Found, Record};
@@ -217,7 +218,8 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         connected.map_err(|e| EscapeError::Peer(broker.to_string(), e.to_string()))?
     };
     let half = form == Form::Half;
-    let mut properties = message::without(record.properties, if half { DROPPED_FROM_HALF } else { DROPPED });
+    let contents = Contents::of(record);
+    let mut properties = message::without(&contents.properties, if half { DROPPED_FROM_HALF } else { DROPPED });
     if half {
         message::push_property(&mut properties, prop::TRAN_MSG, "true");
     }
@@ -239,7 +241,7 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         broker_name: Some(broker),
     };
     let code = request::SEND_MESSAGE_V2;
-    let answer = conn.call(code, &header.ext(code), record.body, TIMEOUT).await;
+    let answer = conn.call(code, &header.ext(code), &contents.body, TIMEOUT).await;
     let answer = answer.map_err(|e| EscapeError::Call(broker.to_string(), e))?;
     match answer.code {
         // All these codes mean that the receiver has stored the message.

@@ -116,11 +116,10 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
     };
     for ((phy, waiting, bytes), copy) in copies {
         match copy {
-            Ok(receipt) => {
+            Ok(append::Stored { receipt, waits_again }) => {
                 delivered::record_finished(shard, phy);
                 let timers = shard.get::<Timers>();
                 timers.copied_to.set(timers.copied_to.get().max(receipt.phy.0 + 1));
-                let waits_again = waiting.rolls || append::is_stored_held(shard, &bytes);
                 count(if waits_again { &timers.rolled } else { &timers.delivered });
                 timers.near.borrow_mut().finish(waiting.slot_ms, counted(&bytes));
             }

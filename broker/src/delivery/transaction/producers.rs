@@ -7,6 +7,7 @@ use crate::shard::appends::Receipt;
 use std::rc::Rc;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
+use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, NewRecord, Record};
@@ -67,7 +68,7 @@ fn check_request_body(shard: &Shard, half: &Record<'_>, properties: &str, copy: 
         store_host: shard.store_host,
         reconsume_times: half.reconsume_times,
         prepared_transaction_offset: 0,
-        body: half.body,
+        body: &Contents::of(half).body,
         properties,
         more_properties: "",
     };

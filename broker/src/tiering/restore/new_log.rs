@@ -66,12 +66,6 @@ impl NewLog {
         Ok(())
     }
 
-    /// Whether a copy of the record `of` can have these properties.
-    pub fn fits(&self, of: &Record<'_>, properties: &str) -> bool {
-        let bytes = of.bytes - of.properties.len() + properties.len() + record::BLANK_BYTES_MIN;
-        properties.len() <= record::PROPERTIES_BYTES_MAX && bytes as u64 <= self.segment_bytes
-    }
-
     pub fn end(&self) -> u64 {
         self.end
     }

@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
-use uringmq_proto::held;
+use uringmq_proto::held::{self, Contents};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
@@ -62,21 +62,23 @@ impl<'t> Waiting<'t> {
         }
     }
 
-    /// The properties of the record's copy, or `None` if its topic or group was deleted for good. This must be decided
+    /// The contents of the record's copy, or `None` if its topic or group was deleted for good. This must be decided
     /// during the restore, because the check compares commit log offsets, and the record's new offset lies after every
     /// deletion. A message that an undelete can bring back keeps its old offset in a property.
-    fn properties_of_copy(&self, record: &Record<'_>, log: &NewLog) -> Option<String> {
+    fn contents_of_copy<'r>(&self, record: &Record<'r>) -> Option<Contents<'r>> {
         let table = &self.tables.generations;
         let phy = held::original_offset(record).unwrap_or(record.phy_offset as u64);
         let topic =
             message::property(record.properties, prop::REAL_TOPIC).filter(|_| names::is_system_topic(record.topic));
-        let mut properties = message::without(record.properties, &[prop::HELD_FROM, prop::CRC32]);
         // The broker drops the copy if the deletion is final.
-        if topic.is_some() && table.held_since(record.properties, phy, |_, _| false).is_some() {
-            message::push_property(&mut properties, prop::HELD_FROM, &phy.to_string());
-            return log.fits(record, &properties).then_some(properties);
+        let is_held = topic.is_some() && table.held_since(record.properties, phy, |_, _| false).is_some();
+        let mut contents = Contents::as_stored(record);
+        if is_held && held::original_offset(record).is_none() {
+            contents.properties = message::without(record.properties, &[prop::CRC32]).into();
+            contents.hold(phy, record::PROPERTIES_BYTES_MAX);
         }
-        (!table.is_orphan(topic.unwrap_or(record.topic), record.properties, PhyOffset(phy))).then_some(properties)
+        (is_held || !table.is_orphan(topic.unwrap_or(record.topic), record.properties, PhyOffset(phy)))
+            .then_some(contents)
     }
 
     /// Appends the selected records to `log`. Returns the numbers of timer messages and of delayed messages.
@@ -92,11 +94,12 @@ impl<'t> Waiting<'t> {
         let mut last = Vec::new();
         while read_record(&mut spool, &mut bytes).map_err(at(&self.path))? {
             let Some(record) = parse(&bytes) else { continue };
-            let properties = self.properties_of_copy(&record, log);
-            let record = Record { properties: properties.as_deref().unwrap_or(record.properties), ..record };
+            let contents = self.contents_of_copy(&record);
+            let record =
+                contents.as_ref().map_or(record, |of| Record { properties: &of.properties, body: &of.body, ..record });
             let numbered =
                 |next: &mut u64| Record { queue_offset: std::mem::replace(next, *next + 1) as i64, ..record };
-            match (record.topic, properties.is_none()) {
+            match (record.topic, contents.is_none()) {
                 (names::TRANS_HALF_TOPIC, is_orphan) => {
                     halves.fill_to(record.queue_offset as u64, &record, log)?;
                     halves.next = Some(record.queue_offset as u64 + 1);

@@ -27,6 +27,10 @@ pub struct Group {
 /// Starts a NameServer, a master with its slave, and the master of a second broker group. `escape` sets
 /// `enableRemoteEscape`.
 pub fn group(dir: &Path, escape: bool) -> Group {
+    group_with(dir, &format!("enableRemoteEscape={escape}"))
+}
+
+fn group_with(dir: &Path, settings: &str) -> Group {
     let mut names = name_server(dir, "names", [127, 0, 0, 1], free_port());
     names.set(
         "scanNotActiveBrokerInterval=200",
@@ -34,7 +38,7 @@ pub fn group(dir: &Path, escape: bool) -> Group {
     );
     names.start();
     let addrs = texts([&names.addr]);
-    let both = format!("{ALIVE}\n{LEVELS}\n{CHECKS}\nslaveTablesPeriodMs=500\nenableRemoteEscape={escape}");
+    let both = format!("{ALIVE}\n{LEVELS}\n{CHECKS}\nslaveTablesPeriodMs=500\n{settings}");
     let role = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
     let mut leader = master(dir, "broker-a", &addrs, &format!("{both}\n{role}"));
     let role = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
@@ -147,6 +151,23 @@ fn without_the_escape_delayed_messages_wait_for_their_master() {
     });
     none_early(&due, &got);
     assert!(got.values().all(|times| times.len() == 1), "once each: {got:?}");
+}
+
+#[test]
+fn a_delayed_message_of_a_deleted_topic_is_left_for_an_undelete() {
+    let dir = test_dir("several-held");
+    let tier = format!("tieredStoreUrl=file://{}\ntieredStoreGroupCommitTimeout=200", dir.join("tier").display());
+    let mut group = group_with(&dir, &format!("enableRemoteEscape=true\n{tier}"));
+    let mut client = group.leader.client();
+    client.sent(DELAYED, 0, &props(&[("DELAY", "3")]), b"held");
+    client.delete_topic(DELAYED);
+    group.leader.kill();
+    until("the slave's try", || group.slave.log().contains("can be brought back").then_some(()));
+    group.leader.start();
+    wait_for_slave(&group.leader);
+    until("the undelete", || (group.leader.client().call(31034, &[("topic", DELAYED)], b"").code == 0).then_some(()));
+    exactly(&group.leader, &["held"]);
+    assert!(arrived(&mut group.other.client()).is_empty());
 }
 
 /// Waits until the broker has all `bodies` in the topic, and asserts that it has each exactly once and no others.
