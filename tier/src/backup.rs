@@ -8,7 +8,7 @@ use crate::host::Snapshot;
 use crate::loss::Loss;
 use crate::manifest::change::Change;
 use crate::manifest::owner::Owner;
-use crate::manifest::state::{Claim, State};
+use crate::manifest::state::{Claim, CompactedFile, State};
 use crate::manifest::{commits, history, salvage};
 use crate::membership::Part;
 use crate::tier::Tier;
@@ -147,12 +147,17 @@ impl Backup<'_> {
     }
 
     fn packs(&self) -> impl Iterator<Item = &PackRef> {
-        self.state.restore_packs.iter().filter(|pack| pack.log_end <= self.log_range().end)
+        let log = self.log_range();
+        self.state.restore_packs.iter().filter(move |pack| log.start < pack.log_end && pack.log_end <= log.end)
+    }
+
+    fn files(&self) -> impl Iterator<Item = &CompactedFile> {
+        self.state.snapshot.iter().flat_map(|snapshot| &snapshot.compacted).filter(|file| !file.is_set_aside())
     }
 
     /// The number of bytes that [`Backup::each_record`] and [`Backup::write_compacted`] download.
     pub fn bytes(&self) -> u64 {
-        let files = self.state.snapshot.iter().flat_map(|snapshot| &snapshot.compacted).map(|file| file.object);
+        let files = self.files().map(|file| file.object);
         self.packs().map(|pack| pack.object).chain(files).map(|object| object.bytes()).sum()
     }
 
@@ -188,7 +193,7 @@ impl Backup<'_> {
 
     /// Writes the files of compaction topics into the store. The caller syncs them.
     pub fn write_compacted(&self, advance: &dyn Fn(u64)) -> Result<()> {
-        for file in self.state.snapshot.iter().flat_map(|snapshot| &snapshot.compacted) {
+        for file in self.files() {
             if !Path::new(&file.identity.path).components().all(|part| matches!(part, Component::Normal(_))) {
                 return Err(Malformed("a compacted file lies outside the store").of("that holds the manifest"));
             }

@@ -50,6 +50,9 @@ pub struct Progress {
     pub allows_gaps: bool,
 }
 
+/// A topic's name, and the parts of the commit log in which it existed.
+pub(crate) type Generation = (Arc<str>, Vec<std::ops::Range<u64>>);
+
 /// The broker's two clocks at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
@@ -122,6 +125,11 @@ pub trait Host: Send + Sync + 'static {
 
     /// The topics with a final deletion, each with the commit log offset before which it must not be uploaded again.
     fn erasures(&self) -> BoxFuture<'_, Result<Vec<Deletion>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// The deleted compaction topics whose messages an undelete needs, or may need.
+    fn deleted_compacted(&self) -> BoxFuture<'_, Result<Vec<Generation>>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 

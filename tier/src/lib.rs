@@ -14,6 +14,7 @@
 mod backup;
 mod bucket;
 mod cache;
+mod deleted_compacted;
 mod eligibility;
 mod error;
 mod finish;
@@ -42,6 +43,8 @@ mod whole;
 mod write;
 
 pub use backup::Backup;
+#[doc(hidden)]
+pub use deleted_compacted::{CompactedPiece, CompactedPieces};
 pub use error::{Malformed, TierError};
 pub use format::row::{QueueId, Row};
 #[doc(hidden)]

@@ -12,6 +12,7 @@ pub(crate) mod owner;
 pub(crate) mod rewrites;
 pub(crate) mod rewriting;
 pub(crate) mod salvage;
+pub(crate) mod set_aside;
 pub(crate) mod state;
 pub(crate) mod timeline;
 pub(crate) mod undo;

@@ -7,7 +7,7 @@ mod mend;
 pub(crate) mod opt_out;
 pub(crate) mod packing;
 pub(crate) mod rewind;
-mod rewrite;
+pub(crate) mod rewrite;
 pub(crate) mod scan;
 pub(crate) mod snapshots;
 pub(crate) mod summarize;

@@ -101,20 +101,18 @@ pub async fn finish_deletion(
     change: Option<Change>,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
-    purge(shard, &deleting, gone, change, deleted_at, FormerConsumers::new()).await
+    purge(shard, &deleting, gone, change, deleted_at, |_| {}).await
 }
 
-/// Deleted topics, each with a group that consumed it.
-pub(crate) type FormerConsumers = Vec<(Arc<str>, Arc<str>)>;
-
-/// As [`finish_deletion`], but the caller keeps the `Deleting` guard so that it can do further cleanup.
+/// As [`finish_deletion`], but the caller keeps the `Deleting` guard so that it can do further cleanup. `also`
+/// is part of the change that ends the generations, so no kill or failover separates the two.
 pub(crate) async fn purge(
     shard: &Rc<Shard>,
     _: &Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
-    consumers: FormerConsumers,
+    also: impl FnOnce(&mut Generations) + Send + 'static,
 ) -> Result<(), BrokerError> {
     // Wait until this shard has processed the topic change in its own inbox. Jobs for other shards queue behind the
     // change, but a local job bypasses the inbox.
@@ -127,7 +125,7 @@ pub(crate) async fn purge(
         None => Ok(()),
     };
     let now = generations::next(shard);
-    end_generations(shard, gone, now, &deleted_at, consumers).await;
+    end_generations(shard, gone, now, &deleted_at, also).await;
     log_deletion(shard.get::<Control>(), gone, now.phy).await;
     settled?;
     if let Err(e) = persist::save_offsets(shard).await {
@@ -156,7 +154,7 @@ async fn end_generations(
     topics: &[Arc<str>],
     now: Generation,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
-    consumers: FormerConsumers,
+    also: impl FnOnce(&mut Generations) + Send + 'static,
 ) {
     // A slave knows the commit log offset of a deletion but not its time, so it records the time as 0.
     let next = |topic: &str| deleted_at(topic).map_or(now, |phy| Generation { phy: phy.0, ms: 0 });
@@ -167,7 +165,7 @@ async fn end_generations(
     }
     let end = move |table: &mut Generations| {
         ended.into_iter().for_each(|(topic, next)| table.end_topic(topic, next));
-        consumers.into_iter().for_each(|(topic, group)| table.add_former_consumer(topic, group));
+        also(table);
     };
     generations::change(shard, end).await;
 }

@@ -111,12 +111,13 @@ pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
     shard.run_on_all(remove).await;
 }
 
-/// Deletes the topics in `names`, skipping unknown names. Returns the names of the deleted topics.
+/// Deletes the topics in `names`, skipping unknown names. Returns the names of the deleted topics. `former_consumers`
+/// pairs a topic with a group that consumed it.
 async fn remove_topics(
     shard: &Rc<Shard>,
     deleting: &Deleting,
     names: &[Arc<str>],
-    former_consumers: making::FormerConsumers,
+    former_consumers: Vec<(Arc<str>, Arc<str>)>,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
     let deletion = async {
@@ -131,11 +132,13 @@ async fn remove_topics(
         let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_deleted(shard);
         let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
-        let purged = making::purge(shard, deleting, &gone, Some(change), |_| None, former_consumers).await;
-        if !opted_out.is_empty() {
-            generations::change(shard, |table| opted_out.into_iter().for_each(|name| table.keep_opt_out(name))).await;
-        }
-        remains::record(shard, remains).await;
+        let remember = move |table: &mut Generations| {
+            former_consumers.into_iter().for_each(|(topic, group)| table.add_former_consumer(topic, group));
+            opted_out.into_iter().for_each(|name| table.keep_opt_out(name));
+            remains.into_iter().for_each(|remains| table.add_remains(remains));
+        };
+        let purged = making::purge(shard, deleting, &gone, Some(change), |_| None, remember).await;
+        remains::remove_final(shard).await;
         purged.and(unmapped).map(|()| gone)
     };
     state_log::with_intent(shard, names, deletion).await

@@ -5,7 +5,6 @@ use crate::delivery::pop;
 use crate::metadata::generations::Generations;
 use crate::metadata::generations::remains::Remains;
 use crate::shard::Shard;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::names;
@@ -47,8 +46,8 @@ fn unacknowledged(owner: &Shard, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
     offsets
 }
 
-/// Records the remains of topics that were just deleted, and removes those whose grace period is over.
-pub(super) async fn record(shard: &Rc<Shard>, new: Vec<Remains>) {
+/// Removes the remains whose grace period is over.
+pub(super) async fn remove_final(shard: &Rc<Shard>) {
     let Some(tier) = shard.tier() else { return };
     let table = shard.generations.borrow().clone();
     let mut over = Vec::new();
@@ -56,15 +55,11 @@ pub(super) async fn record(shard: &Rc<Shard>, new: Vec<Remains>) {
         yield_periodically(index, OFFSET_ROWS).await;
         over.extend(tier.is_final(name, remains.at()).then(|| (name.clone(), remains.at())));
     }
-    if new.is_empty() && over.is_empty() {
+    if over.is_empty() {
         return;
     }
     let log_end = generations::next(shard).phy;
     let edit = move |table: &mut Generations| {
-        if !new.is_empty() {
-            table.set_deleting(BTreeSet::new());
-        }
-        new.into_iter().for_each(|remains| table.add_remains(remains));
         over.iter().for_each(|(name, at)| table.remove_remains(name, *at, log_end));
     };
     generations::change(shard, edit).await;

@@ -1,6 +1,7 @@
 //! UringMQ's requests that undo a topic's deletion from the tier, or make removals final. They run on shard 0.
 use crate::base::error::{BrokerError, tier_failed};
 use crate::base::off_shard::run_off_shard;
+use crate::control::making::Deleting;
 use crate::control::{Control, generations, persist};
 use crate::handlers::remains;
 use crate::handlers::request::Request;
@@ -12,15 +13,17 @@ use crate::replication::undeleted;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::Writer;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::info;
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{PurgeTier, UndeleteTopic};
 use uringmq_proto::types::{QueueKey, QueueOffset};
-use uringmq_tier::{Tier, Undeletion};
+use uringmq_tier::{Tier, TierError, Undeletion};
 
 fn refused(why: impl Into<String>) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, why.into())
@@ -40,13 +43,13 @@ pub(crate) async fn purge_tier(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
     let removals = tier.purge(h.topic.map(Into::into), h.is_confirmed).await.map_err(tier_failed)?;
     if h.is_confirmed {
         info!(topic = ?h.topic, by = %req.origin.peer, "purge of the tier requested");
-        remains::record(shard, Vec::new()).await;
+        remains::remove_final(shard).await;
     }
     let body = run_off_shard(removals.len(), move || serde_json::to_vec(&removals).expect("serializable")).await;
     Ok(Response::ok().body(body))
 }
 
-/// Handles `UNDELETE_TOPIC`. The remains are removed last, so that an interrupted request can be repeated.
+/// Handles `UNDELETE_TOPIC`.
 pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = UndeleteTopic::decode(req.cmd)?;
     let tier = tier_of_master(shard)?;
@@ -54,6 +57,10 @@ pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
     control.deletions.over().await;
     let table = shard.generations.borrow().clone();
     let topics = select(shard, tier, &table, &h).await?;
+    let mut compacted_ends = BTreeMap::new();
+    for (name, remains) in topics.iter().filter(|(_, remains)| remains.is_compacted()) {
+        compacted_ends.insert(name.clone(), read_ends(tier, name, remains).await.map_err(tier_failed)?);
+    }
     let undeletions = Vec::from_iter(topics.iter().map(|(name, remains)| Undeletion {
         topic: name.clone(),
         log: remains.log.clone(),
@@ -62,26 +69,89 @@ pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
     let commit = tier.undelete(undeletions).await.map_err(tier_failed)?;
     // The guard holds back creations. The tier's snapshots wait for it too, so it cannot be taken earlier.
     control.deletions.over().await;
-    let _creations_wait = control.deletions.begin();
-    for (name, remains) in &topics {
-        if control.topics.borrow().get(name).is_some() || shard.generations.borrow().topic(name) != table.topic(name) {
-            return Err(exists(name));
+    let creations_wait = control.deletions.begin();
+    let mut all = Vec::new();
+    for (name, remains) in topics {
+        if control.topics.borrow().get(&name).is_some() || shard.generations.borrow().topic(&name) != table.topic(&name)
+        {
+            return Err(exists(&name));
         }
-        let ends = tier.offsets_of(name).into_iter().map(|(queue, offsets)| (queue, offsets.end)).collect();
-        let at = generations::next(shard).phy;
-        let undeleted = Undeleted { log: remains.log.clone(), from: table.topic(name).phy, at, ends, commit };
-        restore_queues(shard, name, remains, undeleted).await?;
+        let of_rows = || tier.offsets_of(&name).into_iter().map(|(queue, offsets)| (queue, offsets.end)).collect();
+        let undeleted = Undeleted {
+            log: remains.log.clone(),
+            from: table.topic(&name).phy,
+            at: generations::next(shard).phy,
+            ends: compacted_ends.get(&name).cloned().unwrap_or_else(of_rows),
+            commit,
+            is_compacted: remains.is_compacted(),
+        };
+        all.push((name, undeleted));
+    }
+    generations::change(shard, |table| all.into_iter().for_each(|(name, of)| table.undelete(name, of))).await;
+    finish(shard, creations_wait).await?;
+    info!(topic = h.topic, by = %req.origin.peer, "topic undeleted");
+    await_files(shard, h.topic).await?;
+    let in_rows = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start);
+    let messages: u64 = in_rows.chain(compacted_ends.values().flatten().map(|(_, end)| *end)).sum();
+    Ok(Response::ok().with("messages", messages))
+}
+
+/// Finishes the undeletes that a kill or a failover has interrupted. Call at the start.
+pub(crate) async fn resume(shard: Rc<Shard>) {
+    if shard.is_slave() || shard.generations.borrow().undeleting().next().is_none() {
+        return;
+    }
+    let deletions = &shard.get::<Control>().deletions;
+    deletions.over().await;
+    match finish(&shard, deletions.begin()).await {
+        Ok(()) => info!("finished an interrupted undelete"),
+        Err(error) => warn!(%error, "failed to finish an interrupted undelete; repeat `uringmq admin tier undelete`"),
+    }
+}
+
+/// Brings back the topics that the generations show as undeleted. Their remains are removed last, so that this can be
+/// repeated. Retry topics sort first, so they are back before a client sees their topic.
+async fn finish(shard: &Rc<Shard>, _creations_wait: Deleting) -> Result<(), BrokerError> {
+    let begun = shard.generations.borrow().clone();
+    for (name, remains) in begun.undeleting().filter(|(name, _)| shard.topic(name).is_none()) {
+        let ends = begun.undeleted(name).map_or(&[][..], |undeleted| &undeleted.ends);
+        restore_queues(shard, name, remains, ends).await?;
         restore_tables(shard, name, remains).await?;
-        info!(topic = %name, by = %req.origin.peer, "topic undeleted");
     }
     let log_end = generations::next(shard).phy;
     let remove = move |table: &mut Generations| {
-        topics.iter().for_each(|(name, of)| table.remove_remains(name, of.at(), log_end))
+        begun.undeleting().for_each(|(name, of)| table.remove_remains(name, of.at(), log_end))
     };
     generations::change(shard, remove).await;
-    persist::save_offsets(shard).await?;
-    let messages: u64 = tier.offsets_of(h.topic).iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
-    Ok(Response::ok().with("messages", messages))
+    Ok(persist::save_offsets(shard).await?)
+}
+
+/// The end of each queue of a compaction topic. Reads all of it, so a missing object fails before anything changes.
+async fn read_ends(tier: &Tier, name: &Arc<str>, remains: &Remains) -> Result<Vec<(u32, u64)>, TierError> {
+    tier.commit_deletion(remains.at()).await?;
+    let pieces = tier.read_deleted(name.clone(), remains.log.clone());
+    let mut ends = BTreeMap::new();
+    while let Some(piece) = pieces.next().await? {
+        let end = ends.entry(piece.queue).or_insert(0);
+        *end = piece.offsets.end.max(*end);
+    }
+    Ok(Vec::from_iter(ends))
+}
+
+async fn await_files(shard: &Rc<Shard>, name: &str) -> Result<(), BrokerError> {
+    const POLL: Duration = Duration::from_millis(100);
+    const WAIT_MAX: Duration = Duration::from_secs(60);
+    let begun = Instant::now();
+    while undeleted::lacks_files(shard, name).await {
+        if begun.elapsed() > WAIT_MAX || shard.stopping.is_closed() {
+            return Err(refused(format!(
+                "topic {name} is back, but its earlier messages are still being fetched; `uringmq admin doctor` shows \
+                 the finding compactedFiles until they can be read"
+            )));
+        }
+        shard.sleep(POLL).await;
+    }
+    Ok(())
 }
 
 fn exists(name: &str) -> BrokerError {
@@ -90,7 +160,7 @@ fn exists(name: &str) -> BrokerError {
     ))
 }
 
-/// Returns the retry topics that were deleted together with the requested topic, and then that topic.
+/// Returns the requested topic, and the retry topics that were deleted together with it.
 async fn select(
     shard: &Shard,
     tier: &Tier,
@@ -103,12 +173,6 @@ async fn select(
     let at = match wanted[..] {
         [] => return Err(BrokerError::refused(code::TOPIC_NOT_EXIST, "no such deletion is within its grace period")),
         _ if shard.topic(name).is_some() => return Err(exists(name)),
-        [only] if attributes::is_compaction(&only.config) => {
-            return Err(refused(format!(
-                "{name} was a compaction topic, which only a restore reads from the tier; run `uringmq store restore \
-                 --read-only --at TIME` with a time before the deletion, and export the topic from that store"
-            )));
-        }
         [only] => only.at(),
         _ => {
             let all = Vec::from_iter(wanted.iter().map(|of| of.at()));
@@ -123,7 +187,6 @@ async fn select(
     });
     let mut topics = together.await;
     topics.retain(|(name, _)| shard.topic(name).is_none());
-    topics.sort_by_key(|(other, _)| **other == *name);
     let queues = topics.iter().map(|(name, of)| (&**name, queues_of(&of.config)));
     ranges::check_topic_count(&shard.config(), &shard.get::<Control>().topics.borrow(), queues)?;
     Ok(topics)
@@ -134,16 +197,14 @@ async fn restore_queues(
     shard: &Rc<Shard>,
     name: &Arc<str>,
     remains: &Remains,
-    undeleted: Undeleted,
+    ends: &[(u32, u64)],
 ) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.topics.borrow_mut().adopt([(name.to_string(), 1, attributes::form_of(&remains.config))]);
     control.publish_topics(shard);
     shard.barrier().await;
     let topic = shard.topics.borrow().stored(name).ok_or_else(|| BrokerError::NoTopic(name.to_string()))?.id;
-    let next = undeleted.ends.iter().map(|&(queue, end)| (QueueKey { topic, queue }, QueueOffset(end))).collect();
-    let owned_name = name.clone();
-    generations::change(shard, move |table| table.undelete(owned_name, undeleted)).await;
+    let next = ends.iter().map(|&(queue, end)| (QueueKey { topic, queue }, QueueOffset(end))).collect();
     undeleted::continue_queues(shard, name).await?;
     shard.run_on(shard.writer_shard, move |writer| async move { writer.get::<Writer>().set_next(next) }).await;
     let table = shard.generations.borrow().clone();

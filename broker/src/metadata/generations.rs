@@ -189,7 +189,7 @@ impl Generations {
             lowered |= generation.phy > end.0;
             generation.phy = generation.phy.min(end.0);
         }
-        self.pasts.values_mut().for_each(|past| past.erased_to = past.erased_to.min(end.0));
+        self.pasts.values_mut().for_each(|past| past.lower_to(end.0));
         lowered
     }
 

@@ -37,7 +37,15 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>, name: &str) -> Result<(),
     let mut is_rebuilding = false;
     for &(queue, end) in &undeleted.ends {
         let key = QueueKey { topic, queue };
-        let begun = shard.run_on(shard.owner(key), move |owner| begin(owner, key, QueueOffset(end), from));
+        let is_compacted = undeleted.is_compacted;
+        let begun = shard.run_on(shard.owner(key), move |owner| async move {
+            let begun = begin(&owner, key, QueueOffset(end), from).await;
+            if let Some(queue) = owner.queues.get(key).filter(|_| is_compacted) {
+                owner.queues.compacted_store(&queue).expect_all_below(end.min(queue.cq.min().0));
+                owner.report_compacted(&queue);
+            }
+            begun
+        });
         is_rebuilding |= begun.await.ok_or_else(stopping)??;
     }
     if is_rebuilding {
@@ -47,15 +55,31 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>, name: &str) -> Result<(),
     Ok(())
 }
 
+/// Whether this replica has yet to fetch compacted files of a topic that was brought back.
+pub(crate) async fn lacks_files(shard: &Rc<Shard>, name: &str) -> bool {
+    let Some(undeleted) = shard.generations.borrow().undeleted(name).cloned() else { return false };
+    let Some(topic) = shard.topics.borrow().stored(name).map(|topic| topic.id) else { return false };
+    let lacks_own = move |owner: Rc<Shard>| {
+        let lacking = undeleted.ends.iter().find_map(|&(queue, end)| {
+            let queue = owner.queues.get(QueueKey { topic, queue })?;
+            (queue.compacted()?.damaged()?.start < end).then_some(queue)
+        });
+        std::future::ready(lacking.inspect(|queue| owner.report_compacted(queue)).is_some())
+    };
+    shard.run_on_all(lacks_own).await.contains(&true)
+}
+
 /// Makes a queue begin at `end`, without records from before `from`. Returns whether it has to be rebuilt for that: a
 /// slave that catches up can dispatch new messages into the old queue before it applies the deletion.
-async fn begin(owner: Rc<Shard>, key: QueueKey, end: QueueOffset, from: PhyOffset) -> Result<bool, StoreError> {
+async fn begin(owner: &Rc<Shard>, key: QueueKey, end: QueueOffset, from: PhyOffset) -> Result<bool, StoreError> {
     let Some(queue) = owner.queues.get_or_make(key, &owner.topics.borrow()) else { return Ok(false) };
     if queue.cq.begin_at(end) {
         return Ok(false);
     }
     let first = entry_at(&queue, queue.cq.min().0).await?;
-    if first.is_some_and(|first| !first.is_hole() && first.phy < from) {
+    // A start continues an empty queue after its compacted files, which a kill may have left incomplete.
+    let is_short = queue.cq.min() == queue.cq.max() && queue.cq.max() < end;
+    if is_short || first.is_some_and(|first| !first.is_hole() && first.phy < from) {
         let queue = owner.queues.begin_anew(queue);
         queue.known_to.set(from);
         queue.cq.begin_at(end);

@@ -8,12 +8,13 @@ use crate::base::reply;
 use crate::config::GroupIds;
 use crate::control::Control;
 use crate::metadata::generations::Generations;
-use crate::replication::Replication;
 use crate::replication::calls::followed_master;
+use crate::replication::{Replication, undeleted};
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +93,24 @@ async fn settled_generations(shard: Rc<Shard>) -> Arc<Generations> {
     shard.generations.borrow().clone()
 }
 
+/// After an undelete the tier keeps the topic for the rest of the grace period, so that every replica can fetch it, and
+/// for as long as this one may lack it.
+async fn deleted_compacted(shard: Rc<Shard>) -> Vec<(Arc<str>, Vec<Range<u64>>)> {
+    let table = settled_generations(shard.clone()).await;
+    let Some(tier) = shard.tier() else { return Vec::new() };
+    let is_final = |name: &str, log: &[Range<u64>]| log.last().is_none_or(|part| tier.is_final(name, part.end));
+    let deleted = table.all_remains().filter(|(name, of)| of.is_compacted() && !is_final(name, &of.log));
+    let mut all = Vec::from_iter(deleted.map(|(name, of)| (name.clone(), of.log.clone())));
+    for (name, of) in table.undeleted_compacted() {
+        let is_needed = !is_final(name, &of.log) || undeleted::lacks_files(&shard, name).await;
+        let generation = (name.clone(), of.log.clone());
+        if is_needed && retention::of(&shard, name) != Retention::Hours(0) && !all.contains(&generation) {
+            all.push(generation);
+        }
+    }
+    all
+}
+
 impl Host for ShardZero {
     fn group_id(&self) -> Option<RandomId> {
         self.group_ids.known()
@@ -142,6 +161,10 @@ impl Host for ShardZero {
 
     fn erasures(&self) -> BoxFuture<'_, Result<Vec<(Arc<str>, u64)>, TierError>> {
         self.run(settled_generations).map(|table| Ok(table?.erasures().collect())).boxed()
+    }
+
+    fn deleted_compacted(&self) -> BoxFuture<'_, Result<Vec<(Arc<str>, Vec<Range<u64>>)>, TierError>> {
+        self.run(deleted_compacted).boxed()
     }
 
     fn report(&self, kind: &'static str, fault: Option<String>) {

@@ -110,8 +110,9 @@ impl State {
             Change::Uploaded(round) => self.add_round(round)?,
             Change::Skipped(to) => (self.log_end, self.last_record) = (*to, None),
             Change::Snapshot(snapshot) => {
-                if self.restore_packs.first().is_some_and(|pack| pack.log_end <= snapshot.log_min) {
-                    Arc::make_mut(&mut self.restore_packs).retain(|pack| pack.log_end > snapshot.log_min);
+                let from = snapshot.packs_from();
+                if self.restore_packs.first().is_some_and(|pack| pack.log_end <= from) {
+                    Arc::make_mut(&mut self.restore_packs).retain(|pack| pack.log_end > from);
                 }
                 self.snapshot = Some(snapshot.clone());
             }

@@ -19,8 +19,7 @@ impl State {
     /// Whether restore packs must not have a message of `topic` that was stored at the commit log offset `phy`.
     pub fn has_erased(&self, topic: &str, phy: u64) -> bool {
         let is_deleted = self.rewrites.deleted.get(topic).is_some_and(|at| phy < *at);
-        let is_undeleted = self.undo.undeleted.get(topic).is_some_and(|undeleted| undeleted.has(phy));
-        (is_deleted && !is_undeleted) || self.rewrites.opted_out.contains(topic)
+        (is_deleted && !self.undo.has_brought_back(topic, phy)) || self.rewrites.opted_out.contains(topic)
     }
 
     /// Call before `change` is applied.

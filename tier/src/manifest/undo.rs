@@ -14,6 +14,7 @@ pub(crate) struct Undo {
     pub deleted: BTreeMap<Arc<str>, Vec<Deleted>>,
     /// The commit log offset of the newest deletion that was committed.
     pub last_deletion: u64,
+    /// By name. After another deletion, the entry stays under its [`former_name`] while that can be undone.
     pub undeleted: BTreeMap<Arc<str>, Undeleted>,
     pub shortened: BTreeMap<Arc<str>, Shortened>,
     /// Each span's `log_end`, and when the span was closed. Its messages are at least that old.
@@ -86,6 +87,22 @@ impl Undo {
         })
     }
 
+    /// Whether the record at the commit log offset `phy` was brought back, and no later deletion of it is final.
+    pub fn has_brought_back(&self, topic: &str, phy: u64) -> bool {
+        let has = |name: &str| self.undeleted.get(name).is_some_and(|undeleted| undeleted.has(phy));
+        has(topic) || self.deletions_of(topic).iter().filter_map(|of| of.at).any(|at| has(&former_name(topic, at)))
+    }
+
+    /// Takes back the undeletes that the broker never carried out, before the deletion of a successor would end them.
+    /// The broker's `deletions` then still list the earlier one.
+    pub fn unfinished(&self, deletions: &[(Arc<str>, u64)]) -> impl Iterator<Item = UndoChange> {
+        deletions.iter().filter_map(move |(name, at)| {
+            let undeleted = self.undeleted.get(name).filter(|of| of.log.last().is_some_and(|part| part.end == *at))?;
+            let has_successor = deletions.iter().any(|(other, at)| other == name && *at > undeleted.from);
+            has_successor.then(|| UndoChange::Undeleted(name.clone(), Undeleted { log: Vec::new(), ..*undeleted }))
+        })
+    }
+
     /// Whether the topic's deletion at this commit log offset was undone.
     pub fn is_undone(&self, topic: &str, at: u64) -> bool {
         self.undeleted.get(topic).is_some_and(|undeleted| undeleted.log.iter().any(|part| part.end == at))
@@ -95,7 +112,11 @@ impl Undo {
 /// The name of a deleted queue in a summary, where a successor may have its own name. A search needs the queue's row in
 /// every summary, also in those from the time before it was brought back.
 pub(crate) fn alias(queue: &QueueId, begins: u64) -> QueueId {
-    QueueId { topic: format!("{}{ALIAS_MARK}{begins}", queue.topic).into(), queue: queue.queue }
+    QueueId { topic: former_name(&queue.topic, begins), queue: queue.queue }
+}
+
+pub(super) fn former_name(topic: &str, phy: u64) -> Arc<str> {
+    format!("{topic}{ALIAS_MARK}{phy}").into()
 }
 
 pub(crate) fn real_name(topic: &str) -> &str {

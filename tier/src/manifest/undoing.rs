@@ -1,6 +1,6 @@
 //! Moves rows between the live topics and the deleted ones, and says which records the tier must keep.
 use super::state::{State, Topic};
-use super::undo::{Deleted, Shortened, Undeleted, UndoChange, alias, real_name};
+use super::undo::{Deleted, Shortened, Undeleted, UndoChange, alias, former_name, real_name};
 use crate::format::row::{PackSet, QueueId, Row};
 use std::sync::Arc;
 
@@ -44,6 +44,9 @@ impl State {
                 for deleted in self.take_deletions(name, |deleted| deleted.at == *at) {
                     self.mark_for_sweep(deleted.expired_to, u64::MAX);
                 }
+                if let Some(at) = at {
+                    Arc::make_mut(&mut self.undo).undeleted.remove(&former_name(name, *at));
+                }
             }
             UndoChange::Shortened(name) => _ = Arc::make_mut(&mut self.undo).shortened.remove(name),
             UndoChange::Undeleted(name, undeleted) => self.undelete(name, undeleted),
@@ -68,6 +71,8 @@ impl State {
         let undo = Arc::make_mut(&mut self.undo);
         undo.last_deletion = undo.last_deletion.max(at);
         if let Some(undeleted) = undo.undeleted.remove(name) {
+            undeleted.log.iter().for_each(|part| _ = undo.undeleted.remove(&former_name(name, part.end)));
+            undo.undeleted.insert(former_name(name, at), undeleted.clone());
             self.take_deletions(name, |deleted| undeleted.log.iter().any(|part| deleted.at == Some(part.end)));
         }
         self.set_aside(name, Some(at), |_, row| row.begins < at);

@@ -2,7 +2,7 @@
 //! commit. Until then the manifest is unchanged, so an interrupted job leaves only orphans.
 //!
 //! One job runs at a time, as a task beside the writer. This module picks it.
-mod contents;
+pub(crate) mod contents;
 mod erase;
 mod fill;
 mod job;

@@ -3,7 +3,7 @@
 use crate::error::{Result, TierError, blocking};
 use crate::format::object::{Built, Kind, Namer, ObjectId, ObjectWriter};
 use crate::format::section;
-use crate::host::{Host, Retention, Snapshot};
+use crate::host::{Generation, Host, Retention, Snapshot};
 use crate::lost::is_of_snapshot;
 use crate::manifest::change::Change;
 use crate::manifest::state::{CompactedFile, FileIdentity, SnapshotRef, State};
@@ -45,8 +45,13 @@ impl Snapshots {
         self.pending.as_ref().map(|pending| pending.named_from).or(self.unfinished_from)
     }
 
+    /// Whether this writer has taken a snapshot, and its latest one is committed.
+    pub fn is_committed(&self) -> bool {
+        self.last_crc.is_some() && self.pending.is_none()
+    }
+
     /// Uploads `snapshot` and stores it in `pending`. Leaves `pending` unchanged if nothing has changed since the last
-    /// upload, or if compaction replaces a file during this one.
+    /// upload, or if compaction or a deletion removes a file during this one.
     pub async fn upload(
         &mut self,
         replica: &Replica,
@@ -58,7 +63,12 @@ impl Snapshots {
         let state = replica.state();
         let lost = replica.lost.objects();
         let files = list_wanted(root, host).await?;
-        let crc = crc32fast::hash(&section::encode(&(snapshot.log_min, &snapshot.files, &files)));
+        let deleted = host.deleted_compacted().await?;
+        let last_deletion = snapshot.deletions.iter().map(|(_, at)| *at).max();
+        if deleted.iter().flat_map(|(_, log)| log).any(|part| Some(part.end) > last_deletion) {
+            return Ok(());
+        }
+        let crc = crc32fast::hash(&section::encode(&(snapshot.log_min, &snapshot.files, &files, &deleted)));
         if self.last_crc == Some(crc) && !lost.iter().any(is_of_snapshot) {
             return Ok(());
         }
@@ -82,6 +92,9 @@ impl Snapshots {
         if list_wanted(root, host).await? != files {
             return Ok(());
         }
+        for generation in &deleted {
+            compacted.extend(set_aside(replica, &snapshot, generation, namer).await?);
+        }
         let id = namer.next(Kind::Snapshot, snapshot.log_end);
         let (built, snapshot) =
             blocking(move || (ObjectWriter::default().finish(id, &section::encode(&snapshot)), snapshot)).await?;
@@ -100,19 +113,51 @@ impl Uploaded {
     pub fn changes(&self, state: &State) -> Vec<Change> {
         let mut new = Vec::from_iter(self.deletions.iter().filter(|(name, phy)| state.lacks_deletion(name, *phy)));
         new.sort_by_key(|(_, phy)| *phy);
+        let unfinished = state.undo.unfinished(&self.deletions).map(Change::Undo);
         let deleted = new.into_iter().map(|(name, phy)| Change::Deleted(name.clone(), *phy));
-        deleted.chain([Change::Snapshot(self.snapshot.clone())]).collect()
+        unfinished.chain(deleted).chain([Change::Snapshot(self.snapshot.clone())]).collect()
     }
 
     /// Returns the names of the objects to delete once this snapshot is committed: those that only the snapshot in
-    /// `state` uses, and the restore packs that end at or before this snapshot's `log_min`.
+    /// `state` uses, and the restore packs that this snapshot no longer needs.
     pub fn replaces(&self, state: &State) -> Vec<String> {
         let kept: HashSet<ObjectId> = self.snapshot.objects().map(|object| object.id).collect();
         let replaced = state.snapshot.iter().flat_map(|snapshot| snapshot.objects());
-        let expired = state.restore_packs.iter().take_while(|pack| pack.log_end <= self.snapshot.log_min);
+        let from = self.snapshot.packs_from();
+        let expired = state.restore_packs.iter().take_while(|pack| pack.log_end <= from);
         let objects = replaced.chain(expired.map(|pack| pack.object));
         objects.filter(|object| !kept.contains(&object.id)).map(|object| object.id.name()).collect()
     }
+}
+
+/// The files that `snapshot` lists for a deleted compaction topic.
+async fn set_aside(
+    replica: &Replica,
+    snapshot: &Snapshot,
+    (topic, log): &Generation,
+    namer: &mut Namer,
+) -> Result<Vec<CompactedFile>> {
+    let state = replica.state();
+    let mut files = state.snapshot.as_ref().map(|former| former.set_aside(topic, log)).unwrap_or_default();
+    let at = log.last().map_or(0, |part| part.end);
+    let mut packs_from = None;
+    if files.is_empty() && state.lacks_deletion(topic, at) {
+        // If the name was deleted twice since the last snapshot, that has the files of the first generation.
+        let is_earlier = |other: u64| other < at && state.lacks_deletion(topic, other);
+        if !snapshot.deletions.iter().any(|(name, other)| name == topic && is_earlier(*other)) {
+            let former = state.snapshot.iter().flat_map(|former| &former.compacted);
+            files.extend(former.filter_map(|file| file.moved_aside(topic, log)));
+        }
+        packs_from = Some(state.snapshot.as_ref().map_or(0, |former| former.log_min));
+    }
+    let lost = files.pop_if(|file| file.packs_from().is_some() && replica.lost.objects().contains(&file.object));
+    if let Some(from) = packs_from.or(lost.and_then(|file| file.packs_from())) {
+        let id = namer.next(Kind::Compacted, snapshot.log_end);
+        let empty = ObjectWriter::default().finish(id, &[]);
+        replica.bucket().put(&id.name(), empty.payload).await?;
+        files.push(CompactedFile::keeping_packs(topic, log, from, empty.object));
+    }
+    Ok(files)
 }
 
 /// As [`list`], without the topics that opt out or are being deleted.

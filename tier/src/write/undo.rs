@@ -1,5 +1,6 @@
 //! An operator's commands about the grace period: list what can be brought back, undelete a topic, and purge.
 use super::expiry::{self, Rule};
+use super::snapshots::Snapshots;
 use super::writer::{LastRun, Writer};
 use crate::error::{Result, TierError};
 use crate::manifest::change::Change;
@@ -94,6 +95,8 @@ impl Writer {
         }
         if is_confirmed {
             self.garbage.has_listed_purged = false;
+            // Only a later snapshot drops the compacted files of these topics.
+            self.snapshots = Snapshots::default();
             self.last_snapshot = LastRun::default();
             self.commit_removals(changes).await?;
             warn!(?topic, "purging the tier on an operator's request; its earlier states cannot be restored any more");

@@ -153,6 +153,7 @@ impl Writer {
         let ends_purge = state.undo.is_purging
             && !self.garbage.has_listed_purged
             && !state.spans.iter().any(|span| span.needs_sweep)
+            && self.snapshots.is_committed()
             && !self.is_erasing();
         if ends_purge || (self.garbage.listing.is_empty() && self.last_listing.has_passed(DAY)) {
             self.last_listing.restart();

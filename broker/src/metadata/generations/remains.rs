@@ -1,5 +1,6 @@
 //! What a broker with a tier remembers of deleted topics, so that it can bring them back.
 use super::Generations;
+use crate::metadata::attributes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,6 +24,14 @@ pub(super) struct Past {
 }
 
 impl Past {
+    /// See [`Generations::lower_to`].
+    pub fn lower_to(&mut self, end: u64) {
+        self.erased_to = self.erased_to.min(end);
+        for remains in self.remains.iter_mut().filter(|remains| remains.at() > end) {
+            Arc::make_mut(remains).log.iter_mut().for_each(|part| part.end = part.end.min(end));
+        }
+    }
+
     /// Whether the name's deletion must be remembered although the commit log, from `log_min` on, is later.
     pub fn needs_deletion(&self, log_min: u64) -> bool {
         !self.remains.is_empty() || self.held_to > log_min
@@ -30,7 +39,7 @@ impl Past {
 }
 
 /// A topic at its deletion.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Remains {
     /// The parts of the commit log in which it existed. The last one ends at the deletion.
     pub log: Vec<Range<u64>>,
@@ -47,6 +56,11 @@ impl Remains {
     pub fn at(&self) -> u64 {
         self.log.last().map_or(0, |part| part.end)
     }
+
+    /// Whether this was a compaction topic that the tier has.
+    pub fn is_compacted(&self) -> bool {
+        attributes::is_compaction(&self.config) && attributes::reserve_hours(&self.config) != Some(0)
+    }
 }
 
 /// A topic that was brought back. Its earlier messages are in no local queue, and are read from the tier.
@@ -61,6 +75,9 @@ pub(crate) struct Undeleted {
     pub ends: Vec<(u32, u64)>,
     /// The commit of the tier's manifest that has the messages again.
     pub commit: u64,
+    /// Whether the earlier messages return to compacted files instead.
+    #[serde(default, rename = "isCompacted", skip_serializing_if = "std::ops::Not::not")]
+    pub is_compacted: bool,
 }
 
 impl Generations {
@@ -85,6 +102,15 @@ impl Generations {
         self.pasts.get(name)?.undeleted.as_ref().filter(|undeleted| undeleted.from == self.topic(name).phy)
     }
 
+    pub fn undeleted_compacted(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Undeleted>)> {
+        self.pasts.keys().filter_map(|name| Some((name, self.undeleted(name).filter(|of| of.is_compacted)?)))
+    }
+
+    /// The topics whose undelete has begun, and is not finished.
+    pub fn undeleting(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Remains>)> {
+        self.all_remains().filter(|(name, remains)| self.earlier_parts(name) == remains.log)
+    }
+
     /// Whether the record at the commit log offset `phy` belongs to a deleted topic of this name.
     pub fn is_deleted(&self, name: &str, phy: u64) -> bool {
         phy < self.topic(name).phy && !self.earlier_parts(name).iter().any(|part| part.contains(&phy))
@@ -106,7 +132,10 @@ impl Generations {
         if let Some(last) = remains.log.last_mut() {
             last.end = self.topic(&name).phy;
         }
+        self.deleting.remove(&name);
         let past = self.pasts.entry(name).or_default();
+        // An unfinished undelete leaves the remains of this same topic.
+        past.remains.retain(|earlier| !remains.log.starts_with(&earlier.log));
         past.remains.push(Arc::new(remains));
         past.undeleted = None;
     }

@@ -1,10 +1,12 @@
 //! Replaces a damaged or missing compacted file: from its own remains if no message is lost, and otherwise with another
 //! replica's messages for the same offsets (`READ_COMPACTED`). If no replica has them, the intact messages are kept.
+use super::from_tier;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::findings::Level;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::registration::Master;
 use crate::control::{Control, confirm};
+use crate::metadata::generations::remains::Undeleted;
 use crate::replication::calls::{self, CopyError};
 use crate::replication::compacted::{add_records, pull_all};
 use crate::replication::healing::{CHUNK_BYTES, copies};
@@ -36,6 +38,8 @@ struct Peers {
     master: Option<Master>,
     /// Messages count as lost once this many replicas have said that they lack them.
     refusals_needed: usize,
+    /// The undeletes of which the tier has nothing more. The messages of any other do not count as lost.
+    exhausted: Vec<Arc<Undeleted>>,
 }
 
 enum Fetched {
@@ -46,12 +50,14 @@ enum Fetched {
 
 /// Tries to replace every file that is known to be damaged. The damage has been known for `waited`.
 pub(super) async fn repair(shard: &Rc<Shard>, waited: Duration) {
+    let exhausted = from_tier::fetch_all(shard).await;
     let addresses = copies::peers(shard).await;
     let is_alone = addresses.is_empty() && !confirm::is_replicated(shard);
     let gives_up = !shard.is_slave() && (is_alone || waited > WAIT_MAX);
     let peers = Peers {
         refusals_needed: if gives_up { 0 } else { copies::expected_peers(shard).max(addresses.len()) },
         addresses,
+        exhausted,
         lineage: copies::lineage(shard).await,
         master: calls::followed_master(shard).filter(|_| shard.is_slave()),
     };
@@ -110,7 +116,11 @@ async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, peers: 
             Fetched::Unavailable => {}
         }
     }
-    if refusals >= peers.refusals_needed {
+    let may_be_in_tier = shard.generations.borrow().undeleted(topic).is_some_and(|of| {
+        let is_earlier = of.ends.iter().any(|&(queue, end)| queue == id && offsets.start < end);
+        of.is_compacted && is_earlier && !peers.exhausted.contains(of)
+    });
+    if refusals >= peers.refusals_needed && !may_be_in_tier {
         store.record_loss(offsets).await?;
         store.replace_damaged(offsets, store.salvage(offsets).await?.0).await?;
         error!(%topic, queue = id, ?offsets, "no replica has a damaged compacted file; kept its intact messages");

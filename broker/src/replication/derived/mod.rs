@@ -1,6 +1,7 @@
 //! Scrubs the files that are derived from the commit log, and makes the repairs that their readers cannot. Runs on
 //! shard 0.
 mod compacted_files;
+mod from_tier;
 mod scrub;
 
 pub(crate) use compacted_files::read_for_peer;

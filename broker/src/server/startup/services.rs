@@ -7,7 +7,7 @@ use crate::delivery::escape;
 use crate::delivery::pop;
 use crate::delivery::timer;
 use crate::delivery::transaction;
-use crate::handlers::stats;
+use crate::handlers::{stats, undelete};
 use crate::replication::acting::{follow, hand_over};
 use crate::replication::{self, state_log};
 use crate::server::error::RunError;
@@ -101,6 +101,7 @@ pub(super) async fn start_services(
     timer::start(shard, parts.opened.end).await?;
     pop::revive::start(shard).await;
     state_log::start(shard);
+    spawn_local(undelete::resume(shard.clone())).detach();
     crate::delivery::lite::expiry::start(shard);
     crate::server::expiry::start(shard).await;
     tiering::start(shard, parts.wires.sender(0));

@@ -20,7 +20,7 @@ async fn each<T: Decode>(bucket: &Bucket, id: ObjectId, sections: Vec<Section>, 
     Ok(())
 }
 
-pub(super) async fn each_block(bucket: &Bucket, pack: ObjectRef, take: impl FnMut(Block)) -> Result<()> {
+pub(crate) async fn each_block(bucket: &Bucket, pack: ObjectRef, take: impl FnMut(Block)) -> Result<()> {
     let directory = fetch_root::<Directory>(bucket, pack).await?;
     let sections = directory.blocks.iter().map(|block| block.section).collect();
     each(bucket, pack.id, sections, take).await

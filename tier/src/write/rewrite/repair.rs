@@ -39,7 +39,7 @@ impl Job {
         let (packs, end) = self.packs_at(id.log_offset).await?;
         let end = state.open.first().map_or(end, |open| end.min(open.log_range().start));
         // A restore reads no record from before its snapshot's log.
-        let has_restorable = state.snapshot.as_ref().is_some_and(|snapshot| snapshot.log_min >= log_min);
+        let has_restorable = state.snapshot.as_ref().is_some_and(|snapshot| snapshot.packs_from() >= log_min);
         let is_repairable = |pack: &&PackRef| {
             let start = pack.log_range().start;
             let is_on_disk =

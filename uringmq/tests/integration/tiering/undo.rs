@@ -1,4 +1,7 @@
 //! The grace period: mistakes can be undone within it, and data is erased after it or by a purge.
+mod compacted;
+mod kills;
+
 use super::pair::{pair, promote};
 use super::proxy::Proxy;
 use super::s3::stopped_on_s3;
@@ -6,7 +9,7 @@ use super::*;
 use crate::common::findings::await_finding;
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{json_of, queue_count, shards};
-use crate::common::{Pop, Pull, eventually, now_ms, send_ext};
+use crate::common::{Pop, Pull, eventually, longest_accepted, now_ms, send_ext};
 use std::cell::Cell;
 
 const HOUR: i64 = 3600;
@@ -287,8 +290,52 @@ fn held_messages_outlast_their_time_their_segment_and_restores_and_skip_a_recrea
 }
 
 #[test]
+fn held_messages_with_full_properties_come_back_unchanged() {
+    for is_restored in [false, true] {
+        let settings = "transactionCheckInterval=200\ntransactionTimeOut=200\ntransactionCheckMax=10000";
+        let (mut server, time, mut client) = start_with_time(&format!("held-full-{is_restored}"), settings);
+        client.create_topic("T", 1);
+        let [retried, delayed, timer] = [("a", "b"), ("DELAY", "2"), ("TIMER_DELAY_SEC", "3600")].map(|wait| {
+            longest_accepted(|own| {
+                client.call(310, &send_ext("T", "0", &props(&[wait, ("own", own)]), "0"), b"body").code
+            })
+        });
+        // A retry and a check use up the room of the properties that the broker can omit.
+        let phy = client.pull_all("T", 0, 0, 1)[0].phy_offset.to_string();
+        client.ok(36, &[("offset", &phy), ("group", "g"), ("delayLevel", "2"), ("maxReconsumeTimes", "16")], b"");
+        let half =
+            longest_accepted(|own| halves::try_send_half(&mut client, "T", 0, "p", "body", &[("own", own)]).code);
+        let check = |server: &Server| {
+            let mut producer = server.client();
+            halves::join(&mut producer, "p");
+            halves::next_check(&mut producer)
+        };
+        check(&server);
+        client.delete_topic("T");
+        if is_restored {
+            await_snapshot(&mut client);
+            lose_and_restore(&mut server);
+            client = server.client();
+        }
+        pass_due(&time, &mut client, 2);
+        expire_log(&server);
+        succeeds(&server, "tier undelete -t T");
+        pass_due(&time, &mut client, 2);
+        let (named, checked) = check(&server);
+        halves::end(&mut client, "p", &named, COMMIT);
+        let all = [client.pull_all("T", 0, 1, 3), client.pull_all("%RETRY%g", 0, 0, 1), vec![checked]].concat();
+        assert!(all.iter().all(|one| one.body == b"body"));
+        let mut got = Vec::from_iter(all.iter().map(|one| one.prop("own").unwrap().len()));
+        let mut wanted = [&retried, &delayed, &timer, &half, &half].map(String::len);
+        got.sort();
+        wanted.sort();
+        assert_eq!(got, wanted);
+    }
+}
+
+#[test]
 fn held_messages_wait_in_the_last_level_without_the_timer_wheel() {
-    let (server, time, mut client) = start_with_time("held-levels", "timerWheelEnable=false");
+    let (mut server, time, mut client) = start_with_time("held-levels", "timerWheelEnable=false");
     client.ok(310, &send_ext("T", "0", &props(&[("DELAY", "2")]), "0"), b"delay");
     client.delete_topic("T");
     time.pass(2);
@@ -296,6 +343,8 @@ fn held_messages_wait_in_the_last_level_without_the_timer_wheel() {
     succeeds(&server, "tier undelete -t T");
     time.pass(2);
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].body, b"delay");
+    assert!(server.stop().success());
+    assert!(server.log().contains("delivered=1 skipped=0"), "{}", server.log());
 }
 
 #[test]
@@ -355,15 +404,13 @@ fn each_generation_of_a_recreated_topic_can_be_brought_back() {
 }
 
 #[test]
-fn batch_and_dead_letter_topics_come_back_and_a_compaction_topic_names_the_restore() {
+fn batch_and_dead_letter_topics_come_back() {
     let (mut server, mut client) = start("undelete-kinds", "");
     client.create_batch_topic("B", "1");
     client.send_inner_batch("B", 0, "old", 5);
     client.create_topic("%DLQ%g", 1);
     let letters = send(&mut client, "%DLQ%g", 0..3);
-    client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
-    ["B", "%DLQ%g", "C"].into_iter().for_each(|topic| client.delete_topic(topic));
-    fails(&server, "tier undelete -t C", "--at");
+    ["B", "%DLQ%g"].into_iter().for_each(|topic| client.delete_topic(topic));
     succeeds(&server, "tier undelete -t B");
     succeeds(&server, "tier undelete -t %DLQ%g");
     client.send_inner_batch("B", 0, "new", 5);

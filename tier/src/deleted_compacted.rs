@@ -1,0 +1,136 @@
+//! Reads the messages of a deleted compaction topic, which [`crate::manifest::set_aside`] keeps.
+use crate::error::{Malformed, Result, TierError};
+use crate::format::block::{Block, Slot};
+use crate::format::object::ObjectRef;
+use crate::manifest::state::CompactedFile;
+use crate::replica::Replica;
+use crate::tier::Tier;
+use crate::verify::walk;
+use crate::write::rewrite::contents::each_block;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use uringmq_store::derived::compaction;
+
+const PACKS_AT_ONCE: usize = 8;
+/// The records from restore packs are handed on when all queues together have this many bytes.
+const PIECES_BYTES: usize = 16 << 20;
+
+/// All of a queue's messages at `offsets`, back to back. The pieces of a queue come in order, and can overlap.
+#[doc(hidden)]
+pub struct CompactedPiece {
+    pub queue: u32,
+    pub offsets: Range<u64>,
+    pub records: Vec<u8>,
+}
+
+#[doc(hidden)]
+pub struct CompactedPieces(flume::Receiver<Result<Option<CompactedPiece>>>);
+
+impl CompactedPieces {
+    pub async fn next(&self) -> Result<Option<CompactedPiece>> {
+        self.0.recv_async().await.map_err(|_| TierError::Stopping)?
+    }
+}
+
+#[doc(hidden)]
+impl Tier {
+    /// Reads the compaction topic that existed in the parts `log` of the commit log. The first piece is
+    /// [`TierError::Refused`] if the tier does not keep that topic.
+    pub fn read_deleted(&self, topic: Arc<str>, log: Vec<Range<u64>>) -> CompactedPieces {
+        let (pieces, received) = flume::bounded(1);
+        let reader = Reader { replica: self.replica.clone(), topic, log, pieces };
+        self.threads.spawn(async move {
+            let end = reader.read().await.map(|()| None);
+            let _ = reader.pieces.send_async(end).await; // the caller may have given up
+        });
+        CompactedPieces(received)
+    }
+}
+
+struct Reader {
+    replica: Arc<Replica>,
+    topic: Arc<str>,
+    log: Vec<Range<u64>>,
+    pieces: flume::Sender<Result<Option<CompactedPiece>>>,
+}
+
+impl Reader {
+    async fn send(&self, pieces: impl IntoIterator<Item = CompactedPiece>) -> Result<()> {
+        for piece in pieces {
+            self.pieces.send_async(Ok(Some(piece))).await.map_err(|_| TierError::Stopping)?;
+        }
+        Ok(())
+    }
+
+    async fn read(&self) -> Result<()> {
+        let state = self.replica.state();
+        let files = state.snapshot.as_ref().map(|of| of.set_aside(&self.topic, &self.log)).unwrap_or_default();
+        let Some(from) = files.iter().find_map(CompactedFile::packs_from) else {
+            let why = format!(
+                "the tier has not kept the compaction topic {}; run `uringmq store restore --read-only --at TIME` with \
+                 a time before the deletion, and export the topic from that store",
+                self.topic
+            );
+            return Err(TierError::Refused(why.into()));
+        };
+        for file in &files {
+            self.read_file(file).await?;
+        }
+        let to = self.log.last().map_or(0, |part| part.end);
+        let packs = state.restore_packs.iter().filter(|pack| pack.log_end > from && pack.log_range().start < to);
+        let packs = Vec::from_iter(packs.map(|pack| pack.object));
+        self.read_packs(packs).await
+    }
+
+    async fn read_file(&self, file: &CompactedFile) -> Result<()> {
+        let Some((queue, offsets)) = file.place() else { return Ok(()) };
+        let mut records = Vec::new();
+        let append = |part: Vec<u8>| {
+            records.extend(part);
+            Ok(())
+        };
+        walk(self.replica.bucket(), file.object, append).await?;
+        let bytes = compaction::records_of(&records).map(<[u8]>::len);
+        records.truncate(bytes.ok_or_else(|| Malformed("its compacted file is damaged").of(&file.object.id.name()))?);
+        self.send([CompactedPiece { queue, offsets, records }]).await
+    }
+
+    async fn read_packs(&self, packs: Vec<ObjectRef>) -> Result<()> {
+        let mut packs = stream::iter(packs).map(|pack| self.records_in(pack)).buffered(PACKS_AT_ONCE);
+        let mut open = BTreeMap::<u32, CompactedPiece>::new();
+        let mut bytes = 0;
+        while let Some(records) = packs.try_next().await? {
+            for record in records {
+                bytes += record.records.len();
+                match open.get_mut(&record.queue) {
+                    Some(piece) if piece.offsets.end == record.offsets.start => {
+                        piece.offsets.end = record.offsets.end;
+                        piece.records.extend(record.records);
+                    }
+                    _ => self.send(open.insert(record.queue, record)).await?,
+                }
+                if bytes >= PIECES_BYTES {
+                    self.send(std::mem::take(&mut open).into_values()).await?;
+                    bytes = 0;
+                }
+            }
+        }
+        self.send(open.into_values()).await
+    }
+
+    /// The topic's records in a pack, each as a piece.
+    async fn records_in(&self, pack: ObjectRef) -> Result<Vec<CompactedPiece>> {
+        let mut found = Vec::new();
+        let take = |block: Block| {
+            let is_of_generation = |slot: &Slot| self.log.iter().any(|part| part.contains(&slot.phy));
+            for (id, slot) in block.all().filter(|(id, slot)| id.topic == self.topic && is_of_generation(slot)) {
+                let records = block.record(slot).to_vec();
+                found.push(CompactedPiece { queue: id.queue, offsets: slot.offset..slot.end(), records });
+            }
+        };
+        each_block(self.replica.bucket(), pack, take).await?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps a deleted compaction topic for an undelete. Such a topic has no rows. Its messages are in the compacted files
+//! of the last snapshot before the deletion, and in the restore packs from that snapshot's `log_min` on.
+//!
+//! Later snapshots go on listing those files, under `deleted/TOPIC/BEGINS/`. `BEGINS` is the commit log offset at which
+//! the topic's generation began. An empty file there, named after that `log_min`, keeps the restore packs.
+use super::state::{CompactedFile, FileIdentity, SnapshotRef};
+use crate::format::object::ObjectRef;
+use std::ops::Range;
+use uringmq_store::derived::compaction;
+
+const DIR: &str = "deleted/";
+const PACKS_FROM: &str = "/packs from ";
+
+fn dir_of(topic: &str, log: &[Range<u64>]) -> String {
+    format!("{DIR}{topic}/{}", log.first().map_or(0, |part| part.start))
+}
+
+impl CompactedFile {
+    pub fn is_set_aside(&self) -> bool {
+        self.identity.path.starts_with(DIR)
+    }
+
+    /// The commit log offset from which this file keeps the restore packs, if it is one that does.
+    pub fn packs_from(&self) -> Option<u64> {
+        self.identity.path.split_once(PACKS_FROM)?.1.parse().ok()
+    }
+
+    /// The queue id, and the queue offsets that the file covers.
+    pub fn place(&self) -> Option<(u32, Range<u64>)> {
+        let mut parts = self.identity.path.rsplit('/');
+        let (from, to) = parts.next()?.split('.').next()?.split_once('-')?;
+        Some((parts.next()?.parse().ok()?, from.parse().ok()?..to.parse().ok()?))
+    }
+
+    /// The file with the `empty` object that keeps the restore packs from `log_min` on.
+    pub fn keeping_packs(topic: &str, log: &[Range<u64>], log_min: u64, empty: ObjectRef) -> Self {
+        let path = format!("{}{PACKS_FROM}{log_min}", dir_of(topic, log));
+        CompactedFile { identity: FileIdentity { path, bytes: 0, modified_ns: 0 }, object: empty }
+    }
+
+    /// This file under its path for after the deletion, if it belongs to `topic`.
+    pub fn moved_aside(&self, topic: &str, log: &[Range<u64>]) -> Option<Self> {
+        let rest = self.identity.path.strip_prefix(&format!("{}/{topic}/", compaction::DIR))?;
+        let path = format!("{}/{rest}", dir_of(topic, log));
+        Some(CompactedFile { identity: FileIdentity { path, ..self.identity }, object: self.object })
+    }
+}
+
+impl SnapshotRef {
+    /// The commit log offset from which a restore or an undelete reads the restore packs.
+    pub fn packs_from(&self) -> u64 {
+        self.compacted.iter().filter_map(CompactedFile::packs_from).fold(self.log_min, u64::min)
+    }
+
+    /// The files of the deleted topic that existed in the parts `log` of the commit log.
+    pub fn set_aside(&self, topic: &str, log: &[Range<u64>]) -> Vec<CompactedFile> {
+        let dir = dir_of(topic, log) + "/";
+        self.compacted.iter().filter(|file| file.identity.path.starts_with(&dir)).cloned().collect()
+    }
+}

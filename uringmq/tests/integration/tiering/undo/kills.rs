@@ -1,0 +1,49 @@
+//! Deletions and undeletes that are interrupted.
+use super::*;
+
+/// Sends a request about the topic `T`, kills the broker as soon as its generations have `text`, and starts it again.
+fn interrupt(server: &mut Server, code: i32, text: &str) -> Client {
+    let path = server.store().join("config/generations.json");
+    let mut client = server.client();
+    client.ask(code, 0, &[("topic", "T")], b"");
+    assert!(eventually(|| std::fs::read_to_string(&path).is_ok_and(|saved| saved.contains(text))));
+    server.kill();
+    server.start_stopped();
+    server.client()
+}
+
+#[test]
+fn a_killed_deletion_can_be_undone_and_a_killed_undelete_finishes_by_itself() {
+    let (mut server, mut client) = start("undelete-killed", "");
+    let mut sent = send(&mut client, "T", 0..10);
+    client = interrupt(&mut server, 215, r#""T":"#);
+    await_removals(&mut client, 1);
+    client = interrupt(&mut server, 31034, r#""undeleted":{"#);
+    until("the topic", || queue_count(&mut client, "T"));
+    sent.extend(send(&mut client, "T", 10..12));
+    client.delete_topic("T");
+    succeeds(&server, "tier undelete -t T");
+    assert_replays(&mut client, &sent);
+}
+
+#[test]
+fn an_undelete_that_only_the_tier_has_can_be_repeated_after_the_deletion_of_a_successor() {
+    let (mut server, mut client) = start("undelete-half", "tieredStoreGroupCommitTimeout=3600000");
+    until("the first snapshot", || status(&mut client)["snapshotMs"].as_i64());
+    let sent = send(&mut client, "T", 0..10);
+    client.delete_topic("T");
+    succeeds(&server, "tier purge -t T"); // only commits the deletion
+    let deletion = await_removals(&mut client, 1)[0]["deletion"].clone();
+    succeeds(&server, "tier undelete -t T");
+    // No snapshot has the undelete, and the restore creates a topic for the rows that it finds.
+    server.kill();
+    server.settings += "\ntieredStoreGroupCommitTimeout=200";
+    std::fs::remove_dir_all(server.store()).unwrap();
+    assert!(try_restore(&server, &["--force"]).status.success());
+    server.start_stopped();
+    client = server.client();
+    client.delete_topic("T");
+    await_removals(&mut client, 2);
+    succeeds(&server, &format!("tier undelete -t T --deletion {deletion}"));
+    assert_replays(&mut client, &sent);
+}
