@@ -19,7 +19,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::headers::pop::RecallMessage;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::headers::transaction::EndTransaction;
-use uringmq_proto::message::{self, sys_flag};
+use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::{names, recall};
 use uringmq_security::acl::Actions;
 
@@ -93,24 +93,30 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     Ok(Reply::of(overall(entries.iter().map(|entry| &entry.status)), |status| SendMessageResponse { status, entries }))
 }
 
-/// Sends one message. A message without a sharding key is retried on another broker if the first is unreachable. If no
-/// broker can accept the message, waits for a failover.
+fn target_of<'a>(call: &Call, route: &'a Route, message: &Incoming<'_>) -> Outcome<Target<'a>> {
+    let is_avoided = |address: &str| call.cluster.is_avoided(address);
+    match message.sharding_key {
+        Some(key) => route.queue_of(key),
+        None if route.has_home_groups() => {
+            route.home_queue(message::property(&message.properties, prop::DEDUP_KEY).unwrap_or(message.id), is_avoided)
+        }
+        None => route.next_queue(|address| !is_avoided(address)).or_else(|_| route.next_queue(|_| true)),
+    }
+}
+
+/// Sends one message. If any broker will do, it is retried on another when the first is unreachable. If no broker can
+/// accept the message, waits for a failover.
 async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, message: &Incoming<'_>) -> SendResultEntry {
-    let mut tries = if message.sharding_key.is_some() { 1 } else { route.groups.len() };
+    let mut tries = if message.sharding_key.is_some() || route.has_home_groups() { 1 } else { route.groups.len() };
     let (mut since, mut newer) = (None, None::<Arc<Route>>);
     let fault = loop {
         let route = newer.as_deref().unwrap_or(route);
-        let target = match message.sharding_key {
-            Some(key) => route.queue_of(key),
-            None => {
-                route.next_queue(|address| !call.cluster.is_avoided(address)).or_else(|_| route.next_queue(|_| true))
-            }
-        };
-        let stored = match target.inspect_err(|_| call.cluster.invalidate_route(topic)) {
+        let stored = match target_of(call, route, message).inspect_err(|_| call.cluster.invalidate_route(topic)) {
             Ok(target) => store(call, client, topic, &target, message)
                 .await
+                .inspect(|_| route.end_outage(target.broker))
                 .and_then(|stored| entry_of(&stored, &target, message)),
-            Err(fault) => Err(Fault { is_unsent: route.lacks_master(), ..fault }),
+            Err(fault) => Err(Fault { is_unsent: fault.is_unsent || route.lacks_master(), ..fault }),
         };
         match stored {
             Ok(entry) => return entry,
@@ -160,22 +166,18 @@ fn store<'a>(
 
 fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outcome<SendResultEntry> {
     let offset = stored.number("queueOffset")?;
+    // A resend that was recognised by its key gets the id under which consumers see the message.
+    let id = stored.head.get("duplicate").and_then(|_| stored.head.get("transactionId")).unwrap_or(message.id);
     let transaction_id = match message.kind {
         MessageType::Transaction => {
             let place = stored.head.get("msgId").and_then(message::parse_offset_id);
             let (_, log_offset) = place.ok_or_else(|| Fault::internal("the broker's response has no msgId"))?;
             TransactionId { half_offset: offset, log_offset: log_offset as i64, broker: target.broker }.to_string()
         }
-        _ => message.id.to_owned(),
+        _ => id.to_owned(),
     };
     let recall_handle = stored.head.get("recallHandle").unwrap_or_default().to_owned();
-    Ok(SendResultEntry {
-        status: Some(Status::ok()),
-        message_id: message.id.to_owned(),
-        transaction_id,
-        offset,
-        recall_handle,
-    })
+    Ok(SendResultEntry { status: Some(Status::ok()), message_id: id.to_owned(), transaction_id, offset, recall_handle })
 }
 
 /// Commits or rolls back a transaction. Responds only after the broker has stored the outcome.

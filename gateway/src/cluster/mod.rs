@@ -1,12 +1,13 @@
 //! Connections to brokers and NameServers, and cached lookups of topic routes and consumer groups.
 mod cache;
 pub mod group;
+mod home_group;
 pub mod link;
 pub mod links;
 pub mod route;
 mod route_lookup;
 
-use crate::api::{Code, MessageType};
+use crate::api::Code;
 use crate::base::budget::Budgets;
 use crate::base::fault::{Fault, Outcome};
 use crate::base::settings::Settings;
@@ -164,9 +165,9 @@ impl Cluster {
         Err(why)
     }
 
-    /// Fetches the topic's `message.type` from the local broker if it is a master of the topic, and otherwise from the
+    /// Fetches the topic's settings from the local broker if it is a master of the topic, and otherwise from the
     /// first master that responds. If none responds and the local broker is a slave, its copy is used.
-    async fn fetch_type(&self, topic: &str, route: &Route) -> Outcome<Option<MessageType>> {
+    async fn fetch_config(&self, topic: &str, route: &Route) -> Outcome<TopicConfig> {
         let mut addresses = Vec::from_iter(route.groups.iter().filter_map(|group| group.addresses.values().next()));
         addresses.sort_by_key(|address| (**address != self.settings.address, self.is_avoided(address)));
         let mut slaves = route.groups.iter().flat_map(|group| group.addresses.values().skip(1));
@@ -174,10 +175,7 @@ impl Cluster {
         let mut why = Fault::new(Code::TopicNotFound, format!("the topic {topic} has no broker"));
         for address in addresses {
             match self.look_up(address, request::GET_TOPIC_CONFIG, &[("topic", topic.into())]).await {
-                Ok(found) => {
-                    let config: TopicConfig = body::parse(&found.body).map_err(Fault::internal)?;
-                    return Ok(route::type_named(config.attributes.get("message.type").map(String::as_str)));
-                }
+                Ok(found) => return body::parse(&found.body).map_err(Fault::internal),
                 Err(fault) => {
                     self.record_fault("", address, &fault);
                     why = fault;

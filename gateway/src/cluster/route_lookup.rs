@@ -3,7 +3,7 @@
 //! queue, and a broker that still serves stays in use.
 use super::Cluster;
 use super::link::Frame;
-use super::route::{Route, Share};
+use super::route::{Route, Share, type_named};
 use crate::api::{Code, MessageType};
 use crate::base::fault::{Fault, Outcome};
 use futures_util::future::join_all;
@@ -29,15 +29,22 @@ pub(super) async fn fetch(cluster: Arc<Cluster>, topic: String, old: Option<Arc<
         let uptime_ms = response.as_ref().ok().and_then(|frame| frame.number(UPTIME_MS).ok());
         keep_unlisted(&cluster, &topic, &mut route, old, Duration::from_millis(uptime_ms.unwrap_or(0))).await;
         route.sends = old.sends.clone();
+        route.outages = old.outages.clone();
     }
     if route.groups.is_empty() {
         response?;
     }
-    route.kind = match (cluster.fetch_type(&topic, &route).await, &old) {
-        (Ok(kind), _) => kind,
-        (Err(_), Some(old)) => old.kind,
+    match (cluster.fetch_config(&topic, &route).await, &old) {
+        (Ok(config), _) => {
+            route.kind = type_named(config.attributes.get("message.type").map(String::as_str));
+            route.deduplicates = config.dedup_window_s() > 0;
+        }
+        (Err(_), Some(old)) => {
+            route.kind = old.kind;
+            route.deduplicates = old.deduplicates;
+        }
         (Err(fault), None) => return Err(fault),
-    };
+    }
     old.inspect(|old| warn_of_moved_keys(&topic, old, &route));
     Ok(route)
 }
