@@ -3,6 +3,7 @@ use super::messages::Message;
 use super::{Broker, Cluster, Failure, Outcome, number, unless};
 use crate::time::now_ms;
 use serde::Serialize;
+use std::cell::OnceCell;
 use std::net::Ipv4Addr;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::{self, group::SubscriptionGroupConfig};
@@ -60,6 +61,8 @@ pub(crate) struct Sender<'a> {
     /// Whether the topic had no route, so that the first send will auto-create it.
     pub creates: bool,
     ids: UniqKeys,
+    /// Whether the topic has `dedup.window`, or its settings cannot be read.
+    may_deduplicate: OnceCell<bool>,
 }
 
 impl<'a> Sender<'a> {
@@ -124,7 +127,15 @@ impl<'a> Sender<'a> {
 
     pub fn to_queue(cluster: &'a Cluster, topic: &str, broker: Broker, queue: i32) -> Self {
         let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
-        Sender { cluster, topic: topic.to_owned(), broker, queue, creates: false, ids }
+        Sender {
+            cluster,
+            topic: topic.to_owned(),
+            broker,
+            queue,
+            creates: false,
+            ids,
+            may_deduplicate: OnceCell::new(),
+        }
     }
 
     pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
@@ -168,8 +179,21 @@ impl<'a> Sender<'a> {
         if let Some(topic) = message.first_topic().or(message.property(RETRY_TOPIC)).filter(|_| names_origin) {
             message::push_property(&mut properties, RETRY_TOPIC, topic);
         }
+        self.mark_as_copy(&mut properties);
         let flags = (message.flag, message.sys_flag & !sys_flag::OF_BROKER, message.born_ms);
         self.send_with(request::SEND_MESSAGE_V2, flags, &properties, &message.stored_body)
+    }
+
+    /// A copy keeps its id and key, so without a stamp the broker could take it for a resend.
+    fn mark_as_copy(&self, properties: &mut String) {
+        let look_up = || match self.cluster.topic_config(&self.broker.address, &self.topic) {
+            Ok(config) => config.is_some_and(|config| config.dedup_window_s() > 0),
+            Err(_) => true,
+        };
+        if *self.may_deduplicate.get_or_init(look_up) {
+            *properties = message::without(properties, &[prop::DEDUP_STAMP]);
+            message::push_property(properties, prop::DEDUP_STAMP, message::DEDUP_COPY);
+        }
     }
 
     /// Sends a copy of a message of a compaction topic. Only a batch can carry one without a body or a key.
@@ -178,7 +202,8 @@ impl<'a> Sender<'a> {
         if !stored_body.is_empty() && message.property(prop::KEYS).is_some() {
             return self.send_copy(message);
         }
-        let properties = &message::without(properties, &[prop::CRC32, prop::WAIT]);
+        let properties = &mut message::without(properties, &[prop::CRC32, prop::WAIT]);
+        self.mark_as_copy(properties);
         let mut batch = Vec::new();
         message::push_batch_item(&mut batch, &message::BatchItem { flag: *flag, body: stored_body, properties });
         self.send_with(request::SEND_BATCH_MESSAGE, (0, 0, *born_ms), "", &batch)
@@ -224,12 +249,16 @@ impl<'a> Sender<'a> {
             }
             _ => return Err(self.cluster.refusal(&self.broker.address, &answer)),
         };
+        let first_id = answer.get("duplicate").and(answer.get("transactionId"));
+        if let Some(id) = first_id {
+            self.cluster.warn(format!("not stored again: it is a resend of message {id}"));
+        }
         Ok(SendResult {
             status,
             broker: self.broker.name.clone(),
             queue: self.queue,
             offset: number(&answer, "queueOffset").ok(),
-            id: message::property(properties, prop::UNIQ_KEY).map(str::to_owned),
+            id: first_id.or(message::property(properties, prop::UNIQ_KEY)).map(str::to_owned),
             offset_id: answer.get("msgId").map(str::to_owned),
         })
     }
