@@ -238,7 +238,7 @@ pub(super) struct UpdateTopicArgs {
     /// Whether the topic has unit subscribers
     #[arg(id = "hasUnitSub", short = 's', long, value_parser = boolean())]
     has_unit_sub: Option<Parsed<bool>>,
-    /// Attribute changes, as +a=b,-c
+    /// Attribute changes, as +a=b,-c; for example, +dedup.window=300
     #[arg(short = 'a', long)]
     attributes: Option<String>,
     /// Keep the settings that are not given, instead of resetting them to their defaults
@@ -267,6 +267,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
         ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
         Ok(remark)
     })?;
+    cluster.warn_if_dedup_is_spread(&masters, &args.topic);
     let ordered = ordered.into_inner();
     if let Some(first) = ordered.values().next().filter(|_| !args.merge || write.is_some() || order.is_some()) {
         let named =

@@ -3,6 +3,7 @@
 mod compacted;
 pub(crate) mod compare;
 pub(crate) mod copy;
+pub(crate) mod dedup;
 mod order;
 pub(crate) mod retire;
 pub(crate) mod sends;

@@ -1,6 +1,7 @@
 //! Compares the broker groups of each cluster. A difference fails the check if it harms clients that use both groups.
 use super::check::{Area, Check, State};
 use crate::cluster::holdings::compare::{Difference, summary};
+use crate::cluster::holdings::dedup::{SPREAD, SPREAD_REMEDY};
 use crate::cluster::holdings::sends::{self, CLOSED, REOPEN};
 use crate::cluster::holdings::table::Holdings;
 use crate::cluster::settings::is_on;
@@ -36,7 +37,9 @@ pub(super) fn check(cluster: &Cluster, leaders: &[&Broker]) -> Vec<Check> {
         }
     }
     checks.extend(of_closed(cluster, leaders, &groups));
-    checks.into_iter().map(|check| check.about(Area::Groups)).collect()
+    // These raise no alert, because such a topic is right for gRPC producers.
+    let spread = groups.iter().filter_map(|group| of_dedup(group, &groups));
+    checks.into_iter().map(|check| check.about(Area::Groups)).chain(spread).collect()
 }
 
 /// A cluster's only group may be read-only on purpose, as during a migration, so this only warns.
@@ -76,6 +79,12 @@ fn of_closed(cluster: &Cluster, leaders: &[&Broker], groups: &[Holdings]) -> Vec
         }
     }
     checks
+}
+
+fn of_dedup(group: &Holdings, all: &[Holdings]) -> Option<Check> {
+    let topics = group.spread_dedup_topics(all);
+    let text = format!("{SPREAD}, but several take sends to {}", summary(&topics));
+    (!topics.is_empty()).then(|| Check::warn(&group.broker.name, text, SPREAD_REMEDY))
 }
 
 fn of_group(group: &Holdings, all: &[Holdings]) -> Vec<Check> {
