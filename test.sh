@@ -315,6 +315,7 @@ run_stage() {
     campaign) stage campaign campaign ;;
     campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
     model) stage model model 6 --seed 1 --sequences 24 ;;
+    model-resends) stage model-resends model 6 --seed 1 --sequences 24 --resends ;;
     model-short) stage model-short model 6 --seed 1 --sequences 6 ;;
     model-30) stage model-30 model 32 --seconds 1800 ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
@@ -391,7 +392,7 @@ FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3 campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync)
+FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.

@@ -39,6 +39,7 @@ mod workloads;
 
 use crate::on_executor;
 use crate::support::error::BenchError;
+use crate::support::keys::has_dedup;
 use crate::support::peer::{Caller, mix, now_ms};
 use crate::support::process::catch_interrupts;
 pub(crate) use args::ClusterArgs;
@@ -68,10 +69,16 @@ const TABLES_COPIED: Duration = Duration::from_secs(11);
 /// The clients count as finished once no message has been sent or consumed for this long.
 const SILENCE_MS: i64 = 4000;
 
-pub(crate) fn main(args: ClusterArgs) -> Result<(), BenchError> {
+pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
     catch_interrupts();
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
+    if let Some(oldest) = args.upgrade_from.as_ref().or(args.bin.as_ref())
+        && !has_dedup(oldest)?
+    {
+        println!("{} has no dedup.window, so no client resends", oldest.display());
+        args.lacks_dedup = true;
+    }
     let _claim = setup::claim(&args.dir)?;
     let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;
     let history = Arc::new(History::create(&args.dir.join(setup::HISTORY), Originals::new(args.size as usize))?);

@@ -30,6 +30,9 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = shard_count)]
     #[arg(default_values_t = SHARDS.to_vec())]
     shards: Vec<u32>,
+    /// Give the topics a dedup.window, and add resent messages and reused ids to each sequence
+    #[arg(long, conflicts_with = "replay")]
+    resends: bool,
     /// Run this sequence, as a failure printed it, and show every step
     #[arg(long, value_name = "SEQUENCE", conflicts_with_all = ["seed", "seconds", "sequences", "shards"])]
     replay: Option<Sequence>,
@@ -126,13 +129,14 @@ impl<'a> Campaign<'a> {
         let begun = Instant::now();
         let is_over = AtomicBool::new(false);
         let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));
+        let sequence = if plan.resends { generate::sequence_with_resends } else { generate::sequence };
         let results = self.in_parallel(|factory, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
             if is_over.load(Relaxed) || !plan.sequences.map_or(is_in_time, |count| index < count as usize) {
                 return None;
             }
             let seed = first_seed + index as u64;
-            let result = self.judge(factory, &generate::sequence(seed, &plan.shards));
+            let result = self.judge(factory, &sequence(seed, &plan.shards));
             match &result {
                 Ok(Ok(deliveries)) => println!("seed {seed}: passed, {deliveries} deliveries"),
                 Ok(Err(failure)) => {

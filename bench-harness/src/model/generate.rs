@@ -103,8 +103,26 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
     }
     g.ops.append(&mut g.postponed);
     let shards = pick(&mut rng, shards);
-    let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL) };
+    let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL), deduplicates: false };
     Sequence { shards, storage, ops: g.ops }
+}
+
+/// The seed's [`sequence`] on topics with `dedup.window`, with resends and reused ids between its operations.
+pub(super) fn sequence_with_resends(seed: u64, shards: &[u32]) -> Sequence {
+    const ADDED: [&[Op]; 4] = [&[], &[Op::Resend], &[Op::Resend, Op::Reuse], &[Op::Reuse, Op::Resend]];
+    let mut sequence = sequence(seed, shards);
+    let mut rng = Rng::with_seed(!seed);
+    sequence.storage.deduplicates = true;
+    for op in std::mem::take(&mut sequence.ops) {
+        let added = match op {
+            Op::Restart(_) | Op::Kill(_) => &[Op::Resend][..],
+            Op::Send { .. } | Op::Decide(_) | Op::Topic(..) | Op::Clock(_) | Op::Wait(_) => pick(&mut rng, &ADDED),
+            _ => &[],
+        };
+        sequence.ops.push(op);
+        sequence.ops.extend_from_slice(added);
+    }
+    sequence
 }
 
 impl Generator {
@@ -264,6 +282,8 @@ mod tests {
     fn a_seed_always_gives_the_same_sequence_which_can_be_read_from_its_text() {
         for seed in 0..200 {
             assert_eq!(sequence(seed, SHARDS).to_string().parse(), Ok(sequence(seed, SHARDS)));
+            let with_resends = sequence_with_resends(seed, SHARDS);
+            assert_eq!(with_resends.to_string().parse(), Ok(with_resends));
         }
     }
 

@@ -153,6 +153,14 @@ impl SendKind {
     pub(super) fn is_grpc(self) -> bool {
         matches!(self, SendKind::Grpc | SendKind::GrpcFifo | SendKind::GrpcTimer | SendKind::GrpcHalf)
     }
+
+    pub(super) fn is_half(self) -> bool {
+        matches!(self, SendKind::Half | SendKind::GrpcHalf)
+    }
+
+    pub(super) fn is_timer(self) -> bool {
+        matches!(self, SendKind::Timer | SendKind::GrpcTimer)
+    }
 }
 
 impl Mode {
@@ -236,6 +244,10 @@ pub(super) enum Op {
         count: u32,
         queue: u32,
     },
+    /// Repeats the last send to the next queues, as after a lost response.
+    Resend,
+    /// Sends new messages with the ids of the last send, as a producer does that reuses its message objects.
+    Reuse,
     /// Decides the oldest open transaction.
     Decide(Decision),
     /// Sends the last decision again, as after a lost response.
@@ -279,6 +291,8 @@ impl Display for Op {
             Op::Exit(member, exit) => write!(f, "{exit} {member}"),
             Op::DeleteGroup(group, offsets) => write!(f, "delete-group {group} {offsets}"),
             Op::Send { topic, kind, count, queue } => write!(f, "send {topic} {count} {kind} queue {queue}"),
+            Op::Resend => write!(f, "resend"),
+            Op::Reuse => write!(f, "reuse"),
             Op::Decide(decision) => write!(f, "decide {decision}"),
             Op::DecideAgain => write!(f, "decide-again"),
             Op::Recall => write!(f, "recall"),
@@ -331,6 +345,8 @@ impl FromStr for Op {
                 count: messages(count)?,
                 queue: number("the queue", queue, 0..=QUEUES_MAX - 1)?,
             },
+            ["resend"] => Op::Resend,
+            ["reuse"] => Op::Reuse,
             ["decide", decision] => Op::Decide(decision.parse()?),
             ["decide-again"] => Op::DecideAgain,
             ["recall"] => Op::Recall,
@@ -361,6 +377,8 @@ impl FromStr for Op {
 pub(crate) struct Storage {
     pub(super) has_tier: bool,
     pub(super) ack_mode: AckMode,
+    /// Whether the topics have `dedup.window`.
+    pub(super) deduplicates: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -376,6 +394,9 @@ impl Display for Sequence {
         write!(f, "start {}", self.shards)?;
         if self.storage.has_tier {
             write!(f, " tier")?;
+        }
+        if self.storage.deduplicates {
+            write!(f, " dedup")?;
         }
         if self.storage.ack_mode != AckMode::Write {
             write!(f, " {}", self.storage.ack_mode)?;
@@ -394,11 +415,12 @@ impl FromStr for Sequence {
             return Err("a sequence begins with 'start SHARDS'".to_owned());
         };
         let shards = shard_count(shards)?;
-        let mut storage = Storage { has_tier: false, ack_mode: AckMode::Write };
+        let mut storage = Storage { has_tier: false, ack_mode: AckMode::Write, deduplicates: false };
         for word in settings {
             match *word {
                 "tier" => storage.has_tier = true,
-                _ => storage.ack_mode = word.parse().map_err(|why| format!("{why}, tier"))?,
+                "dedup" => storage.deduplicates = true,
+                _ => storage.ack_mode = word.parse().map_err(|why| format!("{why}, tier, dedup"))?,
             }
         }
         let ops = steps.map(|step| step.parse().map_err(|why| format!("in '{step}': {why}")));
@@ -413,7 +435,7 @@ mod tests {
     #[test]
     fn a_start_without_settings_has_the_defaults_of_the_broker() {
         let sequence: Sequence = "start 4; roll".parse().unwrap();
-        assert_eq!(sequence.storage, Storage { has_tier: false, ack_mode: AckMode::Write });
+        assert_eq!(sequence.storage, Storage { has_tier: false, ack_mode: AckMode::Write, deduplicates: false });
     }
 
     #[test]
@@ -429,7 +451,7 @@ mod tests {
         for (text, error) in [
             ("roll", "a sequence begins with 'start SHARDS'"),
             ("start 1; topic orders 5", "in 'topic orders 5': the number of queues is '5', not 1 to 4"),
-            ("start 1 s3", "'s3' is not one of write-ack, memory-ack, sync-flush, tier"),
+            ("start 1 s3", "'s3' is not one of write-ack, memory-ack, sync-flush, tier, dedup"),
             ("start 1; crash shop/3", "in 'crash shop/3': the member is '3', not 0 to 2"),
             ("start 1; clock -90000", "in 'clock -90000': the error in s is '-90000', not -86400 to 86400"),
             ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers"),

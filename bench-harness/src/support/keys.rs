@@ -1,8 +1,9 @@
-//! Asks a binary which configuration keys its broker has.
+//! Asks a binary which configuration keys and topic attributes its broker has.
 use crate::support::error::BenchError;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use uringmq_proto::body::topic::DEDUP_WINDOW;
 
 /// Runs `broker -p` on a configuration of `lines`.
 fn print_config(bin: &Path, lines: &[String]) -> Result<Output, BenchError> {
@@ -26,6 +27,13 @@ pub(crate) fn has_key(bin: &Path, key: &str) -> Result<bool, BenchError> {
         return Err(BenchError::Process(format!("{} broker -p: {}", bin.display(), why.trim())));
     }
     Ok(String::from_utf8_lossy(&output.stdout).contains(&format!("{key}=")))
+}
+
+/// Whether the help of `updateTopic` names `dedup.window`.
+pub(crate) fn has_dedup(bin: &Path) -> Result<bool, BenchError> {
+    let help = bin.canonicalize().and_then(|bin| Command::new(bin).args(["admin", "updateTopic", "--help"]).output());
+    let help = help.map_err(BenchError::io(format!("running {}", bin.display())))?;
+    Ok(String::from_utf8_lossy(&help.stdout).contains(DEDUP_WINDOW))
 }
 
 /// Fails if a line of `--set` has an unknown key. A broker only warns of that, so a run would pass without the setting.

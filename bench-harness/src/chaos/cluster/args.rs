@@ -76,6 +76,9 @@ pub(crate) struct ClusterArgs {
     /// Size of each node's disk in MiB, if disk faults or power cuts are selected
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(256..))]
     pub(super) disk_mib: u32,
+    /// Whether a node runs a release without `dedup.window`.
+    #[arg(skip)]
+    pub(super) lacks_dedup: bool,
 }
 
 /// A value of `--nemesis`.
@@ -131,12 +134,15 @@ impl ClusterArgs {
 
     pub(super) fn workloads(&self) -> Vec<Workload> {
         if self.messages_only || self.asynchronous {
-            Vec::new()
-        } else if self.has(Kind::Clock) {
-            Workload::UNTIMED.to_vec()
-        } else {
-            [&Workload::UNTIMED[..], &Workload::TIMED].concat()
+            return Vec::new();
         }
+        let mut all = Workload::UNTIMED.to_vec();
+        if !self.has(Kind::Clock) {
+            all.extend(Workload::TIMED);
+            // A broker rightly stores a resend if the first record is damaged or has expired.
+            all.extend((!self.lacks_dedup && !self.has_flaws()).then_some(Workload::Resends));
+        }
+        all
     }
 }
 

@@ -2,6 +2,7 @@
 mod deliveries;
 mod keys;
 mod pops;
+mod resends;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -92,6 +93,7 @@ pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
         Topics | Groups | Users | Offsets | Modes | Locks => keys::check,
         Timers | NewTopicTimers | Delays | Transactions => deliveries::check,
         Pops | OrderedPops => pops::check,
+        Resends => resends::check,
     };
     by_key.values().for_each(|history| check(&mut judge, history));
     if workload == OrderedPops {

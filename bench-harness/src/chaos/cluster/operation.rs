@@ -25,6 +25,7 @@ pub(super) enum Workload {
     Transactions,
     Pops,
     OrderedPops,
+    Resends,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -44,6 +45,7 @@ pub(super) enum Action {
     Lock,
     Unlock,
     Send,
+    Resend,
     SendBack,
     Recall,
     Rollback,
@@ -81,6 +83,7 @@ impl Workload {
             Self::Delays => &[Send, SendBack, Receive],
             Self::Transactions => &[Send, Commit, Rollback, Check, Receive],
             Self::Pops | Self::OrderedPops => &[Send, Receive, Ack],
+            Self::Resends => &[Send, Resend, Receive],
         }
     }
 }

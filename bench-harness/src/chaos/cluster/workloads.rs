@@ -7,6 +7,7 @@ mod locks;
 mod offsets;
 mod pops;
 mod requests;
+mod resends;
 mod session;
 mod timers;
 mod topics;
@@ -66,6 +67,7 @@ fn client(workload: Workload) -> Box<dyn Client> {
         Workload::Transactions => Box::<transactions::Transactions>::default(),
         Workload::Pops => Box::new(pops::Pops::new(false)),
         Workload::OrderedPops => Box::new(pops::Pops::new(true)),
+        Workload::Resends => Box::<resends::Resends>::default(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The admin client: changes topics, groups and offsets, and reads queues without acting as a consumer.
 use super::link::{Link, field, records};
 use super::{id_in, invalid, lite_topic};
-use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Topic};
+use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Storage, Topic};
 use crate::model::reference::{Entry, RETRIES_MAX};
 use crate::model::subject::Addresses;
 use crate::support::error::BenchError;
@@ -14,6 +14,9 @@ use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, ResetConsumerOffset
 use uringmq_proto::headers::offset::QueryConsumerOffset;
 use uringmq_proto::headers::topic::{CreateTopic, QueryConsumeQueue};
 use uringmq_proto::{body, names};
+
+/// A window that outlasts any run.
+pub(crate) const DEDUP_ATTRIBUTE: &str = "+dedup.window=86400";
 
 pub(crate) struct Admin(Link);
 
@@ -42,7 +45,10 @@ impl Admin {
         body::parse(&self.0.succeed(code, ext, b"")?.body).map_err(|error| invalid("a query", error))
     }
 
-    pub(crate) fn put_topic(&mut self, topic: Topic, queues: u32) -> Result<(), BenchError> {
+    pub(crate) fn put_topic(&mut self, topic: Topic, queues: u32, storage: Storage) -> Result<(), BenchError> {
+        let mut attributes = Vec::from_iter((topic == Topic::Chat).then_some("+message.type=LITE"));
+        attributes.extend(storage.deduplicates.then_some(DEDUP_ATTRIBUTE));
+        let attributes = attributes.join(",");
         let header = CreateTopic {
             topic: topic.name(),
             default_topic: Some("TBW102"),
@@ -52,7 +58,7 @@ impl Admin {
             topic_filter_type: "SINGLE_TAG",
             topic_sys_flag: 0,
             order: false,
-            attributes: (topic == Topic::Chat).then_some("+message.type=LITE"),
+            attributes: Some(attributes.as_str()).filter(|text| !text.is_empty()),
             force: false,
         };
         self.0.succeed(request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"").map(drop)

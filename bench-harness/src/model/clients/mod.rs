@@ -10,6 +10,7 @@ mod pull;
 mod session;
 mod transactions;
 
+pub(crate) use admin::DEDUP_ATTRIBUTE;
 pub(super) use admin::{Admin, Queue};
 pub(super) use consumer::{Consumer, Handle, Profile, Receive, attempt_id};
 pub(crate) use link::{Fields, Link, field, records, refusal};

@@ -17,8 +17,11 @@ use uringmq_proto::message::{BatchItem, parse_offset_id, prop, push_batch_item, 
 
 const SEND: i32 = request::SEND_MESSAGE_V2;
 
+#[derive(Clone, Copy)]
 pub(crate) struct Outgoing {
     pub(crate) id: Id,
+    /// The message whose unique key this one has.
+    pub(crate) key: Id,
     pub(crate) topic: Topic,
     pub(crate) queue: u32,
     pub(crate) kind: SendKind,
@@ -33,7 +36,7 @@ impl Outgoing {
 
     fn properties(&self) -> String {
         let mut text = String::new();
-        push_property(&mut text, prop::UNIQ_KEY, &unique_key(self.id));
+        push_property(&mut text, prop::UNIQ_KEY, &unique_key(self.key));
         push_property(&mut text, prop::WAIT, "true");
         push_property(&mut text, prop::TAGS, tag_of(self.id));
         match self.kind {
@@ -81,6 +84,8 @@ impl Producer {
 
     /// Sends `messages`, which must all have the same topic and kind.
     pub(crate) fn send(&mut self, messages: &[Outgoing]) -> Result<(), BenchError> {
+        // A producer that resends has only the second response.
+        self.recall_handles.retain(|(id, ..)| messages.iter().all(|message| message.id != *id));
         match messages[0].kind {
             SendKind::Batch => self.send_batch(messages),
             kind if kind.is_grpc() => messages.iter().try_for_each(|message| self.send_by_grpc(message)),
@@ -124,7 +129,7 @@ impl Producer {
         };
         let system_properties = Some(api::SystemProperties {
             message_type: message_type.into(),
-            message_id: unique_key(message.id),
+            message_id: unique_key(message.key),
             tag: Some(tag_of(message.id).to_owned()),
             body_encoding: api::Encoding::Identity.into(),
             born_timestamp: Some(api::Timestamp::of_ms(now_ms())),
@@ -156,8 +161,9 @@ impl Producer {
         Ok((self.link.call(request::RECALL_MESSAGE, &header.ext(), b"")?.code == response::SUCCESS).then_some(id))
     }
 
-    /// Applies `decision` to the oldest open transaction, if any, and returns its message id.
-    pub(crate) fn decide(&mut self, decision: Decision) -> Result<Option<Id>, BenchError> {
+    /// Applies `decision` to the oldest open transaction, if any. Returns its message id and the decision taken,
+    /// which for a resent half is that of the first.
+    pub(crate) fn decide(&mut self, decision: Decision) -> Result<Option<(Id, Decision)>, BenchError> {
         self.transactions.decide(&mut self.link, &self.session, decision)
     }
 

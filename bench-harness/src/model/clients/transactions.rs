@@ -35,14 +35,14 @@ impl Transactions {
         link: &mut Link,
         session: &Session,
         decision: Decision,
-    ) -> Result<Option<Id>, BenchError> {
+    ) -> Result<Option<(Id, Decision)>, BenchError> {
         let Some((id, transaction)) = self.open.pop_front() else { return Ok(None) };
-        self.decided.insert(id, decision);
+        let decision = *self.decided.entry(id).or_insert(decision);
         if decision != Decision::CommitOnCheck {
             self.last_ended = Some((id, transaction.clone()));
             self.end(link, session, id, transaction, false)?;
         }
-        Ok(Some(id))
+        Ok(Some((id, decision)))
     }
 
     pub(super) fn decide_again(&self, link: &mut Link, session: &Session) -> Result<(), BenchError> {

@@ -19,8 +19,8 @@ pub(crate) enum Promise {
 
 struct Message {
     topic: Topic,
-    /// The expected queue. `None` if the gateway chooses the queue, or if the queue is removed before the message is
-    /// delivered.
+    /// The expected queue. `None` if the gateway chooses the queue, if the message is resent, or if the queue is
+    /// removed before the message is delivered.
     queue: Option<u32>,
     promise: Promise,
     is_stored: bool,
@@ -107,6 +107,11 @@ impl Log {
             dated_at_error_s: None,
         });
         self.messages.len() - 1
+    }
+
+    /// Records a resend to another queue. Of two halves, either may be the one that is delivered.
+    pub(crate) fn resent(&mut self, id: Id) {
+        self.messages[id].queue = None;
     }
 
     pub(crate) fn decide(&mut self, id: Id, commits: bool) {

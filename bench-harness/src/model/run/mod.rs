@@ -1,9 +1,10 @@
 //! Runs one sequence: performs each operation with the clients, and reports to the model what they saw.
 mod consume;
 mod members;
+mod resend;
 mod store;
 
-use super::clients::{Admin, Producer, is_timeout};
+use super::clients::{Admin, Outgoing, Producer, is_timeout};
 use super::ops::{Decision, Group, MemberId, Op, QUEUES_MAX, Sequence, Storage, Topic};
 use super::reference::{Fault, Model, Symptom};
 use super::subject::{Addresses, Subject};
@@ -80,6 +81,10 @@ struct Run<'a> {
     has_restarted: bool,
     /// Whether a push consumer has ended while it held messages.
     has_orphans: bool,
+    /// Whether the sequence has an `Op::Expire`.
+    has_expiry: bool,
+    /// The messages of the last send whose resend the broker must recognise.
+    last_sent: Vec<Outgoing>,
 }
 
 /// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, or after a signal;
@@ -105,6 +110,8 @@ pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Optio
         horizon_ms: 0,
         has_restarted: false,
         has_orphans: false,
+        has_expiry: sequence.ops.contains(&Op::Expire),
+        last_sent: Vec::new(),
     };
     let mut performed = Vec::new();
     let steps = sequence.ops.iter().try_for_each(|op| {
@@ -159,6 +166,8 @@ impl Run<'_> {
             Op::Settle(id, _) => self.members.get(&id).is_some_and(Member::holds_messages),
             Op::Drain(group) | Op::Lag(group) => has_group(group) && !self.topics_of(group).is_empty(),
             Op::Reset(group, topic, _) => has_group(group) && self.topics_of(group).contains(&topic),
+            Op::Resend => !self.last_sent.is_empty(),
+            Op::Reuse => self.can_reuse(),
             Op::Expire => self.rolled.is_some(),
             Op::Clock(_) => self.subject.clock().is_some(),
             Op::Decide(_) | Op::DecideAgain | Op::Recall => true,
@@ -178,10 +187,11 @@ impl Run<'_> {
             Op::Topic(topic, queues) => {
                 self.model.log.put_topic(topic, queues);
                 self.model.rotation_restarted();
-                self.admin.put_topic(topic, self.model.log.readable_queues(topic))?;
+                self.admin.put_topic(topic, self.model.log.readable_queues(topic), self.storage)?;
             }
             Op::DeleteTopic(topic) => {
                 self.admin.delete_topic(topic)?;
+                self.last_sent.retain(|message| message.topic != topic);
                 self.model.topic_deleted(topic, steady_ms());
                 self.members.values_mut().for_each(|member| member.forget(topic));
             }
@@ -189,10 +199,15 @@ impl Run<'_> {
             Op::Join(id, filter) => self.join(id, filter)?,
             Op::Exit(id, exit) => self.exit(id, exit)?,
             Op::DeleteGroup(group, offsets) => self.delete_group(group, offsets)?,
-            Op::Send { topic, kind, count, queue } => self.send(topic, kind, count, queue)?,
+            Op::Send { topic, kind, count, queue } => {
+                let messages = self.compose(topic, kind, count, queue)?;
+                self.send(&messages)?;
+            }
+            Op::Resend => self.resend()?,
+            Op::Reuse => self.reuse()?,
             Op::Decide(decision) => drop(self.decide(decision)?),
             Op::DecideAgain => self.producer.decide_again()?,
-            Op::Recall => self.producer.recall()?.into_iter().for_each(|id| self.model.log.recalled(id, steady_ms())),
+            Op::Recall => self.recall()?,
             Op::Receive(id, topic, most, hold) => drop(self.receive(id, topic, most, hold)?),
             Op::Lose(id, topic, most) => self.lose(id, topic, most)?,
             Op::Work(id, rounds) => self.work(id, rounds)?,

@@ -12,7 +12,14 @@ use crate::support::peer::now_ms;
 const TIMERS_MS: [i64; 4] = [3000, 1500, 0, 300];
 
 impl Run<'_> {
-    pub(super) fn send(&mut self, topic: Topic, kind: SendKind, count: u32, first_queue: u32) -> Result<(), Stop> {
+    /// Creates the messages of one send, and adds them to the model.
+    pub(super) fn compose(
+        &mut self,
+        topic: Topic,
+        kind: SendKind,
+        count: u32,
+        first_queue: u32,
+    ) -> Result<Vec<Outgoing>, Stop> {
         // No client sends a batch to a lite topic.
         let kind = if (topic, kind) == (Topic::Chat, SendKind::Batch) { SendKind::Grpc } else { kind };
         let (queues, mut messages) = (self.model.log.readable_queues(topic), Vec::new());
@@ -30,16 +37,22 @@ impl Run<'_> {
                 SendKind::Plain | SendKind::Batch | SendKind::Grpc | SendKind::GrpcFifo => Promise::Visible,
             };
             let id = self.model.log.send(topic, (!kind.is_grpc() || topic == Topic::Chat).then_some(queue), promise);
-            if matches!(kind, SendKind::Timer | SendKind::GrpcTimer) {
+            if kind.is_timer() {
                 self.model.log.dated(id);
             }
             if let Promise::Due(due_ms) = promise {
                 self.horizon_ms = self.horizon_ms.max(due_ms);
             }
             let date_ms = now_ms() + self.model.log.clock_error_s() * 1000 + timer_ms;
-            messages.push(Outgoing { id, topic, queue, kind, date_ms });
+            messages.push(Outgoing { id, key: id, topic, queue, kind, date_ms });
         }
-        self.producer.send(&messages)?;
+        Ok(messages)
+    }
+
+    pub(super) fn send(&mut self, messages: &[Outgoing]) -> Result<(), Stop> {
+        let Outgoing { topic, kind, .. } = messages[0];
+        self.remember(messages);
+        self.producer.send(messages)?;
         if kind == SendKind::OneWay {
             // One-way sends get no response, so poll the queues until the messages are stored.
             return self.eventually(|run| {
@@ -54,7 +67,15 @@ impl Run<'_> {
     /// Commits or rolls back the oldest open transaction. Returns whether there was one.
     pub(super) fn decide(&mut self, decision: Decision) -> Result<bool, Stop> {
         let decided = self.producer.decide(decision)?;
-        Ok(decided.inspect(|id| self.model.log.decide(*id, decision != Decision::Rollback)).is_some())
+        Ok(decided.inspect(|(id, taken)| self.model.log.decide(*id, *taken != Decision::Rollback)).is_some())
+    }
+
+    pub(super) fn recall(&mut self) -> Result<(), Stop> {
+        if let Some(id) = self.producer.recall()? {
+            self.model.log.recalled(id, steady_ms());
+            self.last_sent.retain(|message| message.id != id);
+        }
+        Ok(())
     }
 
     /// Reads a topic's new queue entries and checks them against the model. Uses the admin connection, not the
@@ -95,6 +116,7 @@ impl Run<'_> {
     pub(super) fn expire(&mut self) -> Result<(), Stop> {
         let Some((start, closed_ms)) = self.rolled.take() else { return Ok(()) };
         self.audit_all()?;
+        self.last_sent.clear();
         self.model.expired(start, closed_ms);
         let age =
             |run: &Self| run.subject.age_segments(start).map_err(BenchError::io("changing the time of a segment"));

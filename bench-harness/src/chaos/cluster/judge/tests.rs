@@ -81,6 +81,18 @@ fn an_indeterminate_change_may_show_and_vanish_until_the_next_acknowledged_one()
 }
 
 #[test]
+fn a_resent_message_is_stored_once_and_where_its_responses_say_even_in_a_crash() {
+    let sent = || at(100, Send).failed();
+    let resent = || at(101, Resend).of("7");
+    passes(Resends, Crash, &[sent()]);
+    passes(Resends, Crash, &[sent(), resent(), at(102, Receive).of("7")]);
+    fails(Resends, Crash, &[sent(), resent()], "is lost");
+    fails(Resends, Crash, &[sent(), resent(), at(102, Receive).of("6")], "is not where a response says");
+    fails(Resends, Crash, &[sent(), at(100, Receive).of("6"), resent(), at(102, Receive).of("7")], "stored twice");
+    fails(Resends, Crash, &[at(102, Receive).of("7")], "was never sent");
+}
+
+#[test]
 fn an_upgrade_undoes_no_change() {
     for workload in [Topics, Groups, Users, Offsets, Modes] {
         fails(workload, Upgrade, &[at(1, Create).of("a"), at(100, Change).of("b"), at(101, Read).of("a")], "read 'a'");

@@ -12,12 +12,16 @@ pub(super) struct Inbox {
     pub(super) awaited: BTreeSet<usize>,
 }
 
+pub(super) fn place(topic: &str, offset: i64) -> String {
+    format!("offset {offset} of {topic}")
+}
+
 impl Inbox {
     /// Pulls and records the next messages. Returns whether the queue is exhausted and no message is outstanding.
     pub(super) fn read(&mut self, session: &mut Session, topic: &str) -> Option<bool> {
         let found = session.pull(GROUP, topic, self.next)?;
         for (offset, id) in &found {
-            session.record(Action::Receive, *id, &format!("offset {offset} of {topic}"), 0);
+            session.record(Action::Receive, *id, &place(topic, *offset), 0);
             self.awaited.remove(id);
             self.next = offset + 1;
         }

@@ -50,7 +50,10 @@ impl Session {
         expected: &[i32],
     ) -> Option<OwnedCommand> {
         let (mut properties, body) = (String::new(), id.to_string());
-        for (name, value) in [(prop::UNIQ_KEY, unique_key(id).as_str()), (prop::WAIT, "true")].iter().chain(more) {
+        if more.iter().all(|(name, _)| *name != prop::UNIQ_KEY) {
+            push_property(&mut properties, prop::UNIQ_KEY, &unique_key(id));
+        }
+        for (name, value) in [(prop::WAIT, "true")].iter().chain(more) {
             push_property(&mut properties, name, value);
         }
         let half = more.iter().any(|(name, _)| *name == prop::TRAN_MSG);
