@@ -6,6 +6,7 @@ mod common;
 mod compaction;
 mod consumers;
 mod controllers;
+mod dedup;
 mod differential;
 mod failover;
 mod faults;

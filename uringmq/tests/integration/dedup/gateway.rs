@@ -1,0 +1,90 @@
+//! Sends by gRPC, and topics on several broker groups.
+use super::*;
+use crate::common::{Node, until};
+use crate::grpc::{Grpc, ON, ask, message, system, unique};
+use crate::operating::try_admin;
+use crate::several::master;
+use uringmq_gateway::api::{Message, Timestamp};
+
+fn keyed(key: &str) -> Message {
+    let mut keyed = message(TOPIC, "x", |_| {});
+    keyed.user_properties.insert(DEDUP_KEY.to_owned(), key.to_owned());
+    keyed
+}
+
+fn count(mut client: Client) -> i64 {
+    client.bounds(TOPIC, 0).1 + client.bounds(TOPIC, 1).1
+}
+
+fn second_group(server: &Server) -> Node {
+    let mut second = master(&server.dir, "second", &[server.namesrv.to_string()], ON);
+    second.start();
+    second
+}
+
+#[test]
+fn a_retry_on_a_new_connection_is_stored_once_and_a_forwarded_message_again() {
+    let (server, _) = start("grpc", ON);
+    let grpc = Grpc::connect(&server);
+    grpc.await_route(TOPIC, 2);
+    let id = unique();
+    for host in ["", "pod-1", "pod-2"] {
+        let [first, second] = [1, 2].map(|attempt| {
+            Grpc::connect(&server).send(&message(TOPIC, "x", |system| {
+                system.message_id.clone_from(&id);
+                system.born_host = host.to_owned();
+                system.born_timestamp = Some(Timestamp::of_ms(attempt));
+                system.trace_context = Some(attempt.to_string());
+            }))
+        });
+        assert_eq!(first, second);
+    }
+    let first = grpc.send(&keyed("k"));
+    assert_eq!(grpc.send(&keyed("k")), first);
+    assert_eq!(count(server.client()), 4);
+    for received in grpc.receive_all(&ask("g", TOPIC), 4) {
+        assert!(received.user_properties.contains_key(DEDUP_STAMP), "{received:?}");
+        assert_eq!(grpc.send(&received).message_id, system(&received).message_id);
+    }
+    assert_eq!(count(server.client()), 8);
+}
+
+#[test]
+fn all_gateways_choose_the_same_group_until_it_stays_down() {
+    let (server, _) = start("grpc-groups", &format!("{ON}brokerName=first"));
+    let mut second = second_group(&server);
+    with_topic(second.client());
+    let gateways = [Grpc::connect(&server), Grpc::connect(&second)];
+    gateways.iter().for_each(|grpc| grpc.await_route(TOPIC, 4));
+    let names = Vec::from_iter((0..10).map(|number| number.to_string()));
+    for name in &names {
+        for grpc in gateways.iter().cycle().take(6) {
+            grpc.send(&keyed(name));
+            grpc.send(&message(TOPIC, "x", |system| system.message_id.clone_from(name)));
+        }
+    }
+    let counts = [server.client(), second.client()].map(count);
+    assert!(counts[0] + counts[1] == 20 && !counts.contains(&0), "{counts:?}");
+    second.kill();
+    for name in &names {
+        until("another group", || gateways[0].try_send(&keyed(name)).unwrap().status.filter(|status| status.is_ok()));
+    }
+    assert_eq!(count(server.client()), counts[0] + counts[1] / 2);
+}
+
+#[test]
+fn update_topic_and_doctor_warn_while_several_groups_take_sends() {
+    let (server, _) = start("warnings", "brokerName=first");
+    let second = second_group(&server);
+    let output = |line: &str| {
+        let output = try_admin(server.namesrv, line);
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(eventually(|| output("doctor --json").contains("agrees with second")));
+    for (flags, warns) in [("-t Other", false), ("-t T", true), ("-t T -p 4", false)] {
+        for line in [&format!("updateTopic -b {} -a {WINDOW} {flags}", second.addr), "doctor --json"] {
+            let said = output(line);
+            assert_eq!(said.contains("dedup.window does not span broker groups"), warns, "{line}: {said}");
+        }
+    }
+}
