@@ -26,7 +26,7 @@ listed_config! {
     /// A broker checks each request against its user's policies. Needs `authenticationEnabled`.
     "authorizationEnabled" => authorization: bool = false;
     /// The first administrator, as `{"username":"…","password":"…"}`. A broker creates this super user at each start if
-    /// it is missing.
+    /// it is missing. A value that the broker group has never had replaces its password.
     "initAuthenticationUser" => first_user: Secret = Secret::default();
     /// The super user that signs this server's own requests, as `{"accessKey":"…","secretKey":"…"}`.
     "innerClientAuthenticationCredentials" => inner_user: Secret = Secret::default();

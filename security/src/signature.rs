@@ -79,6 +79,13 @@ impl Credentials {
         &self.secret
     }
 
+    /// Identifies these credentials. It is truncated, so that it is not the signature of any request.
+    pub(crate) fn fingerprint(&self) -> String {
+        let mut mac = self.keyed.clone();
+        mac.update(self.name.as_bytes());
+        STANDARD.encode(&mac.finalize().into_bytes()[..9])
+    }
+
     /// Compares the secrets in constant time.
     pub fn matches(&self, other: &Credentials) -> bool {
         let theirs = other.keyed.clone().finalize().into_bytes();

@@ -77,7 +77,7 @@ pub(super) async fn take_if_newer(keeper: &AclStore, slave: &Conn) -> Result<(),
     let users = call(slave, request::AUTH_LIST_USER, &[]).await?;
     if revision_of(&users) > Some(keeper.revision()) {
         let acls = call(slave, request::AUTH_LIST_ACL, &[]).await?;
-        keeper.copy_from_master(&users.body, &acls.body).map_err(SyncError::body(request::AUTH_LIST_USER))?;
+        keeper.copy_responses(&users, &acls).map_err(SyncError::body(request::AUTH_LIST_USER))?;
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ pub(super) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<
     if acls.get(VERSION_FIELD) != version.as_deref() {
         return Ok(Some(String::new())); // the version changed between the requests; the caller retries
     }
-    let copied = with_keeper(shard, move |keeper| keeper.copy_from_master(&users.body, &acls.body)).await;
+    let copied = with_keeper(shard, move |keeper| keeper.copy_responses(&users, &acls)).await;
     copied.map(|()| version).map_err(|error| match error {
         AclError::MasterHidesPasswords => {
             SyncError::Refused { code, answered: response::NO_PERMISSION, remark: error.to_string() }

@@ -188,6 +188,7 @@ fn try_run(
     if let Some(tier) = tier.as_ref().filter(|_| config.role != BrokerRole::Slave) {
         tiering::check_master(tier, &config, opened.end.0)?;
     }
+    users.apply_first_user(&config.security)?;
     identity::establish(&config, &findings);
     let ha = match config.role {
         BrokerRole::Slave => None,

@@ -86,6 +86,11 @@ pub enum AclError {
     NoPlainFile,
     #[error("authenticationEnabled needs a first user: set initAuthenticationUser")]
     NoFirstUser,
+    #[error(
+        "these settings would bring back secrets that were replaced; use the current security directory, or make a new \
+         one. To return to the old innerClientAuthenticationCredentials, start once without initAuthenticationUser"
+    )]
+    ReplacedSecrets,
 
     #[error("{path}: {source}")]
     Read { path: PathBuf, source: io::Error },

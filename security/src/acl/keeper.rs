@@ -6,6 +6,7 @@
 use super::admin::{self, RequestContext};
 use super::echo;
 use super::error::AclError;
+use super::first_user;
 use super::plain::{AclPaths, Files, Texts};
 use super::stored::{Loaded, StoredUsers, UserFiles};
 use super::table::{Table, User};
@@ -29,6 +30,8 @@ use uringmq_proto::settings::security::world_readable_warning;
 pub const VERSION_FIELD: &str = "uringmqVersion";
 /// The response field that says when the user table last changed, in ms. Unlike the version, it outlasts a restart.
 pub const REVISION_FIELD: &str = "uringmqRevision";
+/// The field in which a super user's `AUTH_LIST_USER` returns the table's `first_users`.
+const FIRST_USERS_FIELD: &str = "uringmqFirstUsers";
 
 /// `ACCOUNT_NOT_UPDATED`, `ACCOUNT_NOT_DELETED` and `WHITE_ADDRESSES_NOT_UPDATED` are ACL 1.0 response codes. Later
 /// RocketMQ versions reuse the numbers for other errors.
@@ -147,23 +150,27 @@ impl AclStore {
             }
         }
         if let Some(first) = security.administrator().unwrap_or_default() {
-            // The file must not win, because it may hold a password that has since been revoked.
-            if table.user(first.name()).is_some_and(|user| !user.credentials().matches(&first)) {
-                warn!(
-                    user = first.name(),
-                    "initAuthenticationUser does not change a stored user, so its former password stays valid; change \
-                     that with `uringmq admin updateUser`"
-                );
-            }
-            table.users.entry(first.name().to_owned()).or_insert_with(|| Arc::new(User::new(first, true)));
+            first_user::prepare(&mut table, &first, acl_store.inner.as_ref())?;
         }
         acl_store.add_inner(&mut table);
         if table.users.is_empty() {
             return Err(AclError::NoFirstUser);
         }
-        acl_store.commit(&mut acl_store.state(), table)?;
+        acl_store.commit_at(&mut acl_store.state(), table, 0)?;
         acl_store.files.reserve_space();
         Ok(acl_store)
+    }
+
+    /// Applies a new value of `initAuthenticationUser`. A broker calls this once it has a role, so that a start with
+    /// secrets that its controllers refuse revokes nothing.
+    #[doc(hidden)]
+    pub fn apply_first_user(&self, security: &SecurityConfig) -> Result<(), AclError> {
+        let has_users = security.authentication && !self.is_plain() && self.stored() != StoredUsers::Lost;
+        let Some(first) = security.administrator().unwrap_or_default().filter(|_| has_users) else { return Ok(()) };
+        let mut state = self.state();
+        let mut table = Table::clone(&self.table());
+        first_user::apply(&mut table, &first);
+        self.commit_at(&mut state, table, 0)
     }
 
     pub fn table(&self) -> Guard<Arc<Table>> {
@@ -234,14 +241,17 @@ impl AclStore {
 
     /// Saves and publishes an ACL 2.0 table, unless it is unchanged.
     fn commit(&self, state: &mut State, table: Table) -> Result<(), AclError> {
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        self.commit_at(state, table, now_ms)
+    }
+
+    /// A start passes 0, because configured users must not make an old table look newer than another replica's.
+    fn commit_at(&self, state: &mut State, table: Table, changed_ms: u64) -> Result<(), AclError> {
         let was_lost = self.stored() == StoredUsers::Lost;
         if table == **self.table() && !was_lost {
             return Ok(());
         }
-        // The first table holds only configured users, so it must not look newer than another replica's.
-        let is_first = self.table().users.is_empty();
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        state.revision = (state.revision + 1).max(if is_first { 0 } else { now_ms });
+        state.revision = (state.revision + 1).max(changed_ms);
         self.files.save(&table, state.revision)?;
         self.table.store(Arc::new(table));
         state.version += 1;
@@ -277,7 +287,10 @@ impl AclStore {
             Ok(Response::ok())
         });
         match outcome {
-            Ok(response) => {
+            Ok(mut response) => {
+                if by_super && cmd.code == request::AUTH_LIST_USER {
+                    response = response.with(FIRST_USERS_FIELD, self.table().first_users.join(" "));
+                }
                 response.with(VERSION_FIELD, state.version.to_string()).with(REVISION_FIELD, state.revision)
             }
             Err(refusal) => refusal,
@@ -291,6 +304,16 @@ impl AclStore {
 
     /// Replaces the table with a master's lists of users and of policies.
     pub fn copy_from_master(&self, users: &[u8], acls: &[u8]) -> Result<(), AclError> {
+        self.replace(users, acls, "")
+    }
+
+    /// Like [`AclStore::copy_from_master`], with all that the responses to `AUTH_LIST_USER` and `AUTH_LIST_ACL` carry.
+    #[doc(hidden)]
+    pub fn copy_responses(&self, users: &OwnedCommand, acls: &OwnedCommand) -> Result<(), AclError> {
+        self.replace(&users.body, &acls.body, users.get(FIRST_USERS_FIELD).unwrap_or_default())
+    }
+
+    fn replace(&self, users: &[u8], acls: &[u8], first_users: &str) -> Result<(), AclError> {
         fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, AclError> {
             let parsed = if body.is_empty() { Ok(Vec::new()) } else { fastjson::from_slice(body) };
             parsed.map_err(|_| AclError::MasterListNotJson)
@@ -301,6 +324,7 @@ impl AclStore {
             return Err(AclError::MasterHidesPasswords);
         }
         let mut table = Table::from_infos(&users, &list(acls)?).map_err(AclError::InvalidMasterRule)?;
+        table.first_users = first_users.split_whitespace().map(str::to_owned).collect();
         self.add_inner(&mut table);
         self.commit(&mut self.state(), table)?;
         self.is_blank.store(false, Ordering::Release);

@@ -1,6 +1,7 @@
 //! A broker's users and their policies. ACL 2.0 and ACL 1.0 store them differently, but share one evaluator.
 mod admin;
 mod error;
+mod first_user;
 mod keeper;
 mod plain;
 mod policy;

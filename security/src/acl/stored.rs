@@ -27,6 +27,8 @@ struct Stored {
     format: u32,
     users: Vec<UserInfo>,
     acls: Vec<AclInfo>,
+    #[serde(default, rename = "firstUsers", skip_serializing_if = "Vec::is_empty")]
+    first_users: Vec<String>,
 }
 
 fn head_for(rest: &[u8]) -> String {
@@ -83,7 +85,8 @@ fn read(file: &Path) -> Result<Option<Version>, AclError> {
         return Err(if seal == Seal::Broken { damaged(1, 1) } else { unknown });
     }
     let table = Table::from_infos(&stored.users, &stored.acls);
-    let table = table.map_err(|source| AclError::InvalidRule { path: path(), source })?;
+    let mut table = table.map_err(|source| AclError::InvalidRule { path: path(), source })?;
+    table.first_users = stored.first_users;
     let revision = stored.revision.filter(|_| seal == Seal::Intact).unwrap_or(0);
     Ok(Some(Version { table, revision, seal, modified: fs::metadata(file).and_then(|meta| meta.modified()).ok() }))
 }
@@ -157,7 +160,8 @@ impl UserFiles {
         let users = table.sorted();
         let acls = users.iter().filter_map(|user| user.acl("")).collect();
         let users = users.iter().map(|user| user.info(true)).collect();
-        let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls };
+        let first_users = table.first_users.clone();
+        let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls, first_users };
         let rest = &serde_json::to_vec(&stored).expect("texts and lists")[1..];
         let bytes = [head_for(rest).as_bytes(), rest].concat();
         if bytes.len() > FILE_BYTES_MAX {

@@ -153,6 +153,8 @@ impl Caller<'_> {
 pub struct Table {
     pub(super) users: HashMap<String, Arc<User>>,
     pub(super) white: WhiteList,
+    /// The fingerprints of the values of `initAuthenticationUser` that were applied, oldest first.
+    pub(super) first_users: Vec<String>,
 }
 
 impl Table {

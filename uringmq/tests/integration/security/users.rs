@@ -1,6 +1,7 @@
 //! Tests ACL 2.0: managing and persisting users, and revoking their permissions.
 use super::{ACL, NO_PERMISSION, SECRET, acl, add_user, assert_refused, login, secured, signing};
 use crate::common::{Client, Pair, Pull, Server, eventually, uringmq};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
 fn text(client: &mut Client, code: i32, ext: &[(&str, &str)]) -> String {
@@ -165,12 +166,51 @@ fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
     ));
 }
 
+fn accepts(broker: SocketAddr, name: &str, secret: &str) -> bool {
+    signing(broker, name, secret).call(28, &[], b"").code == 0
+}
+
 #[test]
-fn a_start_says_that_the_file_does_not_change_the_first_users_password() {
-    let (mut server, _) = secured("first-user-changed", "");
-    assert!(!server.log().contains("former password"));
-    server.kill();
-    server.settings += "\ninitAuthenticationUser={\"username\":\"root\",\"password\":\"another-secret\"}";
-    server.start_stopped();
-    assert!(server.log().contains("its former password stays valid"));
+fn new_secrets_revoke_the_old_ones_for_good() {
+    for is_of_earlier_release in [false, true] {
+        let (mut server, _) = secured(&format!("security-new-secrets-{is_of_earlier_release}"), "");
+        server.kill();
+        if is_of_earlier_release {
+            let file = server.store().join("config/accessControl.json");
+            let mut table: serde_json::Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+            table.as_object_mut().unwrap().retain(|key, _| ["format", "users", "acls"].contains(&key.as_str()));
+            std::fs::write(file, table.to_string()).unwrap();
+        }
+        let old = server.settings.clone();
+        server.settings = old.replace(SECRET, "-new");
+        server.start_stopped();
+        assert!(!accepts(server.broker, "root", "root-s3cret") && !accepts(server.broker, "inner", "inner-s3cret"));
+        signing(server.broker, "root", "root-new").ok(3002, &[("username", "root")], br#"{"password":"changed"}"#);
+        server.kill();
+        let new = std::mem::replace(&mut server.settings, old);
+        assert!(server.refusal().contains("secrets that were replaced"));
+        server.settings = new;
+        server.start_stopped();
+        assert!(accepts(server.broker, "root", "changed") && !accepts(server.broker, "root", "root-new"));
+    }
+}
+
+#[test]
+fn a_replica_with_an_old_file_does_not_bring_a_password_back() {
+    let mut pair = Pair::new("security-old-file", ACL, "");
+    for (old, new) in [("root-s3cret", "root-first"), ("root-first", "root-last")] {
+        pair.master.kill();
+        pair.master.set(old, new);
+        pair.master.start();
+    }
+    pair.slave.start();
+    let slave = pair.slave.addr;
+    assert!(eventually(|| accepts(slave, "root", "root-last")), "{}", pair.slave.log());
+    pair.master.kill();
+    pair.slave.kill();
+    // Only the master has ever had this value.
+    pair.slave.set("root-s3cret", "root-first");
+    pair.slave.start();
+    assert!(accepts(slave, "root", "root-last") && !accepts(slave, "root", "root-first"));
+    assert!(pair.slave.log().contains("a newer value has replaced it"));
 }

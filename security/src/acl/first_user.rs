@@ -1,0 +1,54 @@
+//! Applies each value of `initAuthenticationUser` once. The table keeps the fingerprints of the applied values, and slaves
+//! copy them with it. So a new value revokes the old password, but an unchanged or an old file changes nothing.
+use super::error::AclError;
+use super::table::{Table, User};
+use crate::signature::Credentials;
+use std::sync::Arc;
+use tracing::{info, warn};
+
+const REMEMBERED_MAX: usize = 100;
+
+/// Creates the user if it is missing, and refuses outdated secrets. The table must still have its stored inner user.
+pub(super) fn prepare(table: &mut Table, first: &Credentials, inner: Option<&Credentials>) -> Result<(), AclError> {
+    let changes_inner = inner.is_some_and(|inner| other_password(table, inner).is_some());
+    if table.first_users.is_empty() {
+        // In a table of an earlier release, only a new inner secret tells a new file from a change by `updateUser`.
+        let stored = other_password(table, first);
+        if stored.is_some() && !changes_inner {
+            warn!(user = first.name(), "the stored password stays valid, although initAuthenticationUser has another");
+        }
+        table.first_users = vec![stored.filter(|_| changes_inner).unwrap_or(first).fingerprint()];
+    }
+    let own = first.fingerprint();
+    let is_replaced = table.first_users.contains(&own) && table.first_users.last() != Some(&own);
+    if is_replaced && changes_inner {
+        return Err(AclError::ReplacedSecrets);
+    }
+    if is_replaced {
+        warn!(user = first.name(), "ignoring initAuthenticationUser, because a newer value has replaced it");
+    } else if table.user(first.name()).is_none() {
+        table.put(User::new(first.clone(), true));
+    }
+    Ok(())
+}
+
+/// Sets the user's password, if this value is new.
+pub(super) fn apply(table: &mut Table, first: &Credentials) {
+    let own = first.fingerprint();
+    if table.first_users.is_empty() || table.first_users.contains(&own) {
+        return;
+    }
+    if table.first_users.len() >= REMEMBERED_MAX {
+        table.first_users.remove(0);
+    }
+    table.first_users.push(own);
+    if let Some(user) = table.users.get_mut(first.name()) {
+        info!(user = first.name(), "initAuthenticationUser has changed; replacing the user's password");
+        Arc::make_mut(user).credentials = first.clone();
+    }
+}
+
+/// The stored credentials of the user, if they differ from the `configured` ones.
+fn other_password<'a>(table: &'a Table, configured: &Credentials) -> Option<&'a Credentials> {
+    Some(table.user(configured.name())?.credentials()).filter(|stored| !stored.matches(configured))
+}
