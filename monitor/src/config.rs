@@ -26,7 +26,7 @@ listed_config! {
     /// The maximum number of series of one metric. The busiest topics and the largest lags are kept.
     "metricsOtelCardinalityLimit" => series_max: usize = 50_000, Restart;
     /// UringMQ only. A level, and levels for modules, as `warn,uringmq_broker::replication=debug`. Empty: `RUST_LOG`,
-    /// or else `info,openraft=warn`.
+    /// or else `info`. The module `openraft` logs only if it is named.
     "logLevel" => log_level: LogLevel = LogLevel::default(), AtOnce;
     /// UringMQ only. `json` writes one object per line.
     "logFormat" => log_format: LogFormat = LogFormat::Text, Restart;

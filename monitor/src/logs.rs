@@ -17,8 +17,9 @@ fn filter(level: &LogLevel) -> Targets {
     let text = if level.0.is_empty() { std::env::var("RUST_LOG").unwrap_or_default() } else { level.0.clone() };
     let directives = Vec::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty())).join(",");
     let parsed = Some(directives).filter(|text| !text.is_empty()).and_then(|text| text.parse().ok());
-    // At `info`, the controller's Raft library prints its internal state for each step of an election.
-    parsed.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO).with_target("openraft", LevelFilter::WARN))
+    let targets = parsed.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    // The Raft library logs several errors for each message to an absent peer. The controller reports failures itself.
+    if text.contains("openraft") { targets } else { targets.with_target("openraft", LevelFilter::OFF) }
 }
 
 /// Sets up logging for a command-line tool: text format, without rate limiting.

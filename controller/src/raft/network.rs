@@ -149,13 +149,19 @@ impl PeerClient {
         };
         let call = async {
             // Spawn a task, so that the connection returns to the pool even if openraft cancels the call.
-            let pooled = self.clone().call_pooled(code, serde_json::to_vec(request)?);
-            tokio::spawn(tokio::time::timeout(CALL_MAX, pooled)).await??
+            tokio::spawn(self.clone().call_logged(code, serde_json::to_vec(request)?)).await?
         };
         let answer = call.await.map_err(lost)?;
         let answer: Result<A, E> =
             serde_json::from_slice(&answer).map_err(|error| lost(io::Error::other(error.to_string())))?;
         answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
+    }
+
+    async fn call_logged(self, code: i32, body: Vec<u8>) -> io::Result<Vec<u8>> {
+        let timed = tokio::time::timeout(CALL_MAX, self.clone().call_pooled(code, body)).await;
+        let answer = timed.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        self.pool.log_change(self.target, &self.address, answer.as_ref().err()).await;
+        answer
     }
 
     /// Sends a request on a pooled connection. Retries on a new one if that fails, because the peer may have closed it.
