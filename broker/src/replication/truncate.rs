@@ -118,8 +118,9 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
     let (replication, limit) = (shard.get::<Replication>(), shard.config().slave_truncate_bytes_max);
     let refusal = || {
         Disagreement::Settled(format!(
-            "{why}; the master lacks confirmed messages, which this replica keeps. Make this replica the master, or \
-             give them up with slaveTruncateBytesMax={}",
+            "{why}; the master lacks confirmed messages, which this replica keeps. The master may have newer \
+             messages, which are lost if you make this replica the master. Read those first, or give up this \
+             replica's with slaveTruncateBytesMax={}",
             own - point
         ))
     };

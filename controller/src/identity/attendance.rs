@@ -27,7 +27,7 @@ impl Attendance {
         self.held_back.iter().filter(|((group, _), _)| group == name).map(|(_, (one, _))| one.clone()).collect()
     }
 
-    pub fn is_enough(&mut self, name: &str, group: &Group, present: &[Alive]) -> bool {
+    fn is_enough(&mut self, name: &str, group: &Group, present: &[Alive]) -> bool {
         let absent = absent(group, present).len();
         let earlier = self.majorities.remove(name).filter(|(epoch, _)| *epoch == group.master_epoch);
         if absent == 0 || 2 * absent >= group.brokers.len() {
@@ -46,6 +46,16 @@ pub(super) fn absent(group: &Group, present: &[Alive]) -> Vec<i64> {
 impl Controller {
     pub(super) fn attendance(&self) -> MutexGuard<'_, Attendance> {
         self.identities.attendance.lock().expect("a panic ends the process")
+    }
+
+    /// Whether the newest of the `present` logs may be elected.
+    pub(super) fn can_compare(&self, name: &str, group: &Group, present: &[Alive]) -> bool {
+        // Two replicas can acknowledge a message alone, so after the loss of two no other log is known to be current.
+        let empty = present.iter().filter(|one| one.epoch <= 0 && one.max_offset == 0).count();
+        let may_lose = (2..present.len()).contains(&empty);
+        // A node asks for consent before it starts its broker.
+        let has_consent = self.config().unclean || self.config().is_of_node;
+        (!may_lose || has_consent) && self.attendance().is_enough(name, group, present)
     }
 
     pub(super) fn live_replicas(&self, name: &str, group: &Group) -> Vec<Alive> {

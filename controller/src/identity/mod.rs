@@ -79,6 +79,7 @@ impl Controller {
         let serial = note.serials.get(&id).map_or(broker.serial, |known| broker.serial.max(*known));
         note.serials.insert(id, serial);
         self.write_note(name, &note).await?;
+        let group = self.remove_left_out(name, group, &note).await?;
         let record = record_of(group, note.record_id);
         Ok(Admission::Admitted(Admitted { group_id: note.group_id, serial, is_outdated, record }))
     }

@@ -29,7 +29,8 @@ impl Controller {
         let (name, id) = (broker.group.name.as_str(), broker.broker_id);
         let may_start = match group.master {
             Some(master) => master != id && self.alive_ids_of(name).contains(&master),
-            None => group.is_new() || self.config().unclean,
+            // Even an unclean election prefers a member, so an empty one must not take part.
+            None => group.is_new() || (self.config().unclean && broker.log_end > 0),
         };
         if may_start {
             return Ok(None);
@@ -56,7 +57,8 @@ impl Controller {
         };
         Ok(Some(format!(
             "this store {difference}. It waits for a master. Start the other replicas, or remove those that are lost \
-             with `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {name} -b ID -l`"
+             with `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {name} -b ID -l`. If two stores are empty, check \
+             that their volumes are mounted; enableElectUncleanMaster goes on without their messages"
         )))
     }
 
@@ -71,7 +73,7 @@ impl Controller {
         let awaits_member =
             members.iter().any(|id| !is_held_back(*id)) && present.iter().all(|one| !members.contains(&one.id));
         present.extend(held_back.iter().cloned());
-        if group.master.is_some() || awaits_member || !self.attendance().is_enough(name, group, &present) {
+        if group.master.is_some() || awaits_member || !self.can_compare(name, group, &present) {
             return None;
         }
         let rank = |one: &Alive| {

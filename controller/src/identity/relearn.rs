@@ -85,6 +85,22 @@ impl Controller {
         Ok(())
     }
 
+    /// After nodes have changed their hosts, removes the ids of the directories that were left out, which would count
+    /// as absent in the next comparison of logs. That is certain once the brokers of all hosts have checked in.
+    pub(super) async fn remove_left_out(&self, name: &str, group: Group, note: &Note) -> Result<Group, NodeError> {
+        let config = self.config();
+        let is_complete = config.is_of_node && note.serials.len() >= config.all_peers().iter().count();
+        let Some(lost) = note.lost.as_ref().filter(|_| is_complete) else { return Ok(group) };
+        let mut ids = BTreeSet::from_iter(attendance::absent(&group, &self.live_replicas(name, &group)));
+        ids.retain(|id| lost.addresses.contains_key(id) && !note.serials.contains_key(id));
+        ids.retain(|id| !group.sync_state_set.contains(id));
+        if ids.is_empty() {
+            return Ok(group);
+        }
+        warn!(group = name, ?ids, "removing the broker ids that no node has any more");
+        Ok(self.remove(name, ids).await?.group.unwrap_or(group))
+    }
+
     /// Removes these brokers, or the whole group if there are none.
     async fn remove(&self, name: &str, ids: BTreeSet<i64>) -> Result<Outcome, NodeError> {
         self.node
@@ -134,7 +150,7 @@ impl Controller {
     fn successor<'a>(&self, name: &str, group: &Group, lost: &GroupRecord, present: &'a [Alive]) -> Option<&'a Alive> {
         let members = &lost.sync_state_set;
         let has_member = members.is_empty() || present.iter().any(|one| members.contains(&one.id));
-        if !has_member || !self.attendance().is_enough(name, group, present) {
+        if !has_member || !self.can_compare(name, group, present) {
             return None;
         }
         // Heartbeats are sent at different times, so a slave's log can appear longer than its running master's.

@@ -6,6 +6,7 @@
 //! - Otherwise the newest log names the voters. If this controller is one of them, it waits for all the others, copies
 //!   the files of the peer with the newest log, and adopts the highest vote of any peer. That covers every entry that
 //!   it may have acknowledged and every vote that can still count.
+//! - If a majority of the voters is empty, no peer need have the committed entries, so it waits for an operator.
 //! - If it is no voter, it has promised nothing. A majority of the voters is enough to show that. It copies the same
 //!   files, and takes no part until the leader adds it.
 use super::journal::{self, DiskError, Record, io_error};
@@ -104,15 +105,18 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
     let mut addresses: BTreeMap<u64, String> = peers.iter().map(|(peer, address)| (peer, address.to_owned())).collect();
     let (mut known, mut warned) = (vec![own], Instant::now());
     let mut majority_since = None;
+    let consent = dir.join("acceptLoss");
     loop {
         known.truncate(1);
         let (mut heard, mut missing) = (BTreeSet::from([number]), BTreeMap::new());
+        let mut empty = BTreeSet::from([number]);
         for (&peer, address) in addresses.iter().filter(|(peer, _)| **peer != number) {
             let mut client = PeerClient::new(peer, address.clone(), config.group.clone(), config.transport.clone());
             let answer = tokio::time::timeout(QUERY_TIMEOUT, client.call::<_, History>(HISTORY, &())).await;
             match answer.unwrap_or_else(|_| Err(std::io::Error::other("no response"))) {
                 Ok(history) => {
                     heard.insert(peer);
+                    empty.extend(history.is_empty().then_some(peer));
                     known.push(history);
                 }
                 Err(why) => drop(missing.insert(peer, format!("n{peer} at {address} ({why})"))),
@@ -124,6 +128,7 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
         let stored = stored.filter(|members| known.iter().any(History::had_leader) || !is_voter(members));
         let is_majority = stored.is_none() && heard.len() > addresses.len() / 2;
         majority_since = is_majority.then(|| majority_since.unwrap_or_else(Instant::now));
+        let mut needs_consent = false;
         match stored {
             None if missing.is_empty() => return Ok(()),
             None if majority_since.is_some_and(|since| since.elapsed() >= GRACE) => {
@@ -132,11 +137,16 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
             }
             None => {}
             Some(members) => {
+                let is_lost = |voters: &BTreeSet<u64>| voters.intersection(&empty).count() > voters.len() / 2;
+                // A node asks for consent before it starts its controller.
+                needs_consent =
+                    members.get_joint_config().iter().any(is_lost) && !config.is_of_node && !consent.exists();
                 let is_enough = |voters: &BTreeSet<u64>| match is_voter(&members) {
                     true => voters.is_subset(&heard),
                     false => voters.intersection(&heard).count() > voters.len() / 2,
                 };
-                if members.get_joint_config().iter().all(is_enough) {
+                if !needs_consent && members.get_joint_config().iter().all(is_enough) {
+                    let _ = fs::remove_file(&consent); // It usually does not exist.
                     let copy = newest(known, number);
                     info!(dir = %dir.display(), last = ?copy.last(), "empty directory; copying the newest log from a peer");
                     return blocking(move || copy.write(&dir)).await;
@@ -147,7 +157,15 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
         }
         if warned.elapsed() >= WARN_EVERY {
             warned = Instant::now();
-            warn!("{} is empty, so this controller waits for its peers: {}", dir.display(), names(missing));
+            if needs_consent {
+                warn!(
+                    "most controllers are empty, so the others may elect a replica that lacks acknowledged messages. \
+                     Check that the volumes are mounted. If the disks are lost, create the file {}",
+                    consent.display()
+                );
+            } else {
+                warn!("{} is empty, so this controller waits for its peers: {}", dir.display(), names(missing));
+            }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

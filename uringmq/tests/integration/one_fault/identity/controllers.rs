@@ -92,15 +92,23 @@ fn leader(nodes: &[Node]) -> Client {
     nodes[await_leader(&Vec::from_iter(nodes.iter().map(|node| node.addr)))].client()
 }
 
-#[test]
-fn a_damaged_last_frame_loses_no_committed_entry() {
-    let mut all = controllers("identity-journal", 3);
-    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
-    let journal = |node: &Node, n: usize| node.store().join(format!("uringmq-n{n}/raft.log"));
+fn journal(node: &Node, n: usize) -> std::path::PathBuf {
+    node.store().join(format!("uringmq-n{n}/raft.log"))
+}
+
+/// Waits until every controller has logged a broker id.
+fn await_first_id(all: &[Node]) {
     for (n, node) in all.iter().enumerate() {
         let read = || fs::read(journal(node, n)).ok();
         until("the entry", || read().filter(|bytes| String::from_utf8_lossy(bytes).contains("ApplyBrokerId")));
     }
+}
+
+#[test]
+fn a_damaged_last_frame_loses_no_committed_entry() {
+    let mut all = controllers("identity-journal", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    await_first_id(&all);
     all[2].kill();
     apply_id(&mut leader(&all[..2]), "g", 2, "127.0.0.1:2");
     all.iter_mut().for_each(|node| node.kill());
@@ -171,4 +179,33 @@ fn a_lone_controller_names_any_file_that_has_lost_entries() {
             }
         }
     }
+}
+
+#[test]
+fn two_empty_controllers_copy_the_third_only_with_consent() {
+    let mut all = controllers("identity-two-empty-controllers", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    await_first_id(&all);
+    all[..2].iter_mut().for_each(|node| node.kill());
+    for node in &mut all[..2] {
+        fs::remove_dir_all(node.store()).unwrap();
+        node.start();
+    }
+    all[..2].iter().for_each(|node| await_log(node, "most controllers are empty"));
+    let consent = all[0].store().join("uringmq-n0/acceptLoss");
+    fs::write(&consent, "").unwrap();
+    assert_eq!(state(&mut leader(&all), "g").not_in_sync_replicas.len(), 1);
+    assert!(!consent.exists());
+}
+
+#[test]
+fn an_absent_controller_is_not_logged_for_each_message() {
+    let mut all = controllers("identity-quiet-log", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    await_first_id(&all);
+    all[2].kill();
+    (2..30).for_each(|id| apply_id(&mut leader(&all[..2]), "g", id, "127.0.0.1:1"));
+    let log =
+        until("the warning", || Some(all[0].log() + &all[1].log()).filter(|log| log.contains("reach controller n2")));
+    assert!(log.matches("reach controller n2").count() < 10 && !log.contains("openraft"), "{log}");
 }

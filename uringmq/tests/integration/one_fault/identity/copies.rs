@@ -103,3 +103,34 @@ fn the_store_of_another_group_of_the_same_name_is_refused_until_the_group_is_rem
     crate::controllers::admin(&format!("cleanBrokerMetadata -a {} -bn group", group.servers[0].addr)).unwrap();
     assert_serves(&group, &["of the other"]);
 }
+
+#[test]
+fn two_empty_replicas_let_a_stale_one_lead_only_by_an_unclean_election() {
+    let mut group = Group::start("identity-two-empty", 3, ALL_ACK);
+    group.in_sync(&[1, 2, 3]);
+    send(&group, "on all");
+    assert!(group.brokers[2].stop().success());
+    group.in_sync(&[1, 2]);
+    send(&group, "on two");
+    for broker in group.brokers[..2].iter_mut().rev() {
+        assert!(broker.stop().success());
+        let file = broker.store().join("brokerIdentity");
+        let identity = std::fs::read(&file).unwrap();
+        std::fs::remove_dir_all(broker.store()).unwrap();
+        std::fs::create_dir(broker.store()).unwrap();
+        std::fs::write(file, identity).unwrap();
+    }
+    until("a group without a master", || group.try_master().is_none().then_some(()));
+    group.brokers[2].launch();
+    await_log(&group.brokers[2], "no replica of group could be elected");
+    for broker in &mut group.brokers[..2] {
+        broker.launch();
+        await_log(broker, "If two stores are empty");
+    }
+    assert!(stays(|| group.try_master().is_none()));
+
+    group.servers[0].kill();
+    group.servers[0].set("controllerDLegerGroup", "enableElectUncleanMaster=true\ncontrollerDLegerGroup");
+    group.start_controller();
+    assert_serves(&group, &["on all"]);
+}
