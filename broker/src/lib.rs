@@ -42,3 +42,7 @@ pub type LogReader = uringmq_store::log_reader::LogReader<Io>;
 pub type ConsumeQueue = uringmq_store::consume_queue::ConsumeQueue<Io>;
 pub(crate) type CompactionStore = uringmq_store::derived::compaction::CompactionStore<Io>;
 pub type Index = uringmq_store::index::Index<Io>;
+
+// For `uringmq node`.
+#[doc(hidden)]
+pub use {control::registration::discovery::TWO_CLUSTERS, tiering::read_only::is_read_only_store};

@@ -4,7 +4,7 @@ mod binding;
 mod host;
 mod keys;
 mod queue_start;
-mod read_only;
+pub(crate) mod read_only;
 pub(crate) mod restore;
 pub(crate) mod retention;
 mod snapshot;

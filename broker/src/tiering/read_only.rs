@@ -13,6 +13,10 @@ fn markers(root: &Path) -> [PathBuf; 2] {
     [root.join("readOnly"), root.join("config/readOnly")]
 }
 
+pub fn is_read_only_store(root: &Path) -> bool {
+    markers(root).iter().any(|path| path.exists())
+}
+
 pub(super) fn mark(root: &Path) -> io::Result<()> {
     markers(root).iter().try_for_each(|path| std::fs::write(path, format!("{NOTICE}\n")))
 }
@@ -30,7 +34,7 @@ pub(super) fn use_own_log(config: &mut BrokerConfig) {
 /// Makes the broker of a read-only store a lone master. `has_namesrv` says whether this process runs a NameServer, which
 /// has the port of the first address.
 pub(super) fn isolate(config: &mut BrokerConfig, has_namesrv: bool) {
-    if !markers(&config.store_root).iter().any(|path| path.exists()) {
+    if !is_read_only_store(&config.store_root) {
         return;
     }
     config.tier.is_read_only = true;

@@ -34,6 +34,8 @@ impl BrokerProcess {
         let mut command = this_program();
         command.env(VARIABLE, serde_json::to_string(assignment)?).env_remove("NOTIFY_SOCKET");
         command.stdin(lock.try_clone()?).stdout(Stdio::piped());
+        // Ctrl-C must reach only the parent. The broker would take its SIGTERM for a second signal, and exit at once.
+        command.process_group(0);
         let parent = Pid::this();
         let die_with_parent = move || {
             // SAFETY: this option takes no pointers.

@@ -87,10 +87,18 @@ impl Card {
             )));
         }
         if saved.is_secured && !card.is_secured {
-            return Err(fail("this node's group is secured; start it with the same --security as its peers"));
+            return Err(fail(
+                "this node's group is secured; start it with the same --security as its peers. If they have none, \
+                 delete node.json",
+            ));
         }
         if saved.store == Store::Empty {
             card.store = Store::Empty;
+        } else if let Some(group) = saved.group.as_ref().filter(|_| card.store == Store::Empty) {
+            // The store is lost, perhaps with a volume of its own, so the checks for an empty node apply.
+            card.name.get_or_insert(group.name.clone());
+            card.cluster.get_or_insert(group.cluster.clone());
+            return Ok(card);
         }
         card.with_group_of(saved)
     }
@@ -136,9 +144,13 @@ impl Card {
     }
 }
 
+pub(super) fn has_registration(config: &BrokerConfig) -> bool {
+    config.store_root.join("config/registration").exists()
+}
+
 impl Store {
     pub fn of(config: &BrokerConfig) -> Store {
-        if Files::of(&config.store_root).kept.exists() || config.store_root.join("config/registration").exists() {
+        if Files::of(&config.store_root).kept.exists() || has_registration(config) {
             Store::Replica
         } else if config.has_data() {
             Store::Lone

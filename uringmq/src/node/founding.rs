@@ -18,6 +18,8 @@ use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::record::body_crc;
 use uringmq_security::Transport;
 
+pub(super) const CONSENT_FILE: &str = "acceptLoss";
+
 pub(super) fn find_group(roster: &Roster, transport: &Arc<Transport>, stop: &StopHandle) -> Step<Group> {
     let own = roster.card();
     if own.group.is_none() {
@@ -71,7 +73,7 @@ fn meet(own: &Card, dir: &Path, transport: &Arc<Transport>) -> Step<Card> {
 /// of three controllers to change the SyncStateSet, so after two losses nobody can tell whether the rest is current.
 fn check_only_loss(own: &Card, cards: &[Card], obstacles: &[String], dir: &Path) -> Step<()> {
     let has_served = |card: &Card| card.store == Store::Replica && card.group.is_some() && card.first_master.is_none();
-    let consent = dir.join("acceptLoss");
+    let consent = dir.join(CONSENT_FILE);
     if own.store != Store::Empty || !cards.iter().any(has_served) || consent.exists() {
         return Ok(());
     }

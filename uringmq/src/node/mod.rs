@@ -69,7 +69,7 @@ fn run(args: &NodeArgs) -> Step<i32> {
         say(&NodeSettings::load(args, &assignment).map_err(fail)?.broker.to_marked_text());
         return Ok(0);
     }
-    if ["readOnly", "config/readOnly"].iter().any(|name| settings.broker.config.store_root.join(name).exists()) {
+    if uringmq_broker::is_read_only_store(&settings.broker.config.store_root) {
         return Err(fail("--dir holds a read-only store; start it with `uringmq standalone`"));
     }
     let stop = watching::handle_signals().map_err(fail)?;
@@ -205,6 +205,7 @@ impl Node {
         self.roster.record_first_master();
         self.until(|| broker.address().and_then(|_| self.check_in_sync()))?;
         self.roster.record_in_sync();
+        let _ = fs::remove_file(self.roster.dir.join(founding::CONSENT_FILE)); // It must not cover a later loss.
         info!("boot success"); // Testcontainers classes wait for these words.
         say(&self.banner(host));
         while !self.stop.requested() {
@@ -271,7 +272,10 @@ impl Node {
     fn check_in_sync(&self) -> Step<()> {
         let mut in_sync = calls::replicas(&self.transport, &self.group)?.in_sync_replicas;
         in_sync.retain(|replica| replica.alive);
-        if !self.config.learner && in_sync.iter().all(|replica| replica.broker_address != self.broker_address()) {
+        let is_member = in_sync.iter().any(|replica| replica.broker_address == self.broker_address());
+        // An empty store inherits the lost one's place in the set, but saves no registration until it has caught up.
+        let has_caught_up = is_member && card::has_registration(&self.config);
+        if !self.config.learner && !has_caught_up {
             return Err(Setback::Wait("this replica is catching up".to_owned()));
         }
         if self.config.too_few(in_sync.len() as u32) {

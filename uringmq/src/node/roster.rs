@@ -12,15 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{io, thread};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
+use uringmq_broker::TWO_CLUSTERS;
 use uringmq_broker::base::sealed_file;
 use uringmq_namesrv::config::Greeter;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 use uringmq_security::Transport;
 
 const ROUND: Duration = Duration::from_secs(1);
-/// The interval at which a group that responds is greeted. Any other is greeted in each round.
-const GREETING_ROUNDS: u64 = 3;
+/// Each round greets one host of each group. After this many silent rounds, it greets all its hosts.
+const OVERDUE_ROUNDS: u32 = 3;
 /// After this many silent rounds, a group's NameServers are no longer used.
 const ABSENT_ROUNDS: u32 = 10;
 /// A week. A group that returns later introduces itself.
@@ -43,6 +44,8 @@ struct State {
     /// Its `others` are not kept current.
     own: Card,
     others: Vec<Other>,
+    /// A group that runs as a cluster of its own on hosts where another cluster misses one. It may be this node's.
+    stray: Option<Other>,
 }
 
 #[derive(Debug)]
@@ -51,9 +54,15 @@ struct Other {
     silent_rounds: u32,
 }
 
+impl Other {
+    fn is_overdue(&self) -> bool {
+        self.silent_rounds > OVERDUE_ROUNDS
+    }
+}
+
 impl State {
     fn new(own: Card) -> State {
-        let mut state = State { own: own.clone(), others: Vec::new() };
+        let mut state = State { own: own.clone(), others: Vec::new(), stray: None };
         state.learn(own);
         state
     }
@@ -79,11 +88,9 @@ impl State {
         };
         if sender.cluster_id != own.cluster_id {
             if former.is_some() {
-                error!(
-                    from = ?card.address,
-                    "another cluster misses a group on this host. To return to it, stop this group, delete each \
-                     node.json, and start with --join; otherwise run forgetBroker there"
-                );
+                self.stray = Some(Other { group: own.clone(), silent_rounds: 0 });
+            } else if self.hosts(|_| true).contains(&card.address) {
+                self.stray = Some(Other { group: sender.clone(), silent_rounds: 0 });
             }
             return;
         }
@@ -100,6 +107,30 @@ impl State {
         if let Some(other) = self.others.iter_mut().find(|other| other.group == *sender) {
             other.silent_rounds = 0;
         }
+    }
+
+    fn begin_round(&mut self) {
+        for other in self.others.iter_mut().chain(&mut self.stray) {
+            other.silent_rounds += 1;
+        }
+        self.stray.take_if(|stray| stray.silent_rounds >= ABSENT_ROUNDS);
+    }
+
+    fn finding(&self) -> Option<String> {
+        let group = &self.stray.as_ref()?.group;
+        Some(format!(
+            "{} on {} runs as a second cluster, while the first misses its group on those hosts. To unite them, stop \
+             those nodes, delete each node.json, and start them with --join. To keep them apart, run uringmq admin \
+             forgetBroker in the first cluster",
+            group.name,
+            group.peers.join(",")
+        ))
+    }
+
+    /// One host of each group that responds; the hosts take turns.
+    fn hosts_of_round(&self, round: usize) -> Vec<String> {
+        let groups = self.others.iter().filter(|other| !other.is_overdue()).map(|other| &other.group.peers);
+        groups.filter_map(|peers| peers.get(round.checked_rem(peers.len())?).cloned()).collect()
     }
 
     fn hosts(&self, is_wanted: impl Fn(&Other) -> bool) -> Vec<String> {
@@ -162,34 +193,33 @@ impl Roster {
         let roster = self.clone();
         let run = move || {
             for round in 0.. {
+                let begun = Instant::now();
                 if let Err(why) = roster.run_round(&transport, round) {
                     warn!("{why}; the broker may not register with the NameServers of a new group");
                 }
-                thread::sleep(ROUND);
+                thread::sleep(ROUND.saturating_sub(begun.elapsed()));
             }
         };
         thread::Builder::new().name("roster".to_owned()).spawn(run).map(drop)
     }
 
-    fn run_round(&self, transport: &Transport, round: u64) -> Result<(), String> {
-        let is_overdue = |other: &Other| u64::from(other.silent_rounds) > GREETING_ROUNDS;
-        for other in &mut self.state().others {
-            other.silent_rounds += 1;
-        }
+    fn run_round(&self, transport: &Transport, round: usize) -> Result<(), String> {
+        self.state().begin_round();
+        let overdue = self.state().hosts(Other::is_overdue);
+        let responding = self.state().hosts_of_round(round);
         // The whole card shows the hosts of an absent group that they are missed.
-        self.greet_all(transport, FORGOTTEN_ROUNDS, is_overdue);
-        if round.is_multiple_of(GREETING_ROUNDS) {
-            self.greet_all(transport, ABSENT_ROUNDS, |other| !is_overdue(other));
-            self.forget_retired(transport);
-        }
+        self.greet_all(transport, FORGOTTEN_ROUNDS, &overdue);
+        self.greet_all(transport, ABSENT_ROUNDS, &responding);
+        self.forget_retired(transport);
         self.save(NAME_SERVERS_FILE, &self.other_name_servers())?;
+        let finding = self.state().finding();
+        self.save(TWO_CLUSTERS, &finding)?;
         self.save_card()
     }
 
-    fn greet_all(&self, transport: &Transport, listed_rounds: u32, is_wanted: impl Fn(&Other) -> bool) {
-        let hosts = self.state().hosts(is_wanted);
+    fn greet_all(&self, transport: &Transport, listed_rounds: u32, hosts: &[String]) {
         let own = self.state().card(listed_rounds);
-        for card in calls::greet(transport, &own, &hosts).into_iter().flatten() {
+        for card in calls::greet(transport, &own, hosts).into_iter().flatten() {
             self.state().learn(card);
         }
     }

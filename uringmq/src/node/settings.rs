@@ -3,6 +3,7 @@ use super::args::{CONTROLLER_PORT, NAMESRV_PORT, NodeArgs, endpoint, endpoints};
 use super::group::{FIRST_NAME, Group};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,9 @@ const DEFAULTS: [(&str, &str); 6] = [
     ("grpcPort", "8081"),
     ("metricsExporterType", "PROM"),
 ];
+
+/// For these keys `--security` overrides the file, so that a copy in the file cannot defeat a change of secrets.
+const SECRETS: [&str; 2] = ["initAuthenticationUser", "innerClientAuthenticationCredentials"];
 
 /// A lone broker that no client can find.
 const PRIVATE: [(&str, &str); 11] = [
@@ -183,12 +187,14 @@ fn set_default<C: Settings>(
 /// Adds the settings of `admin secure`. Its files are taken from `dir`, wherever they were written.
 fn add_security(reader: &mut Reader<BrokerConfig>, dir: &Path) -> Result<(), ConfigError> {
     let path = dir.join("security.conf");
-    // In reverse, because the last line with a key counts.
-    for (key, mut value, place) in lines(&path, &file::read(&path)?)?.into_iter().rev() {
+    let rows = lines(&path, &file::read(&path)?)?.into_iter().map(|(key, value, place)| (key, (value, place)));
+    for (key, (mut value, place)) in BTreeMap::from_iter(rows) {
         if let Some(name) = Path::new(&value).file_name().filter(|_| key.starts_with("tls.") && key.ends_with("Path")) {
             value = dir.join(name).to_string_lossy().into_owned();
         }
-        set_default(reader, &key, &value, place)?;
+        if SECRETS.contains(&key.as_str()) || !reader.is_given(&key) {
+            reader.set(&key, &value, place)?;
+        }
     }
     Ok(())
 }

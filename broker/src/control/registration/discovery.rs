@@ -3,6 +3,7 @@
 //! server. The broker of a node adds those of the other groups. A failed lookup keeps the last list. Runs on shard 0.
 use super::address_server::{self, FetchError};
 use super::resolve::look_up;
+use crate::base::findings::Level;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
 use crate::control::{Control, is_stopping};
@@ -22,6 +23,8 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_runtime::{blocking, spawn_local};
 
+/// The kind of a finding, and the file beside `more_namesrv_file` in which a node passes its text to the broker.
+pub const TWO_CLUSTERS: &str = "twoClusters";
 /// Limits the discovered list, because each NameServer costs a connection, a task and a copy of every registration.
 const SERVERS_MAX: usize = 64;
 const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -111,6 +114,11 @@ pub(super) fn start(shard: &Rc<Shard>) {
 
 async fn follow_file(shard: Rc<Shard>, path: PathBuf) {
     while !is_stopping(&shard) {
+        let finding = path.with_file_name(TWO_CLUSTERS);
+        match blocking::in_order(move || sealed_file::read::<Option<String>>(&finding)).await.flatten() {
+            Some(text) => shard.findings.set(TWO_CLUSTERS, Level::Fault, text),
+            None => shard.findings.clear(TWO_CLUSTERS),
+        }
         let path = path.clone();
         if let Some(listed) = blocking::in_order(move || sealed_file::read::<Vec<String>>(&path)).await {
             let list = Vec::from_iter(listed.iter().filter_map(|address| address.parse().ok()));

@@ -1,7 +1,9 @@
 //! `uringmq node`. Each test has a random loopback network, because nodes use the usual ports.
+use crate::common::findings::await_finding;
 use crate::common::{Running, Server, binary, eventually, needs, stays, test_dir, until, uringmq};
 use crate::controllers;
 use nix::sys::signal::Signal;
+use nix::unistd::{Pid, getpgid};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -107,6 +109,21 @@ impl Hosts {
         fs::remove_dir_all(dir).unwrap();
     }
 
+    /// Stops the nodes, and makes them forget their group.
+    fn dissolve(&mut self, hosts: &[u8]) {
+        for host in hosts {
+            self.stop(*host);
+            fs::remove_file(self.dir.join(format!("{host}/node.json"))).unwrap();
+        }
+    }
+
+    fn start_with(&mut self, hosts: &[u8], flags: &str) {
+        for host in hosts {
+            self.launch_with(*host, &format!("--address @{host} {flags}"));
+        }
+        self.await_ready(hosts);
+    }
+
     fn listens(&self, address: &str) -> bool {
         TcpStream::connect(self.expand(address)).is_ok()
     }
@@ -126,7 +143,7 @@ impl Hosts {
     fn await_failure(&self, line: &str, words: &str) -> String {
         let host = self.running.keys().next().unwrap();
         until(words, || {
-            let output = self.command(&format!("admin {line} -n @{host}")).output().unwrap();
+            let output = self.command(&format!("admin {line} -n @{host} {}", self.admin_flags)).output().unwrap();
             let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             (!output.status.success() && said.contains(words)).then_some(said)
         })
@@ -178,6 +195,9 @@ fn three_nodes_survive_a_wiped_master_and_a_kill_of_all() {
         assert!(eventually(|| hosts.listens(&format!("@1:{port}"))), "{port}");
     }
     assert!(!hosts.listens("@4:9877"));
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", hosts.running[&1].pid())).unwrap();
+    let broker = Pid::from_raw(children.trim().parse().unwrap());
+    assert_eq!(getpgid(Some(broker)), Ok(broker), "Ctrl-C must not reach the broker");
     assert!(!hosts.log(1).contains("scanInactiveMasterInterval"), "a controller's key is not unknown");
     hosts.await_failure("removeController -a @1:9877 -i n2", "follow from --peers");
     for change in ["namesrvAddr -v @1:9876", "brokerName -v other", "enableControllerMode -v false"] {
@@ -214,7 +234,14 @@ fn two_empty_nodes_wait_for_the_one_with_the_data_and_for_consent() {
     hosts.send();
     hosts.running.clear();
     for host in [1, 2] {
+        let card = hosts.dir.join(format!("{host}/node.json"));
+        let saved = fs::read(&card).unwrap();
         hosts.wipe(host);
+        // This node has lost only its store.
+        if host == 2 {
+            fs::create_dir(hosts.dir.join("2")).unwrap();
+            fs::write(card, saved).unwrap();
+        }
         fs::remove_file(hosts.dir.join(format!("{host}.log"))).unwrap();
         hosts.launch(host);
     }
@@ -226,6 +253,7 @@ fn two_empty_nodes_wait_for_the_one_with_the_data_and_for_consent() {
         fs::write(hosts.dir.join(format!("{host}/acceptLoss")), "").unwrap();
     }
     hosts.await_ready(&FIRST);
+    assert!(!hosts.dir.join("1/acceptLoss").exists());
     hosts.check();
 }
 
@@ -257,18 +285,11 @@ fn different_peers_never_form_a_cluster() {
     }
 
     // The manual's way to move a group to other addresses.
-    for host in [1, 2] {
-        hosts.stop(host);
-    }
-    for host in FIRST {
-        fs::remove_file(hosts.dir.join(format!("{host}/node.json"))).unwrap();
-    }
+    hosts.dissolve(&[1, 2]);
+    fs::remove_file(hosts.dir.join("3/node.json")).unwrap();
     fs::remove_dir_all(hosts.dir.join("4")).unwrap();
     fs::rename(hosts.dir.join("1"), hosts.dir.join("4")).unwrap();
-    for host in [2, 3, 4] {
-        hosts.launch_with(host, &format!("--address @{host} --peers @2,@3,@4"));
-    }
-    hosts.await_ready(&[2, 3, 4]);
+    hosts.start_with(&[2, 3, 4], "--peers @2,@3,@4");
     hosts.check();
 }
 
@@ -427,4 +448,65 @@ fn names_may_resolve_late_and_change_their_address() {
     hosts.await_ready(&[2, 3]);
     hosts.check();
     assert_eq!(hosts.replicas().len(), 3);
+}
+
+#[test]
+fn a_group_leaves_a_host_out_twice() {
+    let mut hosts = Hosts::new("node-two-moves");
+    hosts.start(&FIRST);
+    hosts.send();
+    hosts.dissolve(&FIRST);
+    hosts.start_with(&[2, 3, 4], "--peers @2,@3,@4");
+    assert_eq!(hosts.replicas().len(), 3);
+    hosts.send();
+    hosts.dissolve(&[2, 3, 4]);
+    hosts.start_with(&[3, 4, 5], "--peers @3,@4,@5");
+    assert_eq!(hosts.replicas().len(), 3);
+    hosts.check();
+}
+
+#[test]
+fn doctor_names_a_group_that_has_become_a_second_cluster() {
+    let mut hosts = Hosts::new("node-two-clusters");
+    hosts.start(&FIRST);
+    hosts.start(&SECOND);
+    hosts.running.clear();
+    for host in FIRST {
+        hosts.wipe(host);
+    }
+    hosts.start(&FIRST);
+    hosts.send();
+    hosts.start(&SECOND);
+    let words = hosts.expand("broker-a on @1,@2,@3 runs as a second cluster");
+    hosts.await_failure("doctor", &words);
+    await_finding(hosts.expand("@4:10911").parse().unwrap(), "twoClusters", &words);
+
+    hosts.dissolve(&FIRST);
+    hosts.start_with(&FIRST, "--peers @1,@2,@3 --join @4");
+    assert!(eventually(|| hosts.admin("clusterList").matches(":10911").count() == 6));
+    hosts.check();
+}
+
+#[test]
+fn a_new_security_directory_revokes_the_old_one() {
+    let mut hosts = Hosts::new("node-new-secrets");
+    for dir in ["old", "new"] {
+        assert!(hosts.command(&format!("admin secure --dir {dir} --hosts @1")).output().unwrap().status.success());
+    }
+    // The file of a former `standalone` has a copy of the secrets.
+    let old = fs::read_to_string(hosts.dir.join("old/security.conf")).unwrap();
+    let copy = old.lines().find(|line| line.starts_with("initAuthenticationUser")).unwrap();
+    fs::write(hosts.dir.join("small.conf"), format!("{SMALL}{copy}")).unwrap();
+    hosts.start_with(&FIRST, "--peers @1,@2,@3 --security old");
+    hosts.running.clear();
+    hosts.start_with(&FIRST, "--peers @1,@2,@3 --security new");
+    hosts.admin_flags = "--tls-ca new/ca.pem --tls-hosts @1 --credentials new/tools.yml";
+    hosts.check();
+    hosts.admin_flags = "--tls-ca new/ca.pem --tls-hosts @1 --credentials old/tools.yml";
+    for host in FIRST {
+        hosts.await_failure(&format!("getBrokerConfig -b @{host}:10911"), "has another password");
+    }
+    hosts.stop(3);
+    hosts.assert_refused(3, "--address @3 --peers @1,@2,@3 --security old", "the broker has ended");
+    hosts.await_log(3, "secrets that were replaced");
 }
