@@ -40,6 +40,7 @@ use uringmq_proto::command::{FAQ, OwnedCommand, Value};
 use uringmq_proto::fastjson;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::headers::admin::ForwardForClient;
+use uringmq_proto::headers::route::NO_ALIASES;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 
@@ -73,6 +74,12 @@ impl From<&str> for Failure {
 /// Turns a failure with the response code `code` into `Ok(None)`.
 pub(crate) fn unless<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
     outcome.map(Some).or_else(|failure| if failure.code == Some(code) { Ok(None) } else { Err(failure) })
+}
+
+/// Adds the field by which servers know that this client takes no alias for a broker group.
+pub(crate) fn no_aliases<'a>(mut ext: Vec<(&'static str, Value<'a>)>) -> Vec<(&'static str, Value<'a>)> {
+    ext.push((NO_ALIASES, true.into()));
+    ext
 }
 
 fn is_closed(error: &io::Error) -> bool {
@@ -328,10 +335,16 @@ impl Cluster {
     }
 
     pub(crate) fn route(&self, topic: &str) -> Outcome<TopicRouteData> {
-        let found = unless(
-            response::TOPIC_NOT_EXIST,
-            self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic.into())]),
-        )?;
+        self.ask_route(topic, &no_aliases(vec![("topic", topic.into())]))
+    }
+
+    /// The route as remoting clients get it.
+    pub(crate) fn route_with_aliases(&self, topic: &str) -> Outcome<TopicRouteData> {
+        self.ask_route(topic, &[("topic", topic.into())])
+    }
+
+    fn ask_route(&self, topic: &str, ext: &Fields<'_>) -> Outcome<TopicRouteData> {
+        let found = unless(response::TOPIC_NOT_EXIST, self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, ext))?;
         self.warn_of_missing(None, Some(topic));
         let missing =
             || Failure { text: format!("topic {topic} does not exist"), code: Some(response::TOPIC_NOT_EXIST) };

@@ -112,6 +112,8 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
     let is_repeated = req.cmd.ext.get(REPEATED).is_some();
     server.known.borrow_mut().restore(&mut server.table.borrow_mut(), header.broker_addr, is_repeated);
     let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
+    let forwarding = req.cmd.ext.get(FORWARDING);
+    server.table.borrow_mut().set_forwarding(header.cluster_name, header.broker_addr, forwarding);
     let outside = req.cmd.ext.get(OUTSIDE_ADDRESS).filter(|address| !address.is_empty());
     let conflict = server.table.borrow_mut().set_outside(header.cluster_name, header.broker_addr, outside);
     debug!(broker = header.broker_name, id = header.broker_id, addr = header.broker_addr, "broker registered");
@@ -122,6 +124,9 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
         server.warm_up.end(server);
     }
     let mut response = Response::ok();
+    if forwarding.is_some() {
+        response = response.with(FORWARDING, true);
+    }
     if outside.is_some() {
         response = response.with(OUTSIDE_CONFLICT, conflict.unwrap_or_default());
     }
@@ -203,6 +208,9 @@ pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> H
     if let Some(zone) = header.zone_name.filter(|_| header.zone_mode.is_some_and(|on| on.eq_ignore_ascii_case("true")))
     {
         keep_zone(&mut route, zone);
+    }
+    if [NO_ALIASES, ABSENT_QUEUES].iter().all(|field| req.cmd.ext.get(field).is_none()) {
+        server.table.borrow().add_aliases(header.topic, &mut route);
     }
     let route = for_port(server, req, route);
     let response = Response::ok().body(route.encode(req.cmd.version, header.accept_standard_json_only));

@@ -9,6 +9,7 @@
 //! - An unregistration is ignored if a newer registration has replaced its connection or its broker id.
 //! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed.
 mod absent_queues;
+mod aliases;
 mod lookup;
 mod missing;
 mod outside;
@@ -58,6 +59,8 @@ struct BrokerLiveInfo {
     ha_addr: String,
     /// The broker has sent only single-topic registrations so far, so the route table may lack some of its topics.
     partial: bool,
+    /// The ids in the field `FORWARDING` of the latest registration.
+    forwarding: Option<Vec<i64>>,
 }
 
 /// The settings that affect the route table. Each field mirrors the configuration key of the same name.
@@ -133,6 +136,7 @@ pub struct RouteTable {
     gathered: HashMap<String, BTreeSet<String>>,
     missing: missing::Missing,
     absent: absent_queues::AbsentQueues,
+    aliased: aliases::AliasedTopics,
 }
 
 impl RouteTable {
@@ -180,6 +184,7 @@ impl RouteTable {
             former: former.and_then(|live| if live.conn == reg.conn { live.former } else { Some(live.conn) }),
             ha_addr: reg.ha_addr.to_owned(),
             partial: topics == 1 && (group.first || former.is_none_or(|live| live.partial)),
+            forwarding: None,
         };
         self.live.insert(key.clone(), live);
         match reg.body.filter_server_list.as_deref() {
@@ -254,6 +259,7 @@ impl RouteTable {
             let known = self.topics.get(name).is_some_and(|brokers| brokers.contains_key(reg.name));
             if changed || !known {
                 self.put_queue_data(name, queue_data(reg.name, topic, no_write));
+                self.aliased.set(name, reg.name, topic.has_aliases());
             }
         }
         if changed {
@@ -334,6 +340,7 @@ impl RouteTable {
         self.missing.expire();
         self.absent.expire();
         self.expire_outside();
+        self.expire_aliases();
         let late = |live: &BrokerLiveInfo| now_ms.saturating_sub(live.seen_ms) > live.timeout_ms;
         let conns = self.live.values().filter(|live| late(live)).map(|live| live.conn).collect();
         (conns, self.remove_all(late))

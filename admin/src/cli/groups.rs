@@ -255,7 +255,7 @@ fn group_progress(cluster: &Cluster, group: &str, args: &ConsumerProgressArgs) -
         Some(topic) => brokers_with(cluster, topic, via)?,
         None => cluster.leaders()?.into_iter().filter(|broker| via.is_none_or(|name| name == broker.cluster)).collect(),
     };
-    let mut ext = vec![("consumerGroup", group.into())];
+    let mut ext = crate::cluster::no_aliases(vec![("consumerGroup", group.into())]);
     ext.extend(topic.map(|topic| ("topic", topic.into())));
     let (mut queues, mut out_rate) = (Vec::new(), 0.0);
     for broker in brokers {

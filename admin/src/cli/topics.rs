@@ -143,7 +143,7 @@ struct RouteRow {
 }
 
 fn route(cluster: &Cluster, args: &TopicRouteArgs) -> Result<Vec<RouteRow>> {
-    let route = cluster.route(&args.topic)?;
+    let route = cluster.route_with_aliases(&args.topic)?;
     let rows = route.broker_datas.into_iter().filter_map(|broker| {
         let queues = route.queue_datas.iter().find(|queues| queues.broker_name == broker.broker_name)?;
         Some(RouteRow {

@@ -227,9 +227,8 @@ impl Cluster {
         };
         let mut found = Vec::new();
         for (broker, _) in brokers {
-            if let Some(answer) =
-                unless(response::QUERY_NOT_FOUND, self.ok(&broker.address, request::QUERY_MESSAGE, &header.ext(), b""))?
-            {
+            let answer = self.ok(&broker.address, request::QUERY_MESSAGE, &super::no_aliases(header.ext()), b"");
+            if let Some(answer) = unless(response::QUERY_NOT_FOUND, answer)? {
                 found.extend(Message::all(&broker.name, &answer.body)?.into_iter().filter(matches));
             }
         }

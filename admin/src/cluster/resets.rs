@@ -64,8 +64,11 @@ impl Cluster {
                 let row = |queue| Ok((broker.name.clone(), queue, self.target(broker, header, queue)?));
                 ids.map(row).collect::<Outcome<_>>()?
             } else {
-                let moved: ResetOffsetBody =
-                    self.get(&broker.address, request::INVOKE_BROKER_TO_RESET_OFFSET, &header.ext())?;
+                let moved: ResetOffsetBody = self.get(
+                    &broker.address,
+                    request::INVOKE_BROKER_TO_RESET_OFFSET,
+                    &super::no_aliases(header.ext()),
+                )?;
                 moved
                     .offset_table
                     .0

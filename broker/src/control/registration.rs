@@ -5,6 +5,7 @@
 //! client. Changes are sent incrementally. A NameServer that missed a change, because it was down or rejected it, gets
 //! the full table next time. A NameServer in the same process is contacted by its address like any other.
 mod address_server;
+mod aliases;
 pub(crate) mod discovery;
 pub(crate) mod moving;
 mod payload;
@@ -16,13 +17,14 @@ use crate::base::findings::Level;
 use crate::config::BrokerConfig;
 use crate::control::{Control, is_stopping};
 use crate::shard::Shard;
+use crate::shard::mesh::Msg;
 use discovery::Discovery;
 use futures_lite::future;
 use hashbrown::HashMap;
 use payload::{PART_TOPICS, Parts};
 use server::{Health, LinkError, PendingChanges, Server};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,11 +36,11 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
-use uringmq_proto::headers::route::{OUTSIDE_ADDRESS, OUTSIDE_CONFLICT, REPEATED};
+use uringmq_proto::headers::route::{FORWARDING, NO_ALIASES, OUTSIDE_ADDRESS, OUTSIDE_CONFLICT, REPEATED};
 use uringmq_proto::{fastjson, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{Timer, spawn_local, timeout};
 
 const OUTSIDE_FINDING: &str = "outsideAddress";
 const PERIOD_MIN_MS: u64 = 10_000;
@@ -61,6 +63,7 @@ type RouteSeen = (Instant, Option<Rc<TopicRouteData>>);
 pub struct Registration {
     servers: RefCell<Vec<Rc<Server>>>,
     discovery: Discovery,
+    aliases: aliases::Aliases,
     /// Whether NameServers are discovered by DNS or an address server. An empty list then means that none was found
     /// yet.
     uses_discovery: Cell<bool>,
@@ -189,7 +192,11 @@ impl Registration {
         {
             return route.clone();
         }
-        let ext = [("topic", Value::from(topic.to_owned())), ("acceptStandardJsonOnly", Value::from(true))];
+        let ext = [
+            ("topic", Value::from(topic.to_owned())),
+            ("acceptStandardJsonOnly", Value::from(true)),
+            (NO_ALIASES, Value::from(true)),
+        ];
         let answer = self.ask(request::GET_ROUTEINFO_BY_TOPIC, &ext).await?;
         let route = match answer.code {
             response::SUCCESS => Some(Rc::new(fastjson::from_slice(&answer.body).ok()?)),
@@ -245,10 +252,7 @@ async fn wait_for(servers: &[Rc<Server>], ticket: u64, limit: Duration) {
             server.done.reached(ticket).await;
         }
     };
-    future::or(all, async {
-        Timer::new(limit).await;
-    })
-    .await;
+    timeout(limit, all).await;
 }
 
 /// Starts a registration task for each NameServer, and the tasks that track changes of their list and addresses. Must
@@ -340,6 +344,17 @@ pub fn permission_changed(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.announce_all();
 }
 
+/// Reports a master's SyncStateSet to the NameServers, if a topic has aliases. Can be called on any shard.
+pub(crate) fn report_members(shard: &Shard, members: BTreeSet<i64>) {
+    let report = move |shard: Rc<Shard>| {
+        let Some(control) = shard.try_get::<Control>() else { return };
+        if let Some(topic) = control.registration.aliases.set_members(&shard, members) {
+            control.registration.announce(&[topic]);
+        }
+    };
+    shard.mesh.push(0, Msg::Run(Box::new(report)));
+}
+
 /// Unregisters the broker from the NameServers, waiting at most one second.
 pub async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
@@ -350,10 +365,7 @@ pub async fn stop(shard: &Rc<Shard>) {
             task.await;
         }
     };
-    future::or(all, async {
-        Timer::new(UNREGISTER_TIMEOUT).await;
-    })
-    .await;
+    timeout(UNREGISTER_TIMEOUT, all).await;
 }
 
 async fn unregister(shard: Rc<Shard>, server: Rc<Server>) {
@@ -433,6 +445,7 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
                 }
             }
         }
+        registration.aliases.check(&shard, &registration.servers.borrow());
         server.done.raise(ticket);
     }
 }
@@ -520,6 +533,7 @@ async fn register_part(
     ]);
     ext.extend(part.map(|part| (Part::FIELD, Value::from(part.name()))));
     ext.extend(shard.get::<Control>().registration.has_registered.get().then(|| (REPEATED, Value::from(true))));
+    ext.extend(shard.get::<Control>().registration.aliases.field(&config));
     if config.slave_acting_master {
         ext.push(("heartbeatTimeoutMillis", Value::from(config.broker_not_active_ms)));
     }
@@ -528,6 +542,7 @@ async fn register_part(
     }
     let answer = expect_ok(conn.call(request::REGISTER_BROKER, &ext, body, timeout).await?)?;
     server.outside_address.replace(config.outside_address.clone());
+    server.lacks_aliases.set(answer.get(FORWARDING).is_none());
     report_conflict(shard, &config.outside_address, answer.get(OUTSIDE_CONFLICT));
     if shard.is_slave() && !config.controller_mode {
         shard.get::<Control>().registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));

@@ -4,8 +4,8 @@ use crate::control::{self, Control, persist};
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, resize};
-use crate::metadata::ranges;
 use crate::metadata::topics::{TopicError, config_of_header, queues_of};
+use crate::metadata::{attributes, ranges};
 use crate::shard::Shard;
 use crate::tiering::retention;
 use std::rc::Rc;
@@ -45,13 +45,15 @@ pub(super) async fn create_all(
 ) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
     let policy = control::policy(&shard.config());
+    let can_forward = shard.config().controller_mode && shard.config().forward_to_master;
     control.deletions.over().await;
     let mut updated = Vec::new();
     let changed = {
         let mut topics = control.topics.borrow_mut();
         for config in &wanted {
             ranges::check_topic(config)?;
-            topics.check(config.clone(), policy).map_err(refused)?;
+            let checked = topics.check(config.clone(), policy).map_err(refused)?;
+            attributes::check_aliases(&checked, can_forward).map_err(|error| refused(error.into()))?;
             if topics.get(&config.topic_name).is_none() {
                 ranges::check_new_topic(&shard.config(), &config.topic_name)?;
             }

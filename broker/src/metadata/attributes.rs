@@ -5,8 +5,9 @@ pub use crate::compat::errors::in_metadata_attributes::*;
 
 use std::collections::BTreeMap;
 use uringmq_proto::body::topic::{
-    DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig,
+    DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, ROUTE_ALIASES, TopicConfig,
 };
+use uringmq_proto::names::{self, perm};
 use uringmq_store::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
@@ -38,6 +39,8 @@ pub enum AttributeError {
     NotInSet(&'static [&'static str]),
     #[error("value is not in range({min}, {max}): {value}")]
     OutOfRange { min: i64, max: i64, value: String },
+    #[error("route.aliases=true is refused for topic {topic}: {why}")]
+    Aliases { topic: String, why: &'static str },
 }
 
 /// The allowed values of an attribute.
@@ -89,6 +92,7 @@ const TOPIC_RULES: &[Rule] = &[
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
     Rule { key: DEDUP_WINDOW, changeable: true, kind: Kind::Long(0, DEDUP_WINDOW_S_MAX as i64) },
     Rule { key: DEDUP_BY, changeable: true, kind: Kind::OneOf(&["ID", DEDUP_BY_KEY]) },
+    Rule { key: ROUTE_ALIASES, changeable: true, kind: Kind::Switch },
 ];
 
 /// The supported group attributes. The two `lite.sub.client.*` keys are stored but unused: a proxy enforces the
@@ -210,6 +214,24 @@ pub fn parse_changes(text: &str) -> Result<Attributes, AttributeError> {
 /// topic.
 pub fn apply_to_topic(current: Option<&Attributes>, signed: &Attributes) -> Result<Attributes, AttributeError> {
     alter(TOPIC_RULES, current, signed)
+}
+
+/// Refuses `route.aliases` where it would do harm or nothing. `can_forward` is whether this group's slaves forward.
+pub(crate) fn check_aliases(topic: &TopicConfig, can_forward: bool) -> Result<(), AttributeError> {
+    if !topic.has_aliases() {
+        return Ok(());
+    }
+    let is_fifo = topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "FIFO");
+    let why = if topic.order || is_fifo || is_lite(topic) {
+        "it is ordered, FIFO or LITE, and such sends are not retried on another broker"
+    } else if topic.topic_name.starts_with(names::RETRY_PREFIX) || topic.perm & perm::INHERIT != 0 {
+        "clients find the masters by the route of a retry topic, or of a template for new topics"
+    } else if !can_forward {
+        "it needs enableControllerMode=true and forwardToMaster=true"
+    } else {
+        return Ok(());
+    };
+    Err(AttributeError::Aliases { topic: topic.topic_name.clone(), why })
 }
 
 /// As [`apply_to_topic`] for a subscription group.

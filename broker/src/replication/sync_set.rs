@@ -18,6 +18,7 @@ use crate::base::poll;
 pub use crate::compat::renamed_functions::in_replication_sync_set::*;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_replication_sync_set::*;
+use crate::control::registration;
 use crate::replication::connected_slave::Slave;
 use crate::replication::controller::last_master::LastMaster;
 use crate::replication::controller::{AlterError, Replicas, View};
@@ -254,6 +255,9 @@ impl ControllerModeState {
         self.replicas.members_max.fetch_max(view.set.len(), Ordering::Relaxed);
         self.publish_in_sync();
         self.count_in_sync(shard);
+        if !shard.is_slave() && view.master.as_ref().is_some_and(|master| master.id == self.replicas.id) {
+            registration::report_members(shard, view.set.clone());
+        }
         if before != view.master && view.master.is_some() && shard.is_slave() {
             self.master_changed.set();
         }

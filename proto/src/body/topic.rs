@@ -21,6 +21,8 @@ pub const DEDUP_WINDOW_S_MAX: u32 = 86_400;
 /// The topic attribute that says how a resend is recognised, and its value for `DEDUP_KEY` alone.
 pub const DEDUP_BY: &str = "dedup.by";
 pub const DEDUP_BY_KEY: &str = "KEY";
+/// The topic attribute that has NameServers list the group's slaves as write-only brokers.
+pub const ROUTE_ALIASES: &str = "route.aliases";
 
 /// A topic's configuration on a broker. The numbers are signed, as in Java, and their ranges are not validated here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,11 @@ impl TopicConfig {
     pub fn new(name: impl Into<String>, queues: i32) -> Self {
         let topic_name = name.into();
         TopicConfig { topic_name, read_queue_nums: queues, write_queue_nums: queues, ..TopicConfig::default() }
+    }
+
+    /// The value of [`ROUTE_ALIASES`].
+    pub fn has_aliases(&self) -> bool {
+        self.attributes.get(ROUTE_ALIASES).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
     /// The value of [`DEDUP_WINDOW`]; 0 if every send is stored.

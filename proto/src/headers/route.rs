@@ -12,6 +12,13 @@ pub const REPEATED: &str = "repeated";
 pub const OUTSIDE_ADDRESS: &str = "outsideAddress";
 /// The response to [`OUTSIDE_ADDRESS`]: another broker with the same outside address, or an empty text.
 pub const OUTSIDE_CONFLICT: &str = "outsideConflict";
+/// UringMQ only. A field of `REGISTER_BROKER`: the broker forwards requests as a slave, and takes them as a master. A
+/// master's value has the ids of its SyncStateSet, separated by commas, once it knows them. The response has the
+/// field too if the NameServer lists aliases.
+pub const FORWARDING: &str = "forwarding";
+/// UringMQ only. A field of `GET_ROUTEINFO_BY_TOPIC` that leaves out the aliases, as [`ABSENT_QUEUES`] does too. In a
+/// request to a slave, it says that the sender does not take the slave for an alias.
+pub const NO_ALIASES: &str = "noAliases";
 
 header! {
     /// Header of `PUT_KV_CONFIG`.

@@ -43,6 +43,7 @@ impl Parts {
     /// changed topics, or the first, a middle or the last part of the table. It is absent for a whole table.
     pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
         let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
+        shard.get::<Control>().registration.aliases.record_topics(&wrapper, part);
         let config = shard.config();
         let withheld = if shard.is_draining.get() { perm::WRITE } else { 0 };
         let form =

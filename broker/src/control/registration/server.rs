@@ -62,6 +62,8 @@ pub struct Server {
     pub(super) address: RefCell<String>,
     /// The `outsideAddress` that this NameServer last accepted.
     pub(super) outside_address: RefCell<String>,
+    /// The last response to a registration showed that this broker can have no aliases there.
+    pub(super) lacks_aliases: Cell<bool>,
     conn: RefCell<Option<Rc<Conn>>>,
     pending: RefCell<PendingChanges>,
     wakeup: Event,
@@ -98,6 +100,7 @@ impl Server {
             health: Cell::new(Health::New),
             address: RefCell::default(),
             outside_address: RefCell::default(),
+            lacks_aliases: Cell::new(false),
             conn: RefCell::default(),
             pending: RefCell::new(PendingChanges::Everything),
             wakeup: Event::default(),

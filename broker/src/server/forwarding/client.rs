@@ -1,4 +1,5 @@
 //! The forwarding state of one client connection: its pending requests, and the heartbeat that registers the client.
+use super::aliases;
 use crate::handlers::request::Request;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -26,6 +27,8 @@ pub(super) struct Held {
     pub since: Instant,
     /// The request's sequence number on its connection.
     pub number: u64,
+    pub is_alias_send: bool,
+    pub is_alias_query: bool,
     conn: Rc<Conn>,
     _charge: Charge,
 }
@@ -50,6 +53,8 @@ pub(super) struct Client {
     pub deferred: RefCell<Vec<Held>>,
     /// The connection to the master, kept until all requests on it are completed or requeued.
     pub link: RefCell<Option<Rc<Conn>>>,
+    /// Whether the client has been registered with the master over `link`.
+    pub is_registered: Cell<bool>,
     pub has_task: Cell<bool>,
     /// Wakes this client's forwarding task.
     pub wakeup: Event,
@@ -68,8 +73,8 @@ struct HeartbeatForm {
 
 impl Client {
     pub fn new(conn: Rc<Conn>) -> Self {
-        let (queue, deferred, link, has_task, wakeup, registration, count) = Default::default();
-        Client { conn, queue, deferred, link, has_task, wakeup, registration, count }
+        let (queue, deferred, link, is_registered, has_task, wakeup, registration, count) = Default::default();
+        Client { conn, queue, deferred, link, is_registered, has_task, wakeup, registration, count }
     }
 
     pub fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
@@ -80,16 +85,18 @@ impl Client {
             origin: req.origin,
             since: Instant::now(),
             number: self.count.replace(self.count.get() + 1),
+            is_alias_send: aliases::is_send(shard, req.cmd),
+            is_alias_query: aliases::is_query(shard, req.cmd),
             conn: self.conn.clone(),
             _charge: shard.memory.task(req.frame.len()),
         }
     }
 
-    /// Saves a heartbeat or `UNREGISTER_CLIENT` request for replay. Also forwards it, if a connection to the master is
-    /// open for this client.
+    /// Saves a heartbeat or `UNREGISTER_CLIENT` request for replay. Also forwards it, if this broker has registered the
+    /// client with the master.
     pub fn register(&self, shard: &Shard, req: &Request<'_>) {
         let wrap = |out: &mut Vec<u8>| command::write_request(out, code::FORWARDED_REQUEST, 0, true, &[], req.frame);
-        if let Some(link) = &*self.link.borrow() {
+        if let Some(link) = self.link.borrow().as_ref().filter(|_| self.is_registered.get()) {
             link.write(wrap);
         }
         let (frames, charge) = &mut *self.registration.borrow_mut();

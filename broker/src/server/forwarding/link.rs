@@ -115,7 +115,7 @@ impl Link {
         let exchange =
             Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
         let conn = connect_for(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
-        conn.0.write(|out| client.write_registration(out));
+        client.is_registered.set(false);
         client.link.replace(Some(conn.0.clone()));
         Ok(Link { conn, exchange, _permit })
     }
@@ -131,7 +131,12 @@ impl Link {
     /// Sends the client's queued requests and returns their number. One-way requests are wrapped as two-way, so that
     /// the master can reject them with `GO_AWAY`.
     pub fn send_queue(&self) -> usize {
-        let mut queue = self.exchange.client.queue.borrow_mut();
+        let client = &self.exchange.client;
+        let mut queue = client.queue.borrow_mut();
+        // A registration makes the client's group rebalance, which must not follow from the queries of a rebalance.
+        if queue.iter().any(|held| !held.is_alias_query) && !client.is_registered.replace(true) {
+            self.conn.0.write(|out| client.write_registration(out));
+        }
         let count = queue.len();
         for held in queue.drain(..) {
             let opaque = held.number as i32;

@@ -1,6 +1,7 @@
 //! Forwards client requests from a slave to its master in controller mode. Clients cache topic routes for 30 s, so they
 //! keep sending to a former master. During a role change the requests wait. Each shard does this for its own
 //! connections.
+mod aliases;
 mod client;
 mod link;
 mod outage;
@@ -13,7 +14,7 @@ pub(super) use outage::HOLD_MAX;
 
 use crate::base::error::BrokerError;
 use crate::delivery::pop::pause;
-use crate::handlers::request::{Answer, Request, Row};
+use crate::handlers::request::{Answer, Lane, Request, Row};
 use crate::handlers::users::relay;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -109,9 +110,13 @@ impl Forwarding {
     fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
         // A master that has paused to hand over must acknowledge nothing that its successor could lack.
         let hands_over = self.mode.get() == Mode::Hold && self.switches.get() > 0;
-        match self.is_stopping.get() || hands_over {
-            true => held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING),
-            false => (self.intake)(shard, &client.conn, &held.frame, held.origin),
+        if self.is_stopping.get() || hands_over {
+            held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING);
+        } else if held.is_alias_send && shard.is_slave() {
+            // Java clients of 4.x would not retry a slave's usual `SYSTEM_BUSY`.
+            held.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
+        } else {
+            (self.intake)(shard, &client.conn, &held.frame, held.origin);
         }
     }
 
@@ -149,8 +154,14 @@ pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
         if is_returned {
             state.dismissed.borrow_mut().insert(conn.id());
             shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        } else if let Some(empty) = aliases::empty_share(shard, req.cmd) {
+            shard.respond(req.origin, empty);
+            return true;
         }
         return is_returned;
+    }
+    if row.lane == Lane::Write {
+        conn.reset_on_crash();
     }
     // A request must not overtake pending requests from the same connection.
     let has_task =
@@ -160,7 +171,8 @@ pub(super) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
     }
     let reads = shard.is_slave() && !is_stopping;
     let own = OwnReads { pulls: reads && shard.config.borrow().slave_read, offsets: reads && !has_task };
-    if !conn.is_servers_own() && rules::is_for_master(row, req.cmd, own) {
+    let is_for_master = rules::is_for_master(row, req.cmd, own) || (reads && aliases::is_query(shard, req.cmd));
+    if is_for_master && !conn.is_servers_own() {
         let client = state.client(conn);
         client.queue.borrow_mut().push_back(client.hold(shard, req));
         task::wake(shard, client);

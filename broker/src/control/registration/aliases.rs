@@ -1,0 +1,63 @@
+//! What NameServers need to list slaves as aliases: which brokers forward, and which of them are in sync.
+use super::server::Server;
+use crate::base::findings::Level;
+use crate::config::BrokerConfig;
+use crate::shard::Shard;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_proto::body::register::Part;
+use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+use uringmq_proto::command::Value;
+use uringmq_proto::headers::route::FORWARDING;
+
+const FINDING: &str = "routeAliases";
+
+#[derive(Default)]
+pub(super) struct Aliases {
+    /// On a master, the SyncStateSet.
+    members: RefCell<BTreeSet<i64>>,
+    /// The topics that were registered with `route.aliases`. Some may have lost it since.
+    topics: RefCell<BTreeSet<Arc<str>>>,
+}
+
+impl Aliases {
+    pub fn record_topics(&self, table: &TopicConfigSerializeWrapper, part: Option<Part>) {
+        if matches!(part, None | Some(Part::First)) {
+            self.topics.take();
+        }
+        let aliased = table.topic_config_table.values().filter(|topic| topic.has_aliases());
+        self.topics.borrow_mut().extend(aliased.map(|topic| topic.topic_name.as_str().into()));
+    }
+
+    fn any_topic(&self, shard: &Shard) -> Option<Arc<str>> {
+        let mut topics = self.topics.borrow_mut();
+        while !shard.topic(topics.first()?).is_some_and(|topic| topic.config.has_aliases()) {
+            topics.pop_first();
+        }
+        topics.first().cloned()
+    }
+
+    /// If the NameServers must learn of this set, returns a topic whose registration can carry it.
+    pub fn set_members(&self, shard: &Shard, members: BTreeSet<i64>) -> Option<Arc<str>> {
+        let before = self.members.replace(members);
+        self.any_topic(shard).filter(|_| before != *self.members.borrow())
+    }
+
+    /// Warns if a topic asks for aliases that one of `servers` cannot list.
+    pub fn check(&self, shard: &Shard, servers: &[Rc<Server>]) {
+        let lacking = servers.iter().find(|server| server.lacks_aliases.get());
+        let Some((topic, server)) = self.any_topic(shard).zip(lacking) else { return shard.findings.clear(FINDING) };
+        let cause = match self.field(&shard.config()) {
+            Some(_) => format!("the NameServer {} lists no aliases; replace it with one of this release", server.at),
+            None => "this broker needs enableControllerMode=true and forwardToMaster=true for that".to_owned(),
+        };
+        shard.findings.set(FINDING, Level::Warning, format!("topic {topic} has route.aliases=true, but {cause}"));
+    }
+
+    pub fn field(&self, config: &BrokerConfig) -> Option<(&'static str, Value<'static>)> {
+        let ids = Vec::from_iter(self.members.borrow().iter().map(i64::to_string));
+        (config.controller_mode && config.forward_to_master).then(|| (FORWARDING, ids.join(",").into()))
+    }
+}
