@@ -168,6 +168,12 @@ stores() { bench-harness/interop/run-stores "$@"; }
 # Kills the broker and its clients at random; all that was acknowledged is consumed.
 storm() { bench-harness/interop/run-storm --seconds "${1:-45}"; }
 
+# DROPS lost responses for each client, and KILLS kills of a master that stays down.
+stored_once() {
+  bench-harness/interop/run-availability --only aliases --only lost-responses --only dead-master --only apache-opens \
+    --rate 20 ${DROPS:+--drops "$DROPS"} ${KILLS:+--kills "$KILLS"}
+}
+
 pairs() { bench-harness/interop/run-pairs "$@"; }
 
 migration() { bench-harness/interop/run-migration; }
@@ -367,6 +373,7 @@ run_stage() {
     cluster-upgrade) stage cluster-upgrade cluster_upgrade 79e0e642 e ;;
     cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade 42f71ec f ;;
     availability) stage availability bench-harness/interop/run-availability ;;
+    stored-once) stage stored-once stored_once ;;
     nodes) stage nodes bench-harness/interop/run-nodes ;;
     s3) stage s3 bench-harness/interop/run-tiering requests ;;
     tiering) stage tiering bench-harness/interop/run-tiering faults ;;
@@ -379,7 +386,7 @@ run_stage() {
     small-files) stage small-files cargo test --test integration --quiet -- --ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability nodes tiering model-30 differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -412,8 +419,9 @@ long_part() {
     alone)
       # Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
       run_stage differential
-      # The clients of these three keep their timeouts of 3 s.
+      # The clients of these four keep their timeouts of 3 s.
       run_stage availability
+      run_stage stored-once
       run_stage nodes
       run_stage tiering
       # It keeps two cores busy.

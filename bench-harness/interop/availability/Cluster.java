@@ -33,6 +33,15 @@ final class Cluster {
         return nameServer.address();
     }
 
+    String outsideNameServer() {
+        return "127.0.0.1:" + nameServer.port("namesrvOutsidePort");
+    }
+
+    /** The file with the command of a client. */
+    Path program(String name) {
+        return work.resolve("clients").resolve(name);
+    }
+
     /** Only broker-c has the filesystems and user ids that {@link Host} needs. */
     List<Group> groupsOf(String scenario) throws Exception {
         return switch (scenario) {

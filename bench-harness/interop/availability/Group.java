@@ -52,8 +52,12 @@ public record Group(String name, List<Server> brokers, String controller, Defaul
 
     /** Creates a topic and a consumer group of the same name. */
     void create(String topic, boolean ordered) throws Exception {
+        create(topic, ordered, Map.of("+message.type", ordered ? "FIFO" : "NORMAL"));
+    }
+
+    void create(String topic, boolean ordered, Map<String, String> attributes) throws Exception {
         TopicConfig config = new TopicConfig(topic, QUEUES, QUEUES);
-        config.setAttributes(Map.of("+message.type", ordered ? "FIFO" : "NORMAL"));
+        config.setAttributes(attributes);
         admin.createAndUpdateTopicConfig(master().address(), config);
         SubscriptionGroupConfig consumers = new SubscriptionGroupConfig();
         consumers.setGroupName(topic);
@@ -70,6 +74,11 @@ public record Group(String name, List<Server> brokers, String controller, Defaul
         String master = master().address();
         Clock.await("a route of " + topic + " to " + name, () -> admin.examineTopicRouteInfo(topic).getBrokerDatas().stream()
             .anyMatch(route -> master.equals(route.getBrokerAddrs().get(0L)) && route.getBrokerAddrs().size() == brokers.size()));
+    }
+
+    /** The number of messages that were ever stored in the topic. */
+    long count(String topic) throws Exception {
+        return admin.examineTopicStats(topic).getOffsetTable().values().stream().mapToLong(queue -> queue.getMaxOffset()).sum();
     }
 
     private ReplicasInfo replicas() throws Exception {

@@ -34,7 +34,7 @@ final class GrpcClient implements Client {
         }
         ClientConfiguration configuration = builder.build();
         producer = PROVIDER.newProducerBuilder().setClientConfiguration(configuration).setTopics(topic).build();
-        consumer = PROVIDER.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(topic)
+        consumer = delivered == null ? null : PROVIDER.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(topic)
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).setMessageListener(message -> {
                 delivered.accept(Integer.parseInt(UTF_8.decode(message.getBody()).toString()));
                 return ConsumeResult.SUCCESS;
@@ -53,6 +53,8 @@ final class GrpcClient implements Client {
     @Override
     public void close() throws IOException {
         producer.close();
-        consumer.close();
+        if (consumer != null) {
+            consumer.close();
+        }
     }
 }

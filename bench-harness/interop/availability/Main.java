@@ -33,6 +33,18 @@ public final class Main {
         double begun = Clock.now();
         Clock.log(begun, "starting " + scenario);
         List<Group> groups = cluster.groupsOf(scenario);
+        Group first = groups.get(0);
+        switch (scenario) {
+            case "aliases" -> new Aliases(cluster, first, report).run();
+            case "lost-responses" -> new Resends(cluster, first, report).loseResponses();
+            case "dead-master" -> new Resends(cluster, first, report).killMasters();
+            case "apache-opens" -> new Resends(cluster, first, report).openWithApache();
+            default -> applyFaults(scenario, rounds, cluster, groups, report);
+        }
+        System.out.println(scenario + " took " + Math.round(Clock.now() - begun) + " s");
+    }
+
+    private static void applyFaults(String scenario, int rounds, Cluster cluster, List<Group> groups, Report report) throws Exception {
         Load load = Load.start(scenario, cluster, groups);
         Faults faults = new Faults(cluster, groups, load, report);
         List<Result> results;
@@ -49,7 +61,6 @@ public final class Main {
         } else {
             report.check(true, scenario + ": measured");
         }
-        System.out.println(scenario + " took " + Math.round(Clock.now() - begun) + " s");
     }
 
     private static void killServers() {

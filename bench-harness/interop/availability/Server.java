@@ -33,7 +33,11 @@ public final class Server {
     }
 
     int port() {
-        return Integer.parseInt(conf.getProperty("listenPort"));
+        return port("listenPort");
+    }
+
+    int port(String key) {
+        return Integer.parseInt(conf.getProperty(key));
     }
 
     public Path store() {

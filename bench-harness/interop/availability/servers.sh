@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Writes a directory under WORK for each server, with the files `conf` and `command` (one argument a line). Server.java runs the command.
 
+FILE_SIZES=(mappedFileSizeConsumeQueue=200000 maxHashSlotNum=10000 maxIndexNum=400000)
+
 # apache_command DIR LIB CLASS ARGUMENT...: this directory is on the class path for its logging configuration.
 apache_command() {
   printf '%s\n' env ROCKETMQ_HOME="$1" "${JVM[@]}" -XX:MaxDirectMemorySize=1g \
@@ -29,7 +31,7 @@ configure_broker() {
   sed -i -E '/^(brokerId|brokerRole|transaction|waitTime|grpcPort|metrics)/d' "$dir/conf"
   if [ "$TARGET" = ours ]; then own=("grpcPort=$grpc_port" metricsExporterType=PROM "metricsPromExporterPort=$((grpc_port + 1))"); fi
   configure broker "$dir" brokerIP2=127.0.0.1 "haListenPort=$((port + 1))" enableControllerMode=true "controllerAddr=127.0.0.1:$3" \
-    allAckInSyncStateSet=true minInSyncReplicas=2 mappedFileSizeConsumeQueue=200000 maxHashSlotNum=10000 maxIndexNum=400000 \
+    allAckInSyncStateSet=true minInSyncReplicas=2 "${FILE_SIZES[@]}" \
     "${own[@]}" "${BROKER_SETTINGS[@]}" || return
   # Routing rules tell these brokers from each other, and from the clients, by their user ids.
   if [[ $1 == broker-c-* ]]; then
@@ -55,10 +57,31 @@ configure_servers() {
   local namesrv controller name own=()
   read -r namesrv controller < <(free_ports) || return
   # Apache's NameServer would keep connecting to its own port at the external address of this host.
-  if [ "$TARGET" = apache ]; then own=(scanAvailableNameSrv=false); fi
+  if [ "$TARGET" = apache ]; then own=(scanAvailableNameSrv=false); else own=("namesrvOutsidePort=$((namesrv + 1))"); fi
   configure namesrv "$WORK/namesrv" "listenPort=$namesrv" "${own[@]}" || return
   configure controller "$WORK/controller" "listenPort=$controller" "controllerStorePath=$WORK/controller/store" controllerDLegerGroup=group \
     "controllerDLegerPeers=n0-127.0.0.1:$controller" controllerDLegerSelfId=n0 "${CONTROLLER_SETTINGS[@]}" || return
   for name in broker-{a,b,c}-{0,1,2} broker-a-3; do configure_broker "$name" "$namesrv" "$controller" || return; done
   if [ "$TARGET" = apache ]; then configure_proxy "$namesrv"; fi
+}
+
+# The clients that run as processes, and two lone brokers that take turns on WORK/copy under Apache's NameServer.
+configure_resends() {
+  local dir=$WORK/clients line lib namesrv port make
+  mkdir -p "$dir"
+  (cd "$HERE/go" && go build -buildvcs=false -o "$dir/lines" ./lines) || return
+  printf '%s\n' env HOME="$dir" "$dir/lines" >"$dir/go"
+  for line in java-4:apache_lib_4 java-5:apache_lib; do
+    lib=$("${line#*:}") || return
+    printf '%s\n' "${JVM[@]}" -Duser.home="$dir" -cp "$WORK/classes:$HERE/availability:$lib/*" availability.LineClient >"$dir/${line%:*}"
+  done
+  read -r namesrv port < <(free_ports) || return
+  TARGET=apache configure namesrv "$WORK/apache-namesrv" "listenPort=$namesrv" scanAvailableNameSrv=false || return
+  for make in apache ours; do
+    dir=$WORK/copy-$make
+    mkdir -p "$dir"
+    TARGET=$make write_conf "$dir/conf" "$WORK/copy" "$namesrv" "$port"
+    sed -i /^metrics/d "$dir/conf"
+    TARGET=$make configure broker "$dir" brokerIP2=127.0.0.1 "haListenPort=$((port + 1))" "${FILE_SIZES[@]}" || return
+  done
 }
