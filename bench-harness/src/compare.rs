@@ -38,7 +38,7 @@ use generator::{Load, RECORD_BYTES, Span};
 use loads::{LoadGroup, Metric, Row, Schedule, Sends};
 use nix::sys::signal::Signal;
 use outcome::Outcome;
-use rounds::{Rounds, Ticks};
+use rounds::{Noise, Rounds};
 use server::{ResourceUsage, await_startup, broker, log_end, memory_kb, stage, stages, stop};
 use sides::{Flush, Side};
 use std::path::{Path, PathBuf};
@@ -349,17 +349,17 @@ impl Bench<'_> {
         self.due.contains(&load)
     }
 
-    /// Records a measurement. `steal` is the round's steal time in percent, or `None` for a metric that does not depend
-    /// on timing.
-    fn record(&mut self, row: Row, value: f64, steal: Option<f64>) {
-        let disturbed = steal.filter(|steal| !self.measured.rounds.is_quiet(*steal));
+    /// Records a measurement. `noise` is `None` for a metric that does not depend on timing.
+    fn record(&mut self, row: Row, value: f64, noise: Option<Noise>) {
+        let mark = noise.map_or_else(String::new, |noise| noise.pauses.mark());
+        let disturbed = noise.map(|noise| noise.steal).filter(|steal| !self.measured.rounds.is_quiet(*steal));
         let remark = disturbed.map_or_else(String::new, |steal| format!(" (disturbed: {steal:.1} % steal time)"));
-        eprintln!("  {}{}: {value:.3}{remark}", row.load, row.metric.label());
-        self.measured.record(row, self.side.name(), value, steal);
+        eprintln!("  {}{}: {value:.3}{remark}{mark}", row.load, row.metric.label());
+        self.measured.record(row, self.side.name(), value, noise);
     }
 
     fn record_of(&mut self, row: Row, outcome: &Outcome) {
-        self.record(row, row.metric.of(outcome), Some(outcome.steal));
+        self.record(row, row.metric.of(outcome), Some(outcome.noise()));
     }
 
     /// Records fio's disk baseline for a UringMQ result. Call it right after that measurement, because the speed of a
@@ -371,10 +371,9 @@ impl Bench<'_> {
     ) -> Result<(), BenchError> {
         if let Some(fio) = self.fio.filter(|_| self.side.is_uringmq() && !self.side.acks_from_memory()) {
             self.await_idle();
-            let ticks = Ticks::now();
-            let value = measure(fio)?;
-            eprintln!("  {}{}, by fio: {value:.3}", row.load, row.metric.label());
-            self.measured.record(row, loads::FIO, value, Some(ticks.steal_since()));
+            let (value, noise) = Noise::during(|| measure(fio))?;
+            eprintln!("  {}{}, by fio: {value:.3}{}", row.load, row.metric.label(), noise.pauses.mark());
+            self.measured.record(row, loads::FIO, value, Some(noise));
         }
         Ok(())
     }
@@ -526,12 +525,12 @@ impl Bench<'_> {
             };
             // The cost is unknown if the server does not report its log's end offset, or perf counters are unavailable.
             if let Some(cost) = cost {
-                self.record(*row, cost, Some(sent.steal));
+                self.record(*row, cost, Some(sent.noise()));
             }
         }
         if grouped && let Some(syncs) = stage(&stages(self.args)?, "5-sync", "count=").filter(|syncs| *syncs > 0.0) {
             let bytes = messages * RECORD_BYTES / syncs;
-            self.record(loads::GROUP, bytes / 1024.0, Some(sent.steal));
+            self.record(loads::GROUP, bytes / 1024.0, Some(sent.noise()));
             let blocks = (bytes as u64).max(1).next_multiple_of(4096);
             self.record_fio(sends.rows[0], |fio| Ok(fio.synced_writes_per_s(blocks)? * messages / syncs))?;
         }
@@ -583,7 +582,7 @@ impl Bench<'_> {
         if self.side.is_uringmq()
             && let Some(us) = stage(&stages(self.args)?, "9-wake", "p99=")
         {
-            self.record(loads::WAKE, us / 1000.0, Some(arrived.steal));
+            self.record(loads::WAKE, us / 1000.0, Some(arrived.noise()));
         }
         Ok(())
     }
@@ -700,10 +699,11 @@ impl Bench<'_> {
     }
 
     fn timed_start(&mut self, row: Row) -> Result<Server, BenchError> {
-        let ticks = Ticks::now();
-        let server = self.started(Flush::Async, false, &[])?;
-        let secs = await_startup(self.args, &server)?;
-        self.record(row, secs, Some(ticks.steal_since()));
+        let ((server, secs), noise) = Noise::during(|| {
+            let server = self.started(Flush::Async, false, &[])?;
+            await_startup(self.args, &server).map(|secs| (server, secs))
+        })?;
+        self.record(row, secs, Some(noise));
         Ok(server)
     }
 }
@@ -743,9 +743,9 @@ mod tests {
         let (mut suite, target) = suite_with("--rounds 1 --loads closed,batch,one,drain,memory", "uringmq");
         assert_eq!(suite.due(&target, 0), ["closed", "batch", "one", "drain", "memory"]);
         for (load, steal) in [("closed", 0.0), ("batch", 0.0), ("one", 5.0), ("drain", 5.0)] {
-            suite.measured.record(loads::timed_rows(load)[0], "uringmq", 1.0, Some(steal));
+            suite.measured.record(loads::timed_rows(load)[0], "uringmq", 1.0, Some(Noise::of_steal(steal)));
         }
-        suite.measured.record(loads::timed_rows("batch")[0], "apache", 1.0, Some(50.0));
+        suite.measured.record(loads::timed_rows("batch")[0], "apache", 1.0, Some(Noise::of_steal(50.0)));
         assert_eq!(suite.due(&target, 1), ["closed", "one", "drain"]);
         assert_eq!(suite.due(&target, 2), [""; 0]);
     }

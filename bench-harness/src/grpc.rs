@@ -4,6 +4,7 @@ mod loads;
 mod session;
 
 use crate::support::error::BenchError;
+use crate::support::pauses::{PauseWatch, Pauses, mark_of_rounds};
 use crate::support::peer::Caller;
 use crate::support::report::median;
 use crate::support::usage::{ResourceUsage, memory_kb};
@@ -57,6 +58,7 @@ pub(crate) struct Medians {
     pub msg_per_s: f64,
     /// The server's CPU time per message; `null` without its PID.
     pub cpu_us: f64,
+    paused_rounds: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -107,13 +109,13 @@ pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
 type Sample = [f64; 2];
 const LOADS: [&str; 2] = ["send", "receive and acknowledge"];
 
-fn print(what: &str, server: &Server, load: &str, [rate, cpu_us]: Sample) {
+fn print(what: &str, server: &Server, load: &str, [rate, cpu_us]: Sample, mark: &str) {
     let cost = if cpu_us.is_nan() { String::new() } else { format!(", {cpu_us:.1} µs of processor time each") };
-    println!("{what}, {}, {load}: {rate:.0} messages/s{cost}", server.grpc);
+    println!("{what}, {}, {load}: {rate:.0} messages/s{cost}{mark}", server.grpc);
 }
 
 async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
-    let mut all = vec![[Vec::<Sample>::new(), Vec::new()]; args.server.len()];
+    let mut all = vec![[Vec::<(Sample, Pauses)>::new(), Vec::new()]; args.server.len()];
     let mut backlogs = vec![0; args.server.len()];
     for server in &args.server {
         loads::drain(server.grpc, args).await?;
@@ -123,12 +125,14 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
         for ((server, backlog), samples) in args.server.iter().zip(&mut backlogs).zip(&mut all) {
             for (index, load) in LOADS.into_iter().enumerate() {
                 let sessions = loads::connect(server.grpc, args, args.conns, index == 1).await?;
+                let pause_watch = PauseWatch::start();
                 let (begun, cpu_us) = (Instant::now(), server.cpu_us());
                 let count = match index {
                     0 => loads::send(&sessions, args, begun + time).await.inspect(|sent| *backlog += sent)?,
                     _ => loads::receive(&sessions, args, begun + time, backlog).await?,
                 } as f64;
                 let found = [count / begun.elapsed().as_secs_f64(), (server.cpu_us() - cpu_us) / count];
+                let pauses = pause_watch.end().await;
                 loads::end(sessions).await?;
                 if !args.json {
                     print(
@@ -136,23 +140,28 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
                         server,
                         load,
                         found,
+                        &pauses.mark(),
                     );
                 }
-                samples[index].extend((round > 0).then_some(found));
+                samples[index].extend((round > 0).then_some((found, pauses)));
             }
         }
     }
     for (index, load) in LOADS.into_iter().enumerate() {
         let medians = Vec::from_iter(all.iter().map(|samples| medians(&samples[index])));
-        if args.json {
-            for (server, [msg_per_s, cpu_us]) in args.server.iter().zip(medians) {
-                let line = Medians { server: server.grpc, load: load.to_owned(), msg_per_s, cpu_us };
+        for ((server, samples), &[msg_per_s, cpu_us]) in args.server.iter().zip(&all).zip(&medians) {
+            let paused_rounds = samples[index].iter().filter(|(_, pauses)| pauses.any()).count();
+            if args.json {
+                let line = Medians { server: server.grpc, load: load.to_owned(), msg_per_s, cpu_us, paused_rounds };
                 println!("{}", serde_json::json!(line));
+            } else {
+                let mark = mark_of_rounds(paused_rounds, samples[index].len());
+                print("median", server, load, [msg_per_s, cpu_us], &mark);
             }
-            continue;
         }
-        args.server.iter().zip(&medians).for_each(|(server, found)| print("median", server, load, *found));
-        if let [[rate, cpu_us], [other_rate, other_cpu_us]] = medians[..] {
+        if !args.json
+            && let [[rate, cpu_us], [other_rate, other_cpu_us]] = medians[..]
+        {
             println!(
                 "first to second, {load}: {:.2} of the rate, {:.2} of the processor time",
                 rate / other_rate,
@@ -163,9 +172,9 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn medians(rounds: &[Sample]) -> Sample {
+fn medians(rounds: &[(Sample, Pauses)]) -> Sample {
     [0, 1].map(|index| {
-        let mut values = Vec::from_iter(rounds.iter().map(|sample| sample[index]));
+        let mut values = Vec::from_iter(rounds.iter().map(|(sample, _)| sample[index]));
         values.sort_by(f64::total_cmp);
         median(&values)
     })

@@ -15,6 +15,7 @@ pub(crate) mod pull;
 pub(crate) mod send;
 
 use crate::support::error::BenchError;
+use crate::support::pauses::PauseWatch;
 use crate::support::peer::{Half, Outgoing, dial, mix, write_commit, write_send};
 use crate::support::report::{MEASURING, Tally, Totals};
 use std::cell::{Cell, Ref, RefCell};
@@ -194,6 +195,7 @@ impl Load {
             lanes.push((dial(broker, &table, lane.clone()).await?, lane));
         }
         let _refilling = spawn_local(self.clone().refill(lanes.clone(), refills));
+        let pause_watch = PauseWatch::after(self.plan.warmup);
         self.started.set(Instant::now());
         let pacer = match self.plan.pace {
             Pace::Closed(inflight) => {
@@ -222,6 +224,8 @@ impl Load {
         }
         let broken = self.broken.get();
         table.close_all("measured");
+        let pauses = pause_watch.end().await;
+        self.tally.borrow_mut().pauses = pauses;
         table.emptied().await;
         if broken { Err(BenchError::Closed) } else { Ok(()) }
     }

@@ -81,7 +81,7 @@ impl Bench<'_> {
                 }
                 metric => metric.of(&outcome),
             };
-            self.record(*row, value, Some(outcome.steal));
+            self.record(*row, value, Some(outcome.noise()));
         }
         self.measured.keep(load.key, self.side.name(), &outcome);
         Ok(())

@@ -1,7 +1,7 @@
 //! Runs the load generator in a process of its own: `bench send` and `bench pull` of this binary, or `rmqload` when
 //! `--rmqload` names it.
 use super::outcome::Outcome;
-use super::rounds::Ticks;
+use super::rounds::{Noise, Ticks};
 use super::server::{broker, query};
 use super::{CompareArgs, QUEUES, rmqload, sides};
 use crate::support::error::BenchError;
@@ -41,7 +41,7 @@ pub(super) fn bench(args: &CompareArgs, what: &[&str]) -> Result<Outcome, BenchE
     let mut command = pinned(args, &sides::this_binary()?);
     command.arg("bench").args(what);
     command.args(["--json", "--broker", &broker(args).to_string(), "--secs", &args.secs.to_string()]);
-    measured(&mut command, outcome)
+    measured(&mut command)
 }
 
 /// Runs `bench grpc` for `--secs`. Returns messages per second and CPU microseconds per message, first for sends and
@@ -107,11 +107,13 @@ impl<'a> Load<'a> {
 
     fn run(&self, mut command: Command, batch: u64) -> Result<Outcome, BenchError> {
         if self.args.rmqload.is_none() {
-            return measured(&mut command, outcome);
+            return measured(&mut command);
         }
         // rmqload exits when a signal interrupts its wait, as happens on a machine that was suspended.
-        let mut once = || measured(&mut command, |text| rmqload::outcome(text, batch));
-        once().inspect_err(|failure| eprintln!("{failure}")).or_else(|_| once())
+        let mut once = || Noise::during(|| rmqload::outcome(&output(&mut command)?, batch));
+        let (outcome, Noise { steal, pauses }) =
+            once().inspect_err(|failure| eprintln!("{failure}")).or_else(|_| once())?;
+        Ok(Outcome { steal, pauses, ..outcome })
     }
 
     pub(super) fn create(&self) -> Result<(), BenchError> {
@@ -177,11 +179,11 @@ fn pinned(args: &CompareArgs, program: &Path) -> Command {
     command
 }
 
-/// Runs a generator to its end, parses its output, and adds the steal time of the run.
-fn measured(command: &mut Command, parse: impl Fn(&str) -> Result<Outcome, BenchError>) -> Result<Outcome, BenchError> {
+/// Runs this binary's generator, which reports pauses itself, and adds the steal time of the run.
+fn measured(command: &mut Command) -> Result<Outcome, BenchError> {
     let before = Ticks::now();
     let text = output(command)?;
-    Ok(Outcome { steal: before.steal_since(), ..parse(&text)? })
+    Ok(Outcome { steal: before.steal_since(), ..outcome(&text)? })
 }
 
 /// Runs a command that must succeed, and returns what it printed.
@@ -206,6 +208,7 @@ mod tests {
     use super::super::loads;
     use super::super::tests::{Line, args};
     use super::*;
+    use crate::support::pauses::Pauses;
     use crate::support::report::{RoundLine, Tally, Totals};
     use clap::Parser;
     use std::time::Duration;
@@ -251,7 +254,9 @@ mod tests {
         let read = |tally: &Tally| {
             outcome(&serde_json::to_string(&RoundLine::new("send", 1, tally, Duration::from_secs(2))).unwrap()).unwrap()
         };
+        tally.pauses = Pauses::one(Duration::from_secs(1));
         let sent = read(&tally);
+        assert_eq!(sent.pauses, tally.pauses);
         assert_eq!((sent.msg_per_s, sent.acknowledged, sent.refused_percent()), (50.0, 150, 25.0));
         let p90 = sent.percentiles_ms.iter().find(|(percentile, _)| *percentile == 90.0).unwrap().1;
         assert_eq!([sent.p50_ms, p90, sent.max_ms].map(f64::round), [50.0, 90.0, 100.0]);

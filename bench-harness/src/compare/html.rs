@@ -22,17 +22,18 @@ pub(super) fn page(args: &CompareArgs, measured: &Measured, sides: &[&'static st
     }
     out += "</p><h2>Latency by percentile, ms</h2>";
     let plotted = |key| sides.iter().map(|side| measured.plotted(key, side)).collect::<Vec<_>>();
+    let caption = |sends: &loads::Sends| sends.rows[0].load.to_owned() + &measured.pause_mark(sends.key, sides);
     for sends in loads::SENDS {
         let lines = plotted(sends.key);
         if lines.iter().any(Option::is_some) {
-            latency_plot(&mut out, sends.rows[0].load, &lines);
+            latency_plot(&mut out, &caption(sends), &lines);
         }
     }
     out += "<h2>Throughput, msg/s</h2>";
     for sends in loads::SENDS.iter().filter(|s| !s.how.contains(&"--rate")) {
         let lines = plotted(sends.key);
         if lines.iter().any(Option::is_some) {
-            throughput_plot(&mut out, sends.rows[0].load, &lines, sides);
+            throughput_plot(&mut out, &caption(sends), &lines, sides);
         }
     }
     out += "<h2>All figures</h2><table>";

@@ -17,7 +17,7 @@ pub(super) fn svg(args: &CompareArgs, measured: &Measured, sides: &[&'static str
     let line = |side: &&'static str| {
         let colour = COLOURS[SIDES.iter().position(|known| known == side)?];
         let points = measured.curve(LOAD, side)?.into_iter().map(|(percentile, ms)| (position(percentile), ms));
-        Some((colour, title(args, sides, side), points.collect()))
+        Some((colour, title(args, sides, side) + &measured.pause_mark(LOAD, &[*side]), points.collect()))
     };
     let lines: Vec<_> = sides.iter().filter_map(line).collect();
     let caption = "Send latency in ms at 10,000 msg/s of 1 KiB";

@@ -166,7 +166,7 @@ impl Bench<'_> {
         self.side.check_ring()?;
         for (_, _, metrics) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
             for row in rows(sends.key, metrics) {
-                self.record(row, if row.metric == Cpu { cpu_us } else { row.metric.of(&sent) }, Some(sent.steal));
+                self.record(row, if row.metric == Cpu { cpu_us } else { row.metric.of(&sent) }, Some(sent.noise()));
             }
         }
         self.measured.keep(sends.key, self.side.name(), &sent);
@@ -230,6 +230,7 @@ pub(super) fn number(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::outcome::Outcome;
+    use super::super::rounds::Noise;
     use super::super::tests::args;
     use super::*;
 
@@ -258,10 +259,10 @@ mod tests {
         for (side, value, steal) in
             [("apache", 40e3, 0.0), ("uringmq", 90e3, 9.0), ("uringmq", 172e3, 1.0), ("memory", 240e3, 5.0)]
         {
-            measured.record(closed, side, value, Some(steal));
+            measured.record(closed, side, value, Some(Noise::of_steal(steal)));
         }
         for (row, ms) in rows("open-30k", &[P50, P99]).into_iter().zip([0.79, 11.3]) {
-            measured.record(row, "apache", ms, Some(0.0));
+            measured.record(row, "apache", ms, Some(Noise::of_steal(0.0)));
         }
         measured.keep("open-30k", "apache", &Outcome { acknowledged: 88, refused: 12, ..Outcome::default() });
         let table = markdown(&args, &measured, &["apache", "uringmq", "memory"]);

@@ -1,4 +1,6 @@
 //! The results reported by a load generator.
+use super::rounds::Noise;
+use crate::support::pauses::Pauses;
 use serde::Deserialize;
 
 /// The result of one run. The field names are those of `bench send --json`.
@@ -26,9 +28,15 @@ pub(super) struct Outcome {
     /// Steal time during the run, in percent.
     #[serde(skip)]
     pub(super) steal: f64,
+    #[serde(flatten)]
+    pub(super) pauses: Pauses,
 }
 
 impl Outcome {
+    pub(super) fn noise(&self) -> Noise {
+        Noise { steal: self.steal, pauses: self.pauses }
+    }
+
     pub(super) fn refused_percent(&self) -> f64 {
         self.refused as f64 * 100.0 / (self.acknowledged + self.refused).max(1) as f64
     }

@@ -5,7 +5,7 @@
 use super::fio::Log;
 use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
-use super::rounds::Ticks;
+use super::rounds::Noise;
 use super::server::{first_answer, query, stop};
 use super::sides::{self, Flush};
 use super::{Bench, QUEUES, calm};
@@ -106,15 +106,14 @@ impl Bench<'_> {
         let slave = self.slave(Flush::Async)?;
         let begun = reaches(left_at + 1)?;
         let paced = load.send_for(span, PACED)?;
-        let (halfway, ticks) = (reaches(0)?, Ticks::now());
+        let halfway = reaches(0)?;
         if halfway.0 >= backlog_end {
             return Err(BenchError::Wrong("the slave caught up within --secs: raise --cold-gb".to_owned()));
         }
-        let ended = reaches(query(master_at, Caller::log_end)?)?;
-        let steal = ticks.steal_since();
+        let (ended, noise) = Noise::during(|| reaches(query(master_at, Caller::log_end)?))?;
         self.record_of(disturbed, &paced);
-        self.record(beside, mb_per_s(begun, halfway), Some(paced.steal));
-        self.record(alone, mb_per_s(halfway, ended), Some(steal));
+        self.record(beside, mb_per_s(begun, halfway), Some(paced.noise()));
+        self.record(alone, mb_per_s(halfway, ended), Some(noise));
         stop(slave, Signal::SIGTERM)?;
         self.catch_up_by_fio(&load)?;
         [master, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))

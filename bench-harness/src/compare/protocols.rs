@@ -2,7 +2,7 @@
 //! and take turns under load. Each side has a broker with a gateway, and a second broker with ACL.
 use super::loads::{PROTOCOLS, Protocol, Row};
 use super::manual::number;
-use super::rounds::Ticks;
+use super::rounds::Noise;
 use super::server::{ResourceUsage, broker, remove, writer_core};
 use super::sides::{self, Flush};
 use super::table::{self, Measured};
@@ -113,10 +113,9 @@ impl Bench<'_> {
 
     fn protocol_round(&mut self, protocol: Protocol, rows: &[[Row; 2]], servers: &Servers) -> Result<(), BenchError> {
         self.await_idle();
-        let ticks = Ticks::now();
-        let (values, steal) = (self.protocol_values(protocol, servers, self.args.secs)?, ticks.steal_since());
+        let (values, noise) = Noise::during(|| self.protocol_values(protocol, servers, self.args.secs))?;
         for (row, value) in rows.as_flattened().iter().zip(values.as_flattened()) {
-            self.record(*row, *value, Some(steal));
+            self.record(*row, *value, Some(noise));
         }
         Ok(())
     }
@@ -171,8 +170,8 @@ mod tests {
     fn the_table_has_only_the_sides_that_were_measured() {
         let args = args("--loads protocols");
         let (mut measured, [rate, cpu]) = (Measured::new(args.rounds()), PROTOCOLS[1].2[0]);
-        measured.record(rate, "uringmq", 90e3, Some(0.0));
-        measured.record(cpu, "uringmq", 7.5, Some(0.0));
+        measured.record(rate, "uringmq", 90e3, Some(Noise::of_steal(0.0)));
+        measured.record(cpu, "uringmq", 7.5, Some(Noise::of_steal(0.0)));
         let table = markdown(&args, &measured, &["uringmq", "null"]);
         assert!(table.contains("| Remoting, 8 x 32 | - |\n| Remoting with TLS | 90,000; 7.5 |\n"), "{table}");
     }

@@ -1,5 +1,8 @@
 //! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the
-//! machine's time during it (steal time), and quiet otherwise.
+//! machine's time during it (steal time), and quiet otherwise. Pauses of the machine only mark a round: a CPU quota
+//! pauses every round of a heavy load, so repeating it would not help.
+use crate::support::pauses::{PauseWatch, Pauses};
+use futures_lite::future::block_on;
 
 /// A load runs at most this multiple of `--rounds`, including repeats.
 const ATTEMPTS_PER_ROUND: u32 = 3;
@@ -34,6 +37,29 @@ impl Rounds {
         rounds.sort_by(|a, b| steal(a).total_cmp(&steal(b)));
         rounds.truncate(self.wanted as usize);
         rounds
+    }
+}
+
+/// What the host did to the machine during a round.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Noise {
+    /// Steal time in percent.
+    pub(super) steal: f64,
+    pub(super) pauses: Pauses,
+}
+
+impl Noise {
+    /// Runs `work`, and measures the noise meanwhile.
+    pub(super) fn during<T, E>(work: impl FnOnce() -> Result<T, E>) -> Result<(T, Noise), E> {
+        let ticks = Ticks::now();
+        let pause_watch = PauseWatch::start();
+        let result = work()?;
+        Ok((result, Noise { steal: ticks.steal_since(), pauses: block_on(pause_watch.end()) }))
+    }
+
+    #[cfg(test)]
+    pub(super) fn of_steal(steal: f64) -> Noise {
+        Noise { steal, pauses: Pauses::default() }
     }
 }
 

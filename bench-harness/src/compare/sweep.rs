@@ -4,6 +4,7 @@
 use crate::load::{Kind, Load, Pace, Plan};
 use crate::on_executor;
 use crate::support::error::BenchError;
+use crate::support::pauses::mark_of_rounds;
 use crate::support::peer::Caller;
 use crate::support::plot::{self, COLOURS, Series};
 use crate::support::ports::free_port;
@@ -102,6 +103,7 @@ struct Outcome {
     p99_ms: Vec<f64>,
     p999_ms: Vec<f64>,
     refused: u64,
+    paused_rounds: usize,
 }
 
 /// The median results of one combination over all rounds.
@@ -116,8 +118,16 @@ struct Point {
     p999_ms: f64,
     /// Requests of both loads that were refused or never answered, in all rounds.
     refused: u64,
+    /// Rounds in which the machine paused during either load.
+    paused_rounds: usize,
     /// Whether the point is on the Pareto front of throughput and p99.9 latency.
     front: bool,
+}
+
+impl Point {
+    fn label(&self, args: &SweepArgs) -> String {
+        self.conf.clone() + &mark_of_rounds(self.paused_rounds, args.rounds as usize)
+    }
 }
 
 pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
@@ -190,6 +200,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
     outcome.p99_ms.push(metrics[1].p99_ms);
     outcome.p999_ms.push(metrics[1].p999_ms);
     outcome.refused += tallies.iter().map(|tally| tally.errors()).sum::<u64>();
+    outcome.paused_rounds += usize::from(tallies.iter().any(|tally| tally.pauses.any()));
     Ok(())
 }
 
@@ -233,6 +244,7 @@ fn point(lines: &[String], outcome: &Outcome) -> Point {
         p99_ms: middle(&outcome.p99_ms),
         p999_ms: middle(&outcome.p999_ms),
         refused: outcome.refused,
+        paused_rounds: outcome.paused_rounds,
         front: false,
     }
 }
@@ -256,7 +268,12 @@ fn table(args: &SweepArgs, points: &[Point]) -> String {
         let front = if p.front { "*" } else { "" };
         let row = format!(
             "| {} | {:.0} | {:.3} | {:.3} | {:.3} | {} | {front} |",
-            p.conf, p.msg_per_s, p.p50_ms, p.p99_ms, p.p999_ms, p.refused
+            p.label(args),
+            p.msg_per_s,
+            p.p50_ms,
+            p.p99_ms,
+            p.p999_ms,
+            p.refused
         );
         out += &row;
         out.push('\n');
@@ -268,7 +285,7 @@ fn table(args: &SweepArgs, points: &[Point]) -> String {
 /// front.
 fn page(args: &SweepArgs, points: &[Point]) -> String {
     let most = points.iter().map(|p| p.msg_per_s).fold(1.0, f64::max) * 1.3;
-    let mark = |p: &Point| (p.msg_per_s, p.p999_ms, p.conf.clone());
+    let mark = |p: &Point| (p.msg_per_s, p.p999_ms, p.label(args));
     let (mut front, rest): (Vec<&Point>, Vec<&Point>) = points.iter().partition(|p| p.front);
     front.sort_by(|a, b| a.msg_per_s.total_cmp(&b.msg_per_s));
     let line = front.iter().map(|p| (p.msg_per_s, p.p999_ms)).collect();
@@ -299,7 +316,7 @@ mod tests {
 
     fn at(msg_per_s: f64, p999_ms: f64) -> Point {
         let conf = format!("a={msg_per_s}");
-        Point { conf, msg_per_s, p50_ms: 0.1, p99_ms: 0.2, p999_ms, refused: 0, front: false }
+        Point { conf, msg_per_s, p50_ms: 0.1, p99_ms: 0.2, p999_ms, refused: 0, paused_rounds: 0, front: false }
     }
 
     #[test]

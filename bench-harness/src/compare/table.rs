@@ -1,9 +1,10 @@
 //! Formats the results as Markdown or JSON lines, and inserts the table into a README.
 use super::loads::{self, FIO, Metric, Row};
 use super::outcome::Outcome;
-use super::rounds::Rounds;
+use super::rounds::{Noise, Rounds};
 use super::{CompareArgs, QUEUES, generator};
 use crate::support::error::BenchError;
+use crate::support::pauses::mark_of_rounds;
 use crate::support::report::median;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -12,8 +13,8 @@ use std::path::Path;
 /// The value of a metric in one round.
 struct Sample {
     value: f64,
-    /// The round's steal time in percent, or `None` for a metric that does not depend on timing.
-    steal: Option<f64>,
+    /// `None` for a metric that does not depend on timing.
+    noise: Option<Noise>,
 }
 
 /// The samples of every metric and server, and the full results of every send load.
@@ -29,6 +30,8 @@ pub(super) struct Measured {
 struct RoundCounts {
     /// The number of counted rounds whose steal time was within the limit.
     quiet: usize,
+    /// The number of counted rounds in which the machine paused.
+    paused: usize,
     counted: usize,
     run: usize,
 }
@@ -38,8 +41,8 @@ impl Measured {
         Measured { rounds, metrics: BTreeMap::new(), outcomes: BTreeMap::new() }
     }
 
-    pub(super) fn record(&mut self, row: Row, side: &'static str, value: f64, steal: Option<f64>) {
-        self.metrics.entry((row.load, row.metric, side)).or_default().push(Sample { value, steal });
+    pub(super) fn record(&mut self, row: Row, side: &'static str, value: f64, noise: Option<Noise>) {
+        self.metrics.entry((row.load, row.metric, side)).or_default().push(Sample { value, noise });
     }
 
     pub(super) fn keep(&mut self, load: &'static str, side: &'static str, outcome: &Outcome) {
@@ -50,21 +53,22 @@ impl Measured {
         self.metrics.get(&(row.load, row.metric, side)).map_or(&[], Vec::as_slice)
     }
 
-    fn steals(&self, row: Row, side: &'static str) -> impl Iterator<Item = f64> {
-        self.samples(row, side).iter().filter_map(|sample| sample.steal)
+    fn noises(&self, row: Row, side: &'static str) -> impl Iterator<Item = Noise> {
+        self.samples(row, side).iter().filter_map(|sample| sample.noise)
     }
 
     /// Whether the load with these rows must run in round `attempt`, as a regular round or to repeat a disturbed one.
     pub(super) fn is_due(&self, rows: &[Row], side: &'static str, attempt: u32) -> bool {
-        self.rounds.is_due(attempt, []) || rows.iter().any(|row| self.rounds.is_due(attempt, self.steals(*row, side)))
+        let steals = |row| self.noises(row, side).map(|noise| noise.steal);
+        self.rounds.is_due(attempt, []) || rows.iter().any(|row| self.rounds.is_due(attempt, steals(*row)))
     }
 
     /// Returns the sorted values of the counted rounds, or `None` if the row was not measured. For a metric that does
     /// not depend on timing, every round counts, so that no lost message is hidden.
     fn values(&self, row: Row, side: &'static str) -> Option<Vec<f64>> {
         let all = self.samples(row, side);
-        let counted = match all.first()?.steal {
-            Some(_) => self.rounds.counted(all, |sample| sample.steal.unwrap_or_default()),
+        let counted = match all.first()?.noise {
+            Some(_) => self.rounds.counted(all, |sample| sample.noise.map_or(0.0, |noise| noise.steal)),
             None => all.iter().collect(),
         };
         Some(sorted(counted.iter().map(|sample| sample.value)))
@@ -76,10 +80,17 @@ impl Measured {
 
     /// Returns a row's round counts, or `None` if it was not measured or does not depend on timing.
     fn quiet(&self, row: Row, side: &'static str) -> Option<RoundCounts> {
-        let steals: Vec<f64> = self.steals(row, side).collect();
-        let counted = self.rounds.counted(&steals, |steal| *steal);
-        let quiet = counted.iter().filter(|steal| self.rounds.is_quiet(***steal)).count();
-        (!steals.is_empty()).then_some(RoundCounts { quiet, counted: counted.len(), run: steals.len() })
+        let all: Vec<Noise> = self.noises(row, side).collect();
+        let counted = self.rounds.counted(&all, |noise| noise.steal);
+        let quiet = counted.iter().filter(|noise| self.rounds.is_quiet(noise.steal)).count();
+        let paused = counted.iter().filter(|noise| noise.pauses.any()).count();
+        (!all.is_empty()).then_some(RoundCounts { quiet, paused, counted: counted.len(), run: all.len() })
+    }
+
+    /// The suffix for a plot of a send load on these sides, such as `[1 of 3 paused]`.
+    pub(super) fn pause_mark(&self, load: &'static str, sides: &[&'static str]) -> String {
+        let rounds = Vec::from_iter(sides.iter().filter_map(|side| self.counted_outcomes(load, side)).flatten());
+        mark_of_rounds(rounds.iter().filter(|round| round.pauses.any()).count(), rounds.len())
     }
 
     fn counted_outcomes(&self, load: &'static str, side: &'static str) -> Option<Vec<&Outcome>> {
@@ -138,11 +149,11 @@ pub(super) fn head(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str
     line(cells) + &rule
 }
 
-/// Returns a cell suffix such as `[1 of 3 quiet]` if the result includes disturbed rounds, and otherwise an empty
-/// string.
+/// Returns cell suffixes such as `[1 of 3 quiet]` if the result includes disturbed or paused rounds.
 pub(super) fn disturbance(measured: &Measured, row: Row, side: &'static str) -> String {
-    let disturbed = measured.quiet(row, side).filter(|rounds| rounds.quiet < rounds.counted);
-    disturbed.map_or_else(String::new, |rounds| format!(" [{} of {} quiet]", rounds.quiet, rounds.counted))
+    let RoundCounts { quiet, paused, counted, .. } = measured.quiet(row, side).unwrap_or_default();
+    let disturbed = if quiet < counted { format!(" [{quiet} of {counted} quiet]") } else { String::new() };
+    disturbed + &mark_of_rounds(paused, counted)
 }
 
 /// Returns the notes below a table, each with a leading space: the number of undisturbed rounds, and an explanation of
@@ -161,6 +172,10 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
         out += &format!(
             " {quiet} of the {counted} counted rounds were quiet (at most {most} % steal time); {run} ran in all."
         );
+    }
+    let paused = sum(|q| q.paused);
+    if paused > 0 {
+        out += &format!(" The whole machine paused in {paused} of the counted rounds.");
     }
     if sides.contains(&"memory") {
         out += " UringMQ acknowledges after the write by default (asyncFlushAck=WRITE), and from memory with asyncFlushAck=MEMORY.";
@@ -252,6 +267,8 @@ struct JsonLine<'a> {
     rounds: &'a [f64],
     /// How many counted rounds were undisturbed; null for a metric that does not depend on timing.
     quiet_rounds: Option<usize>,
+    /// In how many counted rounds the machine paused; null likewise.
+    paused_rounds: Option<usize>,
     generator: &'a str,
 }
 
@@ -267,6 +284,7 @@ pub(super) fn print_json(args: &CompareArgs, measured: &Measured, sides: &[&'sta
                 median: median(&rounds),
                 rounds: &rounds,
                 quiet_rounds: measured.quiet(row, side).map(|rounds| rounds.quiet),
+                paused_rounds: measured.quiet(row, side).map(|rounds| rounds.paused),
                 generator: generator::name(args),
             });
         }
@@ -296,13 +314,30 @@ fn replaced(text: &str, [begin, end]: [&str; 2], table: &str) -> Option<String> 
 mod tests {
     use super::super::tests::args;
     use super::*;
+    use crate::support::pauses::Pauses;
+    use std::time::Duration;
+
+    #[test]
+    fn a_paused_round_is_marked_but_not_repeated() {
+        let args = args("--rounds 2");
+        let mut measured = Measured::new(args.rounds());
+        for pauses in [Pauses::default(), Pauses::one(Duration::from_millis(9))] {
+            let outcome = Outcome { pauses, ..Outcome::default() };
+            measured.record(loads::DRAIN, "uringmq", 10.0, Some(outcome.noise()));
+            measured.keep("one", "uringmq", &outcome);
+        }
+        assert!(!measured.is_due(&[loads::DRAIN], "uringmq", 2));
+        assert_eq!(measured.pause_mark("one", &["apache", "uringmq"]), " [1 of 2 paused]");
+        let table = markdown(&args, &measured, &["uringmq"]);
+        assert!(table.contains("10.0) [1 of 2 paused] |") && table.contains("machine paused in 1 of"), "{table}");
+    }
 
     #[test]
     fn disturbed_rounds_are_left_out_of_timed_metrics_only() {
         let args = args("--rounds 2 --rmqload gen");
         let (mut measured, lost) = (Measured::new(args.rounds()), loads::PAIRINGS[0].lost);
         for (value, steal) in [(10.0, 20.0), (30.0, 1.0), (50.0, 4.0), (70.0, 9.0)] {
-            measured.record(loads::DRAIN, "uringmq", value, Some(steal));
+            measured.record(loads::DRAIN, "uringmq", value, Some(Noise::of_steal(steal)));
             measured.record(lost, "uringmq", value, None);
             let percentiles_ms = vec![(50.0, value), (99.0, value * 2.0)];
             measured.keep("one", "uringmq", &Outcome { percentiles_ms, steal, ..Outcome::default() });
@@ -324,7 +359,7 @@ mod tests {
         let mut measured = Measured::new(args("").rounds());
         let row = loads::DRAIN;
         for (side, values) in [("apache", [100.0, 300.0, 200.0]), ("uringmq", [400.0, 800.0, 500.0])] {
-            values.into_iter().for_each(|value| measured.record(row, side, value, Some(0.0)));
+            values.into_iter().for_each(|value| measured.record(row, side, value, Some(Noise::of_steal(0.0))));
         }
         assert_eq!(measured.values(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
         assert!(measured.values(row, "null").is_none());

@@ -1,6 +1,7 @@
 //! The server under test in `bench limits`, and the well-behaved client that runs during each case.
 use super::LimitsArgs;
 use crate::support::error::BenchError;
+use crate::support::pauses::{PauseWatch, Pauses};
 use crate::support::peer::{Caller, Outgoing, PullRequest};
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
@@ -31,6 +32,7 @@ pub(super) struct Subject {
 pub(super) struct Health {
     slowest: Duration,
     busy: u32,
+    pauses: Pauses,
 }
 
 impl Subject {
@@ -77,7 +79,11 @@ impl Subject {
     pub(super) fn summary(&self, health: &Health) -> Result<String, BenchError> {
         let peak_mb = memory_kb(self.server.pid(), "VmHWM").map_err(|_| self.server.failure("ended"))? / 1024.0;
         let busy = if health.busy > 0 { format!(", {} sends refused", health.busy) } else { String::new() };
-        Ok(format!("peak memory {peak_mb:.0} MiB; healthy client at most {} ms{busy}", health.slowest.as_millis()))
+        let mark = health.pauses.mark();
+        Ok(format!(
+            "peak memory {peak_mb:.0} MiB; healthy client at most {} ms{busy}{mark}",
+            health.slowest.as_millis()
+        ))
     }
 
     /// Runs `work` while a healthy client sends a message of `bytes` and pulls the last one, again and again.
@@ -108,7 +114,9 @@ impl Subject {
             }
             Ok(())
         };
+        let pause_watch = PauseWatch::start();
         let (outcome, healthy) = zip(async { (work.await, done.set(true)).0 }, healthy).await;
+        health.pauses = pause_watch.end().await;
         match healthy.and(outcome) {
             Err(_) if self.server.has_ended() => Err(self.server.failure("ended")),
             outcome => Ok((outcome?, health)),

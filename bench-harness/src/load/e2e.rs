@@ -7,6 +7,7 @@ use crate::load::pull::{Drain, drain_all};
 use crate::load::send::Shape;
 use crate::load::{Kind, Load, Plan, STAMP_BYTES};
 use crate::support::error::BenchError;
+use crate::support::pauses::PauseWatch;
 use crate::support::peer::{Caller, PullRequest};
 use crate::support::report::{Report, Tally};
 use crate::{Target, Timing, on_executor};
@@ -93,14 +94,16 @@ impl Arrivals {
 
     /// After the load has ended, waits for each message to arrive `groups` times.
     pub async fn finish(&self, groups: u32) -> Tally {
+        let pause_watch = PauseWatch::start();
         let deadline = Instant::now() + ARRIVAL_MAX + self.waits;
         let expected = || self.load.acknowledged() * u64::from(groups);
         while self.arrived.get() < expected() && Instant::now() < deadline && self.failed.borrow().is_none() {
             Timer::new(Duration::from_millis(5)).await;
         }
-        let (Tally { late_ns, codes, totals, .. }, missing) =
-            (self.load.tally(), expected().saturating_sub(self.arrived.get()));
-        Tally { missing, late_ns, codes, totals, ..self.tally.borrow().clone() }
+        let Tally { late_ns, codes, totals, pauses, .. } = self.load.tally();
+        let pauses = pauses.and(pause_watch.end().await);
+        let missing = expected().saturating_sub(self.arrived.get());
+        Tally { missing, late_ns, codes, totals, pauses, ..self.tally.borrow().clone() }
     }
 
     pub fn check_none_missing(missing: u64) -> Result<(), BenchError> {

@@ -1,5 +1,6 @@
 //! `bench pop`: a new group pops a topic from its start, and acknowledges each message by a request of its own.
 use crate::support::error::BenchError;
+use crate::support::pauses::PauseWatch;
 use crate::support::peer::{Caller, GROUP, Pulled, now_ms, number};
 use crate::support::report::{Report, Tally};
 use crate::{Target, on_executor};
@@ -50,11 +51,13 @@ async fn run(args: PopArgs) -> Result<(), BenchError> {
     }
     callers[0].create_group().await?;
     let (broker_name, mut report) = (callers[0].broker_name().await?, Report::new("pop", args.json, None)?);
+    let pause_watch = PauseWatch::start();
     let run = Run { args, group, broker_name, started: Instant::now(), tally: RefCell::default() };
     let consumed = try_join_all(callers.iter().map(|caller| run.consume(caller))).await;
     let over = run.started.elapsed();
+    let pauses = pause_watch.end().await;
     consumed.and(callers[0].delete_group().await)?;
-    report.round(&run.tally.borrow(), over);
+    report.round(&Tally { pauses, ..run.tally.take() }, over);
     for caller in callers {
         caller.close().await;
     }

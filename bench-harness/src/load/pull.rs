@@ -1,5 +1,6 @@
 //! `bench pull`: drains a topic's queues, with one pull at a time per queue, and verifies the records.
 use crate::support::error::BenchError;
+use crate::support::pauses::PauseWatch;
 use crate::support::peer::{Caller, PullRequest, Pulled};
 use crate::support::report::{Report, Tally};
 use crate::{Target, on_executor};
@@ -91,6 +92,7 @@ pub(crate) async fn drain_all(
         callers.push(Rc::new(Caller::dial(broker).await?));
     }
     let tally = Rc::new(RefCell::new(Tally::default()));
+    let pause_watch = PauseWatch::start();
     let started = Instant::now();
     let mut tasks = Vec::new();
     for queue in drain.queues.clone() {
@@ -123,6 +125,8 @@ pub(crate) async fn drain_all(
     })
     .await?;
     let over = started.elapsed();
+    let pauses = pause_watch.end().await;
+    tally.borrow_mut().pauses = pauses;
     for caller in callers {
         if let Some(caller) = Rc::into_inner(caller) {
             caller.close().await;

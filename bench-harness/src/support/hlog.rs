@@ -2,6 +2,7 @@
 //! HistogramLogAnalyzer. There is one line per second. Values are in nanoseconds, and each line's maximum is in
 //! milliseconds.
 use crate::support::error::BenchError;
+use crate::support::pauses::Pauses;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
@@ -21,6 +22,8 @@ struct Interval {
     start: Duration,
     lasted: Duration,
     latency: Histogram<u64>,
+    /// The pauses of the round, if this is its last interval.
+    pauses: Pauses,
 }
 
 /// A log that is being written, by a thread of its own.
@@ -50,24 +53,25 @@ impl Hlog {
     /// and `over` its measured time so far.
     pub(crate) fn log_if_due(&mut self, latency: &Histogram<u64>, over: Duration) {
         if over - self.logged_to.min(over) >= INTERVAL {
-            self.log_interval(latency, over);
+            self.log_interval(latency, over, Pauses::default());
         }
     }
 
     /// Logs the round's last interval, and resets the state for the next round.
-    pub(crate) fn end_round(&mut self, latency: &Histogram<u64>, over: Duration) {
-        self.log_interval(latency, over.max(self.logged_to));
+    pub(crate) fn end_round(&mut self, latency: &Histogram<u64>, over: Duration, pauses: Pauses) {
+        self.log_interval(latency, over.max(self.logged_to), pauses);
         (self.logged, self.logged_to, self.began) = (None, Duration::ZERO, None);
     }
 
-    fn log_interval(&mut self, latency: &Histogram<u64>, over: Duration) {
+    fn log_interval(&mut self, latency: &Histogram<u64>, over: Duration, pauses: Pauses) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let began = *self.began.get_or_insert(now.saturating_sub(over));
         let mut since = latency.clone();
         if let Some(logged) = &self.logged {
             since.subtract(logged).expect("the histogram only grows");
         }
-        let interval = Interval { start: began + self.logged_to, lasted: over - self.logged_to, latency: since };
+        let interval =
+            Interval { start: began + self.logged_to, lasted: over - self.logged_to, latency: since, pauses };
         // If the writer thread has exited, `finish` returns its error.
         let _ = self.to_thread.send(interval);
         (self.logged, self.logged_to) = (Some(latency.clone()), over);
@@ -93,7 +97,28 @@ fn write(file: File, comment: &str, intervals: &flume::Receiver<Interval>) -> io
     while let Ok(interval) = intervals.recv() {
         log.write_histogram(&interval.latency, interval.start, interval.lasted, None)
             .map_err(|e| io::Error::other(e.to_string()))?;
+        if interval.pauses.any() {
+            log.write_comment(&format!("end of a round{}", interval.pauses.mark()))?;
+        }
     }
     drop(log);
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_follows_only_a_paused_round() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut log = Hlog::create(file.path(), "send").unwrap();
+        for pauses in [Pauses::default(), Pauses::one(INTERVAL)] {
+            log.end_round(&Histogram::new(3).unwrap(), INTERVAL, pauses);
+        }
+        log.finish().unwrap();
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        let (_, mark) = text.split_once("#end of a round").unwrap();
+        assert_eq!(mark, " [machine pauses: 1, in all 1000 ms, longest 1000 ms]\n");
+    }
 }

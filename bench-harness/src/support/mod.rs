@@ -5,6 +5,7 @@ pub(crate) mod error;
 pub(crate) mod hlog;
 pub(crate) mod keys;
 pub(crate) mod login;
+pub(crate) mod pauses;
 pub(crate) mod peer;
 pub(crate) mod plot;
 pub(crate) mod ports;

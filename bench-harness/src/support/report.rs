@@ -2,6 +2,7 @@
 //! median and spread.
 use crate::support::error::BenchError;
 use crate::support::hlog::Hlog;
+use crate::support::pauses::{Pauses, mark_of_rounds};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::cell::RefCell;
@@ -24,6 +25,7 @@ pub(crate) struct Tally {
     pub(crate) late_ns: u64,
     /// Message totals for the whole round; `None` for loads that do not send.
     pub(crate) totals: Option<Totals>,
+    pub(crate) pauses: Pauses,
 }
 
 /// The messages of a whole round, including its warm-up and the responses after its end.
@@ -41,7 +43,16 @@ const LATENCY_MAX_NS: u64 = 600_000_000_000;
 impl Default for Tally {
     fn default() -> Self {
         let latency = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the constant bounds are valid");
-        Tally { latency, msgs: 0, bytes: 0, codes: BTreeMap::new(), missing: 0, late_ns: 0, totals: None }
+        Tally {
+            latency,
+            msgs: 0,
+            bytes: 0,
+            codes: BTreeMap::new(),
+            missing: 0,
+            late_ns: 0,
+            totals: None,
+            pauses: Pauses::default(),
+        }
     }
 }
 
@@ -121,6 +132,8 @@ pub(crate) struct RoundLine<'a> {
     #[serde(flatten)]
     metrics: Metrics,
     generator_late_ms: f64,
+    #[serde(flatten)]
+    pauses: Pauses,
     codes: &'a BTreeMap<i32, u64>,
     #[serde(flatten)]
     totals: Option<Totals>,
@@ -138,6 +151,7 @@ impl<'a> RoundLine<'a> {
             secs: over.as_secs_f64(),
             metrics: tally.metrics(over),
             generator_late_ms: tally.late_ns as f64 / 1e6,
+            pauses: tally.pauses,
             codes: &tally.codes,
             totals: tally.totals,
             percentiles_ms: PERCENTILES.map(|at| (at, tally.latency.value_at_percentile(at) as f64 / 1e6)),
@@ -155,6 +169,7 @@ struct StagesLine<'a> {
 struct SummaryLine<'a> {
     kind: &'a str,
     rounds: usize,
+    paused_rounds: usize,
     errors: u64,
     median: Metrics,
     min: Metrics,
@@ -167,6 +182,7 @@ pub(crate) struct Report {
     json: bool,
     terminal: bool,
     rounds: Vec<Metrics>,
+    paused_rounds: usize,
     errors: u64,
     hlog: RefCell<Option<Hlog>>,
 }
@@ -179,7 +195,7 @@ impl Report {
     pub(crate) fn new(kind: &'static str, json: bool, hlog: Option<&Path>) -> Result<Self, BenchError> {
         let terminal = !json && std::io::stderr().is_terminal();
         let hlog = RefCell::new(hlog.map(|path| Hlog::create(path, kind)).transpose()?);
-        Ok(Report { kind, json, terminal, rounds: Vec::new(), errors: 0, hlog })
+        Ok(Report { kind, json, terminal, rounds: Vec::new(), paused_rounds: 0, errors: 0, hlog })
     }
 
     /// Updates the latency log and, on a terminal, the progress line. `over` is the time since the phase began.
@@ -207,9 +223,10 @@ impl Report {
     pub(crate) fn round(&mut self, tally: &Tally, over: Duration) {
         let metrics = tally.metrics(over);
         if let Some(hlog) = self.hlog.get_mut() {
-            hlog.end_round(&tally.latency, over);
+            hlog.end_round(&tally.latency, over, tally.pauses);
         }
         self.rounds.push(metrics);
+        self.paused_rounds += usize::from(tally.pauses.any());
         self.errors += tally.errors();
         let line = RoundLine::new(self.kind, self.rounds.len() as u32, tally, over);
         if self.json {
@@ -219,14 +236,15 @@ impl Report {
             eprint!("\r\x1b[K");
         }
         println!(
-            "{} round {}: {} messages in {:.2} s: {}; errors {} codes {:?}",
+            "{} round {}: {} messages in {:.2} s: {}; errors {} codes {:?}{}",
             self.kind,
             line.round,
             line.msgs,
             line.secs,
             text(&metrics),
             line.errors,
-            tally.codes
+            tally.codes,
+            tally.pauses.mark()
         );
         if tally.late_ns > 1_000_000 {
             println!("  (the generator itself was up to {:.1} ms late)", line.generator_late_ms);
@@ -258,6 +276,7 @@ impl Report {
         let line = SummaryLine {
             kind: self.kind,
             rounds: self.rounds.len(),
+            paused_rounds: self.paused_rounds,
             errors: self.errors,
             median: Metrics::of_each(&self.rounds, median),
             min: Metrics::of_each(&self.rounds, |sorted| sorted[0]),
@@ -266,7 +285,8 @@ impl Report {
         if self.json {
             return print_json(&line);
         }
-        println!("{} median of {}: {}", self.kind, line.rounds, text(&line.median));
+        let mark = mark_of_rounds(line.paused_rounds, line.rounds);
+        println!("{} median of {}: {}{mark}", self.kind, line.rounds, text(&line.median));
         println!("{} smallest: {}", self.kind, text(&line.min));
         println!("{} largest: {}", self.kind, text(&line.max));
     }

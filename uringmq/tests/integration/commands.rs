@@ -1,5 +1,5 @@
 //! Black-box tests of the command line: flags, missing files, output, startup and shutdown.
-use crate::common::{Running, uringmq};
+use crate::common::{Running, binary, eventually, uringmq};
 use nix::sys::signal::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -246,6 +246,34 @@ fn the_writing_null_server_has_the_bytes_in_its_file() {
         let bytes = std::fs::read(&file).unwrap();
         let used = [0, 1 << 20].map(|from| bytes[from..][..4096].iter().any(|byte| *byte != 0));
         assert_eq!((bytes.len(), used), (32 << 20, [size == 100, size > 100]), "short writes first, long ones behind");
+    }
+}
+
+/// To the generator, a stop of its process is the same as a pause of the machine.
+#[test]
+fn the_bench_marks_a_round_in_which_it_was_stopped() {
+    const STOP_MS: u64 = 400;
+    let dir = Dir::new("bench-pauses");
+    let at = format!("127.0.0.1:{}", free_port().unwrap());
+    let _server = dir.start(uringmq().args(["bench", "null", "--listen", &at]));
+    let printed = || std::fs::read_to_string(dir.0.join("rounds")).unwrap();
+    for (load, label) in [
+        ("send --rate 50 --warmup 0", ", longest "),
+        ("send --rate 50 --warmup 0 --json", "\"longest_pause_ms\":"),
+        ("pull --follow --no-check", ", longest "),
+    ] {
+        let script = format!("exec \"$0\" bench {load} --secs 0.2 --rounds 10000 --broker {at} >&2");
+        let bench = Running::spawn(Command::new("sh").args(["-c", &script, binary()]), dir.file("rounds", "").as_ref());
+        assert!(eventually(|| printed().contains("errors")), "{load}: {}", printed());
+        // A stop between two rounds marks neither, so it is repeated.
+        let is_marked = eventually(|| {
+            bench.signal(Signal::SIGSTOP);
+            std::thread::sleep(std::time::Duration::from_millis(STOP_MS));
+            bench.signal(Signal::SIGCONT);
+            let whole_ms = |rest: &str| rest.split([' ', '.']).next()?.parse::<u64>().ok();
+            printed().split(label).skip(1).filter_map(whole_ms).any(|ms| ms >= STOP_MS / 2)
+        });
+        assert!(is_marked, "{load}: {}", printed());
     }
 }
 
