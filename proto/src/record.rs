@@ -449,6 +449,17 @@ pub fn parse(buf: &[u8], check_crc: bool) -> Result<Found<'_>, RecordError> {
     }))
 }
 
+/// Like [`parse`], for a record that still awaits [`patch`].
+///
+/// # Panics
+/// Panics unless `buf` begins with a record from [`encode`] or [`encode_with`].
+#[inline]
+pub fn parse_encoded(buf: &[u8]) -> Record<'_> {
+    let Ok(Found::Record(record)) = parse(buf, false) else { panic!("not an encoded record") };
+    let unsealed = layout(buf).and_then(|at| seal::strip_pending(&buf[at.properties..record.bytes]));
+    Record { properties: unsealed.map_or(record.properties, utf8_prefix), ..record }
+}
+
 fn utf8_prefix(bytes: &[u8]) -> &str {
     match std::str::from_utf8(bytes) {
         Ok(text) => text,

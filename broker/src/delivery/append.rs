@@ -12,6 +12,7 @@ use crate::delivery::light_queues::{self, LightKeys};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
+use crate::writer::dedup::stamp::{OWN_COPY, Stamp};
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
@@ -101,6 +102,11 @@ impl<'a> NewCopy<'a> {
         if !waits_again {
             edits.keep_if_they_fit(&[prop::REAL_TOPIC, prop::REAL_QID]);
         }
+        // A half message keeps its stamp, because it is checked for resends at its commit.
+        let is_half = matches!(source.topic, names::TRANS_HALF_TOPIC | names::TRANS_CHECK_MAX_TIME_TOPIC);
+        if !is_half && Stamp::find(source.properties).is_some() {
+            edits.set(prop::DEDUP_STAMP, OWN_COPY);
+        }
         let (topic, queue) = match to {
             To::Real => real.expect("only a waiting message has a real topic"),
             To::Wait(name, queue) => (shard.topic(name).ok_or_else(stopping)?, queue),
@@ -148,7 +154,9 @@ impl<'a> NewCopy<'a> {
             body: &self.contents.body,
             ..NewMessage::copy_of(&self.source, &self.topic, self.queue, self.properties())
         };
-        self.shard.gather_in(&message, &self.lights)
+        let is_checked = self.source.topic == names::TRANS_HALF_TOPIC
+            && message::property(message.properties, prop::DEDUP_STAMP).is_some();
+        self.shard.gather_checked(&message, &self.lights, is_checked)
     }
 
     /// As [`store`]. No error is final.

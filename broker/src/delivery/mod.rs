@@ -14,6 +14,8 @@ pub(crate) mod system_queue;
 
 pub(crate) mod delivered;
 
+pub(crate) mod dedup;
+
 pub mod transaction;
 
 pub mod timer;

@@ -2,6 +2,7 @@
 //! selects its queue, and `store` encodes it. Checks run in the same order as in Apache's `SendMessageProcessor`.
 mod destination;
 mod properties;
+pub(crate) mod resent;
 mod store;
 
 use crate::base::error::BrokerError;
@@ -34,6 +35,8 @@ struct AdmittedSend<'a> {
     header: &'a SendMessage<'a>,
     requested: TargetQueue<'a>,
     now_ms: i64,
+    /// Whether the topic has a `dedup.window`.
+    dedups: bool,
 }
 
 /// The physical queue that a message is stored in, and the data needed to report its queue id and offset to the
@@ -124,7 +127,9 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         Some((id, place)) => TargetQueue { topic, queue, reported_queue: id.max(0) as u32, offset_delta: place.delta },
         None => TargetQueue::physical(topic, queue),
     };
-    let send = AdmittedSend { shard, config: &config, topics: &topics, req, header: &h, requested, now_ms: now };
+    let dedups = topic.config.dedup_window_s() > 0;
+    let send =
+        AdmittedSend { shard, config: &config, topics: &topics, req, header: &h, requested, now_ms: now, dedups };
     if h.batch { send_batch(&send) } else { send_one(&send) }
 }
 

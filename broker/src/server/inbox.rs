@@ -12,7 +12,7 @@ use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
 use crate::shard::upkeep::TICK_MS;
-use crate::writer::Writer;
+use crate::writer::{Writer, dedup};
 use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,7 +28,10 @@ pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
             let way = shard.get::<Writer>().take(group);
             shard.stages.took(Stage::ToWriter, way);
         }
-        Msg::Appended(acks) => shard.on_appended(*acks, |send, outcome| send::answer(shard, send, outcome)),
+        Msg::Appended(acks) => shard.on_appended(*acks, |send, outcome, originals| match outcome {
+            Ok(receipt) if !originals.is_empty() => send::resent::answer(shard, &send, receipt, originals),
+            _ => send::answer(shard, send, outcome),
+        }),
         Msg::Committed(c) => shard.on_committed(c),
         Msg::Written(spans) => shard.on_written(&spans),
         Msg::Replicated => shard.get::<Writer>().release(shard),
@@ -81,6 +84,7 @@ impl ShardEvents for Events {
     }
 
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
+        dedup::follow_topic(shard, id);
         park::wake_wait_lists(shard, Some(id));
         topic.inspect(|topic| park::wake_for_retry_topic(shard, &topic.name));
     }

@@ -27,6 +27,9 @@ pub struct WriterProperties {
     pub light_count: u16,
 }
 
+/// The bit of [`Run::token`] that has the writer check the run for resends.
+pub(super) const CHECKED: u32 = 1 << 31;
+
 /// Records that are stored and acknowledged together: one message, or a client batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
@@ -42,6 +45,12 @@ pub struct Run {
     /// The properties with queue offsets that the writer fills in, for an inner batch or light queues. Used only if
     /// `record_count` is 1.
     pub late: WriterProperties,
+}
+
+impl Run {
+    pub(crate) fn is_checked(&self) -> bool {
+        self.token & CHECKED != 0
+    }
 }
 
 /// All records that one shard sends to the writer in one message.
@@ -60,6 +69,35 @@ pub struct AppendGroup {
 }
 
 impl AppendGroup {
+    /// Copies the `n`th run into a group of its own, with the records whose positions `keeps` selects.
+    pub(crate) fn excerpt(&self, n: usize, keeps: impl Fn(usize) -> bool) -> AppendGroup {
+        let run = self.runs[n];
+        let mut bytes = Vec::with_capacity(run.bytes as usize);
+        let mut records = Vec::new();
+        let mut hashes = Vec::new();
+        let mut at = run.at as usize;
+        for (item, meta) in self.records[run.first_record as usize..][..run.record_count as usize].iter().enumerate() {
+            if keeps(item) {
+                bytes.extend_from_slice(&self.bytes[at..][..meta.bytes as usize]);
+                records.push(RecordMeta { hash_from: hashes.len() as u32, ..*meta });
+                hashes.extend_from_slice(&self.hashes[meta.hash_from as usize..][..meta.hash_count.into()]);
+            }
+            at += meta.bytes as usize;
+        }
+        let late = WriterProperties { first_light: 0, ..run.late };
+        let record_count = records.len() as u32;
+        AppendGroup {
+            from: self.from,
+            runs: vec![Run { at: 0, first_record: 0, record_count, bytes: bytes.len() as u32, late, ..run }],
+            lens: records.iter().map(|meta| meta.bytes).collect(),
+            lights: self.lights[run.late.first_light as usize..][..late.light_count.into()].to_vec(),
+            bytes,
+            records,
+            hashes,
+            stamps: self.stamps,
+        }
+    }
+
     /// Moves the sends from index `run` on into a new group, with their records, key hashes and light queues.
     pub fn split_off(&mut self, run: usize) -> AppendGroup {
         let mut runs = self.runs.split_off(run);

@@ -1,16 +1,20 @@
 //! Sends records to the writer. The records from one event loop iteration are sent as one group, and acknowledgements
 //! return per batch.
+pub(crate) mod resends;
+
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_shard_appends::*;
 use crate::config::BrokerConfig;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
+use crate::shard::append_messages::CHECKED;
 pub use crate::shard::append_messages::{
     AppendGroup, Appended, Receipt, RecordMeta, Refusal, Run, Stamps, WriterProperties,
 };
 use crate::shard::mesh::Msg;
 use crate::shard::stages::Stage;
 use crate::shard::traffic::Count;
+use resends::Original;
 use slab::Slab;
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
@@ -76,6 +80,8 @@ struct InFlight {
     bytes: usize,
     /// When the `AppendGroup` that holds this append got its first record. The append's wait is measured from then.
     since: Instant,
+    /// What each item repeats. Empty unless some item is a resend.
+    originals: Box<[Option<Original>]>,
 }
 
 /// One shard's appends: the group being filled, and those that await the writer's acknowledgement.
@@ -261,6 +267,11 @@ impl<'s> RunBuilder<'s> {
         RunBuilder { appends, group: Some(group), start, checksums: checksums(&config), checksum_bytes: 0, bytes_max }
     }
 
+    /// Has the writer check the records for resends, if `is_checked`.
+    pub(crate) fn check_if(&mut self, is_checked: bool) {
+        self.start.token |= if is_checked { CHECKED } else { 0 };
+    }
+
     fn group(&mut self) -> &mut AppendGroup {
         self.group.as_mut().expect("held until drop")
     }
@@ -354,11 +365,12 @@ impl<'s> RunBuilder<'s> {
             group.stamps.begun = Instant::now();
         }
         let (topic, messages) = (self.start.key.topic, self.start.record_count.max(self.start.late.messages.into()));
-        let in_flight = InFlight { pending, topic, messages, bytes, since: group.stamps.begun };
+        let in_flight =
+            InFlight { pending, topic, messages, bytes, since: group.stamps.begun, originals: Box::default() };
         let token = self.appends.pending.borrow_mut().insert(in_flight) as u32;
         self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() + bytes);
         self.appends.memory.add(bytes + RUN_BYTES);
-        group.runs.push(Run { token, numbered, wait_durable, ..self.start });
+        group.runs.push(Run { token: token | self.start.token, numbered, wait_durable, ..self.start });
         let (at, first_record) = (group.bytes.len() as u32, group.records.len() as u32);
         let first_light = group.lights.len() as u32;
         self.start.at = at; // so that `drop` rolls nothing back
@@ -463,6 +475,16 @@ impl Shard {
     /// Adds a message that the broker itself stores to the shard's current `AppendGroup`. It is also dispatched to the
     /// light queues (LMQ) in `lights`. The caller must call `push_appends` before awaiting the result.
     pub fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
+        self.gather_checked(m, lights, false)
+    }
+
+    /// Like `gather_in`. If the message `is_checked` and is a resend, the result is that of the first one.
+    pub(crate) fn gather_checked(
+        &self,
+        m: &NewMessage<'_>,
+        lights: &[QueueKey],
+        is_checked: bool,
+    ) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
         // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.
         let has_offsets = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
@@ -486,6 +508,7 @@ impl Shard {
         let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == QueueType::Batch);
         let (tx, rx) = flume::bounded(1);
         let mut run = RunBuilder::new(self, key);
+        run.check_if(is_checked);
         run.record_late(&record, &keys, messages.unwrap_or(0), lights).map_err(|_| StoreError::TooLarge {
             bytes: properties.len() + m.topic.name.len(),
             max: record::PROPERTIES_BYTES_MAX,
@@ -516,15 +539,15 @@ impl Shard {
     pub(crate) fn on_appended(
         self: &Rc<Self>,
         appended: Appended,
-        answer: impl Fn(PendingSend, Result<Receipt, Refusal>),
+        answer: impl Fn(PendingSend, Result<Receipt, Refusal>, &[Option<Original>]),
     ) {
         let arrived = Instant::now();
         self.stages.took(Stage::Back, arrived - appended.sent);
         let slow = self.slow_limit();
         for (token, outcome) in appended.acks {
-            let InFlight { pending, topic, messages, bytes, since } =
-                self.appends.pending.borrow_mut().remove(token as usize);
-            if outcome.is_ok() {
+            let InFlight { pending, topic, messages, bytes, since, originals } =
+                self.appends.pending.borrow_mut().remove((token & !CHECKED) as usize);
+            if outcome.is_ok() && messages > 0 {
                 let waited = matches!(pending, Pending::Send(_)).then(|| arrived - since);
                 self.count_stored(topic, Count::of(messages.into(), bytes), waited);
                 if let Pending::Send(send) = &pending
@@ -536,7 +559,7 @@ impl Shard {
             self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() - bytes);
             self.appends.memory.sub(bytes + RUN_BYTES);
             match pending {
-                Pending::Send(send) => answer(send, outcome),
+                Pending::Send(send) => answer(send, outcome, &originals),
                 Pending::Wait(tx) => {
                     let _ = tx.send(outcome);
                 }

@@ -148,6 +148,22 @@ impl Shard {
         read
     }
 
+    /// Reads a record of the commit log that is written, even if consumers may not read it yet.
+    pub(crate) async fn written_record(&self, phy: PhyOffset) -> Result<Vec<u8>, StoreError> {
+        if phy < self.marks.min() {
+            return Err(StoreError::OutOfRange(phy));
+        }
+        let written = PhyOffset(self.marks.written.load(Ordering::Acquire));
+        match self.locate(phy, written, |tail| tail.get(phy, 0).map(<[u8]>::to_vec)).await? {
+            Located::InTail(record) => Ok(record),
+            Located::OnDisk(limit) => {
+                let _permit = self.memory.cold_reads.acquire_permit(1).await;
+                let mut record = Vec::new();
+                self.reader.read_record(phy, 0, limit, &mut record).await.map(|()| record)
+            }
+        }
+    }
+
     /// Fetches an intact copy of a damaged record from another replica. If `bytes` is 0, the offset may come from a
     /// client, so a repair is tried only if a record appears to start there.
     async fn repaired(&self, phy: PhyOffset, bytes: u32, limit: PhyOffset) -> Result<Option<Vec<u8>>, StoreError> {

@@ -5,6 +5,7 @@ pub mod checkpoint;
 mod commit;
 pub(crate) mod compaction;
 pub mod copy;
+pub(crate) mod dedup;
 pub mod held;
 mod hints;
 mod marks;
@@ -25,6 +26,7 @@ use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::components::{Component, Slot};
 use crate::{Keeper, Log};
 use copy::Copier;
+use dedup::Dedup;
 use futures_lite::future;
 use held::{Acks, HeldAcks};
 use pipeline::Pipeline;
@@ -88,6 +90,7 @@ pub struct Writer {
     pub unconfirmed: Unconfirmed,
     /// On a slave, owns the commit log and appends the master's data to it.
     pub copier: Option<Copier>,
+    dedup: Dedup,
     hints: hints::Hints,
     removal: removal::Removal,
     /// The write-behind state. Set only when the shared-memory ring is in use.
@@ -102,6 +105,7 @@ impl Writer {
     pub fn new(keeper: Keeper, ops: Option<OpLog>, copier: Option<Copier>) -> Self {
         Writer {
             copier,
+            dedup: Dedup::default(),
             hints: hints::Hints::default(),
             removal: removal::Removal::default(),
             behind: OnceCell::new(),
@@ -133,10 +137,16 @@ impl Writer {
         self.ready.set();
         transit
     }
+    /// Queues a send that has already waited once, ahead of the others.
+    fn take_first(&self, send: AppendGroup) {
+        self.inbox.borrow_mut().push_front(Box::new(send));
+        self.ready.set();
+    }
     /// Wakes the segment preparation and sync tasks as needed, after the log has grown from `from` to `to`.
     fn grown(&self, shard: &Shard, from: PhyOffset, to: PhyOffset) {
         if from.0 / KEEPER_STEP_BYTES != to.0 / KEEPER_STEP_BYTES {
             self.tail_moved.set();
+            self.dedup.log_grew(to);
             if self.wants_sync(shard) {
                 self.sync_due.set();
             }
@@ -234,6 +244,10 @@ impl PendingBatch {
         let group = self.groups.last_mut().expect("just pushed");
         let from = group.from;
         for n in 0..group.runs.len() {
+            let dedup = (group.runs[n].is_checked() && refused.is_none()).then(|| Dedup::of(shard));
+            if dedup.is_some_and(|dedup| dedup.diverts(shard, group, n)) {
+                continue;
+            }
             if group.runs[n].late.reserved > 0 {
                 finish(log, group, n);
             }
@@ -262,12 +276,17 @@ impl PendingBatch {
                         replicated: true,
                     };
                     self.placed.push((index, n as u32, receipt));
+                    if let Some(dedup) = dedup {
+                        dedup.placed(shard, receipt, lens);
+                    }
                 }
                 Err(e) => self.refused.push((from, run.token, e)),
             }
         }
-        if let Some(&last) = self.placed.last() {
-            shard.clock.stamped_to(self.end_of(last));
+        match self.placed.last() {
+            Some(&last) if last.0 == index => shard.clock.stamped_to(self.end_of(last)),
+            // No write may follow that would release the group's buffer.
+            _ => drop(self.groups.pop()),
         }
     }
 
@@ -326,6 +345,7 @@ impl PendingBatch {
         if matches!(e, StoreError::Poisoned { .. }) {
             shard.on_disk.watch.record_failure();
         }
+        Dedup::of(shard).write_failed(shard);
         self.answer(shard, Some(Refusal::of(e)), which);
     }
 

@@ -92,6 +92,10 @@ pub(super) fn strip(properties: &[u8]) -> &[u8] {
     }
 }
 
+pub(super) fn strip_pending(properties: &[u8]) -> Option<&[u8]> {
+    properties.get(SEAL_BYTES..).filter(|_| properties[0] == PENDING)
+}
+
 /// Writes a pending seal into the room that `record` has for it. `body_crc` has all 32 bits.
 pub(super) fn begin(record: &mut [u8], at: Layout, body_crc: u32) {
     let crc = continued(body_crc, &[&record[at.body_end..at.properties], covered_properties(record, at)]);

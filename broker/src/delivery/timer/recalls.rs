@@ -3,7 +3,6 @@
 //! which may happen after the timer is due.
 use super::Timers;
 use super::put::{Now, steady_slot};
-use crate::delivery::append;
 use crate::shard::Shard;
 use crate::shard::appends::{NewMessage, Receipt};
 use std::cell::RefCell;
@@ -62,7 +61,10 @@ pub(crate) async fn store(
     if !shard.run_on(0, move |zero| async move { begin(&zero, slot_ms, due_ms) }).await? {
         return None;
     }
-    let stored = append::store(shard, recall).await;
+    // The check for resends must learn that the timer's id or key is free again.
+    let gathered = shard.gather_checked(&recall, &[], true);
+    shard.push_appends();
+    let stored = async { gathered?.stored().await }.await;
     let queue_offset = stored.as_ref().ok().map(|receipt| receipt.queue_offset.0);
     shard.run_on(0, move |zero| async move { end(&zero, slot_ms, queue_offset) }).await;
     Some(stored)

@@ -7,6 +7,7 @@ use crate::delivery::light_queues;
 use crate::delivery::timer::{put, recalls};
 use crate::handlers::send_common::make_uniq_key;
 use crate::shard::appends::{KeyProps, NewMessage, PendingSend, Refusal, RunBuilder, reserved_bytes};
+use crate::writer::dedup::stamp::{Identity, OWN_COPY, STAMP_BYTES, Stamp};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use uringmq_proto::body::topic::TopicFilterType;
@@ -25,6 +26,9 @@ const SET_ON_HALVES: &[&str] = &[
     prop::TRANSACTION_CHECK_TIMES,
     prop::TRAN_PREPARED_QUEUE_OFFSET,
 ];
+
+/// The room that a stamp leaves in the properties, for checksums and for what a commit or a timer's copy adds.
+const SPARE_BYTES: usize = 256;
 
 pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Destination<'_>) -> Result<(), BrokerError> {
     let mut stored = StoredProps { kept: props.text.into(), added: send.config.stamp.as_str().into() };
@@ -80,6 +84,7 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         }
     }
     let mut lights = &to.light_queues[..];
+    let is_checked = send.dedups && stored.stamp(send, props.text, send.header.flag, lights.len());
     if to.deferral.is_some() && !lights.is_empty() {
         stored.check_room_for_offsets(lights.len())?;
         lights = &[];
@@ -87,7 +92,8 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
     append(send, to.target, uniq_key, wait, |run, pending| {
         let (record, max) = (record(send, to.target, &stored.kept, &stored.added), send.config.message_bytes_max);
         run.record_late(&record, &keys, to.inner_messages, lights).map_err(|e| encode_refusal(e, max))?;
-        if !lights.is_empty() && run.bytes_without_checksums() > max {
+        run.check_if(is_checked);
+        if !lights.is_empty() && run.bytes_without_checksums() > max + usize::from(is_checked) * STAMP_BYTES {
             return Err(illegal(max)); // with light queues, the Apache broker applies the limit to the whole record
         }
         pending.recall = recall;
@@ -160,14 +166,18 @@ pub(super) fn batch(send: &AdmittedSend<'_>, props: &SendProps<'_>, form: BatchF
 
 fn encode_items(send: &AdmittedSend<'_>, run: &mut RunBuilder<'_>) -> Result<(), BrokerError> {
     let max = send.config.message_bytes_max;
+    let mut stamp_bytes = 0;
     for item in message::batch_items(send.req.cmd.body) {
         let item = item.map_err(|e| BrokerError::refused(code::MESSAGE_ILLEGAL, e.to_string()))?;
         light_queues::check_item(send.config, item.properties)?;
+        let mut stored = StoredProps { kept: item.properties.into(), added: "".into() };
+        run.check_if(send.dedups && stored.stamp(send, item.properties, item.flag, 0));
+        stamp_bytes += stored.added.len();
         let record =
-            NewRecord { flag: item.flag, body: item.body, ..record(send, send.requested, item.properties, "") };
+            NewRecord { flag: item.flag, body: item.body, ..record(send, send.requested, &stored.kept, &stored.added) };
         let keys = KeyProps { delay_level: 0, ..KeyProps::of(item.properties, send.config.index_enabled) };
         run.record(&record, &keys).map_err(|e| encode_refusal(e, max))?;
-        if run.bytes_without_checksums() > max {
+        if run.bytes_without_checksums() > max + stamp_bytes {
             let remark = format!("message batch of {} bytes stored, limit {max}", run.bytes_without_checksums());
             return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
         }
@@ -182,9 +192,10 @@ fn encode_inner_batch(
     run: &mut RunBuilder<'_>,
 ) -> Result<(), BrokerError> {
     let kept = message::without(props.text, &[SET_BY_BROKER, &[prop::INNER_NUM]].concat());
-    let mut added = send.config.stamp.clone();
-    message::push_property(&mut added, prop::INNER_NUM, &messages.to_string());
-    let mut record = record(send, send.requested, &kept, &added);
+    let mut stored = StoredProps { kept: kept.into(), added: send.config.stamp.as_str().into() };
+    stored.add(prop::INNER_NUM, &messages.to_string());
+    run.check_if(send.dedups && stored.stamp(send, props.text, send.header.flag, 0));
+    let mut record = record(send, send.requested, &stored.kept, &stored.added);
     record.sys_flag |= sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
     run.record_late(&record, &props.keys, messages, &[]).map_err(|e| encode_refusal(e, send.config.message_bytes_max))
 }
@@ -272,9 +283,38 @@ impl StoredProps<'_> {
         message::push_property(self.added.to_mut(), name, value);
     }
 
+    /// Adds the `DEDUP_STAMP` for the properties that the client `sent`, if it fits. Returns whether the writer must
+    /// look at the message.
+    fn stamp(&mut self, send: &AdmittedSend<'_>, sent: &str, flag: i32, light_queues: usize) -> bool {
+        let identity = Identity::of(sent);
+        if let Some(inherited) = identity.inherited {
+            // The writer would take the copy for an original, or for the broker's own.
+            if inherited == OWN_COPY || Stamp::parse(inherited).is_some() {
+                self.remove(&[prop::DEDUP_STAMP]);
+                self.add(prop::DEDUP_STAMP, message::DEDUP_COPY);
+            }
+            return true;
+        }
+        let topic = send.requested.topic;
+        let stamp = identity.stamp(&topic.name, send.req.origin.peer.ip(), flag);
+        let Some(stamp) = stamp.filter(|stamp| stamp.name.is_key() || topic.config.dedups_by_id()) else {
+            return false;
+        };
+        if self.bytes_with_offsets(light_queues) + STAMP_BYTES + SPARE_BYTES <= PROPERTIES_BYTES_MAX {
+            let mut added = String::with_capacity(self.added.len() + STAMP_BYTES) + &self.added;
+            stamp.push(&mut added);
+            self.added = added.into();
+        }
+        true
+    }
+
+    fn bytes_with_offsets(&self, light_queues: usize) -> usize {
+        self.kept.len() + self.added.len() + reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, light_queues)
+    }
+
     /// A deferred message gets its light queue offsets only at delivery, when it is too late to refuse it.
     fn check_room_for_offsets(&self, light_queues: usize) -> Result<(), BrokerError> {
-        let bytes = self.kept.len() + self.added.len() + reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, light_queues);
+        let bytes = self.bytes_with_offsets(light_queues);
         if bytes <= PROPERTIES_BYTES_MAX {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::control::registration::discovery;
 use crate::delivery::timer::{self, Timers};
-use crate::delivery::{carry, transaction};
+use crate::delivery::{carry, dedup, transaction};
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
 use crate::shard::{Shard, stages};
@@ -63,6 +63,7 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         carry::add_metrics(&shard, &mut server_status.metrics);
         crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
         members::add_metrics(&shard, &mut server_status.metrics).await;
+        dedup::report::add_metrics(&shard, &mut server_status.metrics).await;
         add_histograms(&shard, &mut server_status.metrics).await;
         add_producers(&shard, &mut server_status.metrics).await;
     }

@@ -2,6 +2,7 @@
 use super::{EmbeddedServer, ShardContext};
 use crate::access;
 use crate::control::{self, Control};
+use crate::delivery::dedup;
 use crate::delivery::delay;
 use crate::delivery::escape;
 use crate::delivery::pop;
@@ -78,6 +79,7 @@ pub(super) async fn start_services(
     }
     replication::pre_online::meet_replicas(shard).await?;
     state_log::begin(shard).await?;
+    dedup::start(shard).await;
     let (addr, ports) = (bound.addr, &Forwarding::of(shard).ports);
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
     spawn_local(listener::accept(bound, parts.balancer.clone(), ports.clone())).detach();

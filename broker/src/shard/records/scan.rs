@@ -1,5 +1,6 @@
 //! Reads the log from record to record, and passes on only those that are intact.
 use crate::shard::Shard;
+use std::ops::Range;
 use tracing::error;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_BLANK, RECORD_BYTES_MIN, Record};
 use uringmq_proto::types::PhyOffset;
@@ -39,20 +40,27 @@ impl Shard {
     }
 
     /// Calls `each` for every readable record, starting at log offset `at`.
-    pub(crate) async fn scan_log(
+    pub(crate) async fn scan_log(&self, at: PhyOffset, each: impl FnMut(&Record<'_>)) -> Result<(), StoreError> {
+        self.scan_log_range(at..self.marks.readable(), each).await
+    }
+
+    /// Calls `each` for every record in a readable range of the log.
+    pub(crate) async fn scan_log_range(
         &self,
-        mut at: PhyOffset,
+        range: Range<PhyOffset>,
         mut each: impl FnMut(&Record<'_>),
     ) -> Result<(), StoreError> {
+        let mut at = range.start;
         let end = self.marks.readable();
         loop {
             at = at.max(self.marks.min());
-            if at >= end {
+            if at >= range.end {
                 return Ok(());
             }
             let (bytes, mut done) = (self.read_intact_records(at, SCAN_BYTES, end).await?, 0);
             while let Some(Ok(found)) = bytes.get(done..).map(|rest| record::parse(rest, false)) {
                 done += match found {
+                    Found::Record(record) if record.phy_offset as u64 >= range.end.0 => return Ok(()),
                     Found::Record(record) => {
                         each(&record);
                         record.bytes

@@ -6,6 +6,7 @@
 //! `write` working for the next format.
 mod carried;
 mod controller;
+mod dedup;
 mod features;
 mod member;
 mod names;

@@ -1,0 +1,159 @@
+//! Loads the table from the end of the commit log backwards: from lists, and by scanning the ranges that no intact list
+//! covers. It skips no range, because a name may have a later message there. So it can stop anywhere.
+use super::{LIST_MARK, LIST_QUEUE, list_topic};
+use crate::base::error::stopping;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
+use crate::delivery::system_queue;
+use crate::shard::Shard;
+use crate::shard::queue_info::bounds;
+use crate::writer::dedup::{Dedup, Entry, List, Window, entry_of};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
+use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_runtime::yield_to_io;
+use uringmq_store::StoreError;
+
+/// The most bytes to scan. Only a master that writes no lists leaves more.
+const SCAN_BYTES_MAX: u64 = 512 << 20;
+/// Sends wait for the table, so loading ends after this time, though not before `LISTS_MIN` lists. Those can fill a
+/// table of the default size.
+const TIME_MAX: Duration = Duration::from_secs(2);
+const LISTS_MIN: u64 = 1024;
+const LISTS_PER_READ: u64 = 32;
+
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("too much of the commit log has no lists of checked messages")]
+    Unlisted,
+    #[error("loading took more than {TIME_MAX:?}")]
+    Slow,
+}
+
+struct Loader<'a> {
+    shard: &'a Rc<Shard>,
+    begun: Instant,
+    now_ms: i64,
+    /// The log is loaded from this offset on.
+    reached: u64,
+    /// No record below `reached` is newer than this steady time.
+    reached_ms: i64,
+    scanned_bytes: u64,
+}
+
+pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
+    let now_ms = shard.steady_ms();
+    let mut loader =
+        Loader { shard, begun: Instant::now(), now_ms, reached: log_end.0, reached_ms: now_ms, scanned_bytes: 0 };
+    if loader.is_done() {
+        return;
+    }
+    if let Err(error) = loader.run().await {
+        warn!(%error, "failed to load the whole dedup window; resends of older messages will be stored again");
+        let mut table = Dedup::of(shard).table.borrow_mut();
+        for window in table.windows.values_mut().filter(|window| loader.lacks_entries(window)) {
+            window.lost_ms = Some(loader.reached_ms);
+        }
+    }
+    info!(ms = loader.begun.elapsed().as_millis() as u64, scanned_bytes = loader.scanned_bytes, "dedup table loaded");
+}
+
+impl Loader<'_> {
+    fn lacks_entries(&self, window: &Window) -> bool {
+        let has_older = self.reached > self.shard.marks.min().0;
+        has_older && window.lost_ms.is_none() && window.includes(self.reached - 1, self.reached_ms, self.now_ms)
+    }
+
+    fn is_done(&self) -> bool {
+        !Dedup::of(self.shard).table.borrow().windows.values().any(|window| self.lacks_entries(window))
+    }
+
+    async fn run(&mut self) -> Result<(), LoadError> {
+        if let Some(topic) = list_topic(self.shard) {
+            self.read_lists(QueueKey { topic: topic.id, queue: LIST_QUEUE }).await?;
+        }
+        self.scan_from(0).await
+    }
+
+    async fn read_lists(&mut self, key: QueueKey) -> Result<(), LoadError> {
+        let shard = self.shard;
+        let asked = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) });
+        let (first, end) = asked.await.ok_or_else(stopping)?;
+        let mut to = end;
+        while to > first && !self.is_done() {
+            if end - to >= LISTS_MIN && self.begun.elapsed() > TIME_MAX {
+                return Err(LoadError::Slow);
+            }
+            let from = to.saturating_sub(LISTS_PER_READ).max(first);
+            let mut places = system_queue::step(shard, key, from).await?.into_entries();
+            places.truncate((to - from) as usize);
+            for bytes in system_queue::records_of(shard, &places).await.into_iter().rev().flatten().flatten() {
+                if let Ok(Found::Record(record)) = record::parse(&bytes, false) {
+                    self.add_list(&record).await?;
+                }
+            }
+            to = from;
+        }
+        Ok(())
+    }
+
+    async fn add_list(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
+        let list = List::decode(record.body).filter(|_| record.prepared_transaction_offset == LIST_MARK);
+        let Some(list) = list.filter(|list| list.range.end <= self.reached) else { return Ok(()) };
+        self.scan_from(list.range.end).await?;
+        for section in &list.sections {
+            let mut table = Dedup::of(self.shard).table.borrow_mut();
+            let Some(topic) = self.shard.topic(section.topic) else { continue };
+            let Some(window) = table.windows.get_mut(&topic.id) else { continue };
+            window.since = window.since.max(section.since);
+            for entry in section.entries.iter().rev() {
+                table.restore(Entry { topic: topic.id, ..*entry }, self.now_ms);
+            }
+        }
+        self.reached = list.range.start;
+        self.reached_ms = self.reached_ms.min(self.stored_ms(record));
+        yield_to_io().await;
+        Ok(())
+    }
+
+    async fn scan_from(&mut self, from: u64) -> Result<(), LoadError> {
+        let from = from.max(self.shard.marks.min().0);
+        if from >= self.reached || self.is_done() {
+            return Ok(());
+        }
+        if self.scanned_bytes + (self.reached - from) > SCAN_BYTES_MAX {
+            return Err(LoadError::Unlisted);
+        }
+        self.scanned_bytes += self.reached - from;
+        let table = &Dedup::of(self.shard).table;
+        let mut found = VecDeque::new();
+        let mut is_complete = true;
+        let collect = |record: &Record<'_>| {
+            let Some(entry) = entry_of(&table.borrow(), &self.shard.topics.borrow(), record) else { return };
+            if found.len() == table.borrow().capacity {
+                found.pop_front();
+                is_complete = false;
+            }
+            found.push_back(Entry { phy: record.phy_offset as u64, stored_ms: self.stored_ms(record), ..entry });
+        };
+        self.shard.scan_log_range(PhyOffset(from)..PhyOffset(self.reached), collect).await?;
+        for (row, entry) in found.into_iter().rev().enumerate() {
+            table.borrow_mut().restore(entry, self.now_ms);
+            self.reached_ms = self.reached_ms.min(entry.stored_ms);
+            yield_periodically(row, OFFSET_ROWS).await;
+        }
+        if !is_complete {
+            return Err(LoadError::Unlisted);
+        }
+        self.reached = from;
+        Ok(())
+    }
+
+    fn stored_ms(&self, record: &Record<'_>) -> i64 {
+        self.shard.steady_of(record.store_timestamp_ms, PhyOffset(record.phy_offset as u64))
+    }
+}

@@ -1,0 +1,118 @@
+//! Keeps the writer's [table of recent messages](crate::writer::dedup) over a restart or a failover. Runs on a master's
+//! writer shard.
+//!
+//! The stamps in the commit log are the only truth. Lists of the table's entries spare a start from scanning for them.
+//! They are in a second queue of the state log's topic, which earlier releases replicate but do not read.
+mod load;
+pub(crate) mod report;
+
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::control;
+use crate::delivery::append;
+use crate::metadata::snapshot::Topic;
+use crate::shard::Shard;
+use crate::shard::appends::NewMessage;
+use crate::writer::dedup::{Dedup, Table};
+use futures_lite::future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use uringmq_proto::names;
+use uringmq_remoting::memory::Account;
+use uringmq_runtime::{spawn_local, yield_if_needed, yield_to_io};
+use uringmq_store::consume_queue::QueueType;
+
+const LIST_QUEUE: u32 = 1;
+/// The `prepared_transaction_offset` of a list, which no client can set. Another format needs another value.
+const LIST_MARK: i64 = i64::MIN + 1;
+const LIST_BYTES: usize = 48 << 10;
+const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
+
+/// Begins to load the table. Call before the broker accepts sends.
+pub(crate) async fn start(shard: &Rc<Shard>) {
+    if !shard.is_slave() {
+        shard.run_on(shard.writer_shard, |writer| async move { drop(spawn_local(run(writer)).detach()) }).await;
+    }
+}
+
+async fn run(shard: Rc<Shard>) {
+    let dedup = Dedup::of(&shard);
+    let log_end = shard.marks.readable();
+    dedup.begin_loading(&shard, log_end);
+    load::load(&shard, log_end).await;
+    dedup.end_loading(&shard);
+    let memory = Account::new(shard.appends.memory.pool().clone());
+    let mut expired = Instant::now();
+    while !shard.stopping.is_closed() {
+        write_lists(&shard).await;
+        if expired.elapsed() >= EXPIRY_PERIOD {
+            expired = Instant::now();
+            expire(&shard).await;
+            report::update_finding(&shard).await;
+        }
+        let bytes = dedup.table.borrow().bytes();
+        memory.add(bytes.saturating_sub(memory.own()));
+        memory.sub(memory.own() - bytes);
+        if bytes == 0 {
+            dedup.upkeep_due.wait().await;
+        } else {
+            future::or(dedup.upkeep_due.wait(), shard.sleep(EXPIRY_PERIOD)).await;
+        }
+    }
+}
+
+fn list_topic(shard: &Shard) -> Option<Arc<Topic>> {
+    shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned()
+}
+
+/// Does not wait for the results: a start scans the range of a list that is missing.
+async fn write_lists(shard: &Rc<Shard>) {
+    let table = &Dedup::of(shard).table;
+    let written = shard.marks.written.load(Ordering::Acquire);
+    while table.borrow().is_list_due(written) && !shard.stopping.is_closed() {
+        if list_topic(shard).is_none() {
+            let topic = [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))];
+            shard.run_on(0, |first| async move { control::adopt_topics(&first, topic.into()).await }).await;
+        }
+        let Some(topic) = list_topic(shard) else { return };
+        let bytes_max = LIST_BYTES.min(shard.config.borrow().segment_bytes as usize / 2);
+        let body = table.borrow_mut().take_list(written, bytes_max).encode();
+        let list = NewMessage {
+            topic: &topic,
+            queue: LIST_QUEUE,
+            body: &body,
+            properties: "",
+            prepared_transaction_offset: LIST_MARK,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp_ms: shard.now_ms(),
+            born_host: shard.store_host,
+            reconsume_times: 0,
+            wait_durable: false,
+        };
+        drop(append::gather(shard, &list));
+        shard.push_appends();
+        yield_if_needed().await;
+    }
+}
+
+/// Removes obsolete entries, and frees the table's memory when no topic has a window.
+async fn expire(shard: &Rc<Shard>) {
+    let table = &Dedup::of(shard).table;
+    let now_ms = shard.steady_ms();
+    let windows = table.borrow().windows.len();
+    for position in (0..windows).rev() {
+        while table.borrow_mut().expire(position, now_ms, shard.marks.min().0) {
+            yield_to_io().await;
+            write_lists(shard).await;
+        }
+        yield_periodically(position, STATISTICS_ROWS).await;
+    }
+    if table.borrow().windows.is_empty() {
+        let log_end = shard.marks.written.load(Ordering::Acquire);
+        let unused = table.replace_with(|table| Table::new(table.capacity, log_end));
+        run_off_shard(unused.bytes(), move || drop(unused)).await;
+    }
+}

@@ -1,0 +1,58 @@
+//! Reports each topic's duplicates, and how much of its window the table covers.
+use crate::base::findings::Level;
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::shard::Shard;
+use crate::writer::dedup::Dedup;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_monitor::metrics::{Metrics, names};
+
+const SHORT_WINDOW: &str = "dedupWindow";
+
+struct Row {
+    topic: Arc<str>,
+    duplicates: u64,
+    conflicts: u64,
+    window_ms: i64,
+    covered_ms: i64,
+}
+
+async fn rows(writer: Rc<Shard>) -> Vec<Row> {
+    let now_ms = writer.steady_ms();
+    let mut rows = Vec::new();
+    for position in 0.. {
+        yield_periodically(position, STATISTICS_ROWS).await;
+        let table = Dedup::of(&writer).table.borrow();
+        let Some((_, window)) = table.windows.get_index(position) else { break };
+        rows.extend((window.length_ms > 0).then(|| Row {
+            topic: window.topic.clone(),
+            duplicates: window.duplicates,
+            conflicts: window.conflicts,
+            window_ms: window.length_ms,
+            covered_ms: window.covered_ms(now_ms),
+        }));
+    }
+    rows
+}
+
+pub(crate) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
+    for (position, row) in shard.run_on(shard.writer_shard, rows).await.into_iter().flatten().enumerate() {
+        out.add(names::DEDUP_DUPLICATES, &[&row.topic], row.duplicates as f64);
+        out.add(names::DEDUP_CONFLICTS, &[&row.topic], row.conflicts as f64);
+        out.add(names::DEDUP_WINDOW, &[&row.topic], (row.window_ms / 1000) as f64);
+        out.add(names::DEDUP_COVERED, &[&row.topic], (row.covered_ms / 1000) as f64);
+        yield_periodically(position, STATISTICS_ROWS).await;
+    }
+}
+
+pub(super) async fn update_finding(writer: &Rc<Shard>) {
+    let short = rows(writer.clone()).await.into_iter().find(|row| row.covered_ms < row.window_ms);
+    let Some(Row { topic, .. }) = short else { return writer.findings.clear(SHORT_WINDOW) };
+    let capacity = Dedup::of(writer).table.borrow().capacity;
+    let text = format!(
+        "resends to topic {topic} are recognised for less than its dedup.window, because the table of {capacity} \
+         messages was full or partly loaded, or retention deleted messages; if this lasts, shorten the window or \
+         raise memoryLimitBytes"
+    );
+    writer.findings.set(SHORT_WINDOW, Level::Warning, text);
+}

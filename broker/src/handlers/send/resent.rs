@@ -1,0 +1,83 @@
+//! Responds to a send with items that repeat stored messages, as the first sends of those were answered.
+use crate::delivery::timer::put::{Now, SKEW, TimerProperties};
+use crate::delivery::timer::recalls;
+use crate::handlers::send_common::with_region;
+use crate::shard::Shard;
+use crate::shard::appends::resends::{First, Original};
+use crate::shard::appends::{PendingSend, Receipt};
+use uringmq_proto::codes::response as code;
+use uringmq_proto::command::Response;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::{names, recall};
+
+/// `receipt` is that of the new items, if there are any. The queue and the offset are those of the first item.
+#[cold]
+pub(crate) fn answer(shard: &Shard, send: &PendingSend, receipt: Receipt, originals: &[Option<Original>]) {
+    send.conn.release(send.held_bytes);
+    if send.oneway {
+        return;
+    }
+    let first = originals[0].as_ref().and_then(Original::first);
+    let requested = (send.queue_id, receipt.queue_offset.0 as i64 + send.offset_delta);
+    let (queue, offset) = first.map_or(requested, |first| position(shard, first));
+    let ids = offset_ids(shard, send, receipt, originals);
+    let mut response = Response::ok().with("msgId", ids).with("queueId", queue).with("queueOffset", offset);
+    response.code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
+    let single = first.filter(|_| send.batch_lens.is_empty());
+    let first_id = single.and_then(|first| message::property(&first.properties, prop::UNIQ_KEY));
+    let id = first_id.or(std::str::from_utf8(&send.uniq_key).ok()).filter(|id| !id.is_empty());
+    for (name, value) in [
+        ("transactionId", id.map(str::to_owned)),
+        ("batchUniqId", id.filter(|_| send.batch_key).map(str::to_owned)),
+        ("recallHandle", single.and_then(|first| recall_handle(shard, first))),
+        ("duplicate", originals.iter().all(Option::is_some).then(|| true.to_string())),
+    ] {
+        if let Some(value) = value {
+            response = response.with(name, value);
+        }
+    }
+    send.conn.respond(send.opaque, &with_region(shard, response));
+}
+
+fn offset_ids(shard: &Shard, send: &PendingSend, receipt: Receipt, originals: &[Option<Original>]) -> String {
+    let mut ids: Vec<String> = Vec::with_capacity(originals.len());
+    let mut next_phy = receipt.phy.0;
+    for (at, original) in originals.iter().enumerate() {
+        let mut id = String::new();
+        match original {
+            Some(Original::Stored(first)) => message::write_offset_id(&mut id, first.store_host, first.receipt.phy.0),
+            Some(Original::Item(earlier)) => id.clone_from(&ids[*earlier]),
+            None => {
+                message::write_offset_id(&mut id, shard.store_host, next_phy);
+                next_phy += u64::from(send.batch_lens[at]);
+            }
+        }
+        ids.push(id);
+    }
+    ids.join(",")
+}
+
+/// The queue id and offset that a producer sees. They are logical ones in a static topic. A waiting message has its
+/// real queue, but its offset in the system topic.
+fn position(shard: &Shard, first: &First) -> (u32, i64) {
+    let waits = matches!(&*first.topic.name, names::WHEEL_TIMER_TOPIC | names::SCHEDULE_TOPIC);
+    let real = |name| message::property(&first.properties, name).filter(|_| waits);
+    let queue = real(prop::REAL_QID).and_then(|text| text.parse().ok()).unwrap_or(first.queue);
+    let offset = first.receipt.queue_offset.0 as i64;
+    let mappings = shard.mappings.borrow();
+    let mapping = mappings.get(real(prop::REAL_TOPIC).unwrap_or(&first.topic.name));
+    let logical = mapping.and_then(|mapping| mapping.led().find(|(_, place)| place.queue == queue));
+    logical.map_or((queue, offset), |(id, place)| (id.max(0) as u32, if waits { offset } else { offset + place.delta }))
+}
+
+fn recall_handle(shard: &Shard, first: &First) -> Option<String> {
+    let property = |name| message::property(&first.properties, name);
+    let topic = property(prop::REAL_TOPIC).filter(|_| &*first.topic.name == names::WHEEL_TIMER_TOPIC)?;
+    let out_ms = property(prop::TIMER_OUT_MS)?.parse().ok()?;
+    let skew_ms = property(SKEW).and_then(|text| text.parse().ok()).unwrap_or(0);
+    let then = Now { wall_ms: first.receipt.store_timestamp_ms, skew_ms };
+    let config = shard.config.borrow();
+    let is_duration = TimerProperties::of(&first.properties).is_relative();
+    let time_ms = recalls::handle_ms(out_ms, is_duration, then, config.timer_precision_ms);
+    Some(recall::handle(topic, &config.broker_name, time_ms, property(prop::UNIQ_KEY)?))
+}

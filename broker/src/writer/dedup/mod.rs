@@ -1,0 +1,128 @@
+//! Stores a resent message once, in topics with `dedup.window`. Only the writer sees all queues in order, so it owns the
+//! table. The table merely names a suspect: a send is dropped only after a comparison with the stored record.
+//! `delivery/dedup/` saves the table and loads it.
+mod index;
+mod judge;
+mod list;
+mod resend;
+pub(crate) mod stamp;
+mod table;
+
+pub(crate) use index::Entry;
+pub(crate) use judge::entry_of;
+pub(crate) use list::List;
+pub(crate) use table::{Table, Window};
+
+use super::Writer;
+use crate::shard::Shard;
+use crate::shard::appends::{AppendGroup, Receipt};
+use crate::shard::mesh::Msg;
+use resend::Resend;
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering;
+use uringmq_base::wake::Event;
+use uringmq_proto::types::{PhyOffset, TopicId};
+
+const ENTRIES_MAX: usize = 1 << 26;
+
+#[derive(Default)]
+pub(crate) struct Dedup {
+    /// Has no capacity on a slave, and until a master has its topics.
+    pub table: RefCell<Table>,
+    /// Wakes the task that writes lists and expires entries.
+    pub upkeep_due: Event,
+    /// While the table is being loaded, the sends that wait for it.
+    parked: RefCell<Option<Vec<AppendGroup>>>,
+    /// The entries of the run that is being placed, one for each record.
+    placing: RefCell<Vec<Option<Entry>>>,
+    failed_writes: Cell<u64>,
+}
+
+impl Dedup {
+    pub fn of(shard: &Shard) -> &Self {
+        &shard.get::<Writer>().dedup
+    }
+
+    /// Creates an empty table for a log that ends at `log_end`. Checked sends wait until [`Dedup::end_loading`].
+    pub fn begin_loading(&self, shard: &Shard, log_end: PhyOffset) {
+        // The table takes up to half of the memory for sends, so a broker without one gives up nothing.
+        let capacity = (shard.appends.memory.limit() / 2 / index::ENTRY_BYTES).clamp(1, ENTRIES_MAX);
+        let mut table = Table::new(capacity, log_end.0);
+        for topic in shard.topics.borrow().by_name.values() {
+            table.configure(topic, shard.generations.borrow().topic(&topic.name).phy);
+        }
+        self.table.replace(table);
+        self.parked.replace(Some(Vec::new()));
+    }
+
+    pub fn end_loading(&self, shard: &Shard) {
+        self.parked.take().into_iter().flatten().rev().for_each(|send| shard.get::<Writer>().take_first(send));
+    }
+
+    /// Judges the group's `n`th run. Returns true if it must not be placed, because it is taken over from here.
+    pub(super) fn diverts(&self, shard: &Shard, group: &AppendGroup, n: usize) -> bool {
+        let mut table = self.table.borrow_mut();
+        let mut entries = self.placing.borrow_mut();
+        entries.clear();
+        entries.extend(judge::records(group, n).map(|record| entry_of(&table, &shard.topics.borrow(), &record)));
+        let Some(&Entry { topic, .. }) = entries.iter().flatten().next() else { return false };
+        if let Some(parked) = &mut *self.parked.borrow_mut() {
+            parked.push(group.excerpt(n, |_| true));
+            return true;
+        }
+        let suspects = judge::suspects(&table, &entries, || judge::records(group, n).collect(), || shard.steady_ms());
+        if suspects.is_empty() {
+            return false;
+        }
+        // The new items of a batch wait too. A later send must not match a message that one of them replaces.
+        for (at, entry) in entries.iter().enumerate() {
+            if let Some(new) = entry.filter(|_| suspects.binary_search_by_key(&at, |(item, _)| *item).is_err()) {
+                table.forget_name(new.topic, new.name);
+            }
+        }
+        let resend =
+            Resend { send: group.excerpt(n, |_| true), topic, suspects, failed_writes: self.failed_writes.get() };
+        // A spawned task would run at once, while the writer borrows its inbox.
+        shard.mesh.push(shard.id, Msg::task(|shard| resend.settle(shard)));
+        true
+    }
+
+    /// Adds the run that [`Dedup::diverts`] has just let pass. A twin thus finds it before it is written.
+    pub(super) fn placed(&self, shard: &Shard, receipt: Receipt, lens: &[u32]) {
+        let stored_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
+        let mut phy = receipt.phy.0;
+        for (entry, bytes) in self.placing.borrow().iter().zip(lens) {
+            if let Some(entry) = entry {
+                self.table.borrow_mut().insert(Entry { phy, stored_ms, ..*entry });
+            }
+            phy += u64::from(*bytes);
+        }
+    }
+
+    pub(super) fn write_failed(&self, shard: &Shard) {
+        self.table.borrow_mut().roll_back(shard.marks.written.load(Ordering::Acquire));
+        self.failed_writes.set(self.failed_writes.get() + 1);
+    }
+
+    pub(super) fn log_grew(&self, to: PhyOffset) {
+        if self.table.borrow().is_list_due(to.0) {
+            self.upkeep_due.set();
+        }
+    }
+}
+
+/// Call on every shard when a topic was created, changed or deleted.
+pub(crate) fn follow_topic(shard: &Shard, id: TopicId) {
+    let Some(Writer { dedup, .. }) = shard.try_get::<Writer>() else { return };
+    let mut table = dedup.table.borrow_mut();
+    if table.capacity > 0 {
+        let topics = shard.topics.borrow();
+        table.follow(id, topics.by_id(id).map(AsRef::as_ref), shard.marks.written.load(Ordering::Acquire));
+    }
+    if table.windows.contains_key(&id) {
+        dedup.upkeep_due.set();
+    }
+}
+
+#[cfg(test)]
+mod tests;

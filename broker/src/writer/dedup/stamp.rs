@@ -1,0 +1,146 @@
+//! What makes two messages the same. The connection's shard hashes a message's properties into its `DEDUP_STAMP`. Stamps
+//! are stored, so the hashes must not change between releases.
+use std::net::{IpAddr, SocketAddr};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::Record;
+
+/// The bytes that a stamp adds to a record's properties.
+pub(crate) const STAMP_BYTES: usize = prop::DEDUP_STAMP.len() + 2 + LETTERS;
+/// Replaces the stamp on a copy that the broker makes, such as a delivered timer. The table ignores such a record.
+pub(crate) const OWN_COPY: &str = "broker";
+const LETTERS: usize = 32;
+const EACH_BYTE: u64 = 0x0101_0101_0101_0101;
+
+/// The hash of a topic with either a `DEDUP_KEY`, or a sender and a message id. Its lowest bit is set for a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Name(pub u64);
+
+impl Name {
+    pub fn is_key(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    /// The name under which the recall of the timer with this message id is remembered.
+    pub fn of_recall(id: &str) -> Self {
+        Name(hash(&[b"recall", id.as_bytes()]) & !1)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub name: Name,
+    /// The hash of what else must be equal, apart from the body.
+    pub details: u64,
+}
+
+impl Stamp {
+    /// Appends the property. Each letter from `a` to `p` stands for four bits.
+    pub fn push(self, properties: &mut String) {
+        let words = [self.name.0, self.name.0 >> 4, self.details, self.details >> 4];
+        let letters = words.map(|word| ((word & (15 * EACH_BYTE)) + u64::from(b'a') * EACH_BYTE).to_le_bytes());
+        let value = std::str::from_utf8(letters.as_flattened()).expect("ASCII letters");
+        message::push_property(properties, prop::DEDUP_STAMP, value);
+    }
+
+    /// Returns `None` for any other value, such as that of a copy.
+    pub fn parse(value: &str) -> Option<Self> {
+        let letters = <[u8; LETTERS]>::try_from(value.as_bytes()).ok()?;
+        let digits = letters.map(|letter| letter.wrapping_sub(b'a'));
+        let [a, b, c, d] = std::array::from_fn(|at| u64::from_le_bytes(digits.as_chunks().0[at]));
+        let stamp = Stamp { name: Name(a | (b << 4)), details: c | (d << 4) };
+        ((a | b | c | d) & !(15 * EACH_BYTE) == 0).then_some(stamp)
+    }
+
+    pub fn find(properties: &str) -> Option<Self> {
+        message::property(properties, prop::DEDUP_STAMP).and_then(Stamp::parse)
+    }
+}
+
+/// The properties that identify a message, found in one pass.
+#[derive(Default)]
+pub(crate) struct Identity<'a> {
+    /// The `DEDUP_STAMP` that the message already has.
+    pub inherited: Option<&'a str>,
+    key: Option<&'a str>,
+    id: Option<&'a str>,
+    born_host: Option<&'a str>,
+    /// The light queues, or the queue of the lite topic.
+    lights: &'a str,
+    tags: &'a str,
+    /// The sum of the other properties' hashes, which does not depend on their order.
+    others: u64,
+}
+
+impl<'a> Identity<'a> {
+    pub fn of(properties: &'a str) -> Self {
+        let mut found = Identity::default();
+        for (name, value) in message::properties(properties) {
+            match name {
+                prop::DEDUP_STAMP => found.inherited = Some(value),
+                prop::DEDUP_KEY => found.key = Some(value),
+                prop::UNIQ_KEY => found.id = Some(value),
+                prop::BORN_HOST => found.born_host = Some(value),
+                prop::INNER_MULTI_DISPATCH => found.lights = value,
+                prop::TAGS => found.tags = value,
+                prop::WAIT | prop::BORN_TIMESTAMP | prop::TRANSACTION_ID => {}
+                _ if is_for_tracing(name) => {}
+                _ => found.others = found.others.wrapping_add(hash(&[name.as_bytes(), value.as_bytes()])),
+            }
+        }
+        found
+    }
+
+    /// Returns `None` for a message that has neither a key nor an id. A key belongs to its light queues.
+    pub fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<Stamp> {
+        if let Some(key) = self.key {
+            let name = Name(hash(&[topic, self.lights, key].map(str::as_bytes)) | 1);
+            return Some(Stamp { name, details: hash(&[self.tags.as_bytes()]) });
+        }
+        let name = Name(mix(hash(&[topic, self.id?].map(str::as_bytes)) ^ self.sender(client)) & !1);
+        let details = hash(&[self.tags.as_bytes(), self.lights.as_bytes(), &flag.to_le_bytes()]);
+        Some(Stamp { name, details: details.wrapping_add(self.others) })
+    }
+
+    /// Hashes the sender without its port, which changes when a client connects again.
+    fn sender(&self, client: IpAddr) -> u64 {
+        let of_ip = |ip: IpAddr| match ip.to_canonical() {
+            IpAddr::V4(ip) => hash(&[&ip.octets()]),
+            IpAddr::V6(ip) => hash(&[&ip.octets()]),
+        };
+        let Some(host) = self.born_host else { return of_ip(client) };
+        let ip = host.parse().map(|address: SocketAddr| address.ip()).or_else(|_| host.parse());
+        ip.map_or_else(|_| hash(&[b"name", host.as_bytes()]), of_ip)
+    }
+}
+
+/// Tracers give each attempt a new span. These are the names of RocketMQ, W3C, Zipkin, Jaeger and SkyWalking.
+fn is_for_tracing(name: &str) -> bool {
+    matches!(name, prop::TRACE_CONTEXT | "traceparent" | "tracestate" | "baggage" | "b3" | "uber-trace-id" | "sw8")
+        || name.starts_with("X-B3-")
+        || name.starts_with("sw8-")
+}
+
+/// Whether `later` repeats `first`. The key or id, the tag and the body are compared byte for byte.
+pub(super) fn is_resend(later: &Record<'_>, first: &Record<'_>) -> bool {
+    let Some(stamp) = Stamp::find(later.properties) else { return false };
+    let named_by = if stamp.name.is_key() { prop::DEDUP_KEY } else { prop::UNIQ_KEY };
+    let is_equal = |name| message::property(later.properties, name) == message::property(first.properties, name);
+    later.body == first.body && [prop::DEDUP_STAMP, named_by, prop::TAGS].into_iter().all(is_equal)
+}
+
+fn mix(word: u64) -> u64 {
+    let product = u128::from(word ^ 0x243F_6A88_85A3_08D3) * 0x9E37_79B9_7F4A_7C15;
+    product as u64 ^ (product >> 64) as u64
+}
+
+fn absorb(state: u64, bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    let begun = mix(state ^ bytes.len() as u64);
+    let state = words.iter().fold(begun, |state, word| mix(state ^ u64::from_le_bytes(*word)));
+    mix(state ^ rest.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte)))
+}
+
+/// The last round keeps the sums of similar properties' hashes apart.
+fn hash(parts: &[&[u8]]) -> u64 {
+    mix(parts.iter().fold(0, |state, part| absorb(state, part)))
+}
