@@ -1,5 +1,6 @@
 //! A batch is judged by item, unless it is stored as one record.
 use super::*;
+use crate::common::{batch_of, json_frame};
 
 /// Sends a batch of `(name, body)` items, whose property `by` has the name. Returns the offset id of each.
 fn send_batch(client: &mut Client, by: &str, items: &Pairs<'_>) -> Vec<String> {
@@ -34,6 +35,23 @@ fn items_with_one_name_or_none_are_stored_in_their_order() {
     send_batch(&mut client, UNIQ_KEY, &[("B", "buckeroo"), ("C", "c")]);
     send_batch(&mut client, "other", &[("D", "d"), ("D", "d")]);
     assert_eq!(bodies(&mut client, TOPIC), ["on", "off", "on", "plumless", "buckeroo", "c", "d", "d"]);
+}
+
+#[test]
+fn a_send_that_overtakes_a_batch_with_a_resend_is_stored() {
+    let (_server, mut client) = start("batch-overtaken", "");
+    let [old, lamp] = ["old", "lamp"].map(|key| props(&[(DEDUP_KEY, key)]));
+    client.sent(TOPIC, 0, &old, b"x");
+    client.sent(TOPIC, 0, &lamp, b"on");
+    let mut ext = send_ext(TOPIC, "0", "", "0");
+    ext.retain(|(name, _)| *name != "m");
+    ext.push(("m", "true"));
+    let items = batch_of(&[(b"x".as_slice(), old.as_str()), (b"off".as_slice(), lamp.as_str())]);
+    let batch = json_frame(request::SEND_BATCH_MESSAGE, 1000, 0, &ext, &items);
+    let single = json_frame(request::SEND_MESSAGE_V2, 1001, 0, &send_ext(TOPIC, "0", &lamp, "0"), b"on");
+    client.write(&[batch, single].concat());
+    assert_eq!([(); 2].map(|()| is_duplicate(&client.receive().unwrap())), [false; 2]);
+    assert_eq!(client.bounds(TOPIC, 0).1, 4);
 }
 
 #[test]

@@ -125,6 +125,14 @@ fn a_recreated_topic_and_a_refused_send_leave_no_trace() {
 }
 
 #[test]
+fn a_resend_is_stored_if_the_queue_of_the_first_was_removed() {
+    let (_server, mut client) = start("fewer-queues", "");
+    client.sent(TOPIC, 1, &props(&[ID]), b"x");
+    client.create_topic_with(TOPIC, "1", WINDOW);
+    stored(&mut client, &[ID], "x");
+}
+
+#[test]
 fn the_window_runs_from_the_first_store_and_ignores_clock_steps() {
     let (server, clock) = clock::start("dedup-window", "");
     let first = stored(&mut with_topic(server.client()), &[ID], "x");
