@@ -1,5 +1,6 @@
 //! Starts a thread that runs one executor.
 use crate::erased::Erased;
+use crate::ring::{driver, state};
 use crate::selection::tool_backend;
 use crate::task::BoxedFuture;
 use crate::{Backend, CURRENT, blocking};
@@ -27,12 +28,21 @@ pub struct Executor {
     /// The depth of each ring, and the bytes of buffer memory to register.
     rings: Option<(usize, usize)>,
     spin: Option<Duration>,
+    has_own_ring: bool,
 }
 
 impl Executor {
     /// Creates the settings for an executor whose thread's name starts with `name`.
     pub fn new(backend: Backend, name: &str) -> Self {
-        Executor { backend, name: name.to_owned(), cpu: None, pool_cpus: Vec::new(), rings: None, spin: None }
+        Executor {
+            backend,
+            name: name.to_owned(),
+            cpu: None,
+            pool_cpus: Vec::new(),
+            rings: None,
+            spin: None,
+            has_own_ring: false,
+        }
     }
 
     /// An executor for a command-line tool or a test, on the back end that `URINGMQ_IO_BACKEND` or the machine decides.
@@ -45,7 +55,7 @@ impl Executor {
         Executor { cpu, ..self }
     }
 
-    /// Sets the cores of the threads that do file I/O for epoll. By default they may run on any core that the spawning
+    /// Sets the cores of the threads that make blocking calls. By default they may run on any core that the spawning
     /// thread may use.
     pub fn pool_cpus(self, cpus: &[usize]) -> Self {
         Executor { pool_cpus: cpus.to_vec(), ..self }
@@ -56,7 +66,13 @@ impl Executor {
         Executor { rings: Some((depth, buffer_bytes)), ..self }
     }
 
-    /// Sets how long an idle io_uring executor spins before it sleeps.
+    /// Gives an io_uring executor a ring of its own, which takes fewer system calls. I/O that its tasks start through
+    /// glommio itself can then be delayed by 20 ms.
+    pub fn own_ring(self) -> Self {
+        Executor { has_own_ring: true, ..self }
+    }
+
+    /// Sets how long an idle io_uring executor spins before it sleeps. It needs a pinned thread or a ring of its own.
     pub fn spin_before_park(self, spin: Duration) -> Self {
         Executor { spin: Some(spin), ..self }
     }
@@ -73,11 +89,19 @@ impl Executor {
     }
 
     fn start(self, work: Work) -> io::Result<Thread> {
+        let pool_cpus = match self.pool_cpus.as_slice() {
+            [] => sched_getaffinity(THIS_THREAD)?,
+            cpus => cpu_set(cpus)?,
+        };
+        let work: Work = Box::new(move || {
+            blocking::CPUS.set(Some(pool_cpus));
+            work()
+        });
         Ok(match self.backend {
-            Backend::IoUring => Thread::IoUring(self.glommio().spawn(work).map_err(from_glommio)?),
+            Backend::IoUring => Thread::IoUring(self.glommio().spawn(self.with_own_ring(work)).map_err(from_glommio)?),
             Backend::Epoll => {
                 let thread = thread::Builder::new().name(format!("{}-epoll", self.name));
-                Thread::Epoll(thread.spawn(move || self.run_on_epoll(work))?)
+                Thread::Epoll(thread.spawn(move || self.run_on_epoll(pool_cpus, work))?)
             }
         })
     }
@@ -91,6 +115,16 @@ impl Executor {
         self.spawn(work)?.join()
     }
 
+    fn with_own_ring(&self, work: Work) -> Work {
+        if !self.has_own_ring {
+            return work;
+        }
+        // Create the ring first, because glommio's optional buffers could take the last of the locked memory.
+        let uring = state::create_uring();
+        let spin = self.spin.unwrap_or_default();
+        Box::new(move || Box::pin(driver::run(uring, spin, work)))
+    }
+
     fn glommio(&self) -> LocalExecutorBuilder {
         let mut builder = LocalExecutorBuilder::new(self.cpu.map_or(Placement::Unbound, Placement::Fixed));
         if let Some((depth, buffer_bytes)) = self.rings {
@@ -102,11 +136,7 @@ impl Executor {
         builder.name(&self.name)
     }
 
-    fn run_on_epoll(self, work: Work) -> io::Result<Erased> {
-        let pool_cpus = match self.pool_cpus.as_slice() {
-            [] => sched_getaffinity(THIS_THREAD)?,
-            cpus => cpu_set(cpus)?,
-        };
+    fn run_on_epoll(self, pool_cpus: CpuSet, work: Work) -> io::Result<Erased> {
         if let Some(cpu) = self.cpu {
             sched_setaffinity(THIS_THREAD, &cpu_set(&[cpu])?)?;
         }

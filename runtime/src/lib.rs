@@ -14,6 +14,8 @@ pub mod limits;
 pub mod locked_memory;
 pub mod net;
 mod probe;
+#[doc(hidden)]
+pub mod ring;
 mod selection;
 mod task;
 mod timer;

@@ -1,14 +1,17 @@
 //! Stream sockets on the executor of this thread. Both back ends wait for readiness, and then make a non-blocking call.
 use crate::Backend;
+use crate::ring::socket::{self, RingStream};
+use crate::ring::state::Ring;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::AcceptedTcpStream;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use nix::sys::socket::{MsgFlags, recv};
+use nix::sys::socket::{MsgFlags, recv, send};
 use socket2::{SockRef, Socket};
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::unix::AsyncFd;
@@ -17,6 +20,7 @@ use tokio::io::unix::AsyncFd;
 pub struct Stream(StreamKind);
 
 enum StreamKind {
+    Ring(RingStream),
     IoUring(glommio::net::TcpStream),
     Epoll(AsyncFd<Socket>),
 }
@@ -30,11 +34,14 @@ impl From<glommio::net::TcpStream> for Stream {
 impl Stream {
     /// Connects to `peer` within the timeout `limit`, which must not be zero.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
+        let timed_out = || io::Error::new(ErrorKind::TimedOut, "connection timed out");
+        if let Some(ring) = Ring::current() {
+            return Self::adopt(crate::timeout(limit, socket::connect(ring, peer)).await.ok_or_else(timed_out)??);
+        }
         match Backend::current() {
             Backend::IoUring => Ok(glommio::net::TcpStream::connect_timeout(peer, limit).await?.into()),
             Backend::Epoll => {
                 let stream = crate::timeout(limit, tokio::net::TcpStream::connect(peer)).await;
-                let timed_out = || io::Error::new(ErrorKind::TimedOut, "connection timed out");
                 Self::adopt(stream.ok_or_else(timed_out)??.into_std()?.into())
             }
         }
@@ -42,6 +49,9 @@ impl Stream {
 
     /// Takes over a connected socket.
     pub fn adopt(socket: OwnedFd) -> io::Result<Self> {
+        if let Some(ring) = Ring::current() {
+            return Ok(Stream(StreamKind::Ring(RingStream::new(ring, socket.into()))));
+        }
         Ok(Stream(match Backend::current() {
             // SAFETY: `into_raw_fd` gives up the only ownership of the socket, and the glommio stream takes it over.
             Backend::IoUring => StreamKind::IoUring(unsafe { FromRawFd::from_raw_fd(socket.into_raw_fd()) }),
@@ -67,6 +77,7 @@ impl Stream {
 impl AsFd for Stream {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.0 {
+            StreamKind::Ring(stream) => stream.socket.as_fd(),
             // SAFETY: the stream owns the descriptor, and is borrowed for as long as the result lives.
             StreamKind::IoUring(stream) => unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) },
             StreamKind::Epoll(socket) => socket.as_fd(),
@@ -78,6 +89,7 @@ impl AsyncRead for Stream {
     #[inline]
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         match &mut self.0 {
+            StreamKind::Ring(stream) => stream.poll_receive(cx, buf),
             StreamKind::IoUring(stream) => Pin::new(stream).poll_read(cx, buf),
             StreamKind::Epoll(socket) => poll_receive(socket, cx, buf),
         }
@@ -88,7 +100,14 @@ impl AsyncWrite for Stream {
     #[inline]
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.0 {
-            StreamKind::IoUring(stream) => Pin::new(stream).poll_write(cx, buf),
+            StreamKind::Ring(stream) => stream.poll_send(cx, buf),
+            // glommio's send lacks `MSG_NOSIGNAL`, so it is called only to wait for a full socket.
+            StreamKind::IoUring(stream) => {
+                match send(stream.as_raw_fd(), buf, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
+                    Err(nix::Error::EAGAIN) => Pin::new(stream).poll_write(cx, buf),
+                    sent => Poll::Ready(Ok(sent?)),
+                }
+            }
             StreamKind::Epoll(socket) => poll_send(socket, cx, buf),
         }
     }
@@ -130,6 +149,7 @@ fn poll_send(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &[u8]) -> Poll
 pub struct Listener(ListenerKind);
 
 enum ListenerKind {
+    Ring(Rc<Ring>, std::net::TcpListener),
     IoUring(glommio::net::TcpListener),
     Epoll(tokio::net::TcpListener),
 }
@@ -137,6 +157,10 @@ enum ListenerKind {
 impl Listener {
     /// Takes over a listening socket.
     pub fn adopt(socket: std::net::TcpListener) -> io::Result<Self> {
+        if let Some(ring) = Ring::current() {
+            socket.set_nonblocking(true)?;
+            return Ok(Listener(ListenerKind::Ring(ring, socket)));
+        }
         // Set the blocking mode for both back ends, because the socket may be inherited from a process with the other
         // back end.
         socket.set_nonblocking(Backend::current() == Backend::Epoll)?;
@@ -147,8 +171,15 @@ impl Listener {
         }))
     }
 
+    /// If the future is dropped, a waiting connection stays in the backlog. Only on glommio's own rings can the kernel
+    /// have accepted it already, and then it is never served.
     pub async fn accept(&self) -> io::Result<Accepted> {
         Ok(match &self.0 {
+            ListenerKind::Ring(ring, listener) => {
+                let descriptor = socket::accept(ring, listener).await?.into_raw_fd();
+                // SAFETY: as in `descriptor_of`.
+                Accepted::IoUring(unsafe { std::mem::transmute::<RawFd, AcceptedTcpStream>(descriptor) })
+            }
             ListenerKind::IoUring(listener) => Accepted::IoUring(close_on_exec(listener.shared_accept().await?)),
             ListenerKind::Epoll(listener) => Accepted::Epoll(listener.accept().await?.0.into_std()?.into()),
         })
@@ -158,11 +189,14 @@ impl Listener {
 /// Sets `FD_CLOEXEC`, because glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts
 /// itself would keep such a socket open and never serve it, so its client would wait instead of reconnecting.
 fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
+    fcntl(descriptor_of(accepted), FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
+    accepted
+}
+
+fn descriptor_of(accepted: AcceptedTcpStream) -> RawFd {
     // SAFETY: in the pinned version of glommio, the type is `Copy` and its only field is the descriptor, which it
     // offers no way to read. `transmute` checks that the sizes are equal.
-    let descriptor = unsafe { std::mem::transmute::<AcceptedTcpStream, RawFd>(accepted) };
-    fcntl(descriptor, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
-    accepted
+    unsafe { std::mem::transmute::<AcceptedTcpStream, RawFd>(accepted) }
 }
 
 /// An accepted socket that can still move to another thread. Call [`Accepted::bind_to_executor`] even to discard it,
@@ -176,7 +210,8 @@ impl Accepted {
     /// Attaches the socket to this thread's executor, which must have the listener's back end.
     pub fn bind_to_executor(self) -> io::Result<Stream> {
         match self {
-            Accepted::IoUring(accepted) => Ok(accepted.bind_to_executor().into()),
+            // SAFETY: this value is the descriptor's owner, and is consumed.
+            Accepted::IoUring(accepted) => Stream::adopt(unsafe { OwnedFd::from_raw_fd(descriptor_of(accepted)) }),
             Accepted::Epoll(socket) => Stream::adopt(socket),
         }
     }

@@ -1,5 +1,6 @@
 //! Tasks on the executor of this thread.
 use crate::Backend;
+use crate::ring::{self, tracked::Tracked};
 use glommio::{Latency, Shares, TaskQueueHandle};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
@@ -15,7 +16,7 @@ pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Tas
 #[inline(never)]
 fn spawn_boxed<T: 'static>(future: BoxedFuture<T>) -> Task<T> {
     Task(match Backend::current() {
-        Backend::IoUring => Either::IoUring(glommio::spawn_local(future)),
+        Backend::IoUring => Either::IoUring(glommio::spawn_local(Tracked::new(future))),
         Backend::Epoll => Either::Epoll(CancelOnDrop(EpollTask::start(future))),
     })
 }
@@ -25,7 +26,7 @@ fn spawn_boxed<T: 'static>(future: BoxedFuture<T>) -> Task<T> {
 #[inline]
 pub fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     match Backend::current() {
-        Backend::IoUring => Task(Either::IoUring(glommio::spawn_local(future))),
+        Backend::IoUring => Task(Either::IoUring(glommio::spawn_local(Tracked::new(future)))),
         Backend::Epoll => spawn_local(future),
     }
 }
@@ -147,13 +148,16 @@ impl<T> Drop for CancelOnDrop<T> {
     }
 }
 
-/// A queue for tasks that should get only a small share of the CPU when they compete with others. tokio has no shares,
-/// so on epoll they are ordinary tasks.
+/// A queue for tasks that should get only a small share of the CPU when they compete with others. They are ordinary
+/// tasks on epoll, since tokio has no shares, and with a shard's own ring, whose driver watches only one queue.
 pub struct Background(Option<TaskQueueHandle>);
 
 impl Background {
     /// Creates a queue on this thread's executor.
     pub fn create() -> Self {
+        if ring::is_present() {
+            return Background(Some(TaskQueueHandle::default()));
+        }
         let create = || glommio::executor().create_task_queue(Shares::Static(100), Latency::NotImportant, "background");
         Background((Backend::current() == Backend::IoUring).then(create))
     }
@@ -162,7 +166,9 @@ impl Background {
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) {
         let future: BoxedFuture<()> = Box::pin(future);
         match self.0 {
-            Some(queue) => drop(glommio::spawn_local_into(future, queue).expect("the queue is never removed").detach()),
+            Some(queue) => drop(
+                glommio::spawn_local_into(Tracked::new(future), queue).expect("the queue is never removed").detach(),
+            ),
             None => drop(tokio::task::spawn_local(future)),
         }
     }

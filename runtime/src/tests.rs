@@ -1,4 +1,4 @@
-//! Each test runs on both back ends, which must behave alike.
+//! Each test runs on both back ends, and on io_uring with and without a ring of its own. All must behave alike.
 use crate::net::{Listener, Stream};
 use crate::*;
 use futures_lite::future::{pending, poll_once, zip};
@@ -26,12 +26,15 @@ fn backends() -> impl Iterator<Item = Backend> {
 }
 
 fn on_both<F: Future<Output = ()> + 'static>(test: fn() -> F) {
-    for backend in backends() {
+    let with_own_ring = backends().filter(|backend| *backend == Backend::IoUring).map(|backend| (backend, true));
+    for (backend, has_own_ring) in backends().map(|backend| (backend, false)).chain(with_own_ring) {
         let work = move || async move {
             assert_eq!(Backend::current(), backend);
             timeout(LONG, test()).await.expect("the test hangs");
         };
-        Executor::new(backend, "test").rings(64, 64 << 10).run(work).unwrap_or_else(|e| panic!("{backend:?}: {e}"));
+        let executor = Executor::new(backend, "test").rings(64, 64 << 10);
+        let executor = if has_own_ring { executor.own_ring() } else { executor };
+        executor.run(work).unwrap_or_else(|e| panic!("{backend:?}, own ring: {has_own_ring}: {e}"));
     }
 }
 

@@ -1,6 +1,9 @@
 //! Timers, and yields to other tasks and to I/O.
 use crate::Backend;
-use futures_lite::future::{or, poll_once};
+use crate::ring::deadline::Deadline;
+use crate::ring::driver::{poll_glommio, until_woken};
+use crate::ring::state::Ring;
+use futures_lite::future::or;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,6 +14,7 @@ use std::time::Duration;
 pub struct Timer(Kind);
 
 enum Kind {
+    Ring(Deadline),
     IoUring(glommio::timer::Timer),
     Epoll(Pin<Box<tokio::time::Sleep>>),
     /// A timer with a zero duration on epoll. It is ready at once, whereas tokio's timer would wait until its next
@@ -21,6 +25,9 @@ enum Kind {
 impl Timer {
     #[inline]
     pub fn new(duration: Duration) -> Self {
+        if let Some(ring) = Ring::current() {
+            return Timer(Kind::Ring(Deadline::after(ring, duration)));
+        }
         Timer(match Backend::current() {
             Backend::IoUring => Kind::IoUring(glommio::timer::Timer::new(duration)),
             Backend::Epoll if duration.is_zero() => Kind::Elapsed,
@@ -35,6 +42,7 @@ impl Future for Timer {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         match &mut self.0 {
+            Kind::Ring(deadline) => deadline.poll(cx),
             Kind::IoUring(timer) => Pin::new(timer).poll(cx).map(drop),
             Kind::Epoll(timer) => timer.as_mut().poll(cx),
             Kind::Elapsed => Poll::Ready(()),
@@ -73,18 +81,11 @@ pub async fn yield_if_needed() {
 /// Yields until the executor has submitted pending I/O and woken the tasks whose I/O is complete. Call it in loops that
 /// might otherwise never suspend. It returns early if another future of the same task is woken first, and on epoll if
 /// it is the first wait of a new task.
-///
-/// glommio's own yields do no I/O: while any task is runnable, it neither submits nor reaps until its preemption timer
-/// fires after 100 ms.
 pub async fn yield_to_io() {
     if Backend::current() == Backend::Epoll {
         return tokio::task::yield_now().await;
     }
-    // glommio fires timers when it polls its rings, but a timer that is already due completes without being registered.
-    // So register a long timer first, and then reset it to zero.
-    let mut timer = glommio::timer::Timer::new(Duration::from_secs(3600));
-    poll_once(&mut timer).await;
-    timer.reset(Duration::ZERO);
-    let mut woken = false;
-    poll_fn(|_| if std::mem::replace(&mut woken, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+    let Some(ring) = Ring::current() else { return poll_glommio().await };
+    ring.wake_after_io(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+    until_woken().await;
 }

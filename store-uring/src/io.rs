@@ -4,6 +4,7 @@ pub mod blocks;
 mod cached_reads;
 pub mod direct;
 pub mod glommio;
+mod on_ring;
 mod pages;
 mod plain;
 #[cfg(not(feature = "seeded-bugs"))]

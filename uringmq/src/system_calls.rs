@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 use uringmq_broker::machine::COOPERATIVE_RINGS;
 
 const COOP_TASKRUN: u32 = 1 << 8;
+/// The flag of a wait with a timeout, which is one for a shard's own ring and not glommio's.
+const EXT_ARG: u32 = 1 << 3;
 /// The byte offset of `flags` in `struct io_uring_params`.
 const FLAGS_AT: usize = 8;
 const PRIVATE_EXPEDITED: libc::c_long = 1 << 3;
@@ -66,7 +68,7 @@ pub unsafe extern "C" fn syscall(
         }
     }
     // The numbers of entries to submit and to await have 32 bits; the rest of their registers is arbitrary.
-    if number == libc::SYS_io_uring_enter && b as u32 == 0 && c as u32 > 0 {
+    if number == libc::SYS_io_uring_enter && b as u32 == 0 && c as u32 > 0 && d as u32 & EXT_ARG == 0 {
         let mut result = -libc::c_long::from(libc::EINTR);
         if WOKEN.get().is_some_and(|woken| woken.elapsed() < AWAKE_MAX) {
             // SAFETY: the caller guarantees that the arguments are valid for this system call.

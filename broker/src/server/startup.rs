@@ -55,7 +55,7 @@ use uringmq_store::open::Opened;
 use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
 use uringmq_tier::Tier;
 
-const RING_DEPTH: usize = 512;
+const RING_DEPTH: usize = 256;
 const OWN_PORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Starts another server on shard 0, such as the NameServer in standalone mode. The future resolves once it is serving,

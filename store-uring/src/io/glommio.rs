@@ -1,5 +1,6 @@
 //! Production I/O, with O_DIRECT for the commit log: glommio's files on an io_uring executor, and plain files on an
-//! epoll executor. Used by every role; everything it creates stays on its core.
+//! epoll executor. A shard reads, writes and syncs glommio's files on its own ring. Used by every role; everything it
+//! creates stays on its core.
 //!
 //! Workarounds for glommio 0.9.0, based on reading its 2024 sources:
 //! - Opening a `DmaFile` unwraps a `statfs` by path, so a concurrently removed file would abort the process. It also
@@ -16,7 +17,7 @@
 use super::direct::{self, by_descriptor};
 use super::pages::Pages;
 use super::plain::PlainFile;
-use super::{Access, File, Io, Metadata, Open, Space};
+use super::{Access, File, Io, Metadata, Open, Space, on_ring};
 use glommio::GlommioError;
 use glommio::io::{BufferedFile, DmaBuffer, DmaFile, OpenOptions, ReadResult};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -31,6 +32,7 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
+use uringmq_runtime::ring::{self, on_glommio};
 use uringmq_runtime::{Backend, blocking};
 
 /// A recorded file operation. `seq` gives the order in which this shard observed it.
@@ -153,8 +155,8 @@ impl Io for GlommioIo {
             Access::Create => _ = options.create(true),
             Access::CreateNew => _ = options.create_new(true),
         }
-        let pinned = options.buffered_open(&path).await.map_err(os_error)?;
-        let kind = if how.direct { Kind::Direct(as_direct(pinned).await?) } else { Kind::Buffered(pinned) };
+        let pinned = on_glommio(options.buffered_open(&path)).await.map_err(os_error)?;
+        let kind = if how.direct { Kind::Direct(on_glommio(as_direct(pinned)).await?) } else { Kind::Buffered(pinned) };
         Ok(self.file(kind, path))
     }
 
@@ -279,7 +281,16 @@ impl Kind {
         match self {
             Kind::Direct(file) => {
                 let dma = buf.into_dma(file);
-                (file.write_rc_at(dma.clone(), at).await.map_err(os_error), GlommioBuf(Memory::Dma(dma)))
+                let wrote = if ring::is_present() {
+                    on_ring::write_direct(file.as_raw_fd(), at, dma.clone()).await
+                } else {
+                    file.write_rc_at(dma.clone(), at).await.map_err(os_error)
+                };
+                (wrote, GlommioBuf(Memory::Dma(dma)))
+            }
+            Kind::Buffered(file) if ring::is_present() => {
+                let (wrote, bytes) = on_ring::write_buffered(file.as_raw_fd(), at, buf.into_bytes()).await;
+                (wrote, GlommioBuf(Memory::Bytes(bytes)))
             }
             // glommio's buffered write consumes its vector, so pass a copy.
             Kind::Buffered(file) => (file.write_at(buf.as_ref().to_vec(), at).await.map_err(os_error), buf),
@@ -301,8 +312,8 @@ impl Kind {
         }
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(libc::O_DSYNC);
-        let opened = options.buffered_open(by_descriptor(self.descriptor())).await.map_err(os_error)?;
-        as_direct(opened).await.map(Kind::Direct)
+        let opened = on_glommio(options.buffered_open(by_descriptor(self.descriptor()))).await.map_err(os_error)?;
+        on_glommio(as_direct(opened)).await.map(Kind::Direct)
     }
 }
 
@@ -442,6 +453,12 @@ impl File for GlommioFile {
 
     async fn read_at(&self, at: u64, bytes: usize) -> io::Result<GlommioBuf> {
         Ok(GlommioBuf(match &self.kind {
+            Kind::Direct(file) if ring::is_present() => {
+                Memory::Pages(on_ring::read_direct(file.as_raw_fd(), at, bytes).await?)
+            }
+            Kind::Buffered(file) if ring::is_present() => {
+                Memory::Bytes(on_ring::read_buffered(file.as_raw_fd(), at, bytes).await?)
+            }
             Kind::Direct(file) => Memory::Read(file.read_at_aligned(at, bytes).await.map_err(os_error)?),
             Kind::Buffered(file) => Memory::Read(file.read_at(at, bytes).await.map_err(os_error)?),
             Kind::Plain(file) if file.is_direct => Memory::Pages(file.read_direct(at, bytes).await?),
@@ -467,8 +484,8 @@ impl File for GlommioFile {
         let added = bytes.saturating_sub(self.len().await?);
         self.change(move |file| super::space::require(file.as_fd(), added)).await?;
         let allocated = match &self.kind {
-            Kind::Direct(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
-            Kind::Buffered(file) => file.pre_allocate(bytes, false).await.map_err(os_error),
+            Kind::Direct(file) => on_glommio(file.pre_allocate(bytes, false)).await.map_err(os_error),
+            Kind::Buffered(file) => on_glommio(file.pre_allocate(bytes, false)).await.map_err(os_error),
             Kind::Plain(_) => self.fallocate(0, 0, bytes).await,
         };
         match allocated {
@@ -500,11 +517,11 @@ impl File for GlommioFile {
     async fn datasync(&self) -> io::Result<()> {
         self.note(OpKind::SyncStart, 0, 0);
         match &self.kind {
-            Kind::Direct(file) => file.fdatasync().await,
-            Kind::Buffered(file) => file.fdatasync().await,
-            Kind::Plain(file) => file.change(std::fs::File::sync_data).await.map_err(GlommioError::IoError),
+            Kind::Plain(file) => file.change(std::fs::File::sync_data).await?,
+            kind if ring::is_present() => on_ring::sync_data(kind.descriptor()).await?,
+            Kind::Direct(file) => file.fdatasync().await.map_err(os_error)?,
+            Kind::Buffered(file) => file.fdatasync().await.map_err(os_error)?,
         }
-        .map_err(os_error)?;
         self.note(OpKind::SyncEnd, 0, 0);
         Ok(())
     }

@@ -44,19 +44,29 @@ impl Pages {
 
     /// Fills this empty buffer with `bytes` of `file` from position `at`, or fewer at the end of the file. Blocks.
     pub(super) fn read_from(&mut self, file: &File, at: u64, bytes: usize) -> io::Result<()> {
-        assert!(self.pages.is_empty() && bytes <= self.pages.capacity() * ALIGN);
-        let start = self.pages.as_mut_ptr().cast::<u8>();
-        // SAFETY: the allocation has space for `bytes`, as asserted.
-        let read = unsafe { libc::pread(file.as_raw_fd(), start.cast(), bytes, at as i64) };
-        let read = usize::try_from(read).map_err(|_| io::Error::last_os_error())?;
-        // SAFETY: the kernel has filled the first `read` bytes, and the rest of their last page is filled here. That
-        // page is within the capacity, because `read` is at most `bytes`.
+        // SAFETY: the allocation has space for `bytes`, and the result says how many of them the kernel has filled.
         unsafe {
-            start.add(read).write_bytes(0, read.next_multiple_of(ALIGN) - read);
-            self.pages.set_len(read.div_ceil(ALIGN));
+            let read = libc::pread(file.as_raw_fd(), self.space_for(bytes).cast(), bytes, at as i64);
+            self.set_filled(usize::try_from(read).map_err(|_| io::Error::last_os_error())?);
         }
-        self.bytes = read;
         Ok(())
+    }
+
+    /// Returns the address at which `bytes` can be read into this empty buffer.
+    pub(super) fn space_for(&mut self, bytes: usize) -> *mut u8 {
+        assert!(self.pages.is_empty() && bytes <= self.pages.capacity() * ALIGN);
+        self.pages.as_mut_ptr().cast()
+    }
+
+    /// # Safety
+    /// The first `bytes` at [`Pages::space_for`] must have been written.
+    pub(super) unsafe fn set_filled(&mut self, bytes: usize) {
+        // SAFETY: the rest of the last page is filled here. `space_for` asserts that it is within the capacity.
+        unsafe {
+            self.space_for(bytes).add(bytes).write_bytes(0, bytes.next_multiple_of(ALIGN) - bytes);
+            self.pages.set_len(bytes.div_ceil(ALIGN));
+        }
+        self.bytes = bytes;
     }
 
     pub(super) fn truncate(&mut self, bytes: usize) {

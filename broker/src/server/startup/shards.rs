@@ -28,6 +28,7 @@ pub(super) fn run_shards(
         let (running, runs) = flume::bounded(1);
         let thread = executor(&parts.config, &format!("shard-{id}"))
             .cpu(pinned_to.map(|cores| cores.cpus[id as usize]))
+            .own_ring()
             .spin_before_park(spin)
             .spawn(move || {
                 let _ = running.send(()); // cannot fail: the main thread waits on `runs` below

@@ -1,0 +1,96 @@
+//! Sockets whose readiness the ring reports. The data moves by plain calls, so the ring never holds bytes of a connection
+//! that is paused or handed over.
+use super::request::Request;
+use super::state::Ring;
+use nix::sys::socket::{MsgFlags, recv};
+use socket2::{Domain, Socket, Type};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+/// The events after which a read never waits again.
+const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
+
+pub(crate) struct RingStream {
+    // The polls come first, so that they are dropped before the socket.
+    readable: Option<Request>,
+    writable: Option<Request>,
+    pub(crate) socket: Socket,
+    ring: Rc<Ring>,
+    /// Whether the last read emptied the socket.
+    is_drained: bool,
+    has_ended: bool,
+}
+
+impl RingStream {
+    pub(crate) fn new(ring: Rc<Ring>, socket: Socket) -> Self {
+        RingStream { readable: None, writable: None, socket, ring, is_drained: false, has_ended: false }
+    }
+
+    pub(crate) fn poll_receive(&mut self, cx: &Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        loop {
+            if self.is_drained {
+                ready!(self.poll_readable(cx));
+            }
+            match recv(self.socket.as_raw_fd(), buf, MsgFlags::MSG_DONTWAIT) {
+                Err(nix::Error::EAGAIN) => self.is_drained = true,
+                read => {
+                    self.is_drained = !self.has_ended && read.is_ok_and(|bytes| (1..buf.len()).contains(&bytes));
+                    return Poll::Ready(Ok(read?));
+                }
+            }
+        }
+    }
+
+    fn poll_readable(&mut self, cx: &Context<'_>) -> Poll<()> {
+        let start =
+            || Request::events(self.ring.clone(), self.socket.as_raw_fd(), libc::POLLIN | libc::POLLRDHUP, true);
+        let poll = self.readable.get_or_insert_with(start);
+        let events = ready!(poll.poll(cx));
+        self.has_ended |= events > 0 && events & ENDED != 0;
+        if poll.is_finished() {
+            self.readable = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// Tries to send before it waits, because callers take `Pending` to mean that the socket is full.
+    pub(crate) fn poll_send(&mut self, cx: &Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            match self.socket.send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                sent => return Poll::Ready(sent),
+            }
+            // Multishot, because the kernel also reports a peer's half-close to every poll. A new poll would report it
+            // again at once, and the caller would spin until the peer reads.
+            let start = || Request::events(self.ring.clone(), self.socket.as_raw_fd(), libc::POLLOUT, true);
+            let poll = self.writable.get_or_insert_with(start);
+            ready!(poll.poll(cx));
+            if poll.is_finished() {
+                self.writable = None;
+            }
+        }
+    }
+}
+
+pub(crate) async fn connect(ring: Rc<Ring>, peer: SocketAddr) -> io::Result<OwnedFd> {
+    let socket = Socket::new(Domain::for_address(peer), Type::STREAM.nonblocking(), None)?;
+    match socket.connect(&peer.into()) {
+        Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
+        _ => Request::events(ring, socket.as_raw_fd(), libc::POLLOUT, false).result().await?,
+    };
+    socket.take_error()?.map_or(Ok(socket.into()), Err)
+}
+
+/// Accepts from a non-blocking listener. If the future is dropped, a waiting connection stays in the backlog.
+pub(crate) async fn accept(ring: &Rc<Ring>, listener: &TcpListener) -> io::Result<OwnedFd> {
+    loop {
+        match listener.accept() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            accepted => return Ok(accepted?.0.into()),
+        }
+        Request::events(ring.clone(), listener.as_raw_fd(), libc::POLLIN, false).result().await?;
+    }
+}
