@@ -1,8 +1,8 @@
 //! The read task of a connection. After each read it dispatches all complete frames and keeps the start of the next
 //! one.
 //!
-//! Data is read into the shard's buffer and frames are dispatched from there, so only an incomplete trailing frame is
-//! copied. A large frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for
+//! Data is read into the shard's buffer and frames are dispatched from there, so a trailing frame is copied only if
+//! its rest has not arrived. A large frame is read into a buffer of its own, which grows as the bytes arrive. Once half of the memory for
 //! such frames is used, a frame that has to grow waits until memory for all its remaining bytes can be reserved, so
 //! that half-read frames never block each other.
 use super::Conn;
@@ -11,7 +11,7 @@ use futures_lite::future::or;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use uringmq_net::client::{Decoded, Framing, InvalidFrame};
 use uringmq_proto::frame::FrameError;
@@ -88,7 +88,7 @@ impl<'a, S: Service> Reader<'a, S> {
         }
         if self.held_back {
             let rest = std::mem::take(&mut self.rest);
-            return self.dispatch_frames(&rest);
+            return self.dispatch_and_keep(&rest);
         }
         let small_bytes = (self.conn.limits().read_bytes / 4).min(self.read_bytes());
         if self.need > small_bytes { self.read_large().await } else { self.read_small().await }
@@ -118,12 +118,12 @@ impl<'a, S: Service> Reader<'a, S> {
             Ok(_) if !self.conn.is_open() => Err(End::Closing),
             Ok(got) => {
                 scratch[..kept].copy_from_slice(&self.rest);
-                self.dispatch_frames(&scratch[..kept + got]).map(|()| got)
+                poll_fn(|cx| Poll::Ready(self.dispatch_read(cx, &mut scratch, kept + got))).await.map(|more| got + more)
             }
             Err(end) => Err(end),
         };
         shared.put_scratch(scratch);
-        if dispatched? == read_bytes {
+        if dispatched? >= read_bytes {
             if read_bytes < self.conn.limits().read_bytes {
                 shared.requests.account.pool().record_shortage();
             }
@@ -131,6 +131,23 @@ impl<'a, S: Service> Reader<'a, S> {
             yield_to_io().await;
         }
         Ok(())
+    }
+
+    /// Dispatches the first `filled` bytes of the shard's buffer. If a full read has cut a frame, the socket probably has
+    /// its rest, so that is read into the same buffer. Returns the number of bytes that this adds.
+    fn dispatch_read(&mut self, cx: &mut Context<'_>, scratch: &mut Vec<u8>, filled: usize) -> Result<usize, End> {
+        let at = self.dispatch_frames(&scratch[..filled])?;
+        let most = self.conn.limits().read_bytes;
+        if filled >= most && (FREE_BYTES..=most).contains(&self.need) {
+            let end = at + self.need;
+            scratch.resize(scratch.len().max(end), 0);
+            if let Poll::Ready(read) = self.conn.poll_read(cx, &mut scratch[filled..end]) {
+                let more = received(read)?;
+                return self.dispatch_and_keep(&scratch[at..filled + more]).map(|()| more);
+            }
+        }
+        self.keep(&scratch[at..filled]);
+        Ok(0)
     }
 
     async fn read_large(&mut self) -> Result<(), End> {
@@ -159,7 +176,7 @@ impl<'a, S: Service> Reader<'a, S> {
             }
         }
         self.conn.set_frame_since(None);
-        let dispatched = self.dispatch_frames(&frame);
+        let dispatched = self.dispatch_and_keep(&frame);
         drop((frame, whole));
         yield_to_io().await;
         dispatched
@@ -190,8 +207,14 @@ impl<'a, S: Service> Reader<'a, S> {
         .await
     }
 
-    /// Dispatches the complete frames in `buf` until reading must pause, and buffers the remaining bytes.
-    fn dispatch_frames(&mut self, buf: &[u8]) -> Result<(), End> {
+    fn dispatch_and_keep(&mut self, buf: &[u8]) -> Result<(), End> {
+        let at = self.dispatch_frames(buf)?;
+        self.keep(&buf[at..]);
+        Ok(())
+    }
+
+    /// Dispatches the complete frames in `buf` until reading must pause, and returns their length.
+    fn dispatch_frames(&mut self, buf: &[u8]) -> Result<usize, End> {
         let (mut at, mut dispatched) = (0, false);
         self.need = 0;
         self.held_back = false;
@@ -228,9 +251,7 @@ impl<'a, S: Service> Reader<'a, S> {
         if dispatched {
             self.service.on_turn(self.conn);
         }
-        outcome?;
-        self.keep(&buf[at..]);
-        Ok(())
+        outcome.map(|()| at)
     }
 
     fn keep(&mut self, rest: &[u8]) {
