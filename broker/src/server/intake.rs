@@ -59,7 +59,7 @@ impl Service for BrokerService {
     }
 
     fn on_turn(&self, _: &Rc<Conn>) {
-        self.shard.push_appends();
+        self.shard.push_appends_after_reads();
     }
 
     fn on_close(&self, conn: &Rc<Conn>) {

@@ -34,6 +34,8 @@ use uringmq_store::{StoreError, dispatch};
 /// if one more send as large as the last would exceed this size. Beyond it the buffer's capacity would double. The tail
 /// cache keeps these buffers, and would have to copy one that is half empty so as not to waste its memory.
 const GROUP_BYTES: usize = 256 * 1024;
+/// A send of this size has an `AppendGroup` to itself.
+const OWN_GROUP_BYTES: usize = 24 * 1024;
 #[deprecated = "the limit is a share of memoryLimitBytes"]
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The memory overhead of one unacknowledged append, excluding its records.
@@ -92,6 +94,8 @@ pub struct Appends {
     pub(crate) memory: Account,
     /// The cached wall-clock time for all sends of this event loop iteration.
     cached_now_ms: Cell<Option<i64>>,
+    /// Whether a call of `push_appends` is queued behind the connections that are ready.
+    is_push_queued: Cell<bool>,
     spare: RefCell<Vec<Vec<u8>>>,
     delay_levels_ms: Vec<u64>,
     /// The properties that every single send gets: region, trace switch, cluster.
@@ -106,6 +110,7 @@ impl Appends {
             in_flight_bytes: Cell::new(0),
             memory: Account::default(),
             cached_now_ms: Cell::new(None),
+            is_push_queued: Cell::new(false),
             spare: RefCell::default(),
             delay_levels_ms,
             stamp,
@@ -376,7 +381,7 @@ impl<'s> RunBuilder<'s> {
         self.start.at = at; // so that `drop` rolls nothing back
         self.start.first_record = first_record;
         self.start.late.first_light = first_light;
-        at as usize + bytes > GROUP_BYTES
+        at as usize + bytes > GROUP_BYTES || bytes >= OWN_GROUP_BYTES
     }
 
     fn roll_back(&mut self) {
@@ -456,6 +461,31 @@ impl Shard {
             self.stages.took(Stage::Gather, group.stamps.pushed - group.stamps.begun);
             self.mesh.push(self.writer_shard, Msg::Append(group));
         }
+    }
+
+    /// Ends a socket read. The group goes to the writer once the other readable connections have added their records.
+    pub(crate) fn push_appends_after_reads(&self) {
+        self.appends.cached_now_ms.set(None);
+        let has_runs = self.appends.group.borrow().as_ref().is_some_and(|group| !group.runs.is_empty());
+        if has_runs && !self.appends.is_push_queued.replace(true) {
+            let push = |shard: Rc<Shard>| {
+                shard.appends.is_push_queued.set(false);
+                shard.push_appends();
+            };
+            self.mesh.push(self.id, Msg::Run(Box::new(push)));
+        }
+    }
+
+    /// Prepares for a send whose records take about `bytes`. A large one gets a group and a buffer of its own size, so
+    /// that it is not copied to grow the buffer, to split the group, or to fit the tail cache.
+    pub(crate) fn expect_send(&self, bytes: usize) {
+        if bytes < OWN_GROUP_BYTES {
+            return;
+        }
+        self.push_appends();
+        let mut slot = self.appends.group.borrow_mut();
+        let group = slot.get_or_insert_with(|| self.appends.new_group(self.id));
+        self.appends.recycle(std::mem::replace(&mut group.bytes, Vec::with_capacity(bytes)));
     }
 
     /// Like `push_appends`, but yields first, so that other ready request tasks can add their records to the same

@@ -18,6 +18,9 @@ use uringmq_proto::types::QueueKey;
 use uringmq_proto::{names, recall};
 use uringmq_runtime::spawn_local;
 
+/// About the most by which a record exceeds its request.
+const RECORD_OVERHEAD_BYTES: usize = 512;
+
 /// Properties of a half message that only the broker may set.
 const SET_ON_HALVES: &[&str] = &[
     prop::REAL_TOPIC,
@@ -210,6 +213,9 @@ fn append(
     encode: impl FnOnce(&mut RunBuilder<'_>, &mut PendingSend) -> Result<(), BrokerError>,
 ) -> Result<(), BrokerError> {
     let Some(mut pending) = pending_send(send, target, uniq_key) else { return Ok(()) };
+    // A quarter more leaves room for the heads of a batch's records, and is not so much that the tail cache copies it.
+    let frame_bytes = send.req.frame.len();
+    send.shard.expect_send(frame_bytes + if send.header.batch { frame_bytes / 4 } else { RECORD_OVERHEAD_BYTES });
     let mut run = RunBuilder::new(send.shard, QueueKey { topic: target.topic.id, queue: target.queue });
     encode(&mut run, &mut pending)?;
     // An Apache broker with `forceVerifyPropCRC` would truncate the log at such a record.
