@@ -16,6 +16,9 @@ const WARM_PIECE_BYTES: u64 = 256 * 1024;
 /// Average write size at which writing zeros ahead of the tail pauses. The zeros spare appends the file system's
 /// conversion of unwritten extents. For writes this large that saves little, and they need the disk's bandwidth.
 const STREAMING_BYTES: u64 = 64 * 1024;
+/// How far an idle log is zeroed ahead if its last writes were that large. The next ones are likely to be large too, and
+/// every zeroed byte would be written twice for nothing.
+const AFTER_STREAMING_BYTES: u64 = 8 << 20;
 
 /// Performs background maintenance of the commit log. All methods may run while a `write` is in flight.
 pub struct Keeper<I: Io> {
@@ -77,7 +80,10 @@ impl<I: Io> Keeper<I> {
         let Some(last) = shared.open.borrow().back().map(|last| last.start + shared.segment_bytes) else {
             return Ok(false);
         };
-        let to = align_down(written + shared.warm_ahead_bytes).min(last);
+        let streaming = shared.write_bytes_mean.get() >= STREAMING_BYTES;
+        let ahead =
+            if streaming { shared.warm_ahead_bytes.min(AFTER_STREAMING_BYTES) } else { shared.warm_ahead_bytes };
+        let to = align_down(written + ahead).min(last);
         let submitted_to = shared.submitted_to.get();
         if shared.warm_at.get() < submitted_to {
             // Appends have passed the end of the zeroed range. Resume zeroing two batches ahead of them, so that the
@@ -92,7 +98,6 @@ impl<I: Io> Keeper<I> {
         if from - written.min(from) < shared.warm_ahead_bytes / 2 {
             shared.warm_refill.set(true);
         }
-        let streaming = shared.write_bytes_mean.get() >= STREAMING_BYTES;
         let due = (shared.warm_refill.get() && !streaming) || (shared.idle.get() && to - from >= WARM_PIECE_BYTES);
         if !due || shared.warming.get().is_some() {
             return Ok(false);
