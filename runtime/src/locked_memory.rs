@@ -1,11 +1,11 @@
-//! The locked memory that io_uring executors need. The kernel charges each executor's three rings, and its buffers once
-//! per ring they are registered with, against a limit shared by all of a user's processes. The rings are required.
-//! Buffer registration is optional: without it, an executor only does more work per write.
+//! The locked memory that io_uring executors need. The kernel charges each executor's rings, and glommio's buffers once
+//! for each of its three rings, against a limit shared by all of a user's processes. The rings are required. glommio
+//! always tries to register buffers, but works without them.
 use crate::{Unavailable, limits};
 
-/// The buffer memory that each executor registers with io_uring; glommio's default is much larger. If the locked-memory
-/// limit is too low, the executor runs without registering it.
-pub const IO_MEMORY_BYTES: usize = 4 << 20;
+/// The buffer memory that each executor registers with io_uring: the least that glommio accepts. The log is written from
+/// huge pages instead, which is faster.
+pub const IO_MEMORY_BYTES: usize = 64 << 10;
 /// The locked memory for one executor's io_uring rings, rounded up.
 const RINGS_BYTES: u64 = 200 << 10;
 /// The lowest `RLIMIT_MEMLOCK` with which glommio starts.
@@ -57,7 +57,7 @@ pub fn check(executors: usize) -> Result<Option<String>, Unavailable> {
     Ok((limit_bytes < wanted_bytes).then(|| {
         format!(
             "the locked-memory limit is {limit_bytes} bytes; with {wanted_bytes} the buffers of {executors} executors could be \
-             registered with the kernel, which saves work on every write (ulimit -l {}, LimitMEMLOCK= in a systemd unit)",
+             registered with the kernel (ulimit -l {}, LimitMEMLOCK= in a systemd unit)",
             wanted_bytes >> 10
         )
     }))

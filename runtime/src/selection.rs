@@ -76,8 +76,8 @@ impl Selection {
         Some(format!("using epoll instead of io_uring: {why}. Set ioBackend=epoll to accept this without a warning"))
     }
 
-    /// If the locked-memory limit is too low to register buffers with io_uring, returns advice on raising it. Only
-    /// direct I/O gains from registered buffers.
+    /// If the locked-memory limit is too low to register buffers with io_uring, returns advice on raising it. The
+    /// broker does not need them.
     pub fn locked_memory_advice(&self) -> Option<&str> {
         self.advice.as_deref()
     }

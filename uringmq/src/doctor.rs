@@ -42,10 +42,7 @@ fn of_backend(choice: IoBackend, shards: usize) -> Vec<Check> {
     match (selection.backend, selection.fallback_warning()) {
         (Backend::Epoll, Some(warning)) => vec![Check::warn(SUBJECT, warning, "")],
         (Backend::Epoll, None) => vec![Check::ok(SUBJECT, "is not needed, because ioBackend is epoll".to_owned())],
-        (Backend::IoUring, _) => {
-            let advice = selection.locked_memory_advice().map(str::to_owned);
-            vec![to_check(SUBJECT, Ok(None)), to_check("locked memory", Ok(advice))]
-        }
+        (Backend::IoUring, _) => vec![to_check(SUBJECT, Ok(None)), to_check("locked memory", Ok(None))],
     }
 }
 

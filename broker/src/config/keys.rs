@@ -585,7 +585,7 @@ listed_config! {
     /// A table in `config/` whose file and backup are both damaged is moved to `.broken` instead of stopping the start.
     "startWithoutBrokenTables" => start_without_broken_tables: bool = false, Restart;
     /// The maximum number of bytes of one log write, rounded up to a multiple of 4096. With its three extra blocks the
-    /// default fills 512 KiB of registered memory.
+    /// default fills 512 KiB of a huge page.
     "batchBytesMax" => batch_bytes_max: usize = 125 * 4096, Restart;
     /// For experiments: an orderly stop writes the log writer's first million writes, syncs and acknowledgements to
     /// this file.

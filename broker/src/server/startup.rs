@@ -56,6 +56,8 @@ use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
 use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 256;
+/// Enough for the log's writes in flight and the batch that is being filled.
+const WRITE_BUFFERS_BYTES: usize = 10 << 20;
 const OWN_PORT_WAIT: Duration = Duration::from_secs(5);
 
 /// Starts another server on shard 0, such as the NameServer in standalone mode. The future resolves once it is serving,
@@ -149,8 +151,8 @@ fn try_run(
     let (_lock, users) = lock_store(&mut config, selection)?;
     descriptors::share_out(shards);
     listener::configure_connections(config.connections_max);
-    if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards) {
-        info!(error = %e, "no huge pages for the block cache");
+    if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards + WRITE_BUFFERS_BYTES) {
+        info!(error = %e, "no huge pages for the write buffers and the block cache");
     }
     let (listeners, connections) =
         inherited::take_over().into_iter().partition(|socket| matches!(socket.kind, Kind::Listener(_)));

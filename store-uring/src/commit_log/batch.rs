@@ -4,6 +4,7 @@
 //! Direct writes cover whole 4 KiB blocks, but the log can end inside a block. That partial block stays in memory, and
 //! the next batch rewrites it with the same leading bytes, so a torn sector cannot lose acknowledged data. The rest of
 //! the last block is zeros, which recovery in both UringMQ and the Apache broker treats as the end of the log.
+use crate::io::blocks::BLOCK_BYTES;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{ALIGN, File};
 use std::ops::Range;
@@ -89,25 +90,21 @@ pub(crate) struct Batch<F: File> {
     kept: usize,
     /// Number of record bytes added to this batch.
     placed: usize,
-    /// Size in bytes of the next write buffer, estimated from the previous batch. Always allocating the maximum would
-    /// waste the scarce memory registered with io_uring, since full batches are rare.
+    /// The size of a new write buffer. By default it is a block of a huge page, which reaches the disk in one piece
+    /// instead of one for each 4 KiB.
     capacity: usize,
-    capacity_max: usize,
     segment_bytes: u64,
 }
-
-const CAPACITY_MIN: usize = 64 * 1024;
 
 impl<F: File> Batch<F> {
     /// Creates an empty batch for a log that ends at `end`. `tail` holds the bytes of the log's last partial block.
     pub(crate) fn new(file: &F, end: u64, tail: &[u8], segment_bytes: u64, batch_bytes_max: usize) -> Self {
         // Three extra blocks: for the log's last partial block, which is written again, for the zero padding, and for
         // the end-of-segment blank record.
-        let capacity_max = (batch_bytes_max + 3 * ALIGN).next_multiple_of(ALIGN);
-        let capacity = CAPACITY_MIN.min(capacity_max);
+        let capacity = (batch_bytes_max + 3 * ALIGN).next_multiple_of(ALIGN).min(BLOCK_BYTES);
         let segment_end = end - end % segment_bytes + segment_bytes;
         let part = Part::new(file, capacity, align_down(end), segment_end, tail);
-        Batch { parts: vec![part], kept: tail.len(), placed: 0, capacity, capacity_max, segment_bytes }
+        Batch { parts: vec![part], kept: tail.len(), placed: 0, capacity, segment_bytes }
     }
 
     pub(crate) fn placed(&self) -> usize {
@@ -177,11 +174,6 @@ impl<F: File> Batch<F> {
         self.parts[0].from + self.kept as u64
     }
 
-    /// Sizes the next buffer on the assumption that the next batch is about as large as this one.
-    fn size_next_buffer(&mut self) {
-        self.capacity = (2 * self.placed).next_power_of_two().max(CAPACITY_MIN).min(self.capacity_max);
-    }
-
     /// Takes the buffered bytes, which must lie in one segment, for a pipelined write. The batch continues in a new
     /// buffer that starts with a copy of the last partial 4 KiB block. With `whole_blocks`, that block is left out of
     /// the returned part, so only the next write stores it.
@@ -190,7 +182,6 @@ impl<F: File> Batch<F> {
         assert!(self.parts.is_empty(), "a batch that spans segments cannot be pipelined");
         let from = align_down(part.at());
         let rest = (from - part.from) as usize..part.fill;
-        self.size_next_buffer();
         self.parts.push(Part::new(file, self.capacity, from, part.segment_end, &part.bytes()[rest.clone()]));
         (self.kept, self.placed) = if whole_blocks { (0, rest.len()) } else { (rest.len(), 0) };
         if whole_blocks {
@@ -206,7 +197,6 @@ impl<F: File> Batch<F> {
         let from = align_down(last.at());
         let kept = last.at() - from;
         let begin = (from - last.from) as usize;
-        self.size_next_buffer();
         self.begin_again(file, self.parts.len() - 1, begin..begin + kept as usize);
     }
 

@@ -215,8 +215,7 @@ impl<I: Io> LogReader<I> {
     }
 
     /// Empties the cache if nothing was read since the previous call. Returns the access counter, to be passed as
-    /// `uses` next time. Idle blocks are freed because they may occupy memory registered with io_uring, which log
-    /// writes need more.
+    /// `uses` next time.
     pub fn release_if_idle(&self, uses: u64) -> u64 {
         if self.uses.get() == uses {
             self.clear();

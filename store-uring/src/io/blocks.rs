@@ -1,8 +1,8 @@
-//! Allocates the block cache's buffers from huge pages, which cuts the CPU time of reading a backlog by a fifth: the
-//! kernel pins and maps one page per read instead of 128, and the reader takes no TLB misses. The rest of the process
+//! Allocates the log's write buffers and the block cache's buffers from huge pages. The kernel then pins one page for
+//! each transfer instead of 128, the disk gets it in one piece, and a reader takes no TLB misses. The rest of the process
 //! uses small pages, because zeroing a huge page stalls the thread.
 //!
-//! glommio allocates read buffers itself, so [`WithBlocks`] wraps the global allocator and recognizes them by their
+//! glommio allocates its buffers itself, so [`WithBlocks`] wraps the global allocator and recognizes them by their
 //! layout. A helper thread faults the pages in. While no block is free, buffers come from the inner allocator.
 use super::ALIGN;
 use memmap2::{Advice, MmapMut};
@@ -96,7 +96,7 @@ fn is_block(layout: Layout) -> bool {
     layout.align() == ALIGN && layout.size() == BLOCK_BYTES
 }
 
-/// A global allocator that serves block cache buffers from the huge page arena, and everything else from `A`.
+/// A global allocator that serves buffers of one block from the huge page arena, and everything else from `A`.
 pub struct WithBlocks<A>(pub A);
 
 // SAFETY: an arena block is aligned to its size and is as large as its layout. Its bit in `free` gives it a single

@@ -44,6 +44,8 @@ fn select_backend(config: &BrokerConfig, wanted: usize) -> Result<(Selection, us
     if selection.backend == Backend::Epoll {
         return Ok((selection, wanted));
     }
-    fewer.as_deref().into_iter().chain(selection.locked_memory_advice()).for_each(|text| warn!("{text}"));
+    if let Some(text) = fewer {
+        warn!("{text}");
+    }
     Ok((selection, possible))
 }

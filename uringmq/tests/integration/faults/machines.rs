@@ -34,7 +34,7 @@ fn thirty_two_shards_start_within(kib: u32) {
     let Some(mut server) = with_locked_memory(&format!("machines-32-{kib}"), "shards=32", kib) else { return };
     server.start_stopped();
     server.check_healthy("a start with little locked memory");
-    assert!(server.log().contains("could be registered"), "{}", server.log());
+    assert!(!server.log().contains("locked-memory") && !server.log().contains("os error 12"), "{}", server.log());
 }
 
 #[test]
@@ -42,10 +42,10 @@ fn thirty_two_shards_start_within_the_usual_locked_memory() {
     thirty_two_shards_start_within(8192);
 }
 
-/// With 64 MiB of locked memory, the first shards can register their buffers.
+/// With 7 MiB of locked memory, glommio can register the buffers of only some shards.
 #[test]
 fn registered_buffers_leave_locked_memory_for_the_rings_of_later_shards() {
-    thirty_two_shards_start_within(65_536);
+    thirty_two_shards_start_within(7168);
 }
 
 #[test]
@@ -58,31 +58,6 @@ fn the_default_number_of_shards_follows_the_locked_memory() {
     assert!(cores == 1 || server.log().contains("so 1 shards are started instead of"), "{}", server.log());
     let Some(mut server) = with_locked_memory("machines-too-many", "shards=8\nioBackend=io_uring", 640) else { return };
     assert!(server.refusal().contains("ulimit -l 1800"));
-}
-
-#[test]
-fn the_advised_locked_memory_registers_the_buffers() {
-    let rings_with_buffers = |server: &Server| {
-        let infos = fs::read_dir(format!("/proc/{}/fdinfo", server.pid())).unwrap();
-        let infos = infos.filter_map(|entry| fs::read_to_string(entry.ok()?.path()).ok());
-        infos.filter(|info| info.contains("UserBufs:\t1")).count()
-    };
-    let Some(mut server) = with_locked_memory("machines-advice", "shards=1", 8192) else { return };
-    server.start_stopped();
-    assert_eq!(rings_with_buffers(&server), 0);
-    let log = server.log();
-    let advised = log.split_once("ulimit -l ").and_then(|(_, rest)| rest.split(',').next()?.parse().ok()).expect(&log);
-    // If the limit cannot be raised that far, run as root, which is exempt from it, to check that the buffers are
-    // registered.
-    let limited =
-        machine_allows_locked_memory(advised).then(|| with_locked_memory("machines-advised", "shards=1", advised));
-    let mut server = limited.flatten().unwrap_or_else(|| Server::stopped("machines-advised", "shards=1"));
-    server.start_stopped();
-    if !server.log().contains("locked-memory") {
-        // The kernel omits the `UserBufs` line from `fdinfo` while a ring is busy.
-        assert!(eventually(|| rings_with_buffers(&server) == 3), "{}", server.log());
-    }
-    assert!(advised > 3 * 4096, "4 MiB for each ring");
 }
 
 #[test]
