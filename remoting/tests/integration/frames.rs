@@ -74,6 +74,22 @@ fn frames_around_and_above_the_read_buffer_arrive_whole() {
 }
 
 #[test]
+fn a_frame_that_a_full_read_cuts_arrives_whole_however_much_of_its_rest_is_there() {
+    const READ_BYTES: usize = 16_384;
+    let server = Server::start(1, Limits { read_bytes: READ_BYTES, ..Limits::default() });
+    let mut raw = server.connect();
+    let body = |n: i32| Vec::from_iter((n..n + 10_000).map(|at| (at % 251) as u8));
+    let frames = [0, 1, 2].map(|n| request(ECHO, n, &body(n))).concat();
+    for sent in [READ_BYTES, READ_BYTES + 100, frames.len() / 3 * 2, frames.len()] {
+        raw.write(&frames[..sent]);
+        raw.expect_echo(0, &body(0));
+        raw.write(&frames[sent..]);
+        raw.expect_echo(1, &body(1));
+        raw.expect_echo(2, &body(2));
+    }
+}
+
+#[test]
 fn large_frames_wait_for_the_receive_budget() {
     let server = Server::start(1, Limits { receive_budget_bytes: 150_000, ..small_reads() });
     let body = vec![5; 100_000];

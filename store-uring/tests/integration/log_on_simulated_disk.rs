@@ -740,6 +740,35 @@ fn warming_syncs_its_zeros_and_pauses_during_large_writes() {
 }
 
 #[test]
+fn an_idle_log_is_zeroed_only_a_little_after_large_writes() {
+    block_on(async {
+        for (bytes, pieces) in [(200_000, 28..=32), (2000, 60..=64)] {
+            let config = StoreConfig {
+                segment_bytes: 64 << 20,
+                warm_ahead_bytes: 16 << 20,
+                batch_bytes_max: 256 << 10,
+                ..config("/store")
+            };
+            let io = SimIo::new(1, Faults::none());
+            let mut log = open_empty(&io, &config).await;
+            for seed in 0..80 {
+                for _ in 0..20 {
+                    place_one(&mut log, 0, seed, bytes / 20).unwrap();
+                }
+                log.write(false).await.unwrap();
+            }
+            let before = io.counts().writes;
+            log.keeper().mark_idle();
+            for _ in 0..100 {
+                log.keeper().step().await.unwrap();
+            }
+            let written = io.counts().writes - before;
+            assert!(pieces.contains(&written), "{written} pieces after writes of {bytes} bytes");
+        }
+    });
+}
+
+#[test]
 fn a_log_directory_on_its_own_filesystem_holds_its_next_segments() {
     block_on(async {
         let config = config("/store");
