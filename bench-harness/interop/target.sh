@@ -181,7 +181,7 @@ start_apache() {
   export ROCKETMQ_HOME=$1/home
   launch "$1/namesrv.log" 'boot success' "$java" -Xms256m -Xmx256m "${jvm[@]}" \
     org.apache.rocketmq.namesrv.NamesrvStartup -c "$1/namesrv.conf" || return 1
-  launch "$1/broker.log" 'boot success' "$java" -Xms1g -Xmx1g -XX:MaxDirectMemorySize=2g "${jvm[@]}" \
+  launch "$1/broker.log" 'boot success' "$java" -Xm{s,x}"${APACHE_HEAP:-1g}" -XX:MaxDirectMemorySize=2g "${jvm[@]}" \
     org.apache.rocketmq.broker.BrokerStartup -c "$1/broker.conf"
 }
 
