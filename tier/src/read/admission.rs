@@ -11,7 +11,7 @@ use crate::format::object::ObjectId;
 use crate::format::row::QueueId;
 use crate::format::section::Section;
 use hashbrown::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
@@ -77,6 +77,8 @@ struct Holds {
 pub(crate) struct Admission {
     cache: Arc<Cache>,
     holds: Mutex<Holds>,
+    /// The length of `Holds::readers`, which every sequential read needs.
+    readers: AtomicUsize,
     /// While few readers wait, one at a time reads without a hold. Otherwise a tool that visits many queues in turn
     /// would wait for its own holds.
     unheld: Semaphore,
@@ -89,6 +91,7 @@ impl Admission {
         Arc::new(Admission {
             cache,
             holds: Mutex::default(),
+            readers: AtomicUsize::new(0),
             unheld: Semaphore::new(1),
             prefetches: Semaphore::new(PACKS_PREFETCHED_AT_ONCE),
         })
@@ -104,8 +107,8 @@ impl Admission {
     }
 
     /// The memory that one reader may prefetch.
-    pub fn share(self: &Arc<Self>) -> usize {
-        self.bytes(Limit::Prefetch) / (self.holds().readers.len() + 1)
+    pub fn share(&self) -> usize {
+        self.bytes(Limit::Prefetch) / (self.readers.load(Relaxed) + 1)
     }
 
     fn bytes(&self, limit: Limit) -> usize {
@@ -124,6 +127,7 @@ impl Admission {
         let waiters = {
             let mut holds = self.holds();
             holds.readers.insert(reader.queue.clone(), (reader.clone(), Instant::now()));
+            self.readers.store(holds.readers.len(), Relaxed);
             self.admit_or_queue(&mut holds, Waiter { reader: reader.clone(), pack, section, turn });
             holds.waiters.len()
         };
@@ -203,6 +207,7 @@ impl Admission {
             if pruned.elapsed() > WAIT {
                 pruned = Instant::now();
                 holds.readers.retain(|_, (_, asked)| pruned - *asked < IDLE);
+                self.readers.store(holds.readers.len(), Relaxed);
             }
             self.release_passed(&mut holds);
             holds.new_fetches = 0;

@@ -10,14 +10,15 @@ use crate::format::row::{PackSet, QueueId, Row, SPAN_PACKS_MAX};
 use crate::format::section;
 use crate::format::summary::{KeyPart, PAGE_ROWS, RowPage, Summary};
 use crate::format::table::{Page, Pair, Table};
+use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::{Span, State};
+use crate::manifest::timeline::HOUR_MS;
 use crate::replica::Replica;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-const HOUR_MS: i64 = 3_600_000;
 /// The maximum duration of a span, which limits how late messages expire, because a span expires as a whole. A span is
 /// also limited to half of its shortest retention.
 pub(crate) const SPAN_MS_MAX: i64 = 4 * HOUR_MS;
@@ -134,12 +135,12 @@ async fn merge_keys(
 }
 
 /// Treats a missing or damaged pack as having no keys, so that it does not stop all later uploads.
-fn unless_lost<T: Default>(read: Result<T>) -> Result<T> {
-    read.or_else(|error| if error.is_loss() { Ok(T::default()) } else { Err(error) })
-}
-
 async fn key_table(bucket: &Bucket, index: u16, pack: PackRef) -> Result<(u16, ObjectId, Table)> {
-    Ok((index, pack.object.id, unless_lost(fetch_root::<Directory>(bucket, pack.object).await)?.keys))
+    Ok((
+        index,
+        pack.object.id,
+        unless_lost(fetch_root::<Directory>(bucket, pack.object).await)?.unwrap_or_default().keys,
+    ))
 }
 
 async fn pairs_within(
@@ -148,7 +149,9 @@ async fn pairs_within(
     keys: &RangeInclusive<u32>,
 ) -> Result<Vec<Pair>> {
     let mut pairs = Vec::new();
-    for page in unless_lost(fetch::<Page>(bucket, *id, &table.pages(keys)).await)?.into_iter().flatten() {
+    for page in
+        unless_lost(fetch::<Page>(bucket, *id, &table.pages(keys)).await)?.unwrap_or_default().into_iter().flatten()
+    {
         pairs.extend(page.within(keys).map(|(key, _)| (key, *index)));
     }
     pairs.dedup();
