@@ -1,4 +1,6 @@
 //! Replaces lost objects: packs from the commit log, key tables from the packs, and a summary from either.
+mod coverage;
+
 use super::contents;
 use super::fill::Wanted;
 use super::job::{Edit, Job};
@@ -107,8 +109,7 @@ impl Job {
                 packs.push(PackRef { object, log_end, class: Class::of_hours(1), first_ms: 0, last_ms: 0 });
             }
         }
-        // A summary that omits a lost pack would make consumers skip its messages without an error.
-        if packs.len() < (0..SPAN_PACKS_MAX).filter(|pack| span.live.contains(*pack)).count() {
+        if !coverage::is_complete(&self.replica, span, packs.clone()).await? {
             return Err(TierError::Missing(span.summary.id.name().into()));
         }
         let with_round_end = |pack: &PackRef| {

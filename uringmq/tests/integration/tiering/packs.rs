@@ -28,7 +28,7 @@ fn purge(server: &Server, topic: &str) -> (bool, String) {
     admin(server, &format!("{line} --yes"))
 }
 
-fn damage_first_section(object: &Path) {
+pub(super) fn damage_first_section(object: &Path) {
     let mut bytes = std::fs::read(object).unwrap();
     bytes[20] ^= 1;
     std::fs::write(object, bytes).unwrap();
@@ -181,6 +181,41 @@ fn lost_objects_are_uploaded_again_from_the_disk_or_from_the_packs() {
     expire_log(&server);
     ["keys", "summary"].into_iter().for_each(lose);
     assert_restores(&mut server, &sent);
+}
+
+#[test]
+fn a_lost_summary_is_not_rebuilt_without_a_lost_pack() {
+    let (mut server, clock, mut client) = start_with_clock("repair-both", "");
+    keep(&mut client, "Filler", 0);
+    let mut sent = Vec::new();
+    for (number, topic) in (0..).zip(["T", "T", "T", "Gone"]) {
+        sent.extend(send(&mut client, topic, number..number + 1));
+        await_upload(&mut client);
+    }
+    let packs = stored(&server, "pack");
+    expire_log(&server);
+    // The pack of this topic waits for its deletion, and makes up the number of packs.
+    client.delete_topic("Gone");
+    await_snapshot(&mut client);
+    clock.elapse(25 * HOUR).unwrap();
+    assert!(eventually(|| server.log().contains("Gone: 1 (deleted)")));
+    await_snapshot(&mut client);
+    assert!(server.stop().success() && packs[3].exists());
+    stored(&server, "summary").iter().for_each(|summary| delete(summary));
+    for pack in &packs[..3] {
+        let bytes = std::fs::read(pack).unwrap();
+        delete(pack);
+        let failures = |server: &Server| server.log().matches("task=Repair").count();
+        let before = failures(&server);
+        server.start_stopped();
+        assert!(eventually(|| failures(&server) > before));
+        assert!(stored(&server, "summary").is_empty() && !verify(&server).0);
+        server.kill();
+        std::fs::write(pack, bytes).unwrap();
+    }
+    server.start_stopped();
+    assert!(eventually(|| verify(&server).0));
+    assert_replays(&mut server.client(), &sent[..3]);
 }
 
 #[test]

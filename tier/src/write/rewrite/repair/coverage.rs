@@ -1,0 +1,63 @@
+//! Checks that the packs that a listing has found are all that a span had. A summary that omitted a lost pack would make
+//! consumers skip its messages without an error.
+use crate::error::Result;
+use crate::format::block::Block;
+use crate::format::pack::PackRef;
+use crate::format::row::{QueueId, SPAN_PACKS_MAX, Target};
+use crate::manifest::salvage::unless_lost;
+use crate::manifest::state::Span;
+use crate::read::seek::{History, row_in};
+use crate::replica::Replica;
+use crate::write::opt_out::holds_copies;
+use crate::write::rewrite::contents;
+use hashbrown::{HashMap, HashSet};
+
+/// Whether each queue's offsets run without a gap from the span before, through `packs`, to the span after. Where the
+/// offsets prove nothing, as many packs must have unexpired messages as the span has live ones.
+pub(super) async fn is_complete(replica: &Replica, span: Span, mut packs: Vec<PackRef>) -> Result<bool> {
+    let state = replica.state();
+    let rows = state.rows().chain(state.undo.rows());
+    let rows = Vec::from_iter(rows.filter(|(_, row)| !row.is_empty() && row.begins < span.log_end));
+    let previous = state.spans.iter().rfind(|other| other.log_end < span.log_end);
+    let mut ends = HashMap::new();
+    for (id, row) in &rows {
+        let before = match previous {
+            Some(previous) => row_in(&replica.cache, previous, id, row.begins).await?,
+            None => None,
+        };
+        ends.insert((id.clone(), row.begins), before.map_or(0, |before| before.end).max(row.min));
+    }
+    let mut with_gaps = HashSet::<QueueId>::new();
+    let mut needed = HashSet::new();
+    packs.sort_by_key(|pack| pack.log_end);
+    for pack in &packs {
+        let follow = |block: Block| {
+            for (id, slot) in block.all() {
+                let end = state.row_at(id, slot.phy).and_then(|row| ends.get_mut(&(id.clone(), row.begins)));
+                let Some(end) = end.filter(|end| **end < slot.end()) else { continue };
+                with_gaps.extend((slot.offset > *end).then(|| id.clone()));
+                needed.insert(pack.object.id);
+                *end = slot.end();
+            }
+        };
+        contents::each_block(replica.bucket(), pack.object, follow).await?;
+    }
+    let next_span_end = state.spans_after(span.log_end).first().map_or(u64::MAX, |next| next.log_end);
+    let mut is_proven = true;
+    for (queue, row) in rows {
+        let end = ends[&(queue.clone(), row.begins)];
+        let history = History { cache: replica.cache.clone(), state: state.clone(), queue, row, admitted: None };
+        let Some(found) = unless_lost(history.seek(Target::Offset(end), span.log_end).await)? else {
+            is_proven = false;
+            continue;
+        };
+        let next = found.map(|at| at.block.slots[at.slot]);
+        if next.map_or(end < row.end, |next| next.offset > end && next.phy < next_span_end) {
+            with_gaps.insert(history.queue);
+        }
+    }
+    let live = (0..SPAN_PACKS_MAX).filter(|pack| span.live.contains(*pack)).count();
+    // Retries and dead letters have gaps where their topic opts out.
+    let is_plausible = with_gaps.iter().all(|id| holds_copies(&id.topic)) && needed.len() >= live;
+    Ok((is_proven && with_gaps.is_empty()) || is_plausible)
+}
