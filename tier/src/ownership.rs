@@ -25,6 +25,12 @@ impl Tier {
         &self.replica.place
     }
 
+    /// The time for which the tier's masters had run at the last commit.
+    #[doc(hidden)]
+    pub fn elapsed_ms(&self) -> i64 {
+        self.replica.with_state(|state| state.timeline.elapsed_ms)
+    }
+
     pub fn is_writer(&self) -> bool {
         self.replica.is_writer.load(Ordering::Relaxed)
     }

@@ -43,7 +43,8 @@ pub(super) fn objection(config: &BrokerConfig, own: Option<&str>) -> Option<Stri
     ))
 }
 
-/// Records a master's tier in the group's settings, and reports a replica that has another. Runs on shard 0.
+/// Records a master's tier and its grace period in the group's settings, and reports a replica that has another tier.
+/// Runs on shard 0.
 pub(super) async fn watch(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         if !shard.is_slave() {
@@ -65,13 +66,20 @@ pub(super) async fn watch(shard: Rc<Shard>) {
 async fn record(shard: &Shard) {
     let leave = &shard.config().tier.leave;
     let table = &settings::stored(shard).table;
-    let written = shard.tier().filter(|tier| tier.is_writer() && tier.committed_end() > 0).map(Tier::place);
-    let tier = table.tier.as_deref().filter(|place| place != leave).or(written);
+    let written = shard.tier().filter(|tier| tier.is_writer() && tier.committed_end() > 0);
+    let tier = table.tier.as_deref().filter(|place| place != leave).or(written.map(Tier::place));
     let has_left_tier = table.has_left_tier || !leave.is_empty();
-    if tier != table.tier.as_deref() || has_left_tier != table.has_left_tier {
+    let setting = shard.config().tier_grace_hours;
+    let grace = written.map(|tier| table.tier_grace.unwrap_or_default().follow(setting, tier.elapsed_ms()));
+    let grace = grace.or(table.tier_grace);
+    if let Some(grace) = grace.filter(|grace| grace.lowered.is_some() && Some(*grace) != table.tier_grace) {
+        warn!(from = grace.hours, to = setting, "a lower tieredStoreGraceHours applies after the former period");
+    }
+    if tier != table.tier.as_deref() || has_left_tier != table.has_left_tier || grace != table.tier_grace {
         settings::change(shard, |stored| {
             stored.table.tier = tier.map(str::to_owned);
             stored.table.has_left_tier = has_left_tier;
+            stored.table.tier_grace = grace;
             stored.table.version += 1;
         });
         settings::save(shard).await;

@@ -138,7 +138,7 @@ impl Host for ShardZero {
     }
 
     fn grace_hours(&self) -> BoxFuture<'_, Result<u32, TierError>> {
-        self.run(|shard| async move { shard.config().tier_grace_hours }).boxed()
+        self.run(|shard| async move { retention::grace_hours(&shard) }).boxed()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot, TierError>> {

@@ -35,6 +35,12 @@ pub(super) fn of(shard: &Shard, name: &str) -> Retention {
     }
 }
 
+/// The grace period that is in force.
+pub(super) fn grace_hours(shard: &Shard) -> u32 {
+    let config = shard.config();
+    config.group.stored.load().table.tier_grace.unwrap_or_default().hours.max(config.tier_grace_hours)
+}
+
 /// Returns a warning if the topic sets `reserve.time` although tiered storage is off.
 pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
     attributes::reserve_hours(topic).filter(|hours| *hours > 0 && shard.tier().is_none())?;

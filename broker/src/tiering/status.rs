@@ -17,7 +17,7 @@ fn of_tier(shard: &Shard) -> Option<TierStatus> {
 pub(crate) async fn status(shard: &Shard) -> TierStatus {
     let mut status = of_tier(shard).unwrap_or_default();
     if let Some(tier) = shard.tier() {
-        tier.add_removals(&mut status, shard.config().tier_grace_hours, shard.now_ms());
+        tier.add_removals(&mut status, retention::grace_hours(shard), shard.now_ms());
         status.deletion_problem = [uringmq_tier::DELETIONS_FAULT, uringmq_tier::ERASURE_FAULT]
             .into_iter()
             .find_map(|kind| shard.findings.text(kind));

@@ -53,6 +53,29 @@ pub(crate) struct Table {
     /// Whether the group has ever left a tier, to which it may return.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_left_tier: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier_grace: Option<TierGrace>,
+}
+
+/// The tier's grace period that is in force. A lower setting could be a mistake too, so it waits for that period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TierGrace {
+    pub hours: u32,
+    /// The lower setting, and the tier's elapsed time in ms when it was made.
+    pub lowered: Option<(u32, i64)>,
+}
+
+impl TierGrace {
+    pub fn follow(self, setting: u32, elapsed_ms: i64) -> Self {
+        let lowered = self.lowered.filter(|(hours, _)| *hours <= setting);
+        // The time of a new tier begins at 0.
+        let since_ms = lowered.map_or(elapsed_ms, |(_, since_ms)| since_ms.min(elapsed_ms));
+        if setting >= self.hours || elapsed_ms - since_ms >= i64::from(self.hours) * 3_600_000 {
+            return TierGrace { hours: setting, lowered: None };
+        }
+        TierGrace { lowered: Some((setting, since_ms)), ..self }
+    }
 }
 
 impl Table {

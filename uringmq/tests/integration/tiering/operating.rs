@@ -68,3 +68,29 @@ fn a_wrong_location_is_named_without_its_secret() {
     assert!(!String::from_utf8_lossy(&client.ok(26, &[], b"").body).contains("hunter2"));
     assert_eq!(client.call(25, &[], b"tieredStoreUrl=file:///elsewhere").code, 16);
 }
+
+#[test]
+fn a_lower_grace_period_applies_after_the_former_one_even_through_a_restart() {
+    let (mut server, clock, mut client) = start_with_clock("grace-lowered", "");
+    let sent = send(&mut client, "T", 0..5);
+    let path = server.store().join("config/groupSettings.json");
+    let await_saved = |part: &str| {
+        until(part, || std::fs::read_to_string(&path).ok().filter(|text| text.replace(' ', "").contains(part)))
+    };
+    await_saved("tierGrace");
+    client.delete_topic("T");
+    client.ok(25, &[], b"tieredStoreGraceHours=0");
+    await_saved(r#""lowered":["#);
+    server.kill();
+    server.start_stopped();
+    let mut client = server.client();
+    await_snapshot(&mut client);
+    clock.elapse(23 * 3600).unwrap();
+    await_snapshot(&mut client);
+    until("the undelete", || admin(&server, "tier undelete -t T").0.then_some(()));
+    assert_replays(&mut client, &sent);
+    client.delete_topic("T");
+    await_snapshot(&mut client);
+    clock.elapse(25 * 3600).unwrap();
+    until("the deletion is final", || server.log().contains("T: 5 (deleted)").then_some(()));
+}

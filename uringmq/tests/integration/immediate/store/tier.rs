@@ -26,13 +26,15 @@ fn reserved_time(key: &Key) {
 }
 
 fn grace(key: &Key) {
-    let (server, clock, mut client) = start_with_clock(&key.dir(), "");
+    let (server, clock, mut client) = start_with_clock(&key.dir(), "tieredStoreGraceHours=0");
     send(&mut client, "T", 0..5);
     expire_log(&server);
+    key.set(&mut client, "24");
     client.ok(25, &[], b"tieredStoreFileReservedTime=0");
+    assert!(eventually(|| status(&mut client)["removals"].get(0).is_some()));
     clock.elapse(10 * 3600).unwrap();
     assert!(stays(|| client.bounds("T", 0).0 == 0));
-    key.set(&mut client, "0");
+    clock.elapse(25 * 3600).unwrap();
     assert!(eventually(|| client.bounds("T", 0) == (5, 5)));
 }
 
