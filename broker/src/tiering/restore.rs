@@ -172,6 +172,7 @@ pub fn restore_with(
     let uploads_from = log.end();
     let (timers, delayed) = waiting.copy_to(&mut log)?;
     let tiered_messages = tables.continue_after(&tier, &log.finish()?, config.tier_hours);
+    tables.cover_opt_outs(root)?;
     let (topics, groups) = tables.write(root)?;
     let group = write_group_id(root, &backup, options)?;
     if options.is_read_only {

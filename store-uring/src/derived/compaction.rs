@@ -20,7 +20,7 @@ use crate::io::Io;
 use crate::io::turn::AsyncLock;
 use crate::{StoreError, file_failed};
 use run::{Block, Run};
-pub use run::{Draft, is_run, records_of};
+pub use run::{Draft, empty_run, is_run, records_of};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::io::ErrorKind::NotFound;

@@ -2,7 +2,7 @@
 //! queue offsets that were uploaded after it.
 use super::{RestoreError, at};
 use crate::control::{generations, persist};
-use crate::metadata::attributes::RESERVE_TIME;
+use crate::metadata::attributes::{self, RESERVE_TIME};
 use crate::metadata::generations::Generations;
 use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, TABLES};
 use hashbrown::HashSet;
@@ -12,6 +12,7 @@ use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::{body, fastjson, names};
+use uringmq_store::derived::compaction;
 use uringmq_store::journal::{self, Journaled};
 use uringmq_tier::{Snapshot, Tier};
 
@@ -114,6 +115,27 @@ impl Tables {
                 .for_each(|(_, offset)| *offset = 0);
         }
         messages
+    }
+
+    /// Gives the compaction topics that opt out an empty file for their earlier offsets, which would otherwise count as
+    /// lost from the disk.
+    pub fn cover_opt_outs(&self, root: &Path) -> Result<(), RestoreError> {
+        let opts_out = |topic| attributes::is_compaction(topic) && attributes::reserve_hours(topic) == Some(0);
+        // The names come from the bucket, and become paths.
+        let is_wanted =
+            |name: &str| !name.contains(['/', '.']) && self.topics.topic_config_table.get(name).is_some_and(opts_out);
+        for (topic, ends) in self.positions.ends.iter().filter(|(name, _)| is_wanted(name)) {
+            for (queue, end) in ends {
+                let dir = root.join(compaction::DIR).join(&**topic).join(queue.to_string());
+                let (name, contents) = compaction::empty_run(*end);
+                if !dir.exists() {
+                    std::fs::create_dir_all(&dir)
+                        .and_then(|()| std::fs::write(dir.join(name), contents))
+                        .map_err(at(&dir))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Writes `config/`, and returns the numbers of topics and groups.

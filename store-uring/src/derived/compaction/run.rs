@@ -127,6 +127,13 @@ pub fn is_run(name: &str) -> bool {
     Span::of_name(name).is_some()
 }
 
+/// The name and the contents of a run file that covers the queue offsets below `to`, and has no messages.
+#[doc(hidden)]
+pub fn empty_run(to: u64) -> (String, Vec<u8>) {
+    let blocks = 0u32.to_be_bytes();
+    (Span { from: 0, to, is_new: false }.name(), [blocks, crc32fast::hash(&blocks).to_be_bytes(), *MAGIC].concat())
+}
+
 /// Returns the record section of a run file's contents, or `None` if any checksum fails.
 pub fn records_of(file: &[u8]) -> Option<&[u8]> {
     let list_at = list_start(file, file.len() as u64)?;

@@ -1,4 +1,5 @@
 //! Light queues are restored, and topics that opt out are not uploaded.
+use crate::common::findings::finding;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
 use crate::common::state::bodies;
 use crate::common::{Pop, eventually};
@@ -107,6 +108,9 @@ fn no_copy_of_a_message_that_opts_out_is_uploaded_and_the_others_are_restored() 
     // Six plain, two delayed, two timer and three transactional messages.
     assert!(eventually(|| client.bounds("T", 0).1 == 13));
     assert_eq!(client.bounds("TRANS_CHECK_MAX_TIME_TOPIC", 0).1, 0);
+    assert_eq!(client.sent("Compacted", 0, &props(&[("KEYS", "k")]), b"new").queue_offset, 1);
+    assert_eq!(client.pull_all("Compacted", 0, 0, 1)[0].body, b"new");
+    assert_eq!(["compactedFiles", "compactedLosses"].map(|kind| finding(server.broker, kind)), ["", ""]);
 }
 
 #[test]
