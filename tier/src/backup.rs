@@ -31,8 +31,6 @@ pub struct Backup<'t> {
     state: Arc<State>,
     /// The manifest's newest state.
     head: Arc<State>,
-    /// Whether a commit before `head` is lost.
-    is_broken: bool,
     is_partial: bool,
     shortfalls: Vec<String>,
 }
@@ -67,14 +65,7 @@ impl Tier {
             tries.find(|outcome| !matches!(outcome, Err(TierError::Conflict))).unwrap_or(Err(TierError::Conflict))?;
         self.threads.block_on(self.replica.install(state.clone()))?;
         let state = Arc::new(state);
-        Ok(Backup {
-            tier: self,
-            head: state.clone(),
-            state,
-            is_broken: false,
-            is_partial: false,
-            shortfalls: Vec::new(),
-        })
+        Ok(Backup { tier: self, head: state.clone(), state, is_partial: false, shortfalls: Vec::new() })
     }
 
     /// Selects the state at the time `at_ms`, or else the newest whole one, and makes this tier read it. Writes nothing.
@@ -83,7 +74,7 @@ impl Tier {
     /// Fails if the bucket cannot be read, or no longer has the state of that time.
     pub fn backup(&self, at_ms: Option<i64>) -> Result<Backup<'_>> {
         let bucket = self.replica.bucket();
-        let whole::Whole { head, is_broken, is_partial, mut state, mut shortfalls } =
+        let whole::Whole { head, is_partial, mut state, mut shortfalls } =
             self.threads.block_on(whole::newest(bucket))?;
         if let Some(at_ms) = at_ms.filter(|_| head.number > 0) {
             state = self.threads.block_on(history::state_at(bucket, &head, at_ms))?;
@@ -91,7 +82,7 @@ impl Tier {
         }
         let state = Arc::new(state);
         self.replica.pin(state.clone());
-        Ok(Backup { tier: self, state, head: Arc::new(head), is_broken, is_partial, shortfalls })
+        Ok(Backup { tier: self, state, head: Arc::new(head), is_partial, shortfalls })
     }
 }
 
@@ -223,24 +214,24 @@ impl Backup<'_> {
     pub fn hand_over(self, log_start: u64, group: Option<RandomId>, is_forced: bool) -> Result<()> {
         let replica = &self.tier.replica;
         let restored = self.tier.threads.block_on(async {
-            let mut head = self.head.clone();
-            if self.is_broken {
-                // An unused number keeps the real states reachable, in case the lost commit is put back.
-                let detached = State { number: head.number + 1, ..State::clone(&head) };
-                head = salvage::rebase(replica.bucket(), detached).await?.into();
-            }
-            for _ in 0..CLAIM_TRIES {
-                let rewound = (head != self.state).then(|| Change::Rewound(Box::new(State::clone(&self.state))));
-                let owner = Owner { group, term: head.owner.term + 1 };
-                let changes =
-                    rewound.into_iter().chain([claim_of_restore(), Change::Owned(owner), Change::Restored(log_start)]);
-                match commits::append(replica.bucket(), head.clone(), 0, changes.collect()).await {
-                    Err(TierError::Conflict) if is_forced => {}
-                    outcome => return outcome,
+            let bucket = replica.bucket();
+            let mut head = State::clone(&self.head);
+            if let Some(number) = commits::numbers(bucket, commits::COMMITS, head.number + 1).await?.pop() {
+                if !is_forced {
+                    return Err(TierError::Conflict);
                 }
-                head = commits::newer_state(replica.bucket(), &head).await?.map_or(head, Arc::new);
+                let newer = salvage::unless_lost(commits::newer_state(bucket, &head).await)?;
+                head = newer.flatten().unwrap_or(State { number, ..head });
             }
-            Err(TierError::Conflict)
+            head.number = (head.number + 1).next_multiple_of(commits::SERIES);
+            let changes = vec![
+                // Commits that are put back must not delete objects of this state, so every restore is a rewind.
+                Change::Rewound(Box::new(State::clone(&self.state))),
+                claim_of_restore(),
+                Change::Owned(Owner { group, term: head.owner.term + 1 }),
+                Change::Restored(log_start),
+            ];
+            salvage::rebase(bucket, head, changes).await
         })?;
         replica.save(&restored)?;
         replica.membership.save(&restored, Part::Restored)

@@ -3,7 +3,7 @@ use crate::error::{Result, TierError, blocking};
 use crate::host::Host;
 use crate::log_files::LogBuffer;
 use crate::manifest::state::State;
-use crate::membership::{Part, REPLACED};
+use crate::membership::{Part, REPLACED, holder, not_owner};
 use crate::replica::Replica;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,15 +12,6 @@ use tracing::warn;
 use uringmq_proto::body::identity::RandomId;
 
 const SLAVE_PERIOD: Duration = Duration::from_millis(500);
-
-pub(crate) fn not_owner(state: &State, why: &'static str) -> TierError {
-    TierError::NotOwner { owner: holder(state), why }
-}
-
-/// Names who has the claim.
-pub(crate) fn holder(state: &State) -> Arc<str> {
-    if state.claim.address.is_empty() { "`uringmq store restore`".into() } else { state.claim.address.clone() }
-}
 
 impl Replica {
     /// Whether the tier's last record is in this part of the commit log. A record holds its store host and time, so two

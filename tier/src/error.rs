@@ -24,7 +24,9 @@ pub enum TierError {
     LostCommit(u64),
     #[error("another writer has added a commit to the manifest")]
     Conflict,
-    #[error("{0} has claimed the tier, so this broker no longer uploads")]
+    #[error(
+        "{0} has claimed the tier, so this broker no longer uploads; if that is a clone, see `uringmq admin tier takeover`"
+    )]
     Fenced(Arc<str>),
     #[error(
         "the server ignores conditional writes (If-None-Match), so two masters could overwrite each other's commits"

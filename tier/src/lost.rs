@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub(crate) const FINDING: &str = "tierObjects";
 /// The length of the list. It keeps the newest objects, which the disk can replace; a later check finds the others.
 const OBJECTS_MAX: usize = 1024;
 
@@ -40,4 +41,13 @@ impl Lost {
 
 pub(crate) fn is_of_snapshot(object: &ObjectRef) -> bool {
     matches!(object.id.kind, Kind::Snapshot | Kind::Compacted)
+}
+
+pub(crate) fn describe(lost: &[ObjectRef]) -> Option<String> {
+    Some(format!(
+        "objects of the tier are missing or damaged: {}, such as {}; the master uploads again what its disk still has; \
+         put the others back from a copy of the bucket, and run `uringmq admin tier verify`",
+        lost.len(),
+        lost.first()?.id.name()
+    ))
 }

@@ -1,5 +1,7 @@
 //! What a store remembers about its part in the tier. A clone has the same group id and the same log as its original,
 //! so the record also says where the store's directory was.
+mod overtaken;
+
 use crate::error::{Result, TierError};
 use crate::format::section;
 use crate::manifest::state::State;
@@ -44,12 +46,16 @@ impl Site {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Part {
-    /// The store has made the claim, or has been a slave of the master that did.
+    /// The store has been a slave of the master that made the claim.
     Member(Site),
     /// The store has not run yet, and may be copied to its host.
     Restored,
     /// The store has met a running owner, or is read-only.
     Outsider,
+    /// The store has made the claim, so it has seen each of that claim's commits.
+    Writer(Site),
+    /// A twin of the store has changed the tier.
+    Overtaken,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +97,15 @@ impl Membership {
         self.site.clone().map_or(Part::Restored, Part::Member)
     }
 
+    pub fn as_writer(&self) -> Part {
+        self.site.clone().map_or(Part::Restored, Part::Writer)
+    }
+
+    /// Deletes the stored record, which works on a full disk. The next claim then waits. Blocks.
+    pub fn forget(&self) {
+        let _ = std::fs::remove_file(&self.path); // it may be gone already
+    }
+
     /// Blocks. The record is in force even if it cannot be written.
     pub fn save(&self, state: &State, part: Part) -> Result<()> {
         let record =
@@ -105,7 +120,8 @@ impl Membership {
     /// certainly no clone.
     pub fn proven_claim(&self) -> Option<u64> {
         let site = self.site.clone().filter(|site| site.boot_id.is_some())?;
-        self.record.load_full().filter(|record| record.part == Part::Member(site)).map(|record| record.claim_number)
+        let record = self.record.load_full()?;
+        matches!(&record.part, Part::Member(then) | Part::Writer(then) if *then == site).then_some(record.claim_number)
     }
 
     /// Why the record rules this store out, if it does.
@@ -113,8 +129,11 @@ impl Membership {
         let record = self.record.load_full()?;
         match &record.part {
             _ if record.term < state.owner.term => Some(REPLACED),
-            Part::Member(site) if self.site.as_ref()?.is_copy_of(site) => Some("this store is a copy"),
+            Part::Member(site) | Part::Writer(site) if self.site.as_ref()?.is_copy_of(site) => {
+                Some("this store is a copy")
+            }
             Part::Outsider => Some(OWNER_RAN),
+            Part::Overtaken => Some(overtaken::OVERTAKEN),
             _ => None,
         }
     }
@@ -131,6 +150,15 @@ impl Membership {
     pub fn is_frozen(&self) -> bool {
         self.is_frozen.load(Ordering::Relaxed)
     }
+}
+
+pub(crate) fn not_owner(state: &State, why: &'static str) -> TierError {
+    TierError::NotOwner { owner: holder(state), why }
+}
+
+/// Names who has the claim.
+pub(crate) fn holder(state: &State) -> Arc<str> {
+    if state.claim.address.is_empty() { "`uringmq store restore`".into() } else { state.claim.address.clone() }
 }
 
 pub(crate) const REPLACED: &str = "a restore or a takeover has replaced this store";

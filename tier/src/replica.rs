@@ -8,12 +8,12 @@ use crate::location::Client;
 use crate::log_files::{Agreement, LogBuffer, LogFiles};
 use crate::lost::Lost;
 use crate::manifest::commits;
-use crate::manifest::state::State;
-use crate::membership::Membership;
+use crate::manifest::state::{Claim, State};
+use crate::membership::{Membership, Part, not_owner};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 use uringmq_base::atomic_file::AtomicFile;
@@ -38,6 +38,11 @@ pub(crate) struct Replica {
     pub place: String,
     pub membership: Membership,
     state: ArcSwap<State>,
+    /// This master's claim, if it checks the tier's owner.
+    pub own_claim: OnceLock<Claim>,
+    /// The state from before a twin overtook this master. It stays saved, and the broker goes on seeing it, so that the
+    /// twin's messages, expiries and deletions change nothing in this store.
+    pub own_state: ArcSwapOption<State>,
     /// Held while `state` is replaced. It keeps the previous state alive, so that a shard rarely drops the last
     /// reference and spends its time freeing it.
     installing: Mutex<Arc<State>>,
@@ -83,6 +88,8 @@ impl Replica {
             stored_bytes: state.bytes().into(),
             installing: Mutex::new(state.clone()),
             state: ArcSwap::new(state),
+            own_claim: OnceLock::new(),
+            own_state: ArcSwapOption::empty(),
             has_manifest,
             deletable_to: AtomicU64::new(0),
             is_urgent: false.into(),
@@ -106,8 +113,14 @@ impl Replica {
         self.state.load_full()
     }
 
+    /// The state that the broker reads and acts on.
+    pub fn shown_state(&self) -> Arc<State> {
+        self.own_state.load_full().unwrap_or_else(|| self.state())
+    }
+
+    /// As [`Replica::shown_state`], without a write to shared memory.
     pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        read(&self.state.load())
+        read(self.own_state.load().as_ref().unwrap_or(&self.state.load()))
     }
 
     pub fn save(&self, state: &State) -> Result<()> {
@@ -123,19 +136,55 @@ impl Replica {
         if state.number <= self.state().number && self.has_manifest.load(Ordering::Acquire) {
             return Ok(());
         }
-        let (saved, state) = blocking(move || (replica.save(&state), state)).await?;
-        // Continue even if the save failed: on a full disk, retention can free space only after the newer state is
-        // published.
-        if let Err(error) = saved {
-            warn!(%error, "failed to save the state of the tier; the next start will read it from the bucket");
-        }
+        let is_overtaken = self.check_for_twin(&state).await?;
+        let state = if is_overtaken { state } else { blocking(move || replica.try_to_save(state)).await? };
         if state.claim_number != self.state().claim_number {
             self.is_writer.store(false, Ordering::Relaxed);
         }
         self.stored_bytes.store(state.bytes(), Ordering::Relaxed);
         *previous = self.state.swap(Arc::new(state));
+        if !is_overtaken {
+            self.own_state.store(None);
+        }
         self.has_manifest.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Returns whether `new` has a twin's changes, and if so sets this store's own state aside.
+    async fn check_for_twin(self: &Arc<Self>, new: &State) -> Result<bool> {
+        let Some(own) = self.own_claim.get().filter(|own| own.writer != new.claim.writer) else { return Ok(false) };
+        let known = self.shown_state();
+        if self.membership.is_overtaken(own, &known, new) {
+            self.record_part(known.clone(), Part::Overtaken).await?;
+        }
+        if self.membership.was_overtaken() {
+            self.own_state.store(Some(known));
+            self.set_refusal(self.membership.objection(new).map(|why| not_owner(new, why)));
+        }
+        Ok(self.own_state.load().is_some())
+    }
+
+    /// Goes back to `own` as the state that is saved, and that the broker sees.
+    pub async fn keep_own(self: &Arc<Self>, own: Arc<State>) -> Result<()> {
+        let _installing = self.installing.lock().await;
+        if self.own_claim.get().is_some() && self.own_state.load().is_none() {
+            self.own_state.store(Some(own.clone()));
+            let replica = self.clone();
+            blocking(move || replica.try_to_save(State::clone(&own))).await?;
+        }
+        Ok(())
+    }
+
+    /// A failure is only logged: on a full disk, retention can free space only after the newer state is published.
+    fn try_to_save(&self, state: State) -> State {
+        if let Err(error) = self.save(&state) {
+            warn!(%error, "failed to save the state of the tier; the next start will read it from the bucket");
+            if self.is_writer.load(Ordering::Relaxed) {
+                // On a larger volume, the outdated state would make this store look like an old snapshot.
+                self.membership.forget();
+            }
+        }
+        state
     }
 
     /// Makes `state` the one that is read, for good.

@@ -10,7 +10,7 @@ use crate::read::lookup::{KeyMatches, KeyQuery, Lookup};
 use crate::read::replay::{Batch, Cursor};
 use crate::read::seek::History;
 use crate::replica::Replica;
-use crate::verify::verify;
+use crate::verify::{patrol, verify};
 use crate::write::claim::Consent;
 use crate::write::writer::{Command, Writer};
 use crate::{eligibility, heartbeat};
@@ -102,14 +102,17 @@ impl Tier {
             Role::Master { epoch, address } => {
                 let (sender, commands) = flume::bounded(1);
                 if self.commands.set(sender).is_ok() {
+                    let writer = Writer::new(replica.clone(), host.clone(), epoch, &address);
                     if host.group_id().is_some() {
-                        self.threads.spawn(heartbeat::send(replica.clone(), host.clone()));
+                        replica.own_claim.get_or_init(|| writer.claim.clone());
+                        self.threads.spawn(heartbeat::send(replica, host));
                     }
-                    self.threads.spawn(Writer::new(replica, host, epoch, &address).run(commands));
+                    self.threads.spawn(writer.run(commands));
                 }
             }
             Role::Slave => {
                 self.threads.spawn(eligibility::follow_writer(replica.clone(), host.clone()));
+                self.threads.spawn(patrol::report_losses(replica.clone(), host.clone()));
                 self.threads.spawn(follow(replica, host));
             }
         }
@@ -141,7 +144,7 @@ impl Tier {
 
     /// Every queue that the tier has had records of.
     pub fn rows(&self) -> Vec<(QueueId, Row)> {
-        self.replica.state().rows().collect()
+        self.replica.with_state(|state| state.rows().collect())
     }
 
     /// The status of a broker whose commit log is `log_min..log_end`.
@@ -159,7 +162,7 @@ impl Tier {
         let busy = |_| TierError::Unavailable(format!("{READS_MAX} reads are waiting for it").into());
         let (permit, replica) = (self.reads.clone().try_acquire_owned().map_err(busy)?, self.replica.clone());
         let attempts = async move {
-            let (_permit, view) = (permit, || Lookup { cache: replica.cache.clone(), state: replica.state() });
+            let (_permit, view) = (permit, || Lookup { cache: replica.cache.clone(), state: replica.shown_state() });
             match read(view()).await {
                 Err(error) if error.is_loss() => {
                     replica.report_loss(&error).await;

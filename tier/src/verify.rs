@@ -106,12 +106,11 @@ async fn check(replica: &Replica, object: ObjectRef) -> Result<Option<TierError>
 }
 
 impl Replica {
-    /// Lists the object that `error` names as lost, so that this master replaces it.
+    /// Lists the object that `error` names as lost, so that a master replaces it, and a slave reports it.
     pub async fn report_loss(&self, error: &TierError) {
         let (TierError::Missing(name) | TierError::Damaged { name, .. }) = error else { return };
         let parse = |kind: Kind| ObjectId::parse(kind, name.strip_prefix(kind.folder())?.strip_prefix('/')?);
-        let id = Kind::ALL.into_iter().find_map(parse);
-        let Some(id) = id.filter(|_| self.is_writer.load(Ordering::Relaxed)) else { return };
+        let Some(id) = Kind::ALL.into_iter().find_map(parse) else { return };
         let state = self.state();
         let mut objects = Vec::from_iter(state.loose_objects());
         if let Some(span) = state.spans_after(id.log_offset).first() {

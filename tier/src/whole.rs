@@ -14,12 +14,12 @@ use hashbrown::{HashMap, HashSet};
 use std::sync::Arc;
 
 const SUMMARIES_AT_ONCE: usize = 16;
+const UNFINISHED_LATE_UPLOAD: &str = "a late upload was not finished, so topics whose retention was raised from 0 may \
+    lack their earlier messages; only the old store has those";
 
 pub(crate) struct Whole {
     /// The newest readable state, with the number of the bucket's last commit.
     pub head: State,
-    /// Whether the manifest needs [`salvage::rebase`] before it can take a commit.
-    pub is_broken: bool,
     pub state: State,
     /// Whether `state` leaves out something that was committed.
     pub is_partial: bool,
@@ -56,7 +56,7 @@ pub(crate) async fn newest(bucket: &Bucket) -> Result<Whole> {
         ));
     }
     shortfalls.extend(replace_lost_snapshot(&mut stock, &mut state).await?);
-    shortfalls.extend(stock.shortfall(&state).await?);
+    shortfalls.extend(stock.shortfalls(&state).await?);
     // The restore downloads these, and would fail.
     let is_usable = |object: &ObjectRef| stock.present.contains(&object.id);
     Arc::make_mut(&mut state.restore_packs).retain(|pack| is_usable(&pack.object));
@@ -64,12 +64,12 @@ pub(crate) async fn newest(bucket: &Bucket) -> Result<Whole> {
         Arc::make_mut(snapshot).compacted.retain(|file| is_usable(&file.object));
     }
     let is_partial = skips_commits || state != head;
-    Ok(Whole { head, is_broken: loss.is_some(), state, is_partial, shortfalls })
+    Ok(Whole { head, state, is_partial, shortfalls })
 }
 
-/// Says which objects of `state` the bucket lacks.
+/// Says what the bucket lacks of `state`.
 pub(crate) async fn shortfalls_of(bucket: &Bucket, state: &State) -> Result<Vec<String>> {
-    Ok(Vec::from_iter(Stock::of(bucket).await?.shortfall(state).await?))
+    Stock::of(bucket).await?.shortfalls(state).await
 }
 
 /// Of the states that have the bucket's last pack, returns the newest that lacks the fewest packs and summaries.
@@ -178,12 +178,14 @@ impl<'b> Stock<'b> {
         Ok(state.loose_objects().filter(is_absent).chain(of_spans).collect())
     }
 
-    async fn shortfall(&mut self, state: &State) -> Result<Option<String>> {
+    async fn shortfalls(&mut self, state: &State) -> Result<Vec<String>> {
         let mut lacks = self.lacks(state).await?;
         lacks.extend(state.lost.iter().filter(|damaged| self.present.contains(&damaged.id)));
-        Ok(lacks.first().map(|first| {
+        let objects = lacks.first().map(|first| {
             let (count, name) = (lacks.len(), first.id.name());
             format!("missing or damaged objects: {count}, such as {name}; their messages are not restored")
-        }))
+        });
+        let late = (!state.rewrites.late.is_empty()).then(|| UNFINISHED_LATE_UPLOAD.to_owned());
+        Ok(objects.into_iter().chain(late).collect())
     }
 }

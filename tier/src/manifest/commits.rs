@@ -14,6 +14,9 @@ use std::sync::Arc;
 pub(crate) const COMMITS: &str = "commit";
 pub(crate) const STATES: &str = "state";
 const GETS_AT_ONCE: usize = 8;
+/// A restore continues after the next multiple of this number. The bucket may lack its last commits, whose numbers must
+/// stay free in case they are put back.
+pub(crate) const SERIES: u64 = 1_000_000_000;
 
 pub(crate) fn name(folder: &str, number: u64) -> String {
     format!("{folder}/{number:020}")
@@ -40,9 +43,18 @@ pub(crate) async fn read(bucket: &Bucket, number: u64) -> Result<(Commit, u32)> 
     Ok((commit, crc_of(&stored)))
 }
 
-/// Streams commits in order, each with its checksum.
-pub(crate) fn read_all(bucket: &Bucket, numbers: RangeInclusive<u64>) -> BoxStream<'_, Result<(Commit, u32)>> {
-    stream::iter(numbers).map(|number| read(bucket, number)).buffered(GETS_AT_ONCE).boxed()
+/// Streams commits in order, each with its checksum. Skips the numbers that restores have left free.
+pub(crate) fn read_all(bucket: &Bucket, wanted: RangeInclusive<u64>) -> BoxStream<'_, Result<(Commit, u32)>> {
+    let (first, last) = wanted.into_inner();
+    let used = move |series: u64| async move {
+        let from = first.max(series * SERIES + 1);
+        let mut to = last;
+        if series < last / SERIES {
+            to = numbers(bucket, COMMITS, from).await?.into_iter().rfind(|of| of / SERIES == series).unwrap_or(0);
+        }
+        Result::Ok(stream::iter(from..=to).map(move |number| read(bucket, number)).buffered(GETS_AT_ONCE).boxed())
+    };
+    stream::iter(first / SERIES..=last / SERIES).then(used).try_flatten().boxed()
 }
 
 pub(crate) fn advance(state: &mut State, commit: &Commit, crc: u32) -> Result<()> {
@@ -99,7 +111,11 @@ pub(crate) async fn append(bucket: &Bucket, state: Arc<State>, base: u64, change
     // Check that this is the last commit. Old commits are deleted, so a writer that was paused for a long time can
     // succeed in creating a number that was used before.
     let around = numbers(bucket, COMMITS, number - 1).await?;
-    if around.last() > Some(&number) {
+    if let Some(next) = around.iter().find(|other| **other > number) {
+        if next / SERIES > number / SERIES {
+            // A restore has replaced this writer, and `--at` must not take the commit for the state of its time.
+            bucket.delete(&[name]).await?;
+        }
         return Err(TierError::Conflict);
     }
     if number > 1 && !around.contains(&(number - 1)) {

@@ -1,6 +1,6 @@
 //! Reads and continues a manifest that has lost a commit or a stored state.
-use super::change::Commit;
-use super::commits::{self, COMMITS, STATES};
+use super::change::{Change, Commit};
+use super::commits::{self, COMMITS, SERIES, STATES};
 use super::state::State;
 use crate::bucket::Bucket;
 use crate::error::{Result, TierError};
@@ -43,9 +43,11 @@ pub(crate) struct Readable<'b> {
 
 impl<'b> Readable<'b> {
     pub async fn of(bucket: &'b Bucket) -> Result<Self> {
-        let bases = [vec![0], commits::numbers(bucket, STATES, 1).await?].concat();
-        let newest = bases[bases.len() - 1];
-        let last = commits::numbers(bucket, COMMITS, newest).await?.pop().unwrap_or(newest);
+        let mut bases = [vec![0], commits::numbers(bucket, STATES, 1).await?].concat();
+        let committed = commits::numbers(bucket, COMMITS, 0).await?.pop().unwrap_or(0);
+        // A restore that was interrupted has stored a state, but not the commit after it.
+        bases.retain(|base| *base <= committed || !base.is_multiple_of(SERIES));
+        let last = committed.max(bases[bases.len() - 1]);
         Ok(Readable { bucket, last, bases, base: None, commits: Vec::new(), end: last })
     }
 
@@ -78,11 +80,11 @@ impl<'b> Readable<'b> {
     }
 }
 
-/// Stores `state` and appends an empty commit that is based on it, so that readers need nothing older. The caller has
+/// Stores `state` and appends a commit that is based on it, so that readers need nothing older. The caller has
 /// checked that the bucket has no commit after `state`.
-pub(crate) async fn rebase(bucket: &Bucket, mut state: State) -> Result<State> {
+pub(crate) async fn rebase(bucket: &Bucket, mut state: State, changes: Vec<Change>) -> Result<State> {
     commits::store_state(bucket, Arc::new(state.clone())).await?;
-    let commit = Commit { number: state.number + 1, previous_crc: state.crc, base: state.number, changes: Vec::new() };
+    let commit = Commit { number: state.number + 1, previous_crc: state.crc, base: state.number, changes };
     let stored = section::seal_value(&commit);
     commits::advance(&mut state, &commit, commits::crc_of(&stored))?;
     bucket.create(&commits::name(COMMITS, commit.number), stored.into()).await?;

@@ -4,6 +4,8 @@ use crate::bucket::Bucket;
 use crate::error::Result;
 use crate::format::object::{Kind, ObjectId, ObjectRef};
 use crate::format::summary::Summary;
+use crate::host::Host;
+use crate::lost::{FINDING, describe};
 use crate::manifest::commits::{self, COMMITS, STATES};
 use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::State;
@@ -49,12 +51,7 @@ async fn patrol(replica: Arc<Replica>, before: Option<u64>) -> Result<Option<u64
     if !lists_manifest(replica.bucket(), &state).await? {
         replica.lost.has_manifest.store(true, Ordering::Relaxed);
     }
-    // An operator may have put objects back. Each check is a download, so stop at the first that is still lost.
-    for object in replica.lost.objects().iter() {
-        if check(&replica, *object).await?.is_some() {
-            break;
-        }
-    }
+    check_lost(&replica).await?;
     let end = state.spans.partition_point(|span| before.is_none_or(|before| span.log_end < before));
     let start = end.saturating_sub(SPANS_AT_ONCE);
     let mut history = Vec::new();
@@ -74,6 +71,26 @@ async fn patrol(replica: Arc<Replica>, before: Option<u64>) -> Result<Option<u64
         }
     }
     Ok((start > 0).then(|| state.spans[start].log_end))
+}
+
+/// An operator may have put objects back. Each check is a download, so this stops at the first that is still lost.
+async fn check_lost(replica: &Replica) -> Result<()> {
+    for object in replica.lost.objects().iter() {
+        if check(replica, *object).await?.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A slave's task, until the broker stops. It reports the losses that its reads have met, which the master may not know.
+pub(crate) async fn report_losses(replica: Arc<Replica>, host: Arc<dyn Host>) -> Result<()> {
+    loop {
+        if check_lost(&replica).await.is_ok() {
+            host.report(FINDING, describe(&replica.lost.objects()));
+        }
+        tokio::time::sleep(host.progress().await?.period).await;
+    }
 }
 
 async fn lists_manifest(bucket: &Bucket, state: &State) -> Result<bool> {

@@ -2,7 +2,6 @@
 use super::rewind;
 use super::snapshots::Snapshots;
 use super::writer::{LastRun, Writer};
-use crate::eligibility::{holder, not_owner};
 use crate::error::{Result, TierError};
 use crate::format::object::Namer;
 use crate::heartbeat;
@@ -14,7 +13,7 @@ use crate::manifest::owner::Owner;
 use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::State;
 use crate::manifest::{commits, history};
-use crate::membership::{OWNER_RAN, Part};
+use crate::membership::{OWNER_RAN, Part, holder, not_owner};
 use futures_util::StreamExt;
 use std::sync::atomic::Ordering;
 use tracing::{info, warn};
@@ -35,12 +34,17 @@ impl Writer {
     pub(crate) async fn take_over(&mut self) -> Result<()> {
         let progress = self.host.progress().await?;
         // Compare with the saved state first, so that retention works while the bucket is down.
-        self.has_diverged(progress).await?;
+        let known = self.state();
+        let had_diverged = self.has_diverged(progress).await?;
         self.replica.measure_lag(&progress).await?;
         self.replica.refresh().await?;
         let has_diverged = self.has_diverged(progress).await?;
         let state = self.state();
         if !self.has_claim() {
+            if has_diverged && !had_diverged && state.claim_number != known.claim_number {
+                // The claim of a clone with cloned controllers looks like a failover.
+                self.replica.keep_own(known).await?;
+            }
             self.check_store(&progress, has_diverged).await?;
             if self.namer.claim > 0 || (self.claim.epoch > 0 && self.claim.epoch < state.claim.epoch) {
                 return Err(TierError::Fenced(holder(&state)));
@@ -56,7 +60,7 @@ impl Writer {
             info!(commit = state.claim_number, from = state.log_end, "claimed the tier");
             self.namer = Namer { claim: state.claim_number, serial: 0 };
             self.snapshots = Snapshots::default();
-            self.replica.record_part(state, self.replica.membership.as_member()).await?;
+            self.replica.record_part(state, self.replica.membership.as_writer()).await?;
             self.replica.set_refusal(None);
             self.replica.is_writer.store(true, Ordering::Relaxed);
         }
@@ -186,6 +190,15 @@ impl Writer {
     /// The state that this store continues, or `None` if that is `current`.
     async fn shared_state(&self, current: &State) -> Result<Option<State>> {
         let progress = self.host.progress().await?;
+        let mut saved = None;
+        if let Some(own) = self.replica.own_state.load_full().filter(|own| own.log_end >= progress.log_min)
+            && rewind::agrees(&self.replica, progress, own.log_end, own.last_record).await?
+        {
+            saved = Some(State::clone(&own));
+        }
+        if saved.as_ref().is_some_and(|own| own.number >= current.timeline.horizon) {
+            return Ok(saved);
+        }
         if let Some(own) = self.state_before_replacement(current).await?
             && rewind::agrees(&self.replica, progress, own.log_end, own.last_record).await?
         {
@@ -198,6 +211,10 @@ impl Writer {
         if !self.has_diverged(progress).await? {
             return Ok(None);
         }
-        rewind::earlier_state(&self.replica, current, progress).await.map(Some)
+        match rewind::earlier_state(&self.replica, current, progress).await {
+            // The twin may have deleted some objects of that state. They are then reported as lost.
+            Err(TierError::NoRewind(_)) if saved.is_some() => Ok(saved),
+            earlier => earlier.map(Some),
+        }
     }
 }

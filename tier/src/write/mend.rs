@@ -2,8 +2,8 @@
 //! compacted files.
 use super::writer::Writer;
 use crate::error::{Result, TierError};
-use crate::format::object::ObjectRef;
 use crate::host::Progress;
+use crate::lost::{FINDING, describe};
 use crate::manifest::change::Change;
 use crate::manifest::commits::{self, COMMITS};
 use crate::manifest::salvage::{self, Readable, unless_lost};
@@ -11,8 +11,6 @@ use crate::manifest::state::State;
 use crate::verify::walk;
 use std::sync::atomic::Ordering;
 use tracing::warn;
-
-const FINDING: &str = "tierObjects";
 
 impl Writer {
     pub(crate) async fn mend(&mut self, progress: &Progress) -> Result<()> {
@@ -52,7 +50,7 @@ impl Writer {
         if self.replica.membership.objection(&known).is_some() || !self.is_same_tier(&known).await? {
             return Err(TierError::LostCommit(known.number));
         }
-        self.replica.install(salvage::rebase(self.replica.bucket(), State::clone(&known)).await?).await?;
+        self.replica.install(salvage::rebase(self.replica.bucket(), State::clone(&known), Vec::new()).await?).await?;
         self.replica.lost.has_manifest.store(false, Ordering::Relaxed);
         // Other objects may have been lost with it.
         self.patrols.begun = None;
@@ -74,13 +72,4 @@ impl Writer {
         let Some(snapshot) = &known.snapshot else { return Ok(false) };
         Ok(unless_lost(walk(bucket, snapshot.object, |_| Ok(())).await)?.is_some())
     }
-}
-
-fn describe(lost: &[ObjectRef]) -> Option<String> {
-    Some(format!(
-        "objects of the tier are missing or damaged: {}, such as {}; the master uploads again what its disk still has; \
-         put the others back from a copy of the bucket, and run `uringmq admin tier verify`",
-        lost.len(),
-        lost.first()?.id.name()
-    ))
 }

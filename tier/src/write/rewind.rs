@@ -22,10 +22,18 @@ pub(super) async fn agrees(
 /// Returns the state to rewind to, by replaying the commits that the bucket still has. From the first round that the
 /// commit log lacks, it applies only the changes that drop objects, and only if those may already be deleted.
 pub(crate) async fn earlier_state(replica: &Replica, current: &State, progress: Progress) -> Result<State> {
-    let mut state = commits::stored_state(replica.bucket(), current.older_base).await?;
+    match replay(replica, current.older_base, current, progress).await {
+        // The repair of a manifest leaves its loss before the newest stored state.
+        Err(error) if error.is_loss() => replay(replica, current.base, current, progress).await,
+        state => state,
+    }
+}
+
+async fn replay(replica: &Replica, base: u64, current: &State, progress: Progress) -> Result<State> {
+    let mut state = commits::stored_state(replica.bucket(), base).await?;
     let mut is_shared = agrees(replica, progress, state.log_end, state.last_record).await?;
     let mut has_shared_part = is_shared;
-    let mut commits = commits::read_all(replica.bucket(), current.older_base + 1..=current.number);
+    let mut commits = commits::read_all(replica.bucket(), base + 1..=current.number);
     while let Some((commit, _)) = commits.try_next().await? {
         for change in &commit.changes {
             is_shared = match change {

@@ -2,6 +2,7 @@
 mod drills;
 mod leaving;
 mod upgrade;
+mod volumes;
 
 use super::*;
 use crate::common::{copy_dir, eventually};

@@ -1,5 +1,6 @@
 //! A master and its slave share one tier.
 use super::*;
+use crate::common::findings::{await_finding, finding};
 use crate::common::state::queue_count;
 use crate::common::{Node, Pair, eventually, stays};
 
@@ -43,6 +44,25 @@ fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     assert_eq!(sent[50].queue_offset, 50);
     expire_log_of(&mut promoted, &mut pair.slave.client());
     assert_replays(&mut promoted, &sent);
+}
+
+#[test]
+fn a_slave_reports_a_damaged_pack_that_only_its_read_has_met() {
+    let mut pair = pair("slave-loss");
+    pair.master.start();
+    send(&mut pair.master.client(), "T", 0..1);
+    pair.master.client().ok(200, &[], br#"{"groupName":"g"}"#);
+    await_upload(&mut pair.master.client());
+    let pack = files_in(&pair.master.dir.with_file_name("tier").join("DefaultCluster/broker-a/pack")).remove(0);
+    expire_log_of(&mut pair.master.client(), &mut pair.master.client());
+    let intact = std::fs::read(&pack).unwrap();
+    super::packs::damage_first_section(&pack);
+    pair.slave.start();
+    let pull = || pair.slave.client().call(11, &pull_header("T"), b"");
+    assert!(eventually(|| pull().remark.is_some_and(|text| text.contains("damaged"))));
+    await_finding(pair.slave.addr, "tierObjects", "pack/");
+    std::fs::write(&pack, intact).unwrap();
+    assert!(eventually(|| finding(pair.slave.addr, "tierObjects").is_empty()));
 }
 
 #[test]

@@ -236,6 +236,58 @@ fn a_restore_before_a_missing_commit_needs_consent_and_is_undone_once_the_commit
 }
 
 #[test]
+fn a_restore_without_the_last_commits_is_undone_once_they_are_back() {
+    let (mut server, clock, mut client) = start_with_clock("lost-tail", "");
+    await_snapshot(&mut client);
+    let early = stored(&server, "commit").len();
+    let sent = send(&mut client, "T", 0..5);
+    await_snapshot(&mut client);
+    assert!(server.stop().success());
+    let stopped_ms = crate::common::now_ms();
+    let last = Vec::from_iter(stored(&server, "commit").drain(early..).map(|path| (fs::read(&path).unwrap(), path)));
+    last.iter().for_each(|(_, path)| delete(path));
+    restore(&mut server, "--force");
+    assert_eq!(server.client().bounds("T", 0).1, 0);
+    last.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    await_snapshot(&mut server.client());
+    assert!(verify(&server).0);
+    let dropped = stored(&server, "pack").pop().unwrap();
+    server.kill();
+    restore(&mut server, &format!("--force --yes --at {stopped_ms}"));
+    let mut hours = 0;
+    until("deletion has passed the free numbers", || {
+        hours += 25;
+        clock.elapse(hours * 3600).unwrap();
+        await_snapshot(&mut server.client());
+        (!dropped.exists()).then_some(())
+    });
+    assert!(verify(&server).0);
+    assert_replays(&mut server.client(), &sent);
+}
+
+#[test]
+fn a_restore_warns_of_an_unfinished_late_upload() {
+    let (mut server, mut client) = start("late-unfinished", "");
+    client.create_topic_with("T", "1", "+reserve.time=0");
+    send(&mut client, "T", 0..5);
+    await_snapshot(&mut client);
+    client.create_topic_with("T", "1", "+reserve.time=72");
+    assert!(server.stop().success());
+    // Each pass is a crash one commit earlier.
+    for commit in stored(&server, "commit").iter().rev() {
+        let report = restore(&mut server, "--read-only");
+        let is_whole = server.client().bounds("T", 0) == (0, 5);
+        assert_eq!(report.contains("late upload was not finished"), !is_whole, "{report}");
+        if !is_whole {
+            return;
+        }
+        server.kill();
+        delete(commit);
+    }
+    panic!("every state has the messages");
+}
+
+#[test]
 fn a_restore_names_a_missing_pack_and_keeps_all_later_ones() {
     for (name, properties) in [("hole-history", String::new()), ("hole-waiting", props(&[("DELAY", "2")]))] {
         let (mut server, mut client) = start(name, "");
