@@ -28,6 +28,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::consume_queue::QueueType;
+use uringmq_store::io::ALIGN;
 use uringmq_store::{StoreError, dispatch};
 
 /// The target size of an `AppendGroup`. A group goes to the writer at the end of the event loop iteration, or earlier
@@ -137,7 +138,10 @@ impl Appends {
     /// Gives a buffer back for reuse (the tail cache dropped its last reference).
     pub fn recycle(&self, mut buffer: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
-        if spare.len() < SPARE_BUFFERS && (BUFFER_BYTES..=2 * GROUP_BYTES).contains(&buffer.capacity()) {
+        if (BUFFER_BYTES..=2 * GROUP_BYTES).contains(&buffer.capacity()) {
+            if spare.len() == SPARE_BUFFERS {
+                spare.remove(0);
+            }
             buffer.clear();
             spare.push(buffer);
         }
@@ -147,6 +151,14 @@ impl Appends {
     pub fn buffer(&self, bytes: usize) -> Vec<u8> {
         let used = self.spare.borrow_mut().pop().filter(|used| used.capacity() >= bytes);
         used.unwrap_or_else(|| Vec::with_capacity(bytes))
+    }
+
+    /// Returns an empty buffer of `bytes`, rounded up to whole pages so that similar sends can reuse it.
+    fn fitting_buffer(&self, bytes: usize) -> Vec<u8> {
+        let bytes = bytes.next_multiple_of(ALIGN);
+        let mut spare = self.spare.borrow_mut();
+        let found = spare.iter().rposition(|buffer| buffer.capacity() == bytes);
+        found.map_or_else(|| Vec::with_capacity(bytes), |at| spare.remove(at))
     }
 
     fn shrink(&self, group: &mut AppendGroup) {
@@ -485,7 +497,8 @@ impl Shard {
         self.push_appends();
         let mut slot = self.appends.group.borrow_mut();
         let group = slot.get_or_insert_with(|| self.appends.new_group(self.id));
-        self.appends.recycle(std::mem::replace(&mut group.bytes, Vec::with_capacity(bytes)));
+        self.appends.recycle(std::mem::take(&mut group.bytes));
+        group.bytes = self.appends.fitting_buffer(bytes);
     }
 
     /// Like `push_appends`, but yields first, so that other ready request tasks can add their records to the same
