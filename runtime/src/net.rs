@@ -60,6 +60,19 @@ impl Stream {
         }))
     }
 
+    /// Takes `bytes`, to send them in one system call with the other requests of this event loop iteration. The result is
+    /// how many the socket took without waiting, and the vector. Write nothing else until then.
+    ///
+    /// Returns `None`, and leaves `bytes` alone, if the executor has no ring of its own.
+    #[doc(hidden)]
+    pub fn queue_send(
+        &self,
+        bytes: &mut Vec<u8>,
+    ) -> Option<impl Future<Output = (io::Result<usize>, Vec<u8>)> + use<>> {
+        let StreamKind::Ring(stream) = &self.0 else { return None };
+        Some(stream.queue_send(std::mem::take(bytes)))
+    }
+
     /// The socket, for its options and addresses.
     pub fn socket(&self) -> SockRef<'_> {
         self.into()

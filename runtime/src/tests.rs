@@ -1,4 +1,6 @@
 //! Each test runs on both back ends, and on io_uring with and without a ring of its own. All must behave alike.
+mod ring;
+
 use crate::net::{Listener, Stream};
 use crate::*;
 use futures_lite::future::{pending, poll_once, zip};

@@ -1,7 +1,7 @@
 //! The write task of a connection. The first output of an event loop iteration wakes it, and it writes all output of
 //! that iteration at once. It also closes the connection on request.
-use super::Conn;
 use super::shared::SPARE_BYTES_MAX;
+use super::{Conn, VECTORED_BYTES_MIN};
 use futures_lite::future::or;
 use std::future::poll_fn;
 use std::net::Shutdown;
@@ -22,8 +22,8 @@ pub(crate) async fn run(conn: Rc<Conn>) {
         while conn.is_open() && !conn.has_output() {
             conn.writer_wakeup().wait().await;
         }
-        let Some(output) = conn.take_output(std::mem::take(&mut spare)) else { break };
-        let sent = or(send(&conn, &output), async {
+        let Some(mut output) = conn.take_output(std::mem::take(&mut spare)) else { break };
+        let sent = or(send(&conn, &mut output), async {
             conn.closing().await;
             Timer::new(FLUSH_MAX).await;
             Err(std::io::ErrorKind::TimedOut.into())
@@ -48,11 +48,26 @@ pub(crate) async fn run(conn: Rc<Conn>) {
     conn.abort();
 }
 
-async fn send(conn: &Conn, output: &[u8]) -> std::io::Result<()> {
-    let mut sent = 0;
+async fn send(conn: &Conn, output: &mut Vec<u8>) -> std::io::Result<()> {
+    let mut sent = send_with_others(conn, output).await?;
     while sent < output.len() {
         sent += poll_fn(|cx| conn.poll_write(cx, &output[sent..])).await?;
         conn.set_sending(output.len() - sent);
     }
     Ok(())
+}
+
+/// Lets a small output share a system call with those of other connections. Returns the number of bytes sent.
+async fn send_with_others(conn: &Conn, output: &mut Vec<u8>) -> std::io::Result<usize> {
+    let is_suited = output.len() < VECTORED_BYTES_MIN && conn.tls.borrow().is_none();
+    let queued = conn.socket.borrow().as_ref().filter(|_| is_suited).and_then(|socket| socket.queue_send(output));
+    let Some(queued) = queued else { return Ok(0) };
+    let (sent, bytes) = queued.await;
+    *output = bytes;
+    let sent = sent?;
+    if sent > 0 {
+        conn.count_sent(sent);
+        conn.set_sending(output.len() - sent);
+    }
+    Ok(sent)
 }

@@ -10,8 +10,6 @@ pub(crate) mod driver;
 mod request;
 pub(crate) mod socket;
 pub(crate) mod state;
-#[cfg(test)]
-mod tests;
 pub(crate) mod tracked;
 
 pub use driver::on_glommio;

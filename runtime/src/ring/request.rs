@@ -26,7 +26,7 @@ impl Request {
 impl<T> Request<T> {
     /// # Safety
     /// As for [`perform`].
-    unsafe fn start(ring: Rc<Ring>, entry: squeue::Entry, memory: T) -> Self {
+    pub(super) unsafe fn start(ring: Rc<Ring>, entry: squeue::Entry, memory: T) -> Self {
         let key = ring.requests.borrow_mut().insert(Slot::default());
         // SAFETY: this value keeps `memory`, and passes it to the slot if it is dropped before the last completion.
         unsafe { ring.push(&entry.user_data(key as u64)) };
@@ -46,6 +46,12 @@ impl<T> Request<T> {
     pub(super) async fn result(&self) -> io::Result<usize> {
         let result = poll_fn(|cx| self.poll(cx)).await;
         usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
+    }
+
+    /// Awaits the only completion, and gives the memory back.
+    pub(super) async fn finish(mut self) -> (io::Result<usize>, T) {
+        let result = self.result().await;
+        (result, self.memory.take().expect("taken only here and in `drop`"))
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -79,7 +85,5 @@ impl<T> Drop for Request<T> {
 pub async unsafe fn perform<T: 'static>(entry: squeue::Entry, memory: T) -> (io::Result<usize>, T) {
     let ring = Ring::current().expect("the executor has a ring of its own");
     // SAFETY: the caller's promise is passed on.
-    let mut request = unsafe { Request::start(ring, entry, memory) };
-    let result = request.result().await;
-    (result, request.memory.take().expect("taken only here and in `drop`"))
+    unsafe { Request::start(ring, entry, memory) }.finish().await
 }

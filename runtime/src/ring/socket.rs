@@ -1,7 +1,8 @@
-//! Sockets whose readiness the ring reports. The data moves by plain calls, so the ring never holds bytes of a connection
-//! that is paused or handed over.
+//! Sockets whose readiness the ring reports. They are read by plain calls, and no send waits in the kernel. So the ring
+//! never holds bytes of a connection that is paused or handed over.
 use super::request::Request;
 use super::state::Ring;
+use io_uring::{opcode, types};
 use nix::sys::socket::{MsgFlags, recv};
 use socket2::{Domain, Socket, Type};
 use std::io::{self, ErrorKind};
@@ -12,6 +13,7 @@ use std::task::{Context, Poll, ready};
 
 /// The events after which a read never waits again.
 const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
+const SEND_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
 
 pub(crate) struct RingStream {
     // The polls come first, so that they are dropped before the socket.
@@ -56,10 +58,23 @@ impl RingStream {
         Poll::Ready(())
     }
 
+    pub(crate) fn queue_send(&self, bytes: Vec<u8>) -> impl Future<Output = (io::Result<usize>, Vec<u8>)> + use<> {
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let send = opcode::Send::new(types::Fd(self.socket.as_raw_fd()), bytes.as_ptr(), length).flags(SEND_FLAGS);
+        // SAFETY: the request reads the vector's heap memory.
+        let request = unsafe { Request::start(self.ring.clone(), send.build(), bytes) };
+        async move {
+            match request.finish().await {
+                (Err(error), bytes) if error.kind() == ErrorKind::WouldBlock => (Ok(0), bytes),
+                sent => sent,
+            }
+        }
+    }
+
     /// Tries to send before it waits, because callers take `Pending` to mean that the socket is full.
     pub(crate) fn poll_send(&mut self, cx: &Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         loop {
-            match self.socket.send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+            match self.socket.send_with_flags(buf, SEND_FLAGS) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 sent => return Poll::Ready(sent),
             }
@@ -72,6 +87,13 @@ impl RingStream {
                 self.writable = None;
             }
         }
+    }
+}
+
+impl Drop for RingStream {
+    /// A send that is still queued must not reach the next socket that gets this descriptor's number.
+    fn drop(&mut self) {
+        self.ring.submit();
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const SUBMISSIONS: u32 = 128;
 /// The kernel keeps further completions in a list, and ends the multishot polls that caused them.
-pub(super) const COMPLETIONS: u32 = 2048;
+pub(crate) const COMPLETIONS: u32 = 2048;
 /// The `user_data` of a request whose completion nobody awaits.
 pub(super) const UNAWAITED: u64 = u64::MAX;
 const AWAKE: RawFd = -1;

@@ -1,7 +1,7 @@
 //! What only an executor with its own ring can get wrong. The crate's other tests run on one too.
-use super::state::{COMPLETIONS, create_uring};
-use super::{is_present, on_glommio, perform};
 use crate::net::{Listener, Stream};
+use crate::ring::state::{COMPLETIONS, create_uring};
+use crate::ring::{is_present, on_glommio, perform};
 use crate::{Backend, Executor, check_io_uring, sleep, spawn_local, timeout, yield_to_io};
 use futures_lite::future::{pending, poll_once, yield_now};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -116,6 +116,20 @@ fn a_dropped_request_reaches_its_own_file_and_keeps_its_memory_until_it_ends() {
         assert_eq!(far.read(&mut [0; 9]).unwrap(), 1);
         yield_to_io().await;
         assert_eq!(Rc::strong_count(&memory), 1);
+    });
+}
+
+#[test]
+fn a_queued_send_never_waits_for_the_peer_and_precedes_the_close() {
+    on_ring(|| async {
+        let (_near, far) = polled_pair().await;
+        let (sent, bytes) = far.queue_send(&mut vec![7; 8 << 20]).unwrap().await;
+        assert!((1..bytes.len()).contains(&sent.unwrap()));
+        assert_eq!(far.queue_send(&mut vec![7]).unwrap().await.0.unwrap(), 0, "the socket is full");
+
+        let (mut near, far) = UnixStream::pair().unwrap();
+        let _queued = Stream::adopt(far.into()).unwrap().queue_send(&mut vec![7]).unwrap();
+        assert_eq!(near.read(&mut [0; 9]).unwrap(), 1);
     });
 }
 
