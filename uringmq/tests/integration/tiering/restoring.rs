@@ -200,7 +200,10 @@ fn tier_format_1_is_restored_and_read() {
     std::fs::remove_dir_all(server.dir.join("tier")).unwrap();
     tar(&server.dir, &["-xzf", FIXTURE]);
     clock.elapse(7 * 3600).unwrap();
-    lose_and_restore(&mut server);
+    std::fs::remove_dir_all(server.store()).unwrap();
+    // Another test's server may listen at the address of the fixture's master.
+    assert!(try_restore(&server, &["--force"]).status.success());
+    server.start_stopped();
     let mut client = server.client();
     let replayed = client.pull_all("T", 0, 0, 40);
     assert!(replayed.iter().enumerate().all(|(number, message)| message.body == number.to_string().as_bytes()));

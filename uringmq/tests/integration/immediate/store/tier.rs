@@ -61,6 +61,9 @@ fn gaps(key: &Key) {
     // With a file in place of the directory, every request fails.
     let (tier, aside) = (server.dir.join("tier"), server.dir.join("aside"));
     std::fs::rename(&tier, &aside).and_then(|()| std::fs::write(&tier, "")).unwrap();
+    // A round that begins before the first failure stays in memory, and is uploaded later.
+    fill(&mut client, 1);
+    assert!(eventually(|| status(&mut client)["problem"].is_string()));
     let lost = send(&mut client, "T", 5..10);
     let refusal = (0..1000).map(|_| client.send("Filler", 0, "", &[7; 100_000])).find(|sent| sent.code != 0).unwrap();
     assert!(refusal.code == 14 && stays(|| log_range(&mut client).start <= lost[0].phy_offset as u64), "{refusal:?}");
