@@ -120,8 +120,9 @@ async fn remove_topics(
     former_consumers: Vec<(Arc<str>, Arc<str>)>,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
+    let remains = remains::collect(shard, names).await;
+    let for_restart = remains.clone();
     let deletion = async {
-        let remains = remains::collect(shard, names).await;
         let gone = control.topics.borrow_mut().delete(names.iter().map(|name| &**name), shard.now_ms());
         let opted_out = gone.iter().filter(|topic| attributes::reserve_hours(&topic.config) == Some(0));
         let opted_out = Vec::from_iter(opted_out.map(|topic| topic.name.clone()));
@@ -141,7 +142,7 @@ async fn remove_topics(
         remains::remove_final(shard).await;
         purged.and(unmapped).map(|()| gone)
     };
-    state_log::with_intent(shard, names, deletion).await
+    state_log::with_intent(shard, names, for_restart, deletion).await
 }
 
 /// Returns a group's existing POP retry topics for `topic`, in both the V1 and V2 name formats.

@@ -1,5 +1,5 @@
 //! What a broker with a tier remembers of deleted topics, so that it can bring them back.
-use super::Generations;
+use super::{Generation, Generations};
 use crate::metadata::attributes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -138,6 +138,23 @@ impl Generations {
         past.remains.retain(|earlier| !remains.log.starts_with(&earlier.log));
         past.remains.push(Arc::new(remains));
         past.undeleted = None;
+    }
+
+    /// Ends the `topics` whose deletion a kill has interrupted, unless their remains are recorded already.
+    pub fn finish_deletion(&mut self, topics: Vec<Arc<str>>, remains: &[Remains], next: Generation) {
+        for name in topics {
+            let Some(remains) = remains.iter().find(|of| of.config.topic_name == *name) else {
+                self.end_topic(name, next);
+                continue;
+            };
+            if remains.log.last().is_some_and(|part| self.topic(&name).phy <= part.start) {
+                self.end_topic(name.clone(), next);
+                self.add_remains(remains.clone());
+            }
+            if attributes::reserve_hours(&remains.config) == Some(0) {
+                self.keep_opt_out(name);
+            }
+        }
     }
 
     /// Call when the deletion at the commit log offset `at` is final or undone.

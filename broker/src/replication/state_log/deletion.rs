@@ -1,10 +1,12 @@
 //! Applies topic deletions from the state log. Also restores a topic's queues if the record of its deletion was lost,
 //! for example in a failover.
-use super::{StateLog, position};
+use super::StateLog;
+use super::position::{self, Position};
 use crate::control::{self, Control};
 use crate::delivery::lite::expiry;
 use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
+use crate::metadata::generations::remains::Remains;
 use crate::replication::{outdated, qualify};
 use crate::shard::Shard;
 use crate::shard::queue_info::{Wanted, facts_of};
@@ -23,16 +25,29 @@ use uringmq_store::{StoreError, deleted_topics};
 /// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. Queue files are removed
 /// before the deletion reaches the state log, so a broker that crashes in between needs the names to finish or undo the
 /// deletion.
-pub(crate) async fn with_intent<T>(shard: &Shard, topics: &[Arc<str>], deletion: impl Future<Output = T>) -> T {
+pub(crate) async fn with_intent<T>(
+    shard: &Shard,
+    topics: &[Arc<str>],
+    remains: Vec<Remains>,
+    deletion: impl Future<Output = T>,
+) -> T {
     let listed = topics.iter().filter(|name| shard.logs_state() && shard.topic(name).is_some());
     let listed: Vec<_> = listed.filter(|name| names::lite_parts(name).is_none()).cloned().collect();
     if listed.is_empty() {
         return deletion.await;
     }
     // A failure to save the names is only logged, because a full disk must not prevent the deletion.
-    let begun = position::amend(shard, |position| position.deleting.extend(listed.iter().cloned())).await;
+    let begin = |position: &mut Position| {
+        position.deleting.extend(listed.iter().cloned());
+        position.remains.clone_from(&remains);
+    };
+    let end = |position: &mut Position| {
+        position.deleting.retain(|name| !listed.contains(name));
+        position.remains.clear();
+    };
+    let begun = position::amend(shard, begin).await;
     let outcome = deletion.await;
-    let ended = position::amend(shard, |position| position.deleting.retain(|name| !listed.contains(name))).await;
+    let ended = position::amend(shard, end).await;
     if let Err(error) = begun.and(ended) {
         warn!(%error, "failed to save the intent to delete topics");
     }

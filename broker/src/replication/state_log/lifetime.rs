@@ -112,13 +112,13 @@ fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
 /// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
 async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), StoreError> {
     let is_promoted = !before_replay.is_master;
-    let Position { deleting, progress, .. } = StateLog::of(shard).position.borrow().clone();
+    let Position { deleting, remains, progress, .. } = StateLog::of(shard).position.borrow().clone();
     if is_promoted {
         deletion::undo(shard).await?;
     } else if !deleting.is_empty() {
         let (topics, next) = (Vec::from_iter(deleting), generations::next(shard));
         deletion::apply(shard, topics.clone(), next.phy).await?;
-        generations::change(shard, move |table| topics.into_iter().for_each(|name| table.end_topic(name, next))).await;
+        generations::change(shard, move |table| table.finish_deletion(topics, &remains, next)).await;
     }
     // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
     let rebuild = |owner: Rc<Shard>| async move {
@@ -156,6 +156,7 @@ pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let lead = |position: &mut Position| {
         position.is_master = true;
         position.deleting.clear();
+        position.remains.clear();
     };
     amend_unless_full(shard, lead).await?;
     if !persist::offsets_follow_state_log(shard) {

@@ -8,6 +8,7 @@ use crate::control::stamps::{POSITION as FILE, Stamps};
 use crate::control::table_file::{self, TableFile};
 use crate::control::{Control, persist};
 use crate::delivery::{delay, pop, timer};
+use crate::metadata::generations::remains::Remains;
 use crate::replication::calls::CopyError;
 use crate::shard::Shard;
 use crate::writer::sync_log;
@@ -38,6 +39,9 @@ pub(super) struct Position {
     /// Topics whose queue files this broker may have removed although the state log has no record of their deletion,
     /// because it is still in progress or its record was truncated. Used to finish or undo the deletion.
     pub deleting: BTreeSet<Arc<str>>,
+    /// What an undelete needs of those topics, if this master has a tier.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remains: Vec<Remains>,
     pub progress: Option<Progress>,
     /// Before this queue offset the tables changed without a record, so no replay may begin there. `None` in the file
     /// of a release that did not record it.

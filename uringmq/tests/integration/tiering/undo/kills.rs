@@ -1,12 +1,17 @@
 //! Deletions and undeletes that are interrupted.
 use super::*;
 
-/// Sends a request about the topic `T`, kills the broker as soon as its generations have `text`, and starts it again.
-fn interrupt(server: &mut Server, code: i32, text: &str) -> Client {
-    let path = server.store().join("config/generations.json");
+fn has_saved(server: &Server, file: &str, text: &str) -> bool {
+    std::fs::read_to_string(server.store().join("config").join(file)).is_ok_and(|saved| saved.contains(text))
+}
+
+/// Sends a request about the topic `T`. Kills the broker as soon as `file` has `text`, at the latest after the response,
+/// and starts it again.
+fn interrupt(server: &mut Server, code: i32, file: &str, text: &str) -> Client {
     let mut client = server.client();
     client.ask(code, 0, &[("topic", "T")], b"");
-    assert!(eventually(|| std::fs::read_to_string(&path).is_ok_and(|saved| saved.contains(text))));
+    let response = std::thread::spawn(move || drop(client.receive()));
+    assert!(eventually(|| response.is_finished() || has_saved(server, file, text)));
     server.kill();
     server.start_stopped();
     server.client()
@@ -16,11 +21,14 @@ fn interrupt(server: &mut Server, code: i32, text: &str) -> Client {
 fn a_killed_deletion_can_be_undone_and_a_killed_undelete_finishes_by_itself() {
     let (mut server, mut client) = start("undelete-killed", "");
     let mut sent = send(&mut client, "T", 0..10);
-    client = interrupt(&mut server, 215, r#""T":"#);
-    await_removals(&mut client, 1);
-    client = interrupt(&mut server, 31034, r#""undeleted":{"#);
-    until("the topic", || queue_count(&mut client, "T"));
-    sent.extend(send(&mut client, "T", 10..12));
+    for (file, text) in [("stateLog.json", r#""deleting":["T"]"#), ("generations.json", r#""remains":[{"#)] {
+        client = interrupt(&mut server, 215, file, text);
+        assert_eq!(await_removals(&mut client, 1)[0]["messages"], sent.len());
+        client = interrupt(&mut server, 31034, "generations.json", r#""undeleted":{"#);
+        until("the topic", || queue_count(&mut client, "T"));
+        assert!(eventually(|| has_saved(&server, "generations.json", r#""remains":[]"#)));
+        sent.extend(send(&mut client, "T", 10..12));
+    }
     client.delete_topic("T");
     succeeds(&server, "tier undelete -t T");
     assert_replays(&mut client, &sent);
