@@ -154,8 +154,8 @@ impl<'a> NewCopy<'a> {
             body: &self.contents.body,
             ..NewMessage::copy_of(&self.source, &self.topic, self.queue, self.properties())
         };
-        let is_checked = self.source.topic == names::TRANS_HALF_TOPIC
-            && message::property(message.properties, prop::DEDUP_STAMP).is_some();
+        // A commit without a stamp can still be the latest message of its name, or a recall.
+        let is_checked = self.source.topic == names::TRANS_HALF_TOPIC;
         self.shard.gather_checked(&message, &self.lights, is_checked)
     }
 

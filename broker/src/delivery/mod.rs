@@ -14,11 +14,11 @@ pub(crate) mod system_queue;
 
 pub(crate) mod delivered;
 
-pub(crate) mod dedup;
-
 pub mod transaction;
 
 pub mod timer;
+
+pub(crate) mod dedup;
 
 pub mod delay;
 

@@ -90,6 +90,13 @@ impl Mapping {
         self.queues.iter().filter_map(|(queue, items)| Some((*queue, self.place(items.last()?)?)))
     }
 
+    /// Returns the logical queue of which a physical queue on this broker is a part, even if its leader has moved.
+    pub(crate) fn logical_of(&self, physical: u32) -> Option<(i32, PhysicalQueue)> {
+        self.queues.iter().find_map(|(queue, items)| {
+            Some((*queue, items.iter().filter_map(|item| self.place(item)).rfind(|place| place.queue == physical)?))
+        })
+    }
+
     fn part(&self, item: &LogicQueueMappingItem) -> Option<Part> {
         let place = PhysicalQueue { queue: u32::try_from(item.queue_id).ok()?, delta: item.delta() };
         let broker = (item.bname != self.broker).then(|| item.bname.clone());

@@ -1,7 +1,7 @@
 //! Reads stored records on any shard: from the tail cache, the block cache or the disk. With `asyncFlushAck=MEMORY`,
 //! the newest records are readable before they are on the disk. If the tail cache lacks such a record, the read waits
 //! for it.
-mod scan;
+pub(crate) mod scan;
 
 use crate::Io;
 use crate::base::disk_watch::DiskWatch;

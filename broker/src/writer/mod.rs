@@ -277,7 +277,7 @@ impl PendingBatch {
                     };
                     self.placed.push((index, n as u32, receipt));
                     if let Some(dedup) = dedup {
-                        dedup.placed(shard, receipt, lens);
+                        dedup.placed(shard, group, n, receipt);
                     }
                 }
                 Err(e) => self.refused.push((from, run.token, e)),

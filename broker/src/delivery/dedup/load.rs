@@ -1,16 +1,22 @@
 //! Loads the table from the end of the commit log backwards: from lists, and by scanning the ranges that no intact list
-//! covers. It skips no range, because a name may have a later message there. So it can stop anywhere.
+//! covers. It skips no range, because a name may have a later message there. So it can stop anywhere, and does
+//! at a range that it cannot read.
 use super::{LIST_MARK, LIST_QUEUE, list_topic};
 use crate::base::error::stopping;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::delivery::system_queue;
+use crate::delivery::timer::carried::LEVEL;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
-use crate::writer::dedup::{Dedup, Entry, List, Window, entry_of};
-use std::collections::VecDeque;
+use crate::shard::records::scan::Scanned;
+use crate::writer::dedup::{Dedup, Entry, List, RECALLS, Window, entry_by_id, entry_of_stored};
+use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_runtime::yield_to_io;
@@ -32,6 +38,8 @@ enum LoadError {
     Unlisted,
     #[error("loading took more than {TIME_MAX:?}")]
     Slow,
+    #[error("the commit log is damaged at offset {0}")]
+    Gap(u64),
 }
 
 struct Loader<'a> {
@@ -43,12 +51,21 @@ struct Loader<'a> {
     /// No record below `reached` is newer than this steady time.
     reached_ms: i64,
     scanned_bytes: u64,
+    /// The log offsets of the lists so far. Damage to one hides no message.
+    lists: HashSet<Range<u64>>,
 }
 
 pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
     let now_ms = shard.steady_ms();
-    let mut loader =
-        Loader { shard, begun: Instant::now(), now_ms, reached: log_end.0, reached_ms: now_ms, scanned_bytes: 0 };
+    let mut loader = Loader {
+        shard,
+        begun: Instant::now(),
+        now_ms,
+        reached: log_end.0,
+        reached_ms: now_ms,
+        scanned_bytes: 0,
+        lists: HashSet::new(),
+    };
     if loader.is_done() {
         return;
     }
@@ -65,7 +82,10 @@ pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
 impl Loader<'_> {
     fn lacks_entries(&self, window: &Window) -> bool {
         let has_older = self.reached > self.shard.marks.min().0;
-        has_older && window.lost_ms.is_none() && window.includes(self.reached - 1, self.reached_ms, self.now_ms)
+        has_older
+            && window.is_of_topic()
+            && window.lost_ms.is_none()
+            && window.includes(self.reached - 1, self.reached_ms, self.now_ms)
     }
 
     fn is_done(&self) -> bool {
@@ -91,6 +111,8 @@ impl Loader<'_> {
             let from = to.saturating_sub(LISTS_PER_READ).max(first);
             let mut places = system_queue::step(shard, key, from).await?.into_entries();
             places.truncate((to - from) as usize);
+            let stored = places.iter().filter(|place| !place.is_hole());
+            self.lists.extend(stored.map(|place| place.phy.0..place.phy.0 + u64::from(place.bytes)));
             for bytes in system_queue::records_of(shard, &places).await.into_iter().rev().flatten().flatten() {
                 if let Ok(Found::Record(record)) = record::parse(&bytes, false) {
                     self.add_list(&record).await?;
@@ -107,11 +129,12 @@ impl Loader<'_> {
         self.scan_from(list.range.end).await?;
         for section in &list.sections {
             let mut table = Dedup::of(self.shard).table.borrow_mut();
-            let Some(topic) = self.shard.topic(section.topic) else { continue };
-            let Some(window) = table.windows.get_mut(&topic.id) else { continue };
+            let named = self.shard.topic(section.topic).map(|topic| topic.id);
+            let Some(topic) = named.or(section.topic.is_empty().then_some(RECALLS)) else { continue };
+            let Some(window) = table.windows.get_mut(&topic) else { continue };
             window.since = window.since.max(section.since);
             for entry in section.entries.iter().rev() {
-                table.restore(Entry { topic: topic.id, ..*entry }, self.now_ms);
+                table.restore(Entry { topic, ..*entry }, self.now_ms);
             }
         }
         self.reached = list.range.start;
@@ -131,14 +154,26 @@ impl Loader<'_> {
         self.scanned_bytes += self.reached - from;
         let table = &Dedup::of(self.shard).table;
         let mut found = VecDeque::new();
-        let mut is_complete = true;
-        let collect = |record: &Record<'_>| {
-            let Some(entry) = entry_of(&table.borrow(), &self.shard.topics.borrow(), record) else { return };
-            if found.len() == table.borrow().capacity {
-                found.pop_front();
-                is_complete = false;
+        let mut outcome = Ok(());
+        let collect = |scanned: Scanned<'_>| match scanned {
+            Scanned::Gap(range) if self.lists.contains(&range) => {}
+            Scanned::Gap(range) => {
+                found.clear();
+                outcome = Err(LoadError::Gap(range.start));
             }
-            found.push_back(Entry { phy: record.phy_offset as u64, stored_ms: self.stored_ms(record), ..entry });
+            Scanned::Record(record) => {
+                let topics = self.shard.topics.borrow();
+                let Some(entry) = entry_of_stored(&table.borrow(), &topics, record, || has_waited(record)) else {
+                    return;
+                };
+                let entry = Entry { phy: record.phy_offset as u64, stored_ms: self.stored_ms(record), ..entry };
+                found.push_back(entry);
+                found.extend(entry_by_id(&entry, record).filter(|_| table.borrow().windows[&entry.topic].by_id));
+                while found.len() > table.borrow().capacity {
+                    found.pop_front();
+                    outcome = Err(LoadError::Unlisted);
+                }
+            }
         };
         self.shard.scan_log_range(PhyOffset(from)..PhyOffset(self.reached), collect).await?;
         for (row, entry) in found.into_iter().rev().enumerate() {
@@ -146,14 +181,22 @@ impl Loader<'_> {
             self.reached_ms = self.reached_ms.min(entry.stored_ms);
             yield_periodically(row, OFFSET_ROWS).await;
         }
-        if !is_complete {
-            return Err(LoadError::Unlisted);
-        }
+        outcome?;
         self.reached = from;
         Ok(())
     }
 
     fn stored_ms(&self, record: &Record<'_>) -> i64 {
         self.shard.steady_of(record.store_timestamp_ms, PhyOffset(record.phy_offset as u64))
+    }
+}
+
+/// Whether the record seems to be a broker's copy of a timer or of a message with a delay level.
+fn has_waited(record: &Record<'_>) -> bool {
+    let has = |name| message::property(record.properties, name).is_some();
+    match record.topic {
+        names::WHEEL_TIMER_TOPIC => has(prop::TIMER_ROLL_TIMES) || has(LEVEL),
+        names::SCHEDULE_TOPIC => false,
+        topic => message::property(record.properties, prop::REAL_TOPIC) == Some(topic),
     }
 }

@@ -13,7 +13,7 @@ use crate::delivery::append;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
-use crate::writer::dedup::{Dedup, Table};
+use crate::writer::dedup::{Dedup, Table, Window};
 use futures_lite::future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ async fn expire(shard: &Rc<Shard>) {
         }
         yield_periodically(position, STATISTICS_ROWS).await;
     }
-    if table.borrow().windows.is_empty() {
+    if !table.borrow().windows.values().any(Window::is_of_topic) {
         let log_end = shard.marks.written.load(Ordering::Acquire);
         let unused = table.replace_with(|table| Table::new(table.capacity, log_end));
         run_off_shard(unused.bytes(), move || drop(unused)).await;

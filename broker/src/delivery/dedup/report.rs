@@ -24,12 +24,12 @@ async fn rows(writer: Rc<Shard>) -> Vec<Row> {
         yield_periodically(position, STATISTICS_ROWS).await;
         let table = Dedup::of(&writer).table.borrow();
         let Some((_, window)) = table.windows.get_index(position) else { break };
-        rows.extend((window.length_ms > 0).then(|| Row {
+        rows.extend((window.is_of_topic() && window.length_ms > 0).then(|| Row {
             topic: window.topic.clone(),
             duplicates: window.duplicates,
             conflicts: window.conflicts,
             window_ms: window.length_ms,
-            covered_ms: window.covered_ms(now_ms),
+            covered_ms: table.covered_ms(window, now_ms),
         }));
     }
     rows
@@ -46,13 +46,17 @@ pub(crate) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
 }
 
 pub(super) async fn update_finding(writer: &Rc<Shard>) {
-    let short = rows(writer.clone()).await.into_iter().find(|row| row.covered_ms < row.window_ms);
-    let Some(Row { topic, .. }) = short else { return writer.findings.clear(SHORT_WINDOW) };
+    let mut short = rows(writer.clone()).await.into_iter().filter(|row| row.covered_ms < row.window_ms);
+    let Some(Row { topic, .. }) = short.next() else { return writer.findings.clear(SHORT_WINDOW) };
+    let others = match short.count() {
+        0 => String::new(),
+        count => format!(" and {count} more (see uringmq_dedup_covered_seconds)"),
+    };
     let capacity = Dedup::of(writer).table.borrow().capacity;
     let text = format!(
-        "resends to topic {topic} are recognised for less than its dedup.window, because the table of {capacity} \
-         messages was full or partly loaded, or retention deleted messages; if this lasts, shorten the window or \
-         raise memoryLimitBytes"
+        "resends to topic {topic}{others} are recognised for less than dedup.window, because the table of {capacity} \
+         messages was full (raise memoryLimitBytes), it was partly loaded (see the log), or retention deleted messages \
+         (keep them longer); a shorter window also helps"
     );
     writer.findings.set(SHORT_WINDOW, Level::Warning, text);
 }

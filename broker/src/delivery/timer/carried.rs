@@ -24,7 +24,7 @@ use uringmq_store::turn::AsyncLock;
 pub(super) const ORDER: &str = "CARRIED_ORDER";
 /// The property that keeps the level of a delayed message that was turned into a timer. If the level stayed in `DELAY`,
 /// the Apache broker would delay the message again.
-pub(super) const LEVEL: &str = "CARRIED_DELAY";
+pub(in crate::delivery) const LEVEL: &str = "CARRIED_DELAY";
 const FILE: &str = "timerCarried.json";
 
 #[derive(Serialize, Deserialize)]

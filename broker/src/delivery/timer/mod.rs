@@ -20,7 +20,7 @@
 //!   now is retried until it can be.
 //! - A message that rolls over carries its exact delivery time in `TIMER_DELIVER_MS`.
 pub mod acting;
-mod carried;
+pub(super) mod carried;
 pub(crate) mod carry;
 mod counts;
 pub(crate) mod damage;

@@ -66,7 +66,7 @@ fn position(shard: &Shard, first: &First) -> (u32, i64) {
     let offset = first.receipt.queue_offset.0 as i64;
     let mappings = shard.mappings.borrow();
     let mapping = mappings.get(real(prop::REAL_TOPIC).unwrap_or(&first.topic.name));
-    let logical = mapping.and_then(|mapping| mapping.led().find(|(_, place)| place.queue == queue));
+    let logical = mapping.and_then(|mapping| mapping.logical_of(queue));
     logical.map_or((queue, offset), |(id, place)| (id.max(0) as u32, if waits { offset } else { offset + place.delta }))
 }
 

@@ -6,6 +6,7 @@ use crate::base::error::BrokerError;
 use crate::delivery::light_queues;
 use crate::delivery::timer::{put, recalls};
 use crate::handlers::send_common::make_uniq_key;
+use crate::metadata::attributes;
 use crate::shard::appends::{KeyProps, NewMessage, PendingSend, Refusal, RunBuilder, reserved_bytes};
 use crate::writer::dedup::stamp::{Identity, OWN_COPY, STAMP_BYTES, Stamp};
 use smallvec::SmallVec;
@@ -17,6 +18,7 @@ use uringmq_proto::record::{EncodeError, NewRecord, PROPERTIES_BYTES_MAX};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{names, recall};
 use uringmq_runtime::spawn_local;
+use uringmq_security::signature::ACCESS_KEY;
 
 /// About the most by which a record exceeds its request.
 const RECORD_OVERHEAD_BYTES: usize = 512;
@@ -266,6 +268,14 @@ fn record<'a>(send: &AdmittedSend<'a>, target: TargetQueue<'a>, kept: &'a str, a
     }
 }
 
+/// Keeps users apart, so that none can suppress another's message or get its recall handle. Also keeps the `KEYS` of a
+/// compaction topic apart, since each has its own state.
+fn with_context(stamp: Stamp, send: &AdmittedSend<'_>, sent: &str) -> Stamp {
+    let needs_keys = stamp.name.is_key() && attributes::is_compaction(&send.requested.topic.config);
+    let keys = needs_keys.then(|| message::property(sent, prop::KEYS)).flatten();
+    stamp.with_detail(ACCESS_KEY, send.req.cmd.ext.get(ACCESS_KEY)).with_detail(prop::KEYS, keys)
+}
+
 fn encode_refusal(e: EncodeError, max: usize) -> BrokerError {
     match e {
         EncodeError::Topic { .. } => BrokerError::refused(code::MESSAGE_ILLEGAL, e.to_string()),
@@ -308,7 +318,7 @@ impl StoredProps<'_> {
         };
         if self.bytes_with_offsets(light_queues) + STAMP_BYTES + SPARE_BYTES <= PROPERTIES_BYTES_MAX {
             let mut added = String::with_capacity(self.added.len() + STAMP_BYTES) + &self.added;
-            stamp.push(&mut added);
+            with_context(stamp, send, sent).push(&mut added);
             self.added = added.into();
         }
         true

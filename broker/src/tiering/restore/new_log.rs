@@ -1,10 +1,12 @@
 //! Writes the commit log of a restored store. The broker's recovery builds the queues and the index from it.
 use super::{RestoreError, at};
+use crate::writer::dedup::stamp::Stamp;
 use hashbrown::HashSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::names;
 use uringmq_proto::record::{self, Checksums, NewRecord, Record};
 
 pub(super) struct NewLog {
@@ -30,6 +32,12 @@ impl NewLog {
 
     /// Appends a copy of the record `of`, keeping its queue offset and store time.
     pub fn append(&mut self, of: &Record<'_>) -> Result<(), RestoreError> {
+        let mut properties = message::without(of.properties, &[prop::CRC32]);
+        // This log lacks most messages, so a stamp would not prove that its record is the latest of its name.
+        if of.topic != names::TRANS_HALF_TOPIC && Stamp::find(&properties).is_some() {
+            properties = message::without(&properties, &[prop::DEDUP_STAMP]);
+            message::push_property(&mut properties, prop::DEDUP_STAMP, message::DEDUP_COPY);
+        }
         let copy = NewRecord {
             topic: of.topic,
             queue_id: of.queue_id as u32,
@@ -42,7 +50,7 @@ impl NewLog {
             // Clear `prepared_transaction_offset`, which refers to the old commit log, and drop the CRC32 property,
             // which covers the record's old offset.
             prepared_transaction_offset: 0,
-            properties: &message::without(of.properties, &[prop::CRC32]),
+            properties: &properties,
             body: of.body,
             more_properties: "",
         };

@@ -15,7 +15,8 @@ const NONE: Slot = 0;
 pub(crate) struct Entry {
     pub topic: TopicId,
     pub name: Name,
-    /// A hash of the body and the stamp's details, which spares reading most records that differ.
+    /// A hash of the body and the stamp's details, which spares reading most records that differ. For a recall, its
+    /// timer slot.
     pub content: u32,
     pub phy: u64,
     /// Steady time.

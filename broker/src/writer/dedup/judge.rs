@@ -1,7 +1,7 @@
 //! Finds the entry that a record makes in the table, and the items of a send that may be resends.
 use super::index::Entry;
 use super::stamp::{self, Identity, Name, Stamp};
-use super::table::Table;
+use super::table::{RECALLS, Table};
 use crate::metadata::snapshot::TopicTable;
 use crate::shard::appends::AppendGroup;
 use hashbrown::HashMap;
@@ -11,6 +11,8 @@ use uringmq_proto::record::{self, Record};
 
 /// The content of an entry whose record has no stamp. Such a record is never a resend.
 const UNSTAMPED: u32 = 0;
+/// A property that remoting consumers add to the messages that they pull.
+const PULLED: &str = "MAX_OFFSET";
 
 /// What an item of a send seems to repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,33 +40,75 @@ pub(super) fn real_topic<'a>(record: &Record<'a>) -> &'a str {
     waits.then(|| message::property(record.properties, prop::REAL_TOPIC)).flatten().unwrap_or(record.topic)
 }
 
-/// Returns a record's entry, without its offset and time. A message without a stamp is the latest of its name too. It
-/// is a copy that a client sent, or had no room for a stamp, or was stored by a broker that checks nothing.
-pub(crate) fn entry_of(table: &Table, topics: &TopicTable, record: &Record<'_>) -> Option<Entry> {
-    let property = |name| message::property(record.properties, name);
-    let open = |name| {
-        let id = topics.get(name)?.id;
-        table.windows.get(&id).filter(|window| window.length_ms > 0).map(|window| (id, window))
-    };
-    let topic_name = real_topic(record);
-    if record.topic == names::WHEEL_TIMER_TOPIC
-        && let Some(recalled) = property(prop::TIMER_DEL_UNIQKEY)
-    {
-        let with_topic = recalled.split_once('+').filter(|(name, _)| topics.get(name).is_some());
-        let (topic_name, id) = with_topic.unwrap_or((topic_name, recalled));
-        let (topic, _) = open(topic_name)?;
-        return Some(Entry { topic, name: Name::of_recall(id), content: UNSTAMPED, ..Entry::default() });
-    }
-    let (topic, window) = open(topic_name)?;
-    let value = property(prop::DEDUP_STAMP);
-    let (name, content) = match value.and_then(Stamp::parse) {
-        Some(stamp) => (stamp.name, (stamp.details as u32 ^ record.body_crc).max(UNSTAMPED + 1)),
-        None if value == Some(stamp::OWN_COPY) => return None,
-        None => {
-            (Identity::of(record.properties).stamp(topic_name, record.born_host.ip(), record.flag)?.name, UNSTAMPED)
+/// Returns a new record's entry, without its offset and time. A message without a stamp is the latest of its name too.
+/// It is a copy that a client sent, or had no room for a stamp.
+pub(super) fn entry_of(table: &Table, topics: &TopicTable, record: &Record<'_>) -> Option<Entry> {
+    entry_with(table, topics, record, || match Stamp::find(record.properties) {
+        Some(stamp) => Some((stamp.name, content(stamp, record))),
+        None => Some((name_of(record)?, UNSTAMPED)),
+    })
+}
+
+/// As [`entry_of`], for a record in the log. A master that checks nothing may have stored it, and left the stamp on a
+/// message that a client forwarded, or on its own copy of one that `has_waited`. Such a stamp counts as none.
+pub(crate) fn entry_of_stored(
+    table: &Table,
+    topics: &TopicTable,
+    record: &Record<'_>,
+    has_waited: impl Fn() -> bool,
+) -> Option<Entry> {
+    entry_with(table, topics, record, || {
+        let value = message::property(record.properties, prop::DEDUP_STAMP);
+        if value == Some(stamp::OWN_COPY) && has_waited() && message::property(record.properties, PULLED).is_none() {
+            return None;
         }
-    };
+        let name = name_of(record)?;
+        let own = value.and_then(Stamp::parse).filter(|stamp| stamp.name == name && !has_waited());
+        Some((name, own.map_or(UNSTAMPED, |stamp| content(stamp, record))))
+    })
+}
+
+/// `identify` returns the name and the content. It is called only for a message to a topic with a window.
+fn entry_with(
+    table: &Table,
+    topics: &TopicTable,
+    record: &Record<'_>,
+    identify: impl FnOnce() -> Option<(Name, u32)>,
+) -> Option<Entry> {
+    if record.topic == names::WHEEL_TIMER_TOPIC
+        && let Some(delete_key) = message::property(record.properties, prop::TIMER_DEL_UNIQKEY)
+    {
+        let recall = Entry {
+            topic: RECALLS,
+            name: Name::of_recall(delete_key),
+            content: timer_slot(record),
+            ..Entry::default()
+        };
+        return table.windows.contains_key(&RECALLS).then_some(recall);
+    }
+    let topic = topics.get(real_topic(record))?.id;
+    let window = table.windows.get(&topic).filter(|window| window.length_ms > 0)?;
+    let (name, content) = identify()?;
     (window.by_id || name.is_key()).then_some(Entry { topic, name, content, ..Entry::default() })
+}
+
+/// A message with a key is also the latest with its id. Returns the entry that says so, given the one for its key.
+pub(crate) fn entry_by_id(entry: &Entry, record: &Record<'_>) -> Option<Entry> {
+    let identity = entry.name.is_key().then(|| Identity::of(record.properties))?;
+    Some(Entry { name: identity.name_by_id(real_topic(record), record.born_host.ip())?, content: UNSTAMPED, ..*entry })
+}
+
+fn name_of(record: &Record<'_>) -> Option<Name> {
+    Some(Identity::of(record.properties).stamp(real_topic(record), record.born_host.ip(), record.flag)?.name)
+}
+
+fn content(stamp: Stamp, record: &Record<'_>) -> u32 {
+    (stamp.details as u32 ^ record.body_crc).max(UNSTAMPED + 1)
+}
+
+/// The low bits of the slot time of a timer or a recall.
+pub(super) fn timer_slot(record: &Record<'_>) -> u32 {
+    message::number_property(record.properties, prop::TIMER_OUT_MS).and_then(Result::ok).unwrap_or(0) as u32
 }
 
 /// Returns the positions of the items that seem to repeat the latest message of their name, with that message.
@@ -79,7 +123,7 @@ pub(super) fn suspects<'a>(
     let mut items = (entries.len() > 1).then(|| HashMap::with_capacity(entries.len()));
     let mut found = Vec::new();
     for (at, entry) in entries.iter().enumerate() {
-        let Some(entry) = entry else { continue };
+        let Some(entry) = entry.filter(|entry| entry.topic != RECALLS) else { continue };
         let suspect = match items.as_mut().and_then(|items| items.insert(entry.name, at)) {
             Some(earlier) => stamp::is_resend(&records[at], &records[earlier]).then_some(Suspect::Item(earlier)),
             None => {

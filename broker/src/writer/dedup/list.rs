@@ -5,6 +5,8 @@
 //! | head                  | start (8) and end (8) of the range                                              |
 //! | each topic            | length of its name (1), name, offset from which it is checked (8), entries (4)  |
 //! | each entry of a topic | name (8), offset (8), steady store time (8), content (4); the oldest first      |
+//!
+//! Recalls are listed as a topic with an empty name.
 use super::index::Entry;
 use super::stamp::Name;
 use std::ops::Range;

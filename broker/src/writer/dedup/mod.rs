@@ -9,18 +9,20 @@ pub(crate) mod stamp;
 mod table;
 
 pub(crate) use index::Entry;
-pub(crate) use judge::entry_of;
+pub(crate) use judge::{entry_by_id, entry_of_stored};
 pub(crate) use list::List;
-pub(crate) use table::{Table, Window};
+pub(crate) use table::{RECALLS, Table, Window};
 
 use super::Writer;
 use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt};
 use crate::shard::mesh::Msg;
+use judge::entry_of;
 use resend::Resend;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use uringmq_base::wake::Event;
+use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, TopicId};
 
 const ENTRIES_MAX: usize = 1 << 26;
@@ -88,14 +90,24 @@ impl Dedup {
     }
 
     /// Adds the run that [`Dedup::diverts`] has just let pass. A twin thus finds it before it is written.
-    pub(super) fn placed(&self, shard: &Shard, receipt: Receipt, lens: &[u32]) {
+    pub(super) fn placed(&self, shard: &Shard, group: &AppendGroup, n: usize, receipt: Receipt) {
+        let mut table = self.table.borrow_mut();
         let stored_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
-        let mut phy = receipt.phy.0;
-        for (entry, bytes) in self.placing.borrow().iter().zip(lens) {
-            if let Some(entry) = entry {
-                self.table.borrow_mut().insert(Entry { phy, stored_ms, ..*entry });
+        let run = &group.runs[n];
+        let mut at = 0_u32;
+        for (entry, bytes) in self.placing.borrow().iter().zip(&group.lens[run.first_record as usize..]) {
+            if let Some(entry) = entry.map(|entry| Entry { phy: receipt.phy.0 + u64::from(at), stored_ms, ..entry }) {
+                table.insert(entry);
+                if entry.name.is_key()
+                    && table.windows[&entry.topic].has_ids
+                    && let Some(by_id) =
+                        entry_by_id(&entry, &record::parse_encoded(&group.bytes[(run.at + at) as usize..]))
+                    && table.latest(by_id.topic, by_id.name, || stored_ms).is_some()
+                {
+                    table.insert(by_id);
+                }
             }
-            phy += u64::from(*bytes);
+            at += *bytes;
         }
     }
 

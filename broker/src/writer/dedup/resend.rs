@@ -1,8 +1,8 @@
 //! Settles a send that seems to repeat stored messages. Resends are rare, so each gets a task on the writer's shard.
-use super::Dedup;
 use super::index::Entry;
 use super::judge::{self, Suspect};
 use super::stamp::{self, Name};
+use super::{Dedup, RECALLS};
 use crate::shard::Shard;
 use crate::shard::appends::resends::{First, Original};
 use crate::shard::appends::{AppendGroup, Appended, Receipt, Refusal};
@@ -100,8 +100,9 @@ async fn read_first(shard: &Shard, entry: &Entry, later: &Record<'_>, with_prope
         return None;
     }
     let stored_in = shard.topic(first.topic)?;
-    if first.topic == topic && first.queue_id >= stored_in.config.read_queue_nums.max(stored_in.config.write_queue_nums)
-    {
+    let config = &stored_in.config;
+    let is_unread = |record: &Record<'_>| record.queue_id >= config.read_queue_nums;
+    if first.topic == topic && is_unread(&first) && (!is_unread(later) || first.queue_id >= config.write_queue_nums) {
         return None;
     }
     let queue_offset = QueueOffset(first.queue_offset as u64);
@@ -126,9 +127,11 @@ fn is_current(shard: &Shard, entry: &Entry, first: &Record<'_>) -> bool {
     }
     let timer = message::property(first.properties, prop::UNIQ_KEY).filter(|_| first.topic == names::WHEEL_TIMER_TOPIC);
     let Some(id) = timer else { return true };
-    // A recall is evicted after its timer, but both may have been evicted during the read.
-    table.latest(entry.topic, entry.name, || now_ms).is_some()
-        && table.latest(entry.topic, Name::of_recall(id), || now_ms).is_none_or(|recall| recall.phy < entry.phy)
+    let knows_recalls = table.windows[&RECALLS].lost_ms.is_none_or(|lost_ms| lost_ms < entry.stored_ms);
+    let delete_keys = [id, &format!("{}+{id}", window.topic)];
+    let mut recalls = delete_keys.iter().filter_map(|key| table.latest(RECALLS, Name::of_recall(key), || now_ms));
+    // A recall also cancels a later timer with its id and slot.
+    knows_recalls && recalls.all(|recall| recall.phy < entry.phy && recall.content != judge::timer_slot(first))
 }
 
 /// Waits until the first message meets the conditions under which a new one would be acknowledged.

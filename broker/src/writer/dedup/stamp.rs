@@ -20,9 +20,9 @@ impl Name {
         self.0 & 1 == 1
     }
 
-    /// The name under which the recall of the timer with this message id is remembered.
-    pub fn of_recall(id: &str) -> Self {
-        Name(hash(&[b"recall", id.as_bytes()]) & !1)
+    /// The name under which a recall with this `TIMER_DEL_UNIQKEY` is remembered.
+    pub fn of_recall(delete_key: &str) -> Self {
+        Name(hash(&[b"recall", delete_key.as_bytes()]) & !1)
     }
 }
 
@@ -34,6 +34,12 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
+    /// Adds something that must be equal too, or absent in both messages.
+    pub fn with_detail(self, name: &str, value: Option<&str>) -> Self {
+        let Some(value) = value else { return self };
+        Stamp { details: hash(&[&self.details.to_le_bytes(), name.as_bytes(), value.as_bytes()]), ..self }
+    }
+
     /// Appends the property. Each letter from `a` to `p` stands for four bits.
     pub fn push(self, properties: &mut String) {
         let words = [self.name.0, self.name.0 >> 4, self.details, self.details >> 4];
@@ -67,6 +73,9 @@ pub(crate) struct Identity<'a> {
     /// The light queues, or the queue of the lite topic.
     lights: &'a str,
     tags: &'a str,
+    /// Whether the message has a timer property or a delay level.
+    is_timed: bool,
+    message_group: Option<&'a str>,
     /// The sum of the other properties' hashes, which does not depend on their order.
     others: u64,
 }
@@ -77,14 +86,21 @@ impl<'a> Identity<'a> {
         for (name, value) in message::properties(properties) {
             match name {
                 prop::DEDUP_STAMP => found.inherited = Some(value),
-                prop::DEDUP_KEY => found.key = Some(value),
+                prop::DEDUP_KEY => found.key = Some(value).filter(|key| !key.trim().is_empty()),
                 prop::UNIQ_KEY => found.id = Some(value),
                 prop::BORN_HOST => found.born_host = Some(value),
                 prop::INNER_MULTI_DISPATCH => found.lights = value,
+                prop::SHARDING_KEY => found.message_group = Some(value),
                 prop::TAGS => found.tags = value,
                 prop::WAIT | prop::BORN_TIMESTAMP | prop::TRANSACTION_ID => {}
                 _ if is_for_tracing(name) => {}
-                _ => found.others = found.others.wrapping_add(hash(&[name.as_bytes(), value.as_bytes()])),
+                _ => {
+                    found.is_timed |= matches!(
+                        name,
+                        prop::DELAY | prop::TIMER_DELAY_SEC | prop::TIMER_DELAY_MS | prop::TIMER_DELIVER_MS
+                    );
+                    found.others = found.others.wrapping_add(hash(&[name.as_bytes(), value.as_bytes()]));
+                }
             }
         }
         found
@@ -92,13 +108,19 @@ impl<'a> Identity<'a> {
 
     /// Returns `None` for a message that has neither a key nor an id. A key belongs to its light queues.
     pub fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<Stamp> {
+        let in_group = |stamp: Stamp| stamp.with_detail(prop::SHARDING_KEY, self.message_group);
         if let Some(key) = self.key {
             let name = Name(hash(&[topic, self.lights, key].map(str::as_bytes)) | 1);
-            return Some(Stamp { name, details: hash(&[self.tags.as_bytes()]) });
+            let stamp = Stamp { name, details: hash(&[self.tags.as_bytes()]) };
+            return Some(in_group(stamp).with_detail(prop::DELAY, self.is_timed.then_some("")));
         }
-        let name = Name(mix(hash(&[topic, self.id?].map(str::as_bytes)) ^ self.sender(client)) & !1);
+        let name = self.name_by_id(topic, client)?;
         let details = hash(&[self.tags.as_bytes(), self.lights.as_bytes(), &flag.to_le_bytes()]);
-        Some(Stamp { name, details: details.wrapping_add(self.others) })
+        Some(in_group(Stamp { name, details: details.wrapping_add(self.others) }))
+    }
+
+    pub fn name_by_id(&self, topic: &str, client: IpAddr) -> Option<Name> {
+        Some(Name(mix(hash(&[topic, self.id?].map(str::as_bytes)) ^ self.sender(client)) & !1))
     }
 
     /// Hashes the sender without its port, which changes when a client connects again.

@@ -16,13 +16,18 @@ const STEP_ENTRIES: usize = 256;
 const UNLISTED_ENTRIES_MAX: usize = 4096;
 const UNLISTED_BYTES_MAX: u64 = 16 << 20;
 
-/// The state of one topic.
+/// The window of all recalls, because one that names no topic cancels a timer of any. It exists whenever another does.
+pub(crate) const RECALLS: TopicId = TopicId(u32::MAX);
+
+/// The state of one topic, or of [`RECALLS`].
 #[derive(Default)]
 pub(crate) struct Window {
     pub topic: Arc<str>,
     /// 0 while the entries of a topic that is no longer checked are being removed.
     pub length_ms: i64,
     pub by_id: bool,
+    /// Whether any entry has been named by an id.
+    pub has_ids: bool,
     /// Entries below this log offset are void, because unchecked messages or a deletion may have followed them.
     pub since: u64,
     /// Entries up to this steady time may have been evicted, not loaded, or deleted with their segment.
@@ -37,9 +42,8 @@ impl Window {
         phy >= self.since && now_ms.saturating_sub(stored_ms).max(0) < self.length_ms
     }
 
-    /// How far back every resend is recognised.
-    pub fn covered_ms(&self, now_ms: i64) -> i64 {
-        self.lost_ms.map_or(self.length_ms, |lost_ms| (now_ms - lost_ms).clamp(0, self.length_ms))
+    pub fn is_of_topic(&self) -> bool {
+        !self.topic.is_empty()
     }
 }
 
@@ -75,6 +79,9 @@ impl Table {
         if self.index.bytes() == 0 {
             self.index = Index::new(self.capacity);
         }
+        // A recall must outlast the timers that it cancels, including one that is resent after it.
+        let recalls = self.windows.entry(RECALLS).or_default();
+        recalls.length_ms = recalls.length_ms.max(2 * length_ms);
         let by_id = topic.config.dedups_by_id();
         let window = self.windows.entry(topic.id).or_default();
         let is_reset = window.length_ms == 0 || length_ms == 0 || (by_id && !window.by_id);
@@ -101,6 +108,12 @@ impl Table {
         }
     }
 
+    /// How far back every resend is recognised. A timer is not, if its recall may have been forgotten.
+    pub fn covered_ms(&self, window: &Window, now_ms: i64) -> i64 {
+        let lost_ms = window.lost_ms.max(self.windows[&RECALLS].lost_ms);
+        lost_ms.map_or(window.length_ms, |lost_ms| (now_ms - lost_ms).clamp(0, window.length_ms))
+    }
+
     /// `now_ms` is called only if the name is known.
     pub fn latest(&self, topic: TopicId, name: Name, now_ms: impl FnOnce() -> i64) -> Option<Entry> {
         let window = self.windows.get(&topic)?;
@@ -114,6 +127,7 @@ impl Table {
             entry.name.is_key() && self.latest(entry.topic, entry.name, || entry.stored_ms).is_some_and(differs);
         self.make_room();
         let window = &mut self.windows[&entry.topic];
+        window.has_ids |= !entry.name.is_key();
         window.conflicts += u64::from(is_conflict);
         // A busy topic expires its own entries, however little time the shard has for the periodic task.
         if self
@@ -135,6 +149,7 @@ impl Table {
         }
         self.make_room();
         let window = &mut self.windows[&entry.topic];
+        window.has_ids |= !entry.name.is_key();
         if window.lost_ms.is_none() {
             self.index.push_oldest(&mut window.entries, Entry { stored_ms: entry.stored_ms.min(now_ms), ..entry });
         }

@@ -1,6 +1,6 @@
 use super::judge::{Suspect, suspects};
 use super::stamp::{Identity, Name, STAMP_BYTES, Stamp};
-use super::{Entry, List, Table};
+use super::{Entry, List, RECALLS, Table};
 use crate::base::testing;
 use crate::metadata::snapshot::Topic;
 use std::collections::{HashMap, HashSet};
@@ -102,11 +102,11 @@ fn the_largest_topic_loses_its_oldest_entries_in_service_and_at_a_start() {
     all.iter().rev().for_each(|entry| loaded.restore(*entry, 1000));
     for table in [serving, loaded] {
         assert_eq!(latest(&table, 0, 0, 1000), Some(0));
-        assert_eq!(table.windows[0].covered_ms(1000), WINDOW_MS);
-        let covered_ms = table.windows[1].covered_ms(1000) as u64;
+        assert_eq!(table.covered_ms(&table.windows[&TopicId(0)], 1000), WINDOW_MS);
+        let covered_ms = table.covered_ms(&table.windows[&TopicId(1)], 1000) as u64;
         assert!((49..=100).contains(&covered_ms), "{covered_ms}");
         assert!((1..1000).all(|at| latest(&table, 1, at, 1000).is_some() == (1000 - at < covered_ms)));
-        assert_eq!(table.windows[1].covered_ms(1000 + WINDOW_MS), WINDOW_MS);
+        assert_eq!(table.covered_ms(&table.windows[&TopicId(1)], 1000 + WINDOW_MS), WINDOW_MS);
     }
 }
 
@@ -119,8 +119,8 @@ fn entries_end_with_their_window_and_when_it_is_turned_off() {
     table.follow(TopicId(0), Some(&topic(0, WINDOW_MS)), 60);
     assert_eq!(latest(&table, 0, 1, 70), None);
     table.follow(TopicId(0), None, 80);
-    assert!(!table.expire(0, 90, 0));
-    assert_eq!(Vec::from_iter(table.windows.keys()), [&TopicId(1)]);
+    assert!(!table.expire(1, 90, 0));
+    assert_eq!(Vec::from_iter(table.windows.keys()), [&RECALLS, &TopicId(1)]);
 }
 
 #[test]
@@ -141,11 +141,13 @@ fn a_lookup_finds_the_latest_record_or_a_reported_loss_through_evictions_and_fai
             end += placed.len() as u64;
             written.extend(placed.iter().map(|entry| ((entry.topic, entry.name), *entry)));
         }
-        table.expire(random.usize(..2), now_ms, 0);
+        table.expire(random.usize(1..3), now_ms, 0);
         for (&(topic, name), entry) in &written {
             match table.latest(topic, name, || now_ms) {
                 Some(found) => assert_eq!(found, *entry),
-                None => assert!(now_ms - entry.stored_ms >= table.windows[&topic].covered_ms(now_ms), "{entry:?}"),
+                None => {
+                    assert!(now_ms - entry.stored_ms >= table.covered_ms(&table.windows[&topic], now_ms), "{entry:?}")
+                }
             }
         }
     }
@@ -156,8 +158,8 @@ fn retention_shortens_the_covered_window() {
     let mut table = table(8);
     table.insert(entry(0, 1, 100));
     table.insert(entry(0, 2, 200));
-    table.expire(0, 1000, 200);
-    assert_eq!(table.windows[0].covered_ms(1000), 900);
+    table.expire(1, 1000, 200);
+    assert_eq!(table.covered_ms(&table.windows[&TopicId(0)], 1000), 900);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Topics with `dedup.window` store a resent message once, and every other message too.
 mod batches;
 mod copies;
+mod distinct;
+mod doubt;
 mod gateway;
 mod identity;
 mod pressure;

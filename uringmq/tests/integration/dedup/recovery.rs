@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
-const LAMP: &Pairs<'_> = &[(DEDUP_KEY, "lamp")];
+pub(super) const LAMP: &Pairs<'_> = &[(DEDUP_KEY, "lamp")];
 const BUSY: &str = "Busy";
 /// Enough checked messages for those before them to be listed.
 const MANY: usize = 6000;
@@ -25,19 +25,23 @@ pub fn send_keys(client: &mut Client, topic: &str, keys: Range<usize>) -> usize 
     (client.bounds(topic, 0).1 - before) as usize
 }
 
-fn cause_lists(client: &mut Client, round: usize) {
+pub(super) fn cause_lists(client: &mut Client, round: usize) {
     client.create_topic_with(BUSY, "1", WINDOW);
     assert_eq!(send_keys(client, BUSY, round * MANY..(round + 1) * MANY), MANY);
 }
 
 /// Unlike the state log's text, a list begins with a small binary offset.
-fn is_list(record: &LogRecord) -> bool {
+pub(super) fn is_list(record: &LogRecord) -> bool {
     record.topic == STATE_LOG_TOPIC && record.body[0] == 0
 }
 
-fn damage(broker: &Process, record: &LogRecord) {
+pub(super) fn write_log(broker: &Process, at: u64, bytes: &[u8]) {
     let segment = std::fs::File::options().write(true).open(broker.store().join(format!("commitlog/{:020}", 0)));
-    segment.unwrap().write_all_at(b"?", record.start + 88).unwrap();
+    segment.unwrap().write_all_at(bytes, at).unwrap();
+}
+
+pub(super) fn damage(broker: &Process, record: &LogRecord) {
+    write_log(broker, record.start + 88, b"?");
 }
 
 fn scanned_bytes(broker: &Process) -> u64 {
