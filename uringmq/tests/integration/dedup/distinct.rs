@@ -13,7 +13,7 @@ fn a_message_of_another_user_is_stored_over_both_protocols() {
     let mut root = with_topic(root);
     let users = ["alice", "bob"];
     for user in users {
-        add_user(&mut root, user, &["Topic:T Pub"]);
+        add_user(&mut root, user, &["Topic:T Pub,Sub"]);
         let mut client = login(server.broker, user);
         for properties in [LAMP, &[(UNIQ_KEY, "A")]] {
             let first = stored(&mut client, properties, "x");
