@@ -24,6 +24,11 @@ public final class LineClient {
     /** NAMESERVER TOPIC MODE. The mode {@code send} has no consumer, {@code plain} has one, and {@code ordered} also uses a selector. */
     public static void main(String[] args) throws Exception {
         String topic = args[1];
+        DefaultMQProducer producer = new DefaultMQProducer(topic);
+        producer.setNamesrvAddr(args[0]);
+        producer.start();
+        // The first request of a JVM can time out on a busy host, which would end the consumer's start.
+        Clock.await("a route", () -> !producer.fetchPublishMessageQueues(topic).isEmpty());
         if (!args[2].equals("send")) {
             DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(topic);
             consumer.setNamesrvAddr(args[0]);
@@ -34,9 +39,6 @@ public final class LineClient {
             });
             consumer.start();
         }
-        DefaultMQProducer producer = new DefaultMQProducer(topic);
-        producer.setNamesrvAddr(args[0]);
-        producer.start();
         ExecutorService senders = Executors.newCachedThreadPool();
         for (Scanner lines = new Scanner(System.in, UTF_8); lines.hasNextLine();) {
             String body = lines.nextLine();
