@@ -267,7 +267,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
         ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
         Ok(remark)
     })?;
-    cluster.warn_if_dedup_is_spread(&masters, &args.topic);
+    cluster.warn_of_ineffective_dedup(&masters, &args.topic);
     let ordered = ordered.into_inner();
     if let Some(first) = ordered.values().next().filter(|_| !args.merge || write.is_some() || order.is_some()) {
         let named =

@@ -8,6 +8,7 @@ pub use check::Check;
 pub(crate) use check::State;
 
 use super::agreement::{self, Configured};
+use super::holdings::compare::summary;
 use super::settings::Config;
 use super::{Broker, Cluster, Failure, Outcome, findings, parse, unless};
 use crate::time::{now_ms, show_span};
@@ -245,7 +246,19 @@ fn of_runtime_info(cluster: &Cluster, node: &Node, broker: &Broker, subject: &st
         None if key.starts_with("ioFallback.") => Some(Check::warn(subject, value, "")),
         _ => of_finding(subject, &key, &value),
     };
-    table.into_iter().filter_map(check).collect()
+    let ignored =
+        if table.contains_key("dedupWindowMaxSeconds") { None } else { of_ignored_windows(cluster, broker, subject) };
+    table.into_iter().filter_map(check).chain(ignored).collect()
+}
+
+/// Apache's broker and earlier releases keep a topic's `dedup.window`, but do not act on it.
+fn of_ignored_windows(cluster: &Cluster, broker: &Broker, subject: &str) -> Option<Check> {
+    let topics = match cluster.dedup_topics(broker) {
+        Ok(topics) => topics,
+        Err(failure) => return Some(Check::unchecked(subject, "its topics", &failure.text)),
+    };
+    let text = format!("does not support dedup.window, so as master it stores resends to {}", summary(&topics));
+    (!topics.is_empty()).then(|| Check::warn(subject, text, "Upgrade it."))
 }
 
 fn of_finding(subject: &str, key: &str, value: &str) -> Option<Check> {

@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use tracing::info;
 use uringmq_proto::body::stats::KvTable;
+use uringmq_proto::body::topic::DEDUP_WINDOW_S_MAX;
 use uringmq_proto::command::{Response, VERSION};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::Header;
@@ -215,6 +216,8 @@ async fn add_log(table: &mut Table, shard: &Shard) {
     let (min, max) = (shard.marks.min(), shard.marks.readable());
     put(table, "commitLogMinOffset", min);
     put(table, "commitLogMaxOffset", max);
+    // Shows `doctor` that this release checks for resends.
+    put(table, "dedupWindowMaxSeconds", DEDUP_WINDOW_S_MAX);
     put(table, "dispatchBehindBytes", max.0.saturating_sub(shard.dispatch.at().0));
     let unsynced = shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.marks.durable().0);
     put(table, "remainHowManyDataToFlush", format!("{unsynced} B"));

@@ -1,7 +1,8 @@
-//! Finds topics with `dedup.window` that take sends on several broker groups. A group knows only its own messages.
+//! Finds topics that store resends despite their attributes, such as those that take sends on several broker groups.
 use super::table::Holdings;
-use crate::cluster::{Broker, Cluster};
-use uringmq_proto::body::topic::TopicConfig;
+use crate::cluster::{Broker, Cluster, Outcome};
+use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
+use uringmq_proto::codes::request;
 use uringmq_proto::names::perm;
 
 pub(crate) const SPREAD: &str = "dedup.window does not span broker groups";
@@ -18,17 +19,33 @@ impl Holdings {
     /// The group's topics with a window that are spread over `all`, which includes this group.
     pub fn spread_dedup_topics(&self, all: &[Holdings]) -> Vec<&String> {
         let open = all.iter().filter(|group| !group.is_draining);
-        let own = self.topics.iter().filter(|(_, config)| config.dedup_window_s() > 0).map(|(name, _)| name);
-        own.filter(|name| is_spread(open.clone().filter_map(|group| group.topics.get(*name)))).collect()
+        let own = self.topics.iter().chain(&self.static_topics).filter(|(_, config)| config.dedup_window_s() > 0);
+        let names = own.map(|(name, _)| name);
+        names.filter(|name| is_spread(open.clone().filter_map(|group| group.config_of(name)))).collect()
+    }
+
+    fn config_of(&self, topic: &str) -> Option<&TopicConfig> {
+        self.topics.get(topic).or_else(|| self.static_topics.get(topic))
     }
 }
 
 impl Cluster {
+    /// The broker's topics that have a window.
+    pub(crate) fn dedup_topics(&self, broker: &Broker) -> Outcome<Vec<String>> {
+        let mut table: TopicConfigSerializeWrapper = self.get(&broker.address, request::GET_ALL_TOPIC_CONFIG, &[])?;
+        table.topic_config_table.retain(|_, config| config.dedup_window_s() > 0);
+        Ok(table.topic_config_table.into_keys().collect())
+    }
+
     /// Call after a change of the topic on `changed`. It asks the brokers, because the route may not show the change
     /// yet. A lookup that fails gives no warning, since the change itself needs other rights.
-    pub(crate) fn warn_if_dedup_is_spread(&self, changed: &[Broker], topic: &str) {
+    pub(crate) fn warn_of_ineffective_dedup(&self, changed: &[Broker], topic: &str) {
         let config_on = |broker: &Broker| self.topic_config(&broker.address, topic).ok().flatten();
-        if changed.iter().filter_map(config_on).all(|config| config.dedup_window_s() == 0) {
+        let changed = Vec::from_iter(changed.iter().filter_map(config_on));
+        if changed.iter().all(|config| config.dedup_window_s() == 0) {
+            if changed.iter().any(|config| !config.dedups_by_id()) {
+                self.warn("dedup.by has no effect without dedup.window".to_owned());
+            }
             return;
         }
         let configs = Vec::from_iter(self.leaders().unwrap_or_default().iter().filter_map(config_on));

@@ -74,7 +74,7 @@ fn compare(cluster: &Cluster, master: &Broker) -> Outcome<Vec<Obstacle>> {
         }
     }
     let names = Vec::from_iter(heirs.iter().map(|heir| heir.broker.name.as_str())).join(",");
-    for topic in &own.static_topics {
+    for topic in own.static_topics.keys() {
         let remedy = format!("mqadmin remappingStaticTopic -t {topic} -b {names}");
         found.push(Obstacle::new(format!("static topic {topic} has queues here"), remedy));
     }

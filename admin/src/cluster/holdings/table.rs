@@ -92,7 +92,7 @@ pub(crate) struct Holdings {
     pub(super) rows: BTreeMap<Key, Value>,
     pub(super) topics: BTreeMap<String, TopicConfig>,
     /// The static topics that have a logical queue here.
-    pub(super) static_topics: Vec<String>,
+    pub(super) static_topics: BTreeMap<String, TopicConfig>,
     pub config: Config,
     pub is_draining: bool,
     /// The user that the broker's file defines for the broker itself. No request can change it.
@@ -161,7 +161,9 @@ impl Holdings {
                 self.is_draining = config.perm & perm::WRITE == 0;
             } else if let Some(mapping) = mappings.get(&name) {
                 let mut leaders = mapping.hosted_queues.values().filter_map(|items| items.last());
-                self.static_topics.extend(leaders.any(|item| item.bname == self.broker.name).then_some(name));
+                if leaders.any(|item| item.bname == self.broker.name) {
+                    self.static_topics.insert(name, config);
+                }
             } else if !is_of_group && !is_system_topic(&name, &self.broker.cluster, &self.broker.name) {
                 self.add(Kind::Topic, &name, json!(config));
                 self.topics.insert(name, config);

@@ -1,6 +1,7 @@
 //! Sends by gRPC, and topics on several broker groups.
 use super::*;
 use crate::common::{Node, until};
+use crate::faults::static_topic;
 use crate::grpc::{Grpc, ON, ask, message, system, unique};
 use crate::operating::try_admin;
 use crate::several::master;
@@ -74,7 +75,7 @@ fn all_gateways_choose_the_same_group_until_it_stays_down() {
 
 #[test]
 fn update_topic_and_doctor_warn_while_several_groups_take_sends() {
-    let (server, _) = start("warnings", "brokerName=first");
+    let (server, _) = start("warnings", "brokerName=broker-a");
     let second = second_group(&server);
     let output = |line: &str| {
         let output = try_admin(server.namesrv, line);
@@ -87,4 +88,8 @@ fn update_topic_and_doctor_warn_while_several_groups_take_sends() {
             assert_eq!(said.contains("dedup.window does not span broker groups"), warns, "{line}: {said}");
         }
     }
+    assert_eq!(static_topic::create(&mut server.client(), "Other", 1, &[&[("broker-a", 0, 0, -1)]]), 0);
+    let said = output("doctor --json");
+    assert!(said.contains("several take sends to Other") && !said.contains("does not support"), "{said}");
+    assert!(output("updateTopic -t Keys -a +dedup.by=KEY").contains("dedup.by has no effect"));
 }
