@@ -125,7 +125,9 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
     }
     let mut response = Response::ok();
     if forwarding.is_some() {
-        response = response.with(FORWARDING, true);
+        let forwards = |addr| server.table.borrow().forwarding(header.cluster_name, addr).is_some();
+        response =
+            response.with(FORWARDING, registered.master.as_ref().is_none_or(|(addr, _)| forwards(addr.as_str())));
     }
     if outside.is_some() {
         response = response.with(OUTSIDE_CONFLICT, conflict.unwrap_or_default());

@@ -58,7 +58,10 @@ fn span(begin: &Option<Parsed<i64>>, end: &Option<Parsed<i64>>) -> Result<Span> 
 }
 
 fn broker_named(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -> Result<Broker> {
-    let found = brokers_with(cluster, topic, via)?.into_iter().find(|broker| broker.name == name);
+    let brokers = brokers_with(cluster, topic, via)?;
+    let named = |name: &str| brokers.iter().find(|broker| broker.name == name).cloned();
+    // A send's result can name an alias.
+    let found = named(name).or_else(|| named(name.rsplit_once('~')?.0));
     found.ok_or_else(|| Error::TopicNotOnBroker { topic: topic.to_owned(), broker: name.to_owned() })
 }
 

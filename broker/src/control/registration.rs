@@ -542,7 +542,7 @@ async fn register_part(
     }
     let answer = expect_ok(conn.call(request::REGISTER_BROKER, &ext, body, timeout).await?)?;
     server.outside_address.replace(config.outside_address.clone());
-    server.lacks_aliases.set(answer.get(FORWARDING).is_none());
+    server.alias_obstacle.set(aliases::obstacle(&config, answer.get(FORWARDING)));
     report_conflict(shard, &config.outside_address, answer.get(OUTSIDE_CONFLICT));
     if shard.is_slave() && !config.controller_mode {
         shard.get::<Control>().registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig, TopicConfigAndMapping};
+use uringmq_proto::codes::request;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::topic::{CreateTopic, GetTopicConfig, TopicOnly};
@@ -53,7 +54,9 @@ pub(super) async fn create_all(
         for config in &wanted {
             ranges::check_topic(config)?;
             let checked = topics.check(config.clone(), policy).map_err(refused)?;
-            attributes::check_aliases(&checked, can_forward).map_err(|error| refused(error.into()))?;
+            let is_static = req.cmd.code == request::UPDATE_AND_CREATE_STATIC_TOPIC
+                || control.mappings.borrow().get(&config.topic_name).is_some();
+            attributes::check_aliases(&checked, is_static, can_forward).map_err(|error| refused(error.into()))?;
             if topics.get(&config.topic_name).is_none() {
                 ranges::check_new_topic(&shard.config(), &config.topic_name)?;
             }
@@ -83,7 +86,9 @@ pub(super) async fn create_all(
         }
         shard.barrier().await;
     }
-    let warning = changed.iter().find_map(|name| retention::warning(shard, &control.topics.borrow().get(name)?.config));
+    let warning_of =
+        |topic: &TopicConfig| retention::warning(shard, topic).or_else(|| attributes::aliases_warning(topic));
+    let warning = changed.iter().find_map(|name| warning_of(&control.topics.borrow().get(name)?.config));
     Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })
 }
 

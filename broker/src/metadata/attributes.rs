@@ -217,7 +217,7 @@ pub fn apply_to_topic(current: Option<&Attributes>, signed: &Attributes) -> Resu
 }
 
 /// Refuses `route.aliases` where it would do harm or nothing. `can_forward` is whether this group's slaves forward.
-pub(crate) fn check_aliases(topic: &TopicConfig, can_forward: bool) -> Result<(), AttributeError> {
+pub(crate) fn check_aliases(topic: &TopicConfig, is_static: bool, can_forward: bool) -> Result<(), AttributeError> {
     if !topic.has_aliases() {
         return Ok(());
     }
@@ -226,12 +226,20 @@ pub(crate) fn check_aliases(topic: &TopicConfig, can_forward: bool) -> Result<()
         "it is ordered, FIFO or LITE, and such sends are not retried on another broker"
     } else if topic.topic_name.starts_with(names::RETRY_PREFIX) || topic.perm & perm::INHERIT != 0 {
         "clients find the masters by the route of a retry topic, or of a template for new topics"
+    } else if is_static {
+        "producers of a static topic use only the queues of its mapping"
     } else if !can_forward {
         "it needs enableControllerMode=true and forwardToMaster=true"
     } else {
         return Ok(());
     };
     Err(AttributeError::Aliases { topic: topic.topic_name.clone(), why })
+}
+
+pub(crate) fn aliases_warning(topic: &TopicConfig) -> Option<String> {
+    (topic.has_aliases() && topic.dedup_window_s() == 0).then(|| {
+        format!("topic {} has route.aliases but no dedup.window, so a retry can be stored twice", topic.topic_name)
+    })
 }
 
 /// As [`apply_to_topic`] for a subscription group.

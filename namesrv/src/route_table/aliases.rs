@@ -37,6 +37,10 @@ impl RouteTable {
         }
     }
 
+    pub(crate) fn forwarding(&self, cluster: &str, addr: &str) -> Option<&[i64]> {
+        self.live.get(&BrokerKey::new(cluster, addr))?.forwarding.as_deref()
+    }
+
     pub(super) fn expire_aliases(&mut self) {
         self.aliased.0.retain(|topic, groups| {
             groups.retain(|group| self.topics.get(topic).is_some_and(|holders| holders.contains_key(group)));
@@ -66,7 +70,7 @@ impl RouteTable {
     /// The slaves that can forward a send. One that hangs or is cut off leaves the SyncStateSet long before it leaves
     /// this table.
     fn forwarders<'a>(&self, group: &'a BrokerData) -> Vec<&'a String> {
-        let forwarding = |addr: &String| self.live.get(&BrokerKey::new(&group.cluster, addr))?.forwarding.as_deref();
+        let forwarding = |addr: &String| self.forwarding(&group.cluster, addr);
         let Some(members) = group.broker_addrs.get(&MASTER_ID).map_or(Some(&[][..]), forwarding) else {
             return Vec::new(); // the master takes no forwarded requests
         };

@@ -14,7 +14,7 @@ pub const OUTSIDE_ADDRESS: &str = "outsideAddress";
 pub const OUTSIDE_CONFLICT: &str = "outsideConflict";
 /// UringMQ only. A field of `REGISTER_BROKER`: the broker forwards requests as a slave, and takes them as a master. A
 /// master's value has the ids of its SyncStateSet, separated by commas, once it knows them. The response has the
-/// field too if the NameServer lists aliases.
+/// field too if the NameServer lists aliases; it is `false` if the group's master has registered without it.
 pub const FORWARDING: &str = "forwarding";
 /// UringMQ only. A field of `GET_ROUTEINFO_BY_TOPIC` that leaves out the aliases, as [`ABSENT_QUEUES`] does too. In a
 /// request to a slave, it says that the sender does not take the slave for an alias.

@@ -47,17 +47,29 @@ impl Aliases {
 
     /// Warns if a topic asks for aliases that one of `servers` cannot list.
     pub fn check(&self, shard: &Shard, servers: &[Rc<Server>]) {
-        let lacking = servers.iter().find(|server| server.lacks_aliases.get());
-        let Some((topic, server)) = self.any_topic(shard).zip(lacking) else { return shard.findings.clear(FINDING) };
-        let cause = match self.field(&shard.config()) {
-            Some(_) => format!("the NameServer {} lists no aliases; replace it with one of this release", server.at),
-            None => "this broker needs enableControllerMode=true and forwardToMaster=true for that".to_owned(),
-        };
-        shard.findings.set(FINDING, Level::Warning, format!("topic {topic} has route.aliases=true, but {cause}"));
+        let lacking = servers.iter().find_map(|server| Some((&server.at, server.alias_obstacle.get()?)));
+        let Some((topic, (at, why))) = self.any_topic(shard).zip(lacking) else { return shard.findings.clear(FINDING) };
+        let text =
+            format!("topic {topic} has route.aliases=true, but the NameServer {at} lists none for this broker: {why}");
+        shard.findings.set(FINDING, Level::Warning, text);
     }
 
     pub fn field(&self, config: &BrokerConfig) -> Option<(&'static str, Value<'static>)> {
         let ids = Vec::from_iter(self.members.borrow().iter().map(i64::to_string));
-        (config.controller_mode && config.forward_to_master).then(|| (FORWARDING, ids.join(",").into()))
+        forwards(config).then(|| (FORWARDING, ids.join(",").into()))
+    }
+}
+
+fn forwards(config: &BrokerConfig) -> bool {
+    config.controller_mode && config.forward_to_master
+}
+
+/// Interprets the field `FORWARDING` of a NameServer's response.
+pub(super) fn obstacle(config: &BrokerConfig, field: Option<&str>) -> Option<&'static str> {
+    match field {
+        _ if !forwards(config) => Some("the broker needs enableControllerMode=true and forwardToMaster=true"),
+        None => Some("that NameServer is Apache's or an earlier release"),
+        Some("false") => Some("the master is Apache's or an earlier release, or has forwardToMaster=false"),
+        Some(_) => None,
     }
 }

@@ -62,8 +62,8 @@ pub struct Server {
     pub(super) address: RefCell<String>,
     /// The `outsideAddress` that this NameServer last accepted.
     pub(super) outside_address: RefCell<String>,
-    /// The last response to a registration showed that this broker can have no aliases there.
-    pub(super) lacks_aliases: Cell<bool>,
+    /// Why this NameServer lists no aliases of this group, by its last response.
+    pub(super) alias_obstacle: Cell<Option<&'static str>>,
     conn: RefCell<Option<Rc<Conn>>>,
     pending: RefCell<PendingChanges>,
     wakeup: Event,
@@ -100,7 +100,7 @@ impl Server {
             health: Cell::new(Health::New),
             address: RefCell::default(),
             outside_address: RefCell::default(),
-            lacks_aliases: Cell::new(false),
+            alias_obstacle: Cell::new(None),
             conn: RefCell::default(),
             pending: RefCell::new(PendingChanges::Everything),
             wakeup: Event::default(),

@@ -106,7 +106,10 @@ fn a_slave_that_hangs_or_does_not_forward_is_no_alias() {
     assert!(stays(
         || !masters(&route(&mut group.servers[1].client(), &[])).contains(&group.brokers[2].addr.to_string())
     ));
-    group.brokers[0].client().delete_topic(TOPIC);
+    group.elect(2);
+    await_masters(&group, &[2]);
+    await_finding(group.brokers[1].addr, "routeAliases", "the master is");
+    group.client_of_master().delete_topic(TOPIC);
     until("the end of the finding", || finding(group.brokers[2].addr, "routeAliases").is_empty().then_some(()));
 }
 
@@ -182,6 +185,18 @@ fn an_alias_adds_nothing_to_the_results_of_tools_unless_it_has_no_master() {
     assert_eq!(master.committed("g", TOPIC, 0), Some(1));
     let rows = |line| admin(group.servers[1].addr, &format!("{line} -t {TOPIC}")).as_array().unwrap().len();
     assert_eq!(["topicRoute", "topicStatus", "queryMsgByKey -k k"].map(rows), [3, 3, 1]);
+    admin(group.servers[1].addr, &format!("queryMsgByOffset -t {TOPIC} -b {NAME}~1 -i 0 -o 0"));
+    assert!(master.try_create_topic(TOPIC, 4).remark.unwrap().contains("no dedup.window"));
+    let fields = [
+        ("topic", TOPIC),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", "4"),
+        ("writeQueueNums", "4"),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+    ];
+    assert!(master.call(UPDATE_AND_CREATE_STATIC_TOPIC, &fields, b"").remark.unwrap().contains("a static topic"));
 
     group.servers[0].kill();
     group.brokers[0].kill();
