@@ -133,6 +133,7 @@ impl Loader<'_> {
             let Some(topic) = named.or(section.topic.is_empty().then_some(RECALLS)) else { continue };
             let Some(window) = table.windows.get_mut(&topic) else { continue };
             window.since = window.since.max(section.since);
+            table.prefetch(section.entries.iter().map(|entry| entry.name));
             for entry in section.entries.iter().rev() {
                 table.restore(Entry { topic, ..*entry }, self.now_ms);
             }

@@ -9,6 +9,8 @@ pub(super) const ENTRY_BYTES: usize = size_of::<Node>() + size_of::<Slot>();
 pub(super) type Slot = u32;
 /// The first node is not used, so that zeroed buckets are empty.
 const NONE: Slot = 0;
+const SLOT_BITS: u32 = 26;
+pub(super) const SLOT_MAX: Slot = (1 << SLOT_BITS) - 1;
 
 /// The latest record with a name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +43,9 @@ pub(super) struct AgeQueue {
 
 #[derive(Default)]
 pub(super) struct Index {
-    buckets: Vec<Slot>,
+    /// The first slot of each chain, and above it the [`filter_bit`]s of the chain's names. Most lookups of a new name
+    /// thus read no node, which would be a cache miss.
+    buckets: Vec<u32>,
     nodes: Vec<Node>,
     free: Slot,
     /// Random and odd, so that a client cannot choose names that share a bucket.
@@ -66,6 +70,12 @@ impl Index {
     pub fn get(&self, topic: TopicId, name: Name) -> Option<Entry> {
         let (_, slot) = self.find(topic, name);
         self.entry(slot)
+    }
+
+    /// Reads the names' buckets in one tight loop, so that their cache misses overlap.
+    pub fn prefetch(&self, names: impl Iterator<Item = Name>) {
+        let buckets = names.filter_map(|name| self.buckets.get(self.bucket(name)));
+        std::hint::black_box(buckets.fold(0, |all, bucket| all | bucket));
     }
 
     pub fn oldest(&self, queue: &AgeQueue) -> Option<Entry> {
@@ -136,7 +146,8 @@ impl Index {
     /// Returns the slot before the name's in its bucket, and the name's.
     fn find(&self, topic: TopicId, name: Name) -> (Slot, Slot) {
         let mut before = NONE;
-        let mut slot = self.buckets[self.bucket(name)];
+        let bucket = self.buckets[self.bucket(name)];
+        let mut slot = if bucket & filter_bit(name) == 0 { NONE } else { bucket & SLOT_MAX };
         while self.entry(slot).is_some_and(|entry| entry.name != name || entry.topic != topic) {
             before = slot;
             slot = self.nodes[slot as usize].next;
@@ -157,8 +168,11 @@ impl Index {
     }
 
     fn link(&mut self, slot: Slot) {
-        let bucket = self.bucket(self.nodes[slot as usize].entry.name);
-        self.nodes[slot as usize].next = std::mem::replace(&mut self.buckets[bucket], slot);
+        let name = self.nodes[slot as usize].entry.name;
+        let at = self.bucket(name);
+        let bucket = &mut self.buckets[at];
+        self.nodes[slot as usize].next = *bucket & SLOT_MAX;
+        *bucket = (*bucket & !SLOT_MAX) | filter_bit(name) | slot;
     }
 
     fn unlink(&mut self, before: Slot, slot: Slot) {
@@ -168,5 +182,15 @@ impl Index {
             NONE => self.buckets[bucket] = next,
             _ => self.nodes[before as usize].next = next,
         }
+        self.buckets[bucket] &= SLOT_MAX;
+        let mut remaining = self.buckets[bucket];
+        while let Some(entry) = self.entry(remaining) {
+            self.buckets[bucket] |= filter_bit(entry.name);
+            remaining = self.nodes[remaining as usize].next;
+        }
     }
+}
+
+fn filter_bit(name: Name) -> u32 {
+    1 << (SLOT_BITS + (name.0 >> 1) as u32 % (u32::BITS - SLOT_BITS))
 }

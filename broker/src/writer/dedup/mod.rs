@@ -19,13 +19,16 @@ use crate::shard::appends::{AppendGroup, Receipt};
 use crate::shard::mesh::Msg;
 use judge::entry_of;
 use resend::Resend;
+use smallvec::SmallVec;
+use stamp::{Name, Stamp};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use uringmq_base::wake::Event;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, TopicId};
 
-const ENTRIES_MAX: usize = 1 << 26;
+const ENTRIES_MAX: usize = index::SLOT_MAX as usize;
+const PREFETCHED_RUNS: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Dedup {
@@ -71,6 +74,14 @@ impl Dedup {
         if let Some(parked) = &mut *self.parked.borrow_mut() {
             parked.push(group.excerpt(n, |_| true));
             return true;
+        }
+        if entries.len() > 1 {
+            table.prefetch(entries.iter().flatten().map(|entry| entry.name));
+        } else if n.is_multiple_of(PREFETCHED_RUNS) {
+            let runs = group.runs[n..].iter().take(PREFETCHED_RUNS);
+            let stamps = runs.filter_map(|run| Stamp::guess(group.bytes.get(..(run.at + run.bytes) as usize)?));
+            let names: SmallVec<[Name; PREFETCHED_RUNS]> = stamps.map(|stamp| stamp.name).collect();
+            table.prefetch(names.into_iter());
         }
         let suspects = judge::suspects(&table, &entries, || judge::records(group, n).collect(), || shard.steady_ms());
         if suspects.is_empty() {

@@ -50,7 +50,15 @@ impl Stamp {
 
     /// Returns `None` for any other value, such as that of a copy.
     pub fn parse(value: &str) -> Option<Self> {
-        let letters = <[u8; LETTERS]>::try_from(value.as_bytes()).ok()?;
+        Self::of_letters(value.as_bytes().try_into().ok()?)
+    }
+
+    /// Guesses an encoded record's stamp without parsing it. The stamp is usually the last property.
+    pub fn guess(record: &[u8]) -> Option<Self> {
+        Self::of_letters(record.split_last()?.1.last_chunk()?)
+    }
+
+    fn of_letters(letters: &[u8; LETTERS]) -> Option<Self> {
         let digits = letters.map(|letter| letter.wrapping_sub(b'a'));
         let [a, b, c, d] = std::array::from_fn(|at| u64::from_le_bytes(digits.as_chunks().0[at]));
         let stamp = Stamp { name: Name(a | (b << 4)), details: c | (d << 4) };

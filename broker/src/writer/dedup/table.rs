@@ -114,6 +114,11 @@ impl Table {
         lost_ms.map_or(window.length_ms, |lost_ms| (now_ms - lost_ms).clamp(0, window.length_ms))
     }
 
+    /// Speeds up the lookups of these names that follow.
+    pub fn prefetch(&self, names: impl Iterator<Item = Name>) {
+        self.index.prefetch(names);
+    }
+
     /// `now_ms` is called only if the name is known.
     pub fn latest(&self, topic: TopicId, name: Name, now_ms: impl FnOnce() -> i64) -> Option<Entry> {
         let window = self.windows.get(&topic)?;
