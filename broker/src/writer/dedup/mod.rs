@@ -69,6 +69,9 @@ impl Dedup {
         let mut table = self.table.borrow_mut();
         let mut entries = self.placing.borrow_mut();
         entries.clear();
+        if table.windows.is_empty() {
+            return false; // Commits and recalls of all topics come here.
+        }
         entries.extend(judge::records(group, n).map(|record| entry_of(&table, &shard.topics.borrow(), &record)));
         let Some(&Entry { topic, .. }) = entries.iter().flatten().next() else { return false };
         if let Some(parked) = &mut *self.parked.borrow_mut() {
