@@ -114,6 +114,13 @@ impl Tally {
             let pulled = caller
                 .pull(TOPIC, &PullRequest { queue, offset: stored.len() as i64, max_msgs: 32, hold: false })
                 .await?;
+            if pulled.body.is_empty() && pulled.next > stored.len() as i64 {
+                return Err(BenchError::Wrong(format!(
+                    "queue {queue} no longer has the offsets below {}. A broker deletes its oldest segments when its \
+                     disk fills; use fewer --secs, or a larger --dir",
+                    pulled.next
+                )));
+            }
             if pulled.body.is_empty() {
                 break;
             }
