@@ -34,6 +34,8 @@ impl From<glommio::net::TcpStream> for Stream {
 impl Stream {
     /// Connects to `peer` within the timeout `limit`, which must not be zero.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
+        // An unreachable network fails at once. A new task would then run on while its spawner still borrows state.
+        futures_lite::future::yield_now().await;
         let timed_out = || io::Error::new(ErrorKind::TimedOut, "connection timed out");
         if let Some(ring) = Ring::current() {
             return Self::adopt(crate::timeout(limit, socket::connect(ring, peer)).await.ok_or_else(timed_out)??);

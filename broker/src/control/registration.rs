@@ -317,8 +317,8 @@ fn follow_list(shard: &Rc<Shard>) {
     }
     registration.uses_discovery.set(discovery::is_on(&shard.config()));
     let wanted = discovery::name_servers(shard).0;
-    let mut servers = registration.servers.borrow_mut();
-    servers.retain(|server| {
+    let servers = &registration.servers;
+    servers.borrow_mut().retain(|server| {
         let keep = wanted.contains(&server.at);
         if !keep {
             server.remove();
@@ -326,11 +326,11 @@ fn follow_list(shard: &Rc<Shard>) {
         keep
     });
     for at in &wanted {
-        if servers.iter().any(|server| server.at == *at) {
+        if servers.borrow().iter().any(|server| server.at == *at) {
             continue;
         }
         let server = Server::new(at.clone());
-        servers.push(server.clone());
+        servers.borrow_mut().push(server.clone());
         if shard.config().slave_acting_master {
             spawn_local(keep_alive(shard.clone(), server.clone())).detach();
         }
