@@ -134,6 +134,8 @@ struct Shared<I: Io> {
     idle: Cell<bool>,
     /// Moving average of the lengths of the log's writes.
     write_bytes_mean: Cell<u64>,
+    /// The end of the log when that mean was last too large for zeroing ahead.
+    streamed_to: Cell<Option<u64>>,
     warming: Cell<Option<(u64, u64)>>,
     warmed: Progress,
     zeros: RefCell<Option<<I::File as File>::Buf>>,
@@ -483,6 +485,7 @@ impl<I: Io> Shared<I> {
             warm_refill: Cell::new(false),
             idle: Cell::new(false),
             write_bytes_mean: Cell::new(0),
+            streamed_to: Cell::new(None),
             warming: Cell::new(None),
             warmed: Progress::default(),
             zeros: RefCell::new(None),

@@ -19,6 +19,8 @@ const STREAMING_BYTES: u64 = 64 * 1024;
 /// How far an idle log is zeroed ahead if its last writes were that large. The next ones are likely to be large too, and
 /// every zeroed byte would be written twice for nothing.
 const AFTER_STREAMING_BYTES: u64 = 8 << 20;
+/// From there the zeroed range grows back by one byte for this many bytes of small writes.
+const REGROWTH_DIVISOR: u64 = 8;
 
 /// Performs background maintenance of the commit log. All methods may run while a `write` is in flight.
 pub struct Keeper<I: Io> {
@@ -73,7 +75,7 @@ impl<I: Io> Keeper<I> {
     /// Writes one chunk of zeros ahead of the tail if needed, and returns whether it did.
     ///
     /// Zeroing causes file system journal updates that delay log syncs, so it runs in bursts. A burst starts when less
-    /// than half of `warm_ahead_bytes` is zeroed ahead of the tail, and ends when all of it is.
+    /// than half of the wanted range is zeroed ahead of the tail, and ends when all of it is.
     async fn warm(&self) -> Result<bool, StoreError> {
         let shared = &self.shared;
         let written = shared.written.get();
@@ -81,8 +83,11 @@ impl<I: Io> Keeper<I> {
             return Ok(false);
         };
         let streaming = shared.write_bytes_mean.get() >= STREAMING_BYTES;
-        let ahead =
-            if streaming { shared.warm_ahead_bytes.min(AFTER_STREAMING_BYTES) } else { shared.warm_ahead_bytes };
+        if streaming {
+            shared.streamed_to.set(Some(written));
+        }
+        let regrown = |streamed_to: u64| AFTER_STREAMING_BYTES + written.saturating_sub(streamed_to) / REGROWTH_DIVISOR;
+        let ahead = shared.streamed_to.get().map_or(u64::MAX, regrown).min(shared.warm_ahead_bytes);
         let to = align_down(written + ahead).min(last);
         let submitted_to = shared.submitted_to.get();
         if shared.warm_at.get() < submitted_to {
@@ -95,7 +100,7 @@ impl<I: Io> Keeper<I> {
             shared.warm_refill.set(false);
             return Ok(false);
         }
-        if from - written.min(from) < shared.warm_ahead_bytes / 2 {
+        if from - written.min(from) < ahead / 2 {
             shared.warm_refill.set(true);
         }
         let due = (shared.warm_refill.get() && !streaming) || (shared.idle.get() && to - from >= WARM_PIECE_BYTES);

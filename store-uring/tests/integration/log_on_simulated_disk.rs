@@ -742,16 +742,12 @@ fn warming_syncs_its_zeros_and_pauses_during_large_writes() {
 #[test]
 fn an_idle_log_is_zeroed_only_a_little_after_large_writes() {
     block_on(async {
-        for (bytes, pieces) in [(200_000, 28..=32), (2000, 60..=64)] {
-            let config = StoreConfig {
-                segment_bytes: 64 << 20,
-                warm_ahead_bytes: 16 << 20,
-                batch_bytes_max: 256 << 10,
-                ..config("/store")
-            };
-            let io = SimIo::new(1, Faults::none());
-            let mut log = open_empty(&io, &config).await;
-            for seed in 0..80 {
+        let sizes = StoreConfig { segment_bytes: 64 << 20, warm_ahead_bytes: 16 << 20, ..config("/store") };
+        let io = SimIo::new(1, Faults::none());
+        let mut log = open_empty(&io, &StoreConfig { batch_bytes_max: 256 << 10, ..sizes }).await;
+        // In pieces of 256 KiB: all 16 MiB, then 8 MiB, and then little more than the small writes have used.
+        for (bytes, pieces) in [(2000, 60..=64), (200_000, 28..=32), (2000, 1..=3)] {
+            for seed in 0..100 {
                 for _ in 0..20 {
                     place_one(&mut log, 0, seed, bytes / 20).unwrap();
                 }
