@@ -2,7 +2,7 @@
 //! the machine has the counter. Virtual machines often have no cycle counter.
 use perf_event::events::{Event, Hardware, Tracepoint};
 use perf_event::{Builder, Counter};
-use std::fs;
+use std::{fs, io};
 
 /// The mount points of tracefs: the current one, and the legacy one.
 const TRACE_DIRS: [&str; 2] = ["/sys/kernel/tracing", "/sys/kernel/debug/tracing"];
@@ -40,13 +40,19 @@ fn system_call_point() -> Option<Tracepoint> {
     TRACE_DIRS.into_iter().find_map(id).map(Tracepoint::with_id)
 }
 
-/// Opens one counter per thread. Returns an empty list if any of them fails to open.
+/// Opens one counter per thread, except for threads that have ended. Returns an empty list if any other fails to open.
 fn count(event: impl Event + Clone, threads: &[i32]) -> Vec<Counter> {
     let counter = |thread: &i32| {
         let mut builder = Builder::new(event.clone());
         builder.observe_pid(*thread).any_cpu().include_kernel().enabled(true).build()
     };
-    threads.iter().map(counter).collect::<Result<_, _>>().unwrap_or_default()
+    let has_ended = |error: &io::Error| error.raw_os_error() == Some(libc::ESRCH);
+    threads
+        .iter()
+        .map(counter)
+        .filter(|opened| !opened.as_ref().is_err_and(has_ended))
+        .collect::<Result<_, _>>()
+        .unwrap_or_default()
 }
 
 fn sum(counters: &mut [Counter]) -> Option<u64> {
@@ -75,6 +81,9 @@ mod tests {
         }
         let after = counters.system_calls().expect("as before");
         assert!(after - before >= 1000, "{before} to {after}");
+
+        let with_an_ended_thread = [std::process::id() as i32, i32::MAX];
+        assert_eq!(count(point, &with_an_ended_thread).len(), 1);
     }
 
     #[test]
