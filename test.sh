@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
 # `./test.sh long PART...` runs only those parts of the long tier (see LONG_PARTS), after the checks and builds that all need.
-# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/development.md). `epoll:STAGE` runs it on epoll.
+# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/internals/development.md). `epoll:STAGE` runs it on epoll.
 # Installs missing tools if this user may, and otherwise skips what needs them. With FORBID_SKIPS=1, a skip for lack of
 # rights or tools is a failure. No stage starts after one has failed, except that KEEP_GOING=1 goes on after
 # a failure among stages that run side by side. Ends with the skips and "N passed, M failed".
@@ -228,7 +228,7 @@ kill_loop() (
 )
 
 # cluster LETTER SECONDS FAULTS [FLAG...]: three brokers, three controllers and two NameServers in network namespaces, with faults by a seed
-# that is printed; a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/reliability.md has more.
+# that is printed; a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/internals/reliability.md has more.
 # Each stage has its own LETTER, which names its namespaces, subnet and directory.
 cluster() (
   bin=$(server_binary)

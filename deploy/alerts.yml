@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. Adjust the thresholds to your load, and add a rule on `up` for your scrape job.
-# docs/runbooks.md has the steps for each alert.
+# docs/operate/runbooks.md has the steps for each alert.
 groups:
   - name: uringmq
     rules:

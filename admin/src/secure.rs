@@ -77,7 +77,7 @@ pub fn main(args: AdminArgs) -> i32 {
                  tools.yml               the administrator; for --credentials, or mqadmin's conf directory\n  \
                  client.pem, client.key  for clients, if you set tls.server.need.client.auth=require\n  \
                  ca.key                  signs more certificates; keep it off the servers\n\
-                 next: start the servers (uringmq node --security DIR), then run uringmq admin createUser and createAcl (docs/security.md)",
+                 next: start the servers (uringmq node --security DIR), then run uringmq admin createUser and createAcl (docs/deploy/security.md)",
                 dir.display()
             );
             0

@@ -104,7 +104,7 @@ impl Location {
             }
             Backend::S3 { bucket, prefix, region, uses_instance_credentials } => {
                 // This fails only if another part of the process has installed a provider already.
-                #[allow(deprecated, reason = "docs/dependencies.md says why ring is used")]
+                #[allow(deprecated, reason = "docs/internals/dependencies.md says why ring is used")]
                 let _ = rustls::crypto::ring::default_provider().install_default();
                 let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
                 if let Some(region) = region {

@@ -11,7 +11,7 @@ const MARK: &str = "<!-- The rest is generated from the tables of keys: UPDATE=1
 
 #[test]
 fn the_manual_is_generated_from_the_tables() {
-    let path = Path::new(ROOT).join("docs/configuration.md");
+    let path = Path::new(ROOT).join("docs/reference/configuration.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (introduction, _) = text.split_once(MARK).expect("the mark");
     let chapters = [
@@ -22,7 +22,7 @@ fn the_manual_is_generated_from_the_tables() {
     let wanted = format!("{introduction}{MARK}\n{}", chapters.join("\n"));
     match std::env::var_os("UPDATE") {
         Some(_) => std::fs::write(&path, wanted).unwrap(),
-        None => assert!(text == wanted, "docs/configuration.md is out of date: {MARK}"),
+        None => assert!(text == wanted, "docs/reference/configuration.md is out of date: {MARK}"),
     }
 }
 

@@ -13,7 +13,7 @@ DEPLOY = REPO / "deploy"
 # The table is generated from the list that the servers export.
 LABELS = {
     name: {*labels.split(", "), "cluster", "node_type", "node_id", "instance", "le"}
-    for name, labels in re.findall(r"^\| `(\w+)` \| (?:Counter|Gauge|Histogram) \| (.*?) \|", (REPO / "docs/monitoring.md").read_text(), re.MULTILINE)
+    for name, labels in re.findall(r"^\| `(\w+)` \| (?:Counter|Gauge|Histogram) \| (.*?) \|", (REPO / "docs/reference/monitoring.md").read_text(), re.MULTILINE)
 }
 
 
@@ -88,7 +88,7 @@ def test_a_replicated_group_counts_once(tmp_path: Path) -> None:
 
 def test_each_alert_has_a_runbook_whose_commands_are_understood(tmp_path):
     """An unknown subcommand or flag is refused before --help is reached."""
-    runbooks = (REPO / "docs/runbooks.md").read_text()
+    runbooks = (REPO / "docs/operate/runbooks.md").read_text()
     alerts = [rule["alert"] for rule in yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]]
     assert sorted(re.findall(r"^### (\w+)$", runbooks, re.MULTILINE)) == sorted(alerts)
     for command in set(re.findall(r"`uringmq (admin .*?|store .*?)`", runbooks)):

@@ -165,7 +165,7 @@ public final class Controllers {
         });
     }
 
-    /** The steps of docs/migration.md. Our controllers get the files and ports of Apache's. */
+    /** The steps of docs/migrate/migration.md. Our controllers get the files and ports of Apache's. */
     private String move() throws Exception {
         int master = place(true);
         int epoch = group().getMasterEpoch();

@@ -15,7 +15,7 @@ import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
- * The steps of {@code docs/migration.md}, walked with Apache's broker and Apache's clients, which run throughout: what was acknowledged
+ * The steps of {@code docs/migrate/migration.md}, walked with Apache's broker and Apache's clients, which run throughout: what was acknowledged
  * is consumed. Beside it slave reads through a master's death. {@code ../run-migration} builds and starts this.
  */
 public final class Migration {

@@ -10,12 +10,12 @@ pub const REFUSED: &[Refused] = &[
     Refused::when(
         "enableDLegerCommitLog",
         "true",
-        "this broker has no DLedger log; controller mode replaces it (docs/controller.md), and `uringmq store export` reads its messages",
+        "this broker has no DLedger log; controller mode replaces it (docs/reference/controller.md), and `uringmq store export` reads its messages",
     ),
     Refused::unless(
         "storeType",
         "default",
-        "consume queues are files; export the tables while the Apache broker runs (docs/migration.md), then remove the key, and the queues are rebuilt from the log",
+        "consume queues are files; export the tables while the Apache broker runs (docs/migrate/migration.md), then remove the key, and the queues are rebuilt from the log",
     ),
 ];
 

@@ -1,5 +1,5 @@
 //! The table of supported keys. Each entry gives the name, type, default, when a change takes effect, the limit and a
-//! description. The configuration struct, its parsing and printing, run-time updates and `docs/configuration.md` are
+//! description. The configuration struct, its parsing and printing, run-time updates and `docs/reference/configuration.md` are
 //! all generated from this table. Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says
 //! "UringMQ only".
 use super::group::GroupSettings;

@@ -26,7 +26,7 @@ fn table() -> String {
 
 #[test]
 fn manual_lists_what_is_served() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/compatibility.md");
     let manual = std::fs::read_to_string(path).expect("the page is there");
     let (before, rest) = manual.split_once(BEGIN).expect("the table's begin");
     let (listed, after) = rest.split_once(END).expect("the table's end");

@@ -1,5 +1,5 @@
 //! The definitions of all metrics. The `rocketmq_` metrics have the same names and units as in Apache RocketMQ 5. The
-//! table in `docs/monitoring.md` is generated from this list.
+//! table in `docs/reference/monitoring.md` is generated from this list.
 use super::{Kind, Metric};
 
 macro_rules! metrics {

@@ -1,4 +1,4 @@
-//! Renders a server's table of keys as Markdown, for `docs/configuration.md`.
+//! Renders a server's table of keys as Markdown, for `docs/reference/configuration.md`.
 use super::ignored;
 use super::key::Effect;
 use super::listed::{Settings, home};

@@ -6,7 +6,7 @@ pub use crate::compat::in_settings_security::*;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-const BROKER_ONLY: &str = "only a broker has this key, and it is spelt aclEnable; see docs/security.md";
+const BROKER_ONLY: &str = "only a broker has this key, and it is spelt aclEnable; see docs/deploy/security.md";
 
 macro_rules! misspelt {
     ($rule:ident $key:literal $value:literal) => {

@@ -48,7 +48,7 @@ pub fn find<C: Listed>(key: &str, value: &str) -> Option<UnrecognizedSecuritySet
         let remedy = match meant {
             _ if name != key => "this file takes one key=value a line, not JSON or Java's options".to_owned(),
             Some(known) => format!("did you mean {}?", known.name),
-            None => "docs/security.md has the keys of each server".to_owned(),
+            None => "docs/deploy/security.md has the keys of each server".to_owned(),
         };
         Some(UnrecognizedSecuritySetting {
             key: name.escape_debug().to_string(),

@@ -140,7 +140,7 @@ impl AclStore {
         }
         if !acl_store.files.main.exists() && acl_store.files.main.with_file_name("users").is_dir() {
             warn!(
-                "the users that Apache's broker keeps in RocksDB are not read; docs/security.md tells how to copy them"
+                "the users that Apache's broker keeps in RocksDB are not read; docs/deploy/security.md tells how to copy them"
             );
         }
         if config.migrates {

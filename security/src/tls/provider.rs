@@ -20,7 +20,10 @@ static P521_VERIFIERS: [&dyn SignatureVerificationAlgorithm; 3] = [
     &P521Verifier { id: alg_id::ECDSA_SHA256, digest: digest::<Sha256> },
 ];
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/dependencies.md says why it is used")]
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange; docs/internals/dependencies.md says why it is used"
+)]
 pub(super) fn cryptography() -> CryptoProvider {
     static ALGORITHMS: OnceLock<WebPkiSupportedAlgorithms> = OnceLock::new();
     let mut provider = rustls::crypto::ring::default_provider();

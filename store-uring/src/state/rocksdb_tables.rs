@@ -4,7 +4,7 @@ use crate::StoreError;
 use std::path::Path;
 
 pub const ADVICE: &str = "tables are read from JSON files, not from RocksDB. Export them while the Apache broker runs: with \
-    `mqadmin rocksDBConfigToJson`, or with `mqadmin exportMetadata` for configManagerVersion=v2 (see docs/migration.md)";
+    `mqadmin rocksDBConfigToJson`, or with `mqadmin exportMetadata` for configManagerVersion=v2 (see docs/migrate/migration.md)";
 
 /// Pairs each RocksDB directory in `config/` with the JSON file that must have been exported from it.
 const TABLES: [(&str, &str); 5] = [

@@ -80,7 +80,7 @@ impl Card {
         if saved.address != card.address || saved.peers != card.peers {
             return Err(fail(format!(
                 "{} belongs to the node with --peers {} --address {}; start it with those. To move a group to other \
-                 hosts, see docs/cluster.md",
+                 hosts, see docs/deploy/cluster.md",
                 args.dir.display(),
                 saved.peers.join(","),
                 saved.address

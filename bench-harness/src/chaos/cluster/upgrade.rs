@@ -1,4 +1,4 @@
-//! Upgrades a cluster under load, by the steps of docs/upgrade.md.
+//! Upgrades a cluster under load, by the steps of docs/operate/upgrade.md.
 use super::history::{ClusterState, History};
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes, Role};

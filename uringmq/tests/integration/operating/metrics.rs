@@ -171,11 +171,11 @@ fn a_port_in_use_only_warns() {
     server.check_healthy("a port in use");
 }
 
-/// With `UPDATE=1`, regenerates the table in `docs/monitoring.md` instead of checking it.
+/// With `UPDATE=1`, regenerates the table in `docs/reference/monitoring.md` instead of checking it.
 #[test]
 fn the_manual_lists_the_metrics() {
     const MARK: &str = "<!-- The rest is generated: UPDATE=1 cargo test --test integration lists_the_metrics -->\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/monitoring.md");
     let text = std::fs::read_to_string(path).unwrap();
     let rows = names::ALL.iter().map(|metric| {
         format!("| `{}` | {:?} | {} | {} |\n", metric.name, metric.kind, metric.labels.join(", "), metric.help)
@@ -187,6 +187,6 @@ fn the_manual_lists_the_metrics() {
     );
     match std::env::var_os("UPDATE") {
         Some(_) => std::fs::write(path, wanted).unwrap(),
-        None => assert!(text == wanted, "docs/monitoring.md is out of date: {MARK}"),
+        None => assert!(text == wanted, "docs/reference/monitoring.md is out of date: {MARK}"),
     }
 }
