@@ -1,6 +1,6 @@
 //! Stream sockets on the executor of this thread. Both back ends wait for readiness, and then make a non-blocking call.
 use crate::Backend;
-use crate::ring::socket::{self, RingStream};
+use crate::ring::socket::{self, RingStream, SEND_FLAGS};
 use crate::ring::state::Ring;
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::AcceptedTcpStream;
@@ -118,7 +118,7 @@ impl AsyncWrite for Stream {
             StreamKind::Ring(stream) => stream.poll_send(cx, buf),
             // glommio's send lacks `MSG_NOSIGNAL`, so it is called only to wait for a full socket.
             StreamKind::IoUring(stream) => {
-                match send(stream.as_raw_fd(), buf, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
+                match send(stream.as_raw_fd(), buf, MsgFlags::from_bits_retain(SEND_FLAGS)) {
                     Err(nix::Error::EAGAIN) => Pin::new(stream).poll_write(cx, buf),
                     sent => Poll::Ready(Ok(sent?)),
                 }
@@ -153,7 +153,7 @@ fn poll_receive(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &mut [u8]) 
 /// Tries to send before it polls for readiness, because callers take `Pending` to mean that the socket is full.
 fn poll_send(socket: &AsyncFd<Socket>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
     loop {
-        match socket.get_ref().send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+        match socket.get_ref().send_with_flags(buf, SEND_FLAGS) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => ready!(socket.poll_write_ready(cx))?.clear_ready(),
             sent => return Poll::Ready(sent),
         }

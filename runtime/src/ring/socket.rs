@@ -13,7 +13,8 @@ use std::task::{Context, Poll, ready};
 
 /// The events after which a read never waits again.
 const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
-const SEND_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+/// No send blocks or raises `SIGPIPE`.
+pub(crate) const SEND_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
 
 pub(crate) struct RingStream {
     // The polls come first, so that they are dropped before the socket.
