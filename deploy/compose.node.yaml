@@ -1,4 +1,4 @@
-# One secured node of a group of three. Run it on each host; README.md has the commands.
+# One secured node of a group of three. Run it on each host; docs/deploy/platforms.md has the commands.
 # It uses the host's network, and listens only on ADDRESS.
 name: uringmq-node
 

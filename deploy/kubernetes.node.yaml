@@ -1,4 +1,4 @@
-# A secured group of three nodes, each on another host. README.md says how to create the Secret `mq-security`.
+# A secured group of three nodes, each on another host. docs/deploy/platforms.md says how to create the Secret `mq-security`.
 # It needs no privileges, and runs on epoll where the container runtime forbids io_uring.
 
 # For clients. It has only ready pods.

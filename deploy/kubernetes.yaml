@@ -1,5 +1,5 @@
 # Two NameServers, three controllers, and one group of three brokers that fails over. It needs no privileges, and runs on
-# epoll where the container runtime forbids io_uring. README.md says how to allow it.
+# epoll where the container runtime forbids io_uring. docs/deploy/platforms.md says how to allow it.
 # For a new cluster, use kubernetes.node.yaml, which is always secured and never puts two replicas on one host.
 apiVersion: v1
 kind: ConfigMap

@@ -11,8 +11,8 @@ import pytest
 import yaml
 from containers import DEPLOY, HOSTS, Container, instruction, responds, run, succeeds
 
-README = (DEPLOY / "README.md").read_text()
-SECRET_FILES = re.search(r"--from-file=security/\{(.*?)\}", README)[1].split(",")
+MANUAL = (DEPLOY.parent / "docs/deploy/platforms.md").read_text()
+SECRET_FILES = re.search(r"--from-file=security/\{(.*?)\}", MANUAL)[1].split(",")
 
 
 @pytest.fixture
@@ -65,10 +65,10 @@ def assert_secured_group(container, security):
 
 
 def test_docker_run_publishes_on_loopback_and_the_image_serves_each_port(create):
-    published = [mapping.split(":") for mapping in re.findall(r" -p (\S+)", README)]
+    published = [mapping.split(":") for mapping in re.findall(r" -p (\S+)", MANUAL)]
     assert {mapping[0] for mapping in published} == {"127.0.0.1"}
     container = create(HOSTS[0])
-    container.start(instruction("CMD"), dict(re.findall(r" -e (\w+)=(\S+)", README)))
+    container.start(instruction("CMD"), dict(re.findall(r" -e (\w+)=(\S+)", MANUAL)))
     container.until(responds, container.host, 5557, "/readyz")
     assert responds(container.host, 5557, "/")
     ports = {mapping[-1] for mapping in published}
@@ -117,7 +117,7 @@ def start_pod(container, pod, fields, security):
 
 def mount_secret(container, pod, security):
     [volume] = [volume for volume in pod["volumes"] if "secret" in volume]
-    assert volume["secret"]["secretName"] in README
+    assert volume["secret"]["secretName"] in MANUAL
     [directory] = [mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"] if mount["name"] == volume["name"]]
     container.mount_secrets([security / name for name in SECRET_FILES], directory)
 
@@ -140,7 +140,7 @@ def test_the_stateful_set_forms_a_secured_group(create, security):
     for container in containers:
         container.until(passes, container, "readinessProbe")
     assert_secured_group(container, security)
-    doctor = container.relocate(re.search(r"^kubectl exec .* -- (.*) < security/tools.yml", README, re.MULTILINE)[1])
+    doctor = container.relocate(re.search(r"^kubectl exec .* -- (.*) < security/tools.yml", MANUAL, re.MULTILINE)[1])
     container.until(succeeds, *container.enter, "sh", "-c", f"cat {security}/tools.yml | {doctor}")
     for service in objects("kubernetes.node.yaml", "Service").values():
         assert_listens(container.host, [port["port"] for port in service["ports"]])
@@ -159,7 +159,7 @@ def test_a_manifest_fits_the_schemas_and_gives_clients_only_ready_pods(file):
     for one in yaml.safe_load_all((DEPLOY / file).read_text()):
         kubernetes_validate.validate(one, "1.33", strict=True)
     ready = {name: service for name, service in objects(file, "Service").items() if not service.get("publishNotReadyAddresses")}
-    documented = {port["port"] for name, service in ready.items() for port in service["ports"] if f"`{name}:{port['port']}`" in README}
+    documented = {port["port"] for name, service in ready.items() for port in service["ports"] if f"`{name}:{port['port']}`" in MANUAL}
     assert documented == {9876, 8081}
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -86,11 +87,19 @@ def test_a_replicated_group_counts_once(tmp_path: Path) -> None:
     promtool("test", "rules", tmp_path / "test.yml")
 
 
-def test_each_alert_has_a_runbook_whose_commands_are_understood(tmp_path):
-    """An unknown subcommand or flag is refused before --help is reached."""
+def test_each_alert_links_to_its_runbook() -> None:
     runbooks = (REPO / "docs/operate/runbooks.md").read_text()
-    alerts = [rule["alert"] for rule in yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]]
-    assert sorted(re.findall(r"^### (\w+)$", runbooks, re.MULTILINE)) == sorted(alerts)
-    for command in set(re.findall(r"`uringmq (admin .*?|store .*?)`", runbooks)):
-        done = subprocess.run([URINGMQ, *command.split(), "--help"], capture_output=True, text=True, cwd=tmp_path)
+    rules = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]
+    assert sorted(re.findall(r"^### (\w+)$", runbooks, re.MULTILINE)) == sorted(rule["alert"] for rule in rules)
+    for rule in rules:
+        assert rule["annotations"]["runbook_url"].endswith(f"/docs/operate/runbooks.md#{rule['alert'].lower()}")
+
+
+def test_the_commands_for_operators_are_understood(tmp_path: Path) -> None:
+    """An unknown subcommand or flag is refused before --help is reached."""
+    pages = [page for folder in ("deploy", "operate", "migrate") for page in (REPO / "docs" / folder).glob("*.md")]
+    commands = {command for page in pages for command in re.findall(r"[`\n]uringmq ((?:admin|store|node) [^`\n]*)", page.read_text())}
+    assert "admin doctor" in commands
+    for command in commands:
+        done = subprocess.run([URINGMQ, *shlex.split(command, comments=True), "--help"], capture_output=True, text=True, cwd=tmp_path)
         assert done.returncode == 0 and "Usage:" in done.stdout, f"{command}: {done.stderr}"

@@ -1,4 +1,4 @@
-"""The procedures of docs/operate/runbooks.md that take several servers."""
+"""The procedures of docs/operate/backup.md and docs/operate/scaling.md that take several servers."""
 
 import os
 import shutil
