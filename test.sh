@@ -102,10 +102,10 @@ tools() {
   install_tools
 }
 
-# What no compiler says: imports against the layers, broken links, sources that no `mod` names, leftovers, absolute paths of one machine.
+# What no compiler says: imports against the layers, broken links, the manual's length, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
   (cd scripts && GLOBIGNORE=test_public_api.py && python3 -B -m unittest -q test_*.py) \
-    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/tree.py
+    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/tree.py
 }
 
 # Its own tests run here and not in `tree`, because they need the same rustdoc.
