@@ -228,7 +228,7 @@ kill_loop() (
 )
 
 # cluster LETTER SECONDS FAULTS [FLAG...]: three brokers, three controllers and two NameServers in network namespaces, with faults by a seed
-# that is printed; a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/internals/reliability.md has more.
+# that is printed; a checker judges what clients saw and what the replicas have. On a violation the history stays. docs/internals/testing.md has more.
 # Each stage has its own LETTER, which names its namespaces, subnet and directory.
 cluster() (
   bin=$(server_binary)
