@@ -32,4 +32,5 @@ mod relaxed_json;
 pub mod settings;
 pub mod sharding;
 pub mod standing;
+pub mod typed;
 pub mod types;
