@@ -1,6 +1,7 @@
 """Checks the tracked files for faults that no compiler reports. Run from the repository's root.
 
-It finds Rust files that no `mod` line names, a crate's second integration-test binary, leftovers and overlong sources.
+It finds Rust files that no `mod` line names, a crate's second integration-test binary, leftovers, overlong sources,
+and commit hashes in Markdown.
 """
 
 import re
@@ -25,6 +26,9 @@ LEFTOVERS = {
     "a path of one machine": re.compile(r"(?<![\w.])/(home|Users|root)/(?!mq\b)\w+"),
 }
 MAY_NAME_LEFTOVERS = ("scripts/tree.py", "scripts/test_tree.py")
+# A letter and a digit are required, so that numbers and words pass. A message id or an MD5 digest has 32 characters.
+COMMIT_HASH = re.compile(r"\b(?!ed25519\b)(?=\d*[a-f])(?=[a-f]*\d)(?:[0-9a-f]{7,12}|[0-9a-f]{40})\b")
+MAY_NAME_COMMITS = ("docs/operate/upgrade.md", "uringmq/tests/fixtures/README.md")
 
 
 def undeclared_modules(files: Files) -> Iterator[str]:
@@ -58,6 +62,15 @@ def leftovers(files: Files) -> Iterator[str]:
                     yield f"{path}:{number}: {what}: {line.strip()[:100]}"
 
 
+def commit_hashes(files: Files) -> Iterator[str]:
+    for path, text in files.items():
+        if not path.endswith(".md") or path in MAY_NAME_COMMITS:
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            if match := COMMIT_HASH.search(line):
+                yield f"{path}:{number}: the commit hash {match[0]}; name the release by its version"
+
+
 def overlong_sources(files: Files) -> Iterator[str]:
     for path, text in files.items():
         if SOURCE.fullmatch(path) and len(text.splitlines()) > SOURCE_LINES_MAX:
@@ -65,7 +78,8 @@ def overlong_sources(files: Files) -> Iterator[str]:
 
 
 def faults_of(files: Files) -> list[str]:
-    return [*undeclared_modules(files), *extra_test_binaries(files), *leftovers(files), *overlong_sources(files)]
+    checks = (undeclared_modules, extra_test_binaries, leftovers, commit_hashes, overlong_sources)
+    return [fault for check in checks for fault in check(files)]
 
 
 def main() -> int:
