@@ -3,6 +3,7 @@
 pub mod calls;
 pub mod cli;
 pub mod cluster;
+mod json;
 mod line;
 pub mod secure;
 pub mod store;

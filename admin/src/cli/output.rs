@@ -2,6 +2,7 @@
 use super::error::{Error, Result};
 use super::render::{text, visible};
 use crate::cluster::Cluster;
+use crate::json;
 use serde::Serialize;
 use std::cell::RefCell;
 use std::io::{ErrorKind, IsTerminal, Write, stdout};
@@ -19,7 +20,7 @@ pub(super) struct Output<'a> {
 impl Output<'_> {
     pub fn print(&self, result: &impl Serialize) -> Result<()> {
         let value = serde_json::to_value(result).expect("the keys of a result are strings");
-        write(if self.is_json { format!("{value}\n") } else { text(&value) }.as_bytes())
+        write(if self.is_json { json::line(&value) } else { text(&value) }.as_bytes())
     }
 
     /// Prints the warnings that have come up since the last call.

@@ -6,6 +6,7 @@ use super::files::SegmentFiles;
 use super::filter::Filter;
 use super::log::{LogScanner, Step};
 use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError};
+use crate::json;
 use crate::line::{Body, line};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -73,9 +74,7 @@ impl<'a, W: Write> Printer<'a, W> {
     fn record(&mut self, record: &Record<'_>) -> Result<(), ToolError> {
         let is_printed = self.compacted_to.get(&record.queue_id).is_some_and(|to| record.queue_offset < *to);
         if self.filter.takes(record) && !is_printed {
-            let line = line(record, self.body);
-            serde_json::to_writer(&mut self.out, &line).map_err(|e| ToolError::Output(e.into()))?;
-            self.out.write_all(b"\n").map_err(ToolError::Output)?;
+            self.out.write_all(json::line(&line(record, self.body)).as_bytes()).map_err(ToolError::Output)?;
             self.records += 1;
         }
         Ok(())

@@ -59,8 +59,7 @@ impl Report {
     }
 
     pub(crate) fn json(&self, mut out: impl Write) -> io::Result<()> {
-        serde_json::to_writer(&mut out, self)?;
-        out.write_all(b"\n")
+        out.write_all(crate::json::line(self).as_bytes())
     }
 
     pub(crate) fn text(&self, mut out: impl Write) -> io::Result<()> {

@@ -159,8 +159,7 @@ fn extension_files(dir: &Path) -> Result<usize, ToolError> {
 }
 
 fn json(stat: &Stat, mut out: impl Write) -> io::Result<()> {
-    serde_json::to_writer(&mut out, stat)?;
-    out.write_all(b"\n")
+    out.write_all(crate::json::line(stat).as_bytes())
 }
 
 fn text(stat: &Stat, queues: bool, mut out: impl Write) -> io::Result<()> {
