@@ -27,7 +27,7 @@ pub fn connect(server: impl ToSocketAddrs, transport: &Transport, timeouts: Time
     Stream::handshake(socket, transport.client_tls(Purpose::Remoting))
 }
 
-/// A connection that carries one request at a time.
+/// A connection that carries one request, or one list of requests, at a time.
 pub struct Client {
     stream: Stream,
     exchange: Exchange,
@@ -53,6 +53,27 @@ impl Client {
     /// Sends a request and returns its response, whatever the response code.
     pub fn call(&mut self, request: Request<'_>) -> Result<OwnedCommand, CallError> {
         self.stream.write_all(&self.exchange.start(request))?;
+        self.read_response()
+    }
+
+    /// Sends all requests at once, and calls `each` with the index and the response of each, as they arrive. The server
+    /// may run them in any order. The responses must fit into the socket's buffers, since none is read during the write.
+    pub fn call_all(
+        &mut self,
+        requests: &[Request<'_>],
+        mut each: impl FnMut(usize, OwnedCommand),
+    ) -> Result<(), CallError> {
+        let (frames, opaques) = self.exchange.start_all(requests);
+        self.stream.write_all(&frames)?;
+        for _ in requests {
+            let response = self.exchange.next_response()?.map_or_else(|| self.read_response(), Ok)?;
+            let index = opaques.iter().position(|opaque| *opaque == response.opaque);
+            each(index.expect("only awaited responses are returned"), response);
+        }
+        Ok(())
+    }
+
+    fn read_response(&mut self) -> Result<OwnedCommand, CallError> {
         let (sent, mut buffer) = (Instant::now(), [0; Exchange::READ_BYTES]);
         loop {
             match self.response_timeout.map(|timeout| timeout.saturating_sub(sent.elapsed())) {

@@ -204,6 +204,8 @@ pub mod request {
         PURGE_TIER = 31035, // UringMQ only
         GREET_NODE = 31040, // UringMQ only
         PROBE_SERVERS = 31043, // UringMQ only
+        SEND_COPIES = 31044, // UringMQ only
+        LOCATE_MESSAGES = 31045, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

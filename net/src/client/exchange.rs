@@ -1,4 +1,4 @@
-//! The state of a connection that carries one request at a time.
+//! The state of a connection that carries one request, or one list of requests, at a time.
 use super::calls::{Calls, Request};
 use super::framing::{Decoded, Framing, InvalidFrame};
 use std::io;
@@ -47,6 +47,15 @@ impl Exchange {
         frame
     }
 
+    /// As [`Exchange::start`], for several requests. Also returns their opaques.
+    pub(crate) fn start_all(&mut self, requests: &[Request<'_>]) -> (Vec<u8>, Vec<i32>) {
+        self.calls.retain(|()| false);
+        let opaques = Vec::from_iter(requests.iter().map(|_| self.calls.start(())));
+        let mut frames = Vec::new();
+        requests.iter().zip(&opaques).for_each(|(request, opaque)| request.write(&mut frames, *opaque));
+        (frames, opaques)
+    }
+
     /// Takes the bytes of one read, which are empty at the end of the stream, and returns the response once it is
     /// complete. The server's own requests, and responses with another opaque, are skipped.
     pub(crate) fn receive(&mut self, read: &[u8]) -> Result<Option<OwnedCommand>, CallError> {
@@ -54,6 +63,11 @@ impl Exchange {
             return Err(CallError::Socket(io::ErrorKind::UnexpectedEof.into()));
         }
         self.input.extend_from_slice(read);
+        self.next_response()
+    }
+
+    /// Returns an awaited response that has been received completely.
+    pub(crate) fn next_response(&mut self) -> Result<Option<OwnedCommand>, CallError> {
         loop {
             let decoded = self.framing.decode(&self.input, |command, _| {
                 let is_awaited = command.is_response() && self.calls.finish(command.opaque).is_some();

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use thiserror::Error;
 
+pub mod bulk;
 pub mod controller;
 pub mod filter;
 pub mod group;
