@@ -105,7 +105,7 @@ tools() {
 # What no compiler says: imports against the layers, broken links, the manual's length, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
   (cd scripts && GLOBIGNORE=test_public_api.py && python3 -B -m unittest -q test_*.py) \
-    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/tree.py
+    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/excerpts.py && python3 -B scripts/tree.py
 }
 
 # Its own tests run here and not in `tree`, because they need the same rustdoc.
@@ -134,7 +134,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/node-tools-1
   [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 prettier@3.6.2 typescript@5.9.2 || return
-  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability,tiering,nodes,manifests,speed} bench-harness/interop/hosts.sh bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
+  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{security,operations,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/hosts.sh bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,manifests,availability,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -344,6 +344,8 @@ run_stage() {
     grpc-apache) stage grpc-apache grpc --target apache ;;
     operations) stage operations bench-harness/interop/run-operations ;;
     operations-apache) stage operations-apache bench-harness/interop/run-operations apache ;;
+    examples-short) stage examples-short bench-harness/interop/run-examples --short python go java ;;
+    examples) stage examples bench-harness/interop/run-examples ;;
     manifests) stage manifests bench-harness/interop/run-manifests ;;
     deb-short) stage deb-short as_root env URINGMQ_BIN="$(server_binary)" scripts/check-deb --short ;;
     deb) stage deb as_root env URINGMQ_BIN="$(server_binary)" scripts/check-deb ;;
@@ -396,10 +398,10 @@ run_stage() {
 # One by one: the compiler takes every core, and the Java example has the default of 3 s for its first send.
 FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 # Each list has its longest stages first.
-QUICK=(unit interop-short operations security-short grpc-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3 campaign-short)
+QUICK=(unit interop-short operations security-short grpc-short examples-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3 campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync model-resends)
+FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.

@@ -30,7 +30,7 @@ needs_of() {
     s3) echo python3 ip namespaces minio ;;
     tiering) echo "$clients ip namespaces minio" ;;
     install) echo "$clients git" ;;
-    interop | interop-short | interop-3 | security* | stored-once) echo "$clients go" ;;
+    interop | interop-short | interop-3 | security* | examples* | stored-once) echo "$clients go" ;;
     grpc | grpc-apache) echo "$clients npm" ;;
     operations*) echo "$clients chromium promtool" ;;
     *) echo "$clients" ;;

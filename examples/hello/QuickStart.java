@@ -1,26 +1,3 @@
-# A first Java client
-
-This sends a message to `uringmq standalone` with Apache's client, and consumes it. You need a JDK and Maven. In an empty directory, save this as `pom.xml`:
-
-```xml
-<project>
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>example</groupId>
-  <artifactId>quick-start</artifactId>
-  <version>1</version>
-  <dependencies>
-    <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-client</artifactId>
-      <version>5.5.0</version>
-    </dependency>
-  </dependencies>
-</project>
-```
-
-Save this as `QuickStart.java`:
-
-```java
 import java.util.concurrent.CountDownLatch;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
@@ -53,11 +30,3 @@ public class QuickStart {
         consumer.shutdown();
     }
 }
-```
-
-These commands print `SEND_OK` and `Hello UringMQ`:
-
-```sh
-mvn -q dependency:copy-dependencies
-java -cp 'target/dependency/*' QuickStart.java
-```
