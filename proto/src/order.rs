@@ -1,5 +1,5 @@
 //! Deprecated wrappers for the standard library's sorting and collecting, kept for external programs written against
-//! release 42f71ec.
+//! the second release.
 #![allow(deprecated)]
 use std::cmp::Ordering;
 

@@ -1,5 +1,5 @@
-//! UringMQ only: what a broker's heartbeats tell the controller about its ability to lead. Apache's brokers and release
-//! 79e0e642 send none of it, and their controllers ignore it.
+//! UringMQ only: what a broker's heartbeats tell the controller about its ability to lead. Apache's brokers and the
+//! third release send none of it, and their controllers ignore it.
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Deprecated wrappers for glommio's functions, kept for external programs written against release 42f71ec.
+//! Deprecated wrappers for glommio's functions, kept for external programs written against the second release.
 #![allow(deprecated)]
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Task, TaskQueueHandle};
 use std::any::Any;

@@ -23,9 +23,9 @@ use std::any::{Any, TypeId};
 use std::rc::Rc;
 use uringmq_remoting::stop::Gate;
 
-/// A shard's components. The public fields exist for outside programs written against release 05535dc, where they were
-/// fields of `Shard`. They are deprecated so that code in this crate uses `Shard::get`, which keeps lower layers from
-/// depending on higher ones unnoticed.
+/// A shard's components. The public fields exist for outside programs written against the first release, where they
+/// were fields of `Shard`. They are deprecated so that code in this crate uses `Shard::get`, which keeps lower layers
+/// from depending on higher ones unnoticed.
 pub struct ShardState {
     access: Access,
     delivered: Delivered,

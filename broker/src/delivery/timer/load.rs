@@ -176,7 +176,7 @@ where
     async fn take(&mut self, shard: &Shard, slot_ms: i64) -> Vec<Unit> {
         let log = &shard.get::<Timers>().store().log;
         let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
-        // With an odd `timerRollWindowSlot`, release 79e0e642 wrote units whose time is in the middle of their slot.
+        // With an odd `timerRollWindowSlot`, the third release wrote units whose time is in the middle of their slot.
         let is_in_slot = |unit: &Unit| (slot_ms..slot_ms + precision_ms).contains(&unit.slot_ms());
         let mut units = Vec::with_capacity(READS);
         // Stop at a deleted timer log file: the commit log records of its units are deleted too.

@@ -1,5 +1,5 @@
-//! What replicas report to each other about their logs. The fields are additions to `READ_COMMIT_LOG`, which release
-//! 79e0e642 ignores.
+//! What replicas report to each other about their logs. The fields are additions to `READ_COMMIT_LOG`, which the third
+//! release ignores.
 use super::space::Disks;
 use super::{WholeLog, files};
 use crate::base::error::BrokerError;

@@ -49,7 +49,7 @@ pub(super) fn fill(master: SocketAddr, segment_bytes: u64, count: u64) -> Result
     (0..count).try_fold(0, |_, _| send(&mut link, FILLER_TOPIC, "", &body))
 }
 
-/// Each broker of release 79e0e642 has a retention of its own, so the slaves get the request too.
+/// Each broker of the third release has a retention of its own, so the slaves get the request too.
 fn set_retention(nodes: &Nodes, master: SocketAddr, hours: u32) -> Result<(), BenchError> {
     let line = format!("fileReservedTime={hours}\n");
     let set = |broker| {

@@ -48,9 +48,9 @@ fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operatio
     timeline.is_in_crash(copy) && !is_settled
 }
 
-/// Returns the reason to tolerate a duplicate delivery, if an upgrade explains it. Release 42f71ec saves timer progress
-/// only in whole slots. Its shutdown also writes the last op message without waiting for commits in progress, so a
-/// transaction can be delivered and yet stay open.
+/// Returns the reason to tolerate a duplicate delivery, if an upgrade explains it. The second release saves timer
+/// progress only in whole slots. Its shutdown also writes the last op message without waiting for commits in progress,
+/// so a transaction can be delivered and yet stay open.
 fn repeated_by_upgrade(
     timeline: &Timeline<'_>,
     history: &[&Operation],

@@ -29,8 +29,8 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     }
 }
 
-/// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. Release 42f71ec saves neither queue
-/// locks nor the fact that an offset reset is pending. It does save the reset's offset.
+/// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. The second release saves neither
+/// queue locks nor the fact that an offset reset is pending. It does save the reset's offset.
 fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<ToleratedAnomaly> {
     let binding = earlier.iter().rposition(|change| change.action != Action::Read && change.is_acknowledged());
     let mut candidates = earlier[binding.unwrap_or(0)..].iter().filter(|change| timeline.spans_upgrade(change, read));
