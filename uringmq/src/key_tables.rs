@@ -9,17 +9,28 @@ use uringmq_proto::settings::manual::chapter;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const MARK: &str = "<!-- The rest is generated from the tables of keys: UPDATE=1 cargo test --bins key_tables -->\n";
 
+/// Replaces each section that the broker's chapter has too by a link to it.
+fn without_repeats(chapter: &str, broker: &str) -> String {
+    const HEADING: &str = "\n### ";
+    let shortened = |section: &str| {
+        if !broker.split(HEADING).any(|other| other == section) {
+            return section.to_owned();
+        }
+        let title = section.lines().next().unwrap();
+        format!("{title}\n\nAs [for a broker](#{}).\n", title.to_lowercase().replace(' ', "-"))
+    };
+    Vec::from_iter(chapter.split(HEADING).map(shortened)).join(HEADING)
+}
+
 #[test]
 fn the_manual_is_generated_from_the_tables() {
     let path = Path::new(ROOT).join("docs/reference/configuration.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (introduction, _) = text.split_once(MARK).expect("the mark");
-    let chapters = [
-        chapter::<BrokerConfig>("Broker"),
-        chapter::<NamesrvConfig>("NameServer"),
-        chapter::<ControllerConfig>("Controller"),
-    ];
-    let wanted = format!("{introduction}{MARK}\n{}", chapters.join("\n"));
+    let broker = chapter::<BrokerConfig>("Broker");
+    let namesrv = without_repeats(&chapter::<NamesrvConfig>("NameServer"), &broker);
+    let controller = without_repeats(&chapter::<ControllerConfig>("Controller"), &broker);
+    let wanted = format!("{introduction}{MARK}\n{broker}\n{namesrv}\n{controller}");
     match std::env::var_os("UPDATE") {
         Some(_) => std::fs::write(&path, wanted).unwrap(),
         None => assert!(text == wanted, "docs/reference/configuration.md is out of date: {MARK}"),
