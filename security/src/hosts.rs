@@ -1,6 +1,7 @@
 //! The host names that the certificates of a cluster's servers are issued for.
 use rustls::pki_types::{DnsName, ServerName};
 use uringmq_proto::settings::ConfigValue;
+use uringmq_proto::typed;
 
 /// Host names, IP addresses and patterns such as `*.mq.example.com`.
 #[derive(Clone, Debug, Default)]
@@ -30,8 +31,7 @@ impl ConfigValue for Hosts {
             None if ServerName::try_from(item).is_ok() => Ok(item.to_owned()),
             _ => Err(format!("has '{item}', which is not a host name or an IP address without a port")),
         };
-        let items = text.split([',', ';']).map(str::trim).filter(|item| !item.is_empty());
-        items.map(host).collect::<Result<_, _>>().map(Hosts)
+        typed::items(text).map(host).collect::<Result<_, _>>().map(Hosts)
     }
 
     fn show(&self) -> String {

@@ -2,6 +2,7 @@
 use ipnet::IpNet;
 use std::net::IpAddr;
 use uringmq_proto::settings::ConfigValue;
+use uringmq_proto::typed;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Networks(Vec<IpNet>);
@@ -35,6 +36,15 @@ impl Networks {
         self.is_empty() || self.contains(address)
     }
 
+    /// Returns an item that contains no client's address. Clients' IPv4-mapped addresses are compared as IPv4.
+    pub(crate) fn impossible(&self) -> Option<String> {
+        let is_impossible = |net: &&IpNet| {
+            let first = net.network();
+            net.broadcast().is_unspecified() || first.to_canonical() != first
+        };
+        self.0.iter().find(is_impossible).map(IpNet::to_string)
+    }
+
     pub fn texts(&self) -> Vec<String> {
         let text = |net: &IpNet| match net.prefix_len() == net.max_prefix_len() {
             true => net.addr().to_string(),
@@ -47,7 +57,7 @@ impl Networks {
 impl ConfigValue for Networks {
     fn read(text: &str) -> Result<Self, String> {
         let wrong = |item: &str| format!("has '{item}', which is not an IP address or a range such as 10.0.0.0/8");
-        let networks = Self::parse(text.split([',', ';'])).map_err(wrong)?;
+        let networks = Self::parse(typed::items(text)).map_err(wrong)?;
         // Reject a value with only separators, which would silently disable the allow-list.
         if networks.is_empty() && !text.is_empty() { Err(wrong(text)) } else { Ok(networks) }
     }

@@ -19,7 +19,8 @@ use uringmq_security::signature::ACCESS_KEY;
 pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let (cmd, may_repeat) = (OwnedCommand::from(req.cmd), relay::may_repeat(shard));
     let by_super = req.sender().is_super(shard);
-    let response = with_keeper(shard, move |keeper| keeper.manage(&cmd, by_super, may_repeat)).await;
+    let cluster = shard.config().cluster_name.clone();
+    let response = with_keeper(shard, move |keeper| keeper.manage_in(Some(&cluster), &cmd, by_super, may_repeat)).await;
     let config = shard.config();
     Ok(match config.transport.credentials().filter(|_| req.cmd.ext.get(INNER_USER).is_some()) {
         Some(inner) => response.with(INNER_USER, inner.name().to_owned()),

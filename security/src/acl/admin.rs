@@ -1,14 +1,17 @@
 //! Applies the `AUTH_*` requests, which manage users and policies, to a user table. Error remarks match Apache's where
 //! it has an equivalent.
-use super::echo;
 use super::policy::{Policy, Resource};
 use super::table::{Table, USERS_MAX, User, policy_index, subject_name};
-use super::wire::{AclInfo, UserInfo};
+use super::wire::{AclInfo, COPY_FIELD, INEFFECTIVE_FIELD, UserInfo};
+use super::{echo, ineffective};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::HashSet;
+use tracing::warn;
 use uringmq_proto::body::parse_request;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
+use uringmq_proto::typed;
 
 /// The requester's privileges, and the broker settings that affect a management request.
 pub(super) struct RequestContext<'a> {
@@ -19,6 +22,8 @@ pub(super) struct RequestContext<'a> {
     pub(super) inner: Option<&'a str>,
     /// Whether a change that is already in effect succeeds, because `mqadmin -c` sends it to every broker of a group.
     pub(super) may_repeat: bool,
+    /// The name of the broker's cluster, if known.
+    pub(super) cluster: Option<&'a str>,
 }
 
 fn refused(remark: impl ToString) -> Response {
@@ -61,6 +66,9 @@ pub(super) fn read(
             json(Some(Vec::from_iter(users.map(|user| user.info(context.sees_passwords)))))
         }
         request::AUTH_GET_ACL => json(subject(table, named(cmd, "subject", None)?)?.acl("")),
+        request::AUTH_LIST_ACL if cmd.get(INEFFECTIVE_FIELD).is_some() => {
+            Response::ok().with(INEFFECTIVE_FIELD, ineffective::in_table(table, context.cluster).join("\n"))
+        }
         request::AUTH_LIST_ACL => {
             let fits = |user: &&User| format!("User:{}", user.name()).contains(filter("subjectFilter"));
             let acls = table.sorted().into_iter().filter(fits).filter_map(|user| user.acl(filter("resourceFilter")));
@@ -75,27 +83,39 @@ fn subject<'a>(table: &'a Table, subject: &str) -> Result<&'a User, Response> {
     user.map(|user| &**user).ok_or_else(|| refused(format!("The subject of {} is not exist.", echo(subject))))
 }
 
-pub(super) fn change(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<(), Response> {
+pub(super) fn change(
+    table: &mut Table,
+    cmd: &OwnedCommand,
+    context: &RequestContext<'_>,
+) -> Result<Response, Response> {
     match cmd.code {
-        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, context),
+        request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => put_user(table, cmd, context)?,
         request::AUTH_DELETE_USER => {
             let name = named(cmd, "username", None)?;
             table.user(name).map_or(Ok(()), |old| check_change(old, context))?;
             table.users.remove(name);
-            Ok(())
         }
-        request::AUTH_DELETE_ACL => delete_acl(table, cmd, context),
-        _ => {
-            let acl: AclInfo = body(cmd, "an ACL")?;
-            let mut user = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?.clone();
-            if acl.policies.iter().flatten().all(|policy| policy.entries.as_ref().is_none_or(Vec::is_empty)) {
-                return Err(refused("The policies is empty."));
-            }
-            user.merge(&acl).map_err(refused)?;
-            table.put(user);
-            Ok(())
-        }
+        request::AUTH_DELETE_ACL => delete_acl(table, cmd, context)?,
+        _ => return put_acl(table, cmd, context),
     }
+    Ok(Response::ok())
+}
+
+fn put_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<Response, Response> {
+    let acl: AclInfo = body(cmd, "an ACL")?;
+    let mut user = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?.clone();
+    if acl.policies.iter().flatten().all(|policy| policy.entries.as_ref().is_none_or(Vec::is_empty)) {
+        return Err(refused("The policies is empty."));
+    }
+    user.merge(&acl).map_err(refused)?;
+    let is_copy = cmd.get(COPY_FIELD).is_some();
+    let mut response = Response::ok();
+    if let Some(warning) = ineffective::check_request(&user, &acl, context.cluster, is_copy).map_err(refused)? {
+        warn!(user = ?user.name(), ?warning, "a new policy entry has no effect");
+        response.remark = Some(warning.into());
+    }
+    table.put(user);
+    Ok(response)
 }
 
 fn check_change(old: &User, context: &RequestContext<'_>) -> Result<(), Response> {
@@ -143,9 +163,16 @@ fn delete_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_
     match cmd.get("resource").filter(|text| !text.trim().is_empty()) {
         None => user.policies = Default::default(),
         Some(text) => {
-            let resource = Resource::parse(text).map_err(refused)?;
             let policy = &mut user.policies[policy_index(cmd.get("policyType")).map_err(refused)?];
-            let kept = policy.entries().iter().filter(|entry| entry.resource != resource);
+            let resources: HashSet<Resource> = match Resource::parse(text) {
+                // Earlier releases stored a list such as `Topic:C;Topic:D` as one resource.
+                Ok(whole) if policy.entries().iter().any(|entry| entry.resource == whole) => [whole].into(),
+                _ => {
+                    let items = typed::list(text).map_err(refused)?;
+                    items.into_iter().map(Resource::parse).collect::<Result<_, _>>().map_err(refused)?
+                }
+            };
+            let kept = policy.entries().iter().filter(|entry| !resources.contains(&entry.resource));
             *policy = Policy::new(kept.cloned().collect()).map_err(refused)?;
         }
     }

@@ -76,6 +76,9 @@ pub enum RuleError {
     TooManyWhiteAddresses { limit: usize },
     #[error("'{}' is not an address pattern", echo(.0))]
     InvalidWhiteAddress(String),
+
+    #[error("The entry for '{}' can never match: {why}.", echo(.resource))]
+    NeverMatches { resource: String, why: String },
 }
 
 /// Why the table of users cannot be loaded, changed or saved.

@@ -7,6 +7,7 @@ use super::admin::{self, RequestContext};
 use super::echo;
 use super::error::AclError;
 use super::first_user;
+use super::ineffective;
 use super::plain::{AclPaths, Files, Texts};
 use super::stored::{Loaded, StoredUsers, UserFiles};
 use super::table::{Table, User};
@@ -149,6 +150,7 @@ impl AclStore {
                 table.users.entry(user.name().to_owned()).or_insert_with(|| Arc::new(user));
             }
         }
+        ineffective::log(&table);
         if let Some(first) = security.administrator().unwrap_or_default() {
             first_user::prepare(&mut table, &first, acl_store.inner.as_ref())?;
         }
@@ -263,6 +265,11 @@ impl AclStore {
 
     /// Handles an `AUTH_*` request that reads or changes users or policies.
     pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
+        self.manage_in(None, cmd, by_super, may_repeat)
+    }
+
+    /// Like [`AclStore::manage`], and also finds the entries that name another cluster than `cluster`.
+    pub fn manage_in(&self, cluster: Option<&str>, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
         if self.is_plain() {
             return Response::err(response::SYSTEM_ERROR, "this broker uses ACL 1.0 (aclEnable), which has no users");
         }
@@ -279,12 +286,13 @@ impl AclStore {
             sees_passwords: by_super,
             inner: self.inner.as_ref().map(Credentials::name),
             may_repeat,
+            cluster,
         };
         let outcome = admin::read(&self.table(), cmd, &context).transpose().unwrap_or_else(|| {
             let mut table = Table::clone(&self.table());
-            admin::change(&mut table, cmd, &context)?;
+            let response = admin::change(&mut table, cmd, &context)?;
             self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why.to_string()))?;
-            Ok(Response::ok())
+            Ok(response)
         });
         match outcome {
             Ok(mut response) => {
@@ -335,6 +343,7 @@ impl AclStore {
 /// The methods for ACL 1.0.
 impl AclStore {
     fn publish_plain(&self, mut table: Table) {
+        ineffective::log(&table);
         self.add_inner(&mut table);
         self.table.store(Arc::new(table));
     }

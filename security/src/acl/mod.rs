@@ -2,6 +2,7 @@
 mod admin;
 mod error;
 mod first_user;
+mod ineffective;
 mod keeper;
 mod plain;
 mod policy;

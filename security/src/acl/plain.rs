@@ -2,6 +2,7 @@
 //! access here is blocking.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use super::error::{AclError, RuleError, YamlError};
+use super::ineffective;
 use super::policy::{Actions, Entry, Kind, Policy, Resource};
 use super::table::{Table, USERS_MAX, User};
 use crate::files::Lookalike;
@@ -247,6 +248,11 @@ impl Files {
                 vec![found.ok_or(AclError::UnknownFile)?]
             }
         };
+        for (kind, field) in [(Kind::Topic, "topicPerms"), (Kind::Group, "groupPerms")] {
+            let invalid = |source| AclError::InvalidRule { path: self.0[indexes[0]].0.clone(), source };
+            let grants = items(cmd.get(field).unwrap_or_default());
+            grants.iter().try_for_each(|grant| ineffective::check_grant(kind, grant)).map_err(invalid)?;
+        }
         indexes.iter().try_for_each(|index| self.0[*index].1.change(key, cmd))?;
         Ok(indexes)
     }

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::BitOr;
-use uringmq_proto::names;
+use uringmq_proto::{names, typed};
 
 const RESOURCE_BYTES_MAX: usize = 300;
 const SOURCES_MAX: usize = 100;
@@ -71,9 +71,9 @@ pub enum Kind {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Resource {
-    kind: Kind,
-    name: String,
-    is_prefix: bool,
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) is_prefix: bool,
 }
 
 impl Resource {
@@ -116,9 +116,9 @@ impl fmt::Display for Resource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub(super) resource: Resource,
-    actions: Actions,
+    pub(super) actions: Actions,
     /// The client addresses that the entry applies to. An empty list matches any address.
-    sources: Networks,
+    pub(super) sources: Networks,
     allows: bool,
 }
 
@@ -142,7 +142,7 @@ impl Entry {
 
     pub(super) fn parse(info: &EntryInfo) -> Result<Self, RuleError> {
         let resource = Resource::parse(info.resource.as_deref().ok_or(RuleError::NoResource)?)?;
-        let names = info.actions.iter().flatten().flat_map(|text| text.split(',')).map(str::trim);
+        let names = info.actions.iter().flatten().flat_map(|text| typed::items(text));
         let actions = names.map(Actions::named).reduce(|all, one| Ok(all? | one?)).ok_or(RuleError::NoActions)??;
         let listed = info.source_ips.as_deref().unwrap_or_default();
         if listed.len() > SOURCES_MAX {

@@ -1,6 +1,12 @@
 //! The JSON bodies of the `AUTH_*` user and ACL requests. The stored table uses the same types.
 use serde::{Deserialize, Serialize};
 
+/// An `AUTH_LIST_ACL` request with this field gets no policies. Its response has the same field, with a line for each
+/// stored entry that can never match.
+pub const INEFFECTIVE_FIELD: &str = "uringmqIneffective";
+/// Marks a request's policy as a copy from another broker. It is stored even if its entries can never match.
+pub const COPY_FIELD: &str = "uringmqCopy";
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UserInfo {

@@ -1,7 +1,10 @@
 //! Checks who may use a server. Open access is a warning, because the network may keep strangers out.
 use super::check::{Area, Check};
+use crate::cluster::Cluster;
 use crate::cluster::settings::{Config, is_on};
 use std::net::IpAddr;
+use uringmq_proto::codes::request;
+use uringmq_security::acl::wire::INEFFECTIVE_FIELD;
 
 const REMEDY: &str = "Secure the cluster with uringmq admin secure, or keep other hosts out with a firewall.";
 
@@ -13,6 +16,23 @@ pub(super) fn of_broker(subject: &str, config: &Config) -> Check {
         (!is_on(config, "haTlsEnable") && !lists_nodes(config), "any host can copy the log from the HA port"),
     ];
     judge(subject, config, risks.into_iter().find_map(|(holds, risk)| holds.then_some(risk)))
+}
+
+/// Names the stored policy entries that can never match.
+pub(super) fn of_policies(cluster: &Cluster, address: &str, subject: &str, config: &Config) -> Vec<Check> {
+    if !is_on(config, "authorizationEnabled") {
+        return Vec::new();
+    }
+    let unchecked = |why: &str| vec![Check::unchecked(subject, "its policies", why).about(Area::Access)];
+    let remedy = "Remove the entry with deleteAcl, and create the one that was meant.";
+    let warning = |line: &str| Check::warn(subject, line.to_owned(), remedy).about(Area::Access);
+    match cluster.ok(address, request::AUTH_LIST_ACL, &[(INEFFECTIVE_FIELD, true.into())], b"") {
+        Ok(response) if response.body.is_empty() => {
+            response.get(INEFFECTIVE_FIELD).unwrap_or_default().lines().map(warning).collect()
+        }
+        Ok(_) => unchecked("it does not look for entries that can never match"),
+        Err(failure) => unchecked(&failure.text),
+    }
 }
 
 /// Checks a NameServer or a controller.

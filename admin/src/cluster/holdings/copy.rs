@@ -11,6 +11,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::offset::UpdateConsumerOffset;
 use uringmq_proto::names;
+use uringmq_security::acl::wire::COPY_FIELD;
 
 #[derive(Default)]
 pub(crate) struct Options<'a> {
@@ -240,7 +241,7 @@ impl Copier<'_> {
         let policies = Vec::from_iter(difference.row.as_object().into_iter().flat_map(Map::values));
         let code = if difference.other.is_some() { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
         let acl = json!({"subject": subject, "policies": policies});
-        self.send(code, &[("subject", subject.as_str().into())], Some(&acl))?;
+        self.send(code, &[("subject", subject.as_str().into()), (COPY_FIELD, true.into())], Some(&acl))?;
         let surplus = difference.fields.iter().filter(|name| difference.row[name].is_null());
         surplus.filter_map(|name| name.split_once(' ')).try_for_each(|(kind, resource)| {
             let ext =
