@@ -2,7 +2,9 @@
 //! brokers.
 mod agreement;
 mod apache;
+pub(crate) mod changes;
 pub(crate) mod dead_letters;
+pub(crate) mod deletion;
 pub(crate) mod failures;
 pub(crate) mod filter;
 pub mod findings;
@@ -10,18 +12,28 @@ pub(crate) mod health;
 mod history;
 pub(crate) mod holdings;
 mod key_moves;
+mod locating;
+pub(crate) mod losses;
 pub mod messages;
 mod missing;
+mod outbox;
+pub(crate) mod ranges;
 pub mod reader;
+pub(crate) mod redrive;
+pub(crate) mod replicas;
 pub mod reports;
+mod resending;
 pub(crate) mod resets;
 pub(crate) mod rows;
 pub(crate) mod scan;
 pub mod sending;
 pub(crate) mod settings;
+mod slaves;
 pub(crate) mod states;
+pub(crate) mod topic_facts;
 pub mod traces;
 pub(crate) mod transfer;
+pub(crate) mod users;
 pub mod views;
 pub(crate) mod waiting;
 
@@ -41,6 +53,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_proto::headers::route::NO_ALIASES;
+use uringmq_proto::typed;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 
@@ -84,6 +97,16 @@ pub(crate) fn no_aliases<'a>(mut ext: Vec<(&'static str, Value<'a>)>) -> Vec<(&'
 
 fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+}
+
+fn no_response(address: &str, error: &io::Error) -> Failure {
+    Failure::from(match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
+        _ if is_closed(error) => {
+            format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
+        }
+        _ => format!("cannot reach {address}: {error}"),
+    })
 }
 
 pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
@@ -131,8 +154,7 @@ impl Cluster {
     /// Creates a client. `namesrv` lists addresses separated by `;` or `,`, by default on port 9876. `transport`
     /// provides the TLS settings; requests are signed with `credentials`.
     pub fn new(namesrv: &str, transport: Arc<Transport>, credentials: Option<Credentials>) -> Self {
-        let namesrv =
-            namesrv.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect();
+        let namesrv = typed::items(namesrv).map(with_port).collect();
         let timeout = Cell::new(Duration::from_secs(10));
         Cluster {
             namesrv,
@@ -195,13 +217,12 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Sends a request and waits for its response. The connection is reused only after a response has arrived, so it
-    /// never has more than one request in flight.
-    fn exchange(&self, address: &str, request: Request<'_>) -> io::Result<OwnedCommand> {
+    /// Runs `calls` on the connection to `address`. The connection is reused only if all responses have arrived.
+    fn exchange<T>(&self, address: &str, calls: impl FnOnce(&mut Client) -> Result<T, CallError>) -> io::Result<T> {
         let kept = self.clients.borrow_mut().remove(address).take_if(Client::is_reusable);
         let has_responded = kept.is_some();
         let mut client = kept.map_or_else(|| self.connect(address), Ok)?;
-        let response = client.call(request).map_err(|error| match error {
+        let response = calls(&mut client).map_err(|error| match error {
             CallError::Frame(InvalidFrame::Prefix(error)) => {
                 io::Error::other(format!("it does not speak RocketMQ's remoting protocol ({error})"))
             }
@@ -230,16 +251,17 @@ impl Cluster {
 
     /// Sends a request and returns the response, whatever its code. Fails only if no response arrives.
     pub(crate) fn call(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
-        self.exchange(address, Request { code, ext, body, signer: self.credentials.as_ref() }).map_err(|error| {
-            match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
-                _ if is_closed(&error) => {
-                    format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
-                }
-                _ => format!("cannot reach {address}: {error}"),
-            }
-            .into()
-        })
+        let request = Request { code, ext, body, signer: self.credentials.as_ref() };
+        self.exchange(address, |client| client.call(request)).map_err(|error| no_response(address, &error))
+    }
+
+    /// As [`Cluster::call`], with all requests in flight at once. The server may run them in any order.
+    fn call_all(&self, address: &str, requests: &[Request<'_>]) -> Vec<Outcome<OwnedCommand>> {
+        let mut responses = Vec::from_iter(requests.iter().map(|_| None));
+        let keep = |index: usize, response| responses[index] = Some(response);
+        let error = self.exchange(address, |client| client.call_all(requests, keep)).err();
+        let missing = || no_response(address, error.as_ref().expect("only an error leaves a request unanswered"));
+        responses.into_iter().map(|response| response.ok_or_else(missing)).collect()
     }
 
     pub(crate) fn ok(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {

@@ -1,10 +1,12 @@
 //! A message as one line of JSON: what `store dump`, `store export` and `admin export` write, and `admin import` reads.
+pub(crate) mod read;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeMap;
-use uringmq_proto::message::{NAME_END, VALUE_END, properties, push_property, write_offset_id};
-use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
+use uringmq_proto::message::{properties, write_offset_id};
+use uringmq_proto::record::Record;
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
@@ -69,50 +71,5 @@ pub(crate) fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
         body_bytes: record.body.len(),
         body: text,
         body_base64: (body != Body::None && text.is_none()).then(|| BASE64_STANDARD.encode(record.body)),
-    }
-}
-
-/// The members of a [`Line`] that an import uses. Only a body is required.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase", expecting = "a JSON object")]
-pub(crate) struct ReadLine {
-    pub topic: Option<String>,
-    pub broker: Option<String>,
-    pub store_host: Option<String>,
-    pub queue: u16,
-    pub born_timestamp: Option<i64>,
-    pub flag: i32,
-    pub sys_flag: i32,
-    properties: BTreeMap<String, String>,
-    body: Option<String>,
-    body_base64: Option<String>,
-}
-
-impl ReadLine {
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(text).map_err(|error| error.to_string().replace(" at line 1 column", " at column"))
-    }
-
-    pub fn take_body(&mut self) -> Result<Vec<u8>, String> {
-        let body = match (self.body.take(), &self.body_base64) {
-            (Some(text), None) => text.into_bytes(),
-            (None, Some(text)) => BASE64_STANDARD.decode(text).map_err(|error| format!("bodyBase64: {error}"))?,
-            _ => return Err("it needs exactly one of body and bodyBase64".to_owned()),
-        };
-        if body.is_empty() { Err("the body is empty".to_owned()) } else { Ok(body) }
-    }
-
-    pub fn encoded_properties(&self) -> Result<String, String> {
-        let mut text = String::new();
-        for (name, value) in &self.properties {
-            if [name, value].iter().any(|part| part.contains([NAME_END, VALUE_END])) {
-                return Err(format!("the property {name:?} holds the byte 1 or 2"));
-            }
-            push_property(&mut text, name, value);
-        }
-        match text.len() {
-            ..=PROPERTIES_BYTES_MAX => Ok(text),
-            bytes => Err(format!("the properties have {bytes} bytes, limit {PROPERTIES_BYTES_MAX}")),
-        }
     }
 }

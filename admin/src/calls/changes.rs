@@ -1,12 +1,11 @@
 //! The calls that change the cluster.
 use super::form::Form;
-use crate::cluster::dead_letters::{BATCH, Plan, Redrive};
+use crate::cluster::redrive::{BATCH, Plan, Redrive};
 use crate::cluster::resets::{self, ALL_QUEUES, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
 use crate::cluster::settings::{Edit, set};
-use crate::cluster::transfer::{Importer, parse_line};
+use crate::cluster::transfer::{Importer, Stopped, parse_line};
 use crate::cluster::{Broker, Cluster, Failure, Outcome};
-use crate::time;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::message::prop;
+use uringmq_proto::typed::Unit;
 
 const STEP_TIME: Duration = Duration::from_secs(2);
 
@@ -23,10 +23,11 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
     let (filter, begun) = (form.filter()?, Instant::now());
     let most =
         form.number("most", 1..=i32::MAX)?.map_or(if is_dry_run { u64::MAX } else { 5 * BATCH }, |most| most as u64);
-    let plan = Plan { to_topic: form.get("target") == Some("topic"), again: false, is_dry_run };
-    let mut redrive = Redrive::open(cluster, form.need("group")?, &filter, plan, form.get("cursor"))?;
-    redrive
-        .run(|redrive| redrive.tally.redriven < most && (redrive.scan.scanned == 0 || begun.elapsed() < STEP_TIME))?;
+    let plan =
+        Plan { to_topic: form.get("target") == Some("topic"), again: false, is_dry_run, limit: most, rate: None };
+    let has_time = || begun.elapsed() < STEP_TIME;
+    let mut redrive = Redrive::open(cluster, form.need("group")?, &filter, plan, form.get("cursor"), |_| has_time())?;
+    redrive.run(|_| has_time())?;
     let mut result = json!(redrive.tally);
     result["cursor"] = json!(redrive.scan.cursor());
     Ok(result)
@@ -36,7 +37,9 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
 /// such as `1h` means the same instant in the preview and in the reset that follows it.
 pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
     let (group, topic) = (form.need("group")?, form.need("topic")?);
-    let timestamp_ms = form.parsed("time", time::FORMS, resets::parse_target)?.ok_or("the field time is missing")?;
+    let zone = form.zone()?;
+    let timestamp_ms =
+        form.typed("time", |text| resets::parse_target(text, &zone))?.ok_or("the field time is missing")?;
     let header = ResetConsumerOffset {
         group,
         topic,
@@ -45,7 +48,9 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
         queue_id: ALL_QUEUES,
         offset: OFFSET_BY_TIME,
     };
-    Ok(json!({"time": timestamp_ms, "queues": cluster.reset(&cluster.holders(topic, None)?, &header, is_dry_run)?}))
+    let mut result = json!(cluster.reset(&cluster.holders(topic, None)?, &header, is_dry_run)?);
+    result["time"] = timestamp_ms.into();
+    Ok(result)
 }
 
 /// Returns the masters that have the topic or group in the form's field `name`. If the field `create` is true, returns
@@ -118,7 +123,7 @@ pub(super) fn save_group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 
 /// Sends one message. The field `properties` has one `NAME=VALUE` on each line.
 pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let delay = form.number("delay", 1..=i32::MAX)?.map(|seconds| seconds.to_string());
+    let delay = form.typed("delay", Unit::SECONDS.within(1..=i32::MAX))?.map(|seconds| seconds.to_string());
     let mut pairs =
         vec![(prop::KEYS, form.get("keys")), (prop::TAGS, form.get("tag")), (prop::TIMER_DELAY_SEC, delay.as_deref())];
     for line in form.get("properties").unwrap_or_default().lines().filter(|line| !line.trim().is_empty()) {
@@ -134,19 +139,21 @@ pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 pub(super) fn import(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (first, only_checks) =
         (form.number("firstLine", 1..=i32::MAX)?.unwrap_or(1), form.flag("check")? == Some(true));
-    let (mut importer, mut count) = (Importer::new(cluster), 0u64);
-    for (number, line) in
-        (i64::from(first)..).zip(form.need("lines")?.lines()).filter(|(_, line)| !line.trim().is_empty())
+    let mut lines = Vec::new();
+    for (number, line) in (first as u64..).zip(form.need("lines")?.lines()).filter(|(_, line)| !line.trim().is_empty())
     {
-        let at_line = |why| format!("line {number}: {why}");
-        for message in parse_line(line.as_bytes(), form.get("topic")).map_err(at_line)? {
-            if !only_checks {
-                importer
-                    .send(&message)
-                    .map_err(|failure| at_line(failure.text + "; the lines before it were imported"))?;
-            }
-            count += 1;
-        }
+        let messages = parse_line(line.as_bytes(), form.get("topic"), false);
+        lines.push((number, messages.map_err(|why| format!("line {number}: {why}"))?));
+    }
+    let count: usize = lines.iter().map(|(_, messages)| messages.len()).sum();
+    if !only_checks {
+        let mut importer = Importer::new(cluster);
+        let pushed = lines.into_iter().try_for_each(|(number, messages)| importer.push(number, messages));
+        pushed.and_then(|()| importer.flush()).map_err(|stopped| {
+            let Stopped { line, why, resume_at, .. } = &stopped;
+            let later = stopped.later_lines().map(|lines| format!(", and so were the lines {lines}"));
+            format!("line {line}: {why}; the lines before line {resume_at} were imported{}", later.unwrap_or_default())
+        })?;
     }
     Ok(count.into())
 }

@@ -3,16 +3,18 @@ use super::error::{Error, Result};
 use super::find::{FilterArgs, PageArgs};
 use super::flags::{OptionalFlag, Parsed, within};
 use super::output::Output;
+use super::render::visible;
 use super::{progress, transfer};
 use crate::cluster::Cluster;
-use crate::cluster::dead_letters::{Marks, Plan, Redrive};
+use crate::cluster::dead_letters::Marks;
 use crate::cluster::filter::Filter;
 use crate::cluster::messages::Message;
+use crate::cluster::redrive::{Plan, Redrive};
 use crate::cluster::scan::Order;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::sync::Once;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -118,19 +120,23 @@ impl Command {
 }
 
 fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()> {
-    let (filter, limit) = (args.selection.filter()?, args.limit.get_or(u64::MAX)?);
-    let pause = args.rate.get()?.filter(|_| !args.dry_run).map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
-    let plan = Plan { to_topic: args.to_topic, again: args.again, is_dry_run: args.dry_run };
-    let mut redrive = Redrive::open(cluster, &args.selection.group, &filter, plan, None)?;
-    let (bar, mut due, mut paced) = (progress::bar("redriving", redrive.scan.left()), Instant::now(), 0);
+    let filter = args.selection.filter()?;
+    let plan = Plan {
+        to_topic: args.to_topic,
+        again: args.again,
+        is_dry_run: args.dry_run,
+        limit: args.limit.get_or(u64::MAX)?,
+        rate: args.rate.get()?,
+    };
+    let notice = Once::new();
+    let mut redrive = Redrive::open(cluster, &args.selection.group, &filter, plan, None, |rival| {
+        notice.call_once(|| eprintln!("{}; waiting for it to end", visible(rival)));
+        true
+    })?;
+    let bar = progress::bar("redriving", redrive.scan.left());
     redrive.run(|redrive| {
         bar.set_position(redrive.scan.scanned);
-        if std::mem::replace(&mut paced, redrive.tally.redriven) != redrive.tally.redriven {
-            // Keep `due` at most one pause in the past, so that a stall is not followed by a burst above `--rate`.
-            due = (due + pause).max(Instant::now() - pause);
-            std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        }
-        redrive.tally.redriven < limit
+        true
     })?;
     drop(bar);
     let mut result = json!(redrive.tally);

@@ -4,7 +4,6 @@ use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
-use uringmq_proto::properties::PropertiesError;
 use uringmq_security::signature::CredentialsError;
 use uringmq_security::tls::TlsError;
 
@@ -12,11 +11,11 @@ pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A flag's value has the wrong form or is out of range.
 #[derive(Clone, Debug, Error)]
-#[error("--{flag} is '{text}'; expected {expected}")]
+#[error("--{flag} is '{text}'; {why}")]
 pub(super) struct InvalidValue {
     pub flag: String,
     pub text: String,
-    pub expected: String,
+    pub why: String,
 }
 
 #[derive(Debug, Error)]
@@ -58,8 +57,8 @@ pub(super) enum Error {
     InputTooLarge,
     #[error("line {number}: {why}")]
     BadLine { number: u64, why: String },
-    #[error("line {number}: {why} (messages imported before it: {sent}; resume with --from-line {number})")]
-    PartlyImported { number: u64, why: String, sent: u64 },
+    #[error("line {number}: {why} (messages imported before it: {sent}; resume with {flags})")]
+    PartlyImported { number: u64, why: String, sent: u64, flags: String },
     #[error("cannot write the result: {0}")]
     Output(io::Error),
     /// The reader of the output has exited, as `head` does. The command ends with status 0.
@@ -74,10 +73,6 @@ pub(super) enum Error {
     PartlyChanged { cause: Box<Error>, done: Vec<String> },
     #[error("{} (messages sent before this one: {sent})", .cause.text)]
     PartlySent { cause: Failure, sent: u64 },
-    #[error("{address}: {cause}")]
-    UnreadableConfig { address: String, cause: PropertiesError },
-    #[error("{address}: {remark}")]
-    UnknownKey { address: String, remark: String },
     #[error("{reason}")]
     NoBrokerResponds { reason: String },
 

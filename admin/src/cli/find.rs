@@ -209,9 +209,14 @@ impl PageArgs {
         let (found, cursor) = (scan.page(&budget, is_wanted)?, scan.cursor());
         if out.is_json {
             let messages = Vec::from_iter(found.iter().map(|message| to_json(message, filter, is_redriven)));
-            return out.finish(json!({"messages": messages, "scanned": scan.scanned, "cursor": cursor}));
+            let mut page = json!({"messages": messages, "scanned": scan.scanned, "cursor": cursor});
+            page["skippedByIndex"] = scan.skipped.into();
+            return out.finish(page);
         }
         self.show(out, &found, filter, is_redriven)?;
+        if scan.skipped > 0 {
+            eprintln!("the key index ruled out {} messages; --no-index reads them", scan.skipped);
+        }
         if let Some(cursor) = cursor {
             eprintln!(
                 "read {} messages, and {} are left; continue with --cursor {}",
@@ -275,6 +280,9 @@ pub(super) struct FindArgs {
     /// Start with the oldest message, which --from implies
     #[arg(long)]
     oldest_first: bool,
+    /// With --key, read every message instead of asking the key index
+    #[arg(long)]
+    no_index: bool,
     /// Show matching messages as they arrive; with --limit, stop after that many
     #[arg(short = 'f', long, conflicts_with_all = ["cursor", "to", "scan"])]
     follow: bool,
@@ -291,6 +299,9 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
         false => Order::NewestFirst,
     };
     let mut scan = Scan::open(cluster, &args.topic, &filter, order, args.page.cursor.as_deref())?;
+    if !args.no_index {
+        scan.use_index(&filter)?;
+    }
     if order != Order::Live {
         return args.page.print(out, &mut scan, &filter, &|message| filter.matches(message), &|_| None);
     }

@@ -1,18 +1,23 @@
 //! `export` and `import`: messages as JSON lines, in the format of `uringmq store export`.
 use super::error::{Error, Result};
 use super::find::FilterArgs;
-use super::flags::{OptionalFlag, Parsed, within};
+use super::flags::{OptionalFlag, Parsed, Parser, within};
 use super::output::{self, Output};
 use super::{input, progress};
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
+use crate::cluster::ranges::Ranges;
 use crate::cluster::scan::{Order, Scan};
-use crate::cluster::transfer::{Importer, parse_line};
+use crate::cluster::transfer::{Importer, Stopped, parse_line};
 use clap::{Args, Subcommand};
 use serde_json::json;
+use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use uringmq_proto::typed;
+
+const READ_BYTES: usize = 1 << 20;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -47,6 +52,12 @@ pub(super) struct ImportArgs {
     /// Start at this line, to resume after a failure
     #[arg(long, value_parser = within(1..=u64::MAX))]
     from_line: Option<Parsed<u64>>,
+    /// Leave out these lines, as in 7,9-12. A failure names the lines that other queues have taken already
+    #[arg(long, value_parser = Parser::new("line numbers and ranges, such as 7,9-12", line_numbers))]
+    skip_lines: Option<Parsed<Ranges>>,
+    /// Drop the unknown fields of a line, instead of refusing it
+    #[arg(long)]
+    ignore_unknown: bool,
     /// Only check the lines
     #[arg(long)]
     dry_run: bool,
@@ -103,28 +114,73 @@ pub(super) fn export(
     out.finish(json!({"exported": count, "file": path.display().to_string()}))
 }
 
-fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> {
-    let (first, is_stdin) = (args.from_line.get_or(1)?, args.file == Path::new("-"));
-    let each_message = |each: &mut dyn FnMut(u64, &Message) -> Result<()>| {
-        let mut each_line = |number, line: &[u8]| {
-            if number < first || line.trim_ascii().is_empty() {
+fn line_numbers(text: &str) -> Option<Ranges> {
+    let mut lines = Ranges::default();
+    for item in typed::list(text).ok()? {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let first = first.parse::<u64>().ok().filter(|first| *first > 0)?;
+        let last = last.parse::<u64>().ok().filter(|last| *last >= first)?;
+        lines.add(first, last.checked_add(1)?);
+    }
+    Some(lines)
+}
+
+/// Calls `before` ahead of each read, and fails with its error.
+struct BeforeRead<R, F> {
+    input: R,
+    before: F,
+}
+
+impl<R: Read, F: FnMut() -> io::Result<()>> Read for BeforeRead<R, F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (self.before)()?;
+        self.input.read(buffer)
+    }
+}
+
+impl ImportArgs {
+    fn is_stdin(&self) -> bool {
+        self.file == Path::new("-")
+    }
+
+    fn open(&self) -> Result<Box<dyn Read>> {
+        if self.is_stdin() {
+            return Ok(Box::new(io::stdin()));
+        }
+        Ok(Box::new(File::open(&self.file).map_err(at(&self.file))?))
+    }
+
+    /// Calls `each` with the number and the messages of every line that is to be imported.
+    fn each_line(&self, input: impl Read, mut each: impl FnMut(u64, Vec<Message>) -> Result<()>) -> Result<()> {
+        let first = self.from_line.get_or(1)?;
+        let skipped = self.skip_lines.get()?.unwrap_or_default();
+        input::each_numbered_line(BufReader::with_capacity(READ_BYTES, input), &mut |number, line| {
+            if number < first || skipped.contains(number) || line.trim_ascii().is_empty() {
                 return Ok(());
             }
-            let messages = parse_line(line, args.topic.as_deref()).map_err(|why| Error::BadLine { number, why })?;
-            messages.iter().try_for_each(|message| each(number, message))
-        };
-        match is_stdin {
-            true => input::each_numbered_line(io::stdin().lock(), &mut each_line),
-            false => input::each_numbered_line(
-                BufReader::new(File::open(&args.file).map_err(at(&args.file))?),
-                &mut each_line,
-            ),
+            let messages = parse_line(line, self.topic.as_deref(), self.ignore_unknown);
+            each(number, messages.map_err(|why| Error::BadLine { number, why })?)
+        })
+    }
+
+    /// Returns the error that says how to resume.
+    fn error_of(&self, mut stopped: Stopped, sent: u64) -> Error {
+        if sent == 0 {
+            return Error::BadLine { number: stopped.line, why: stopped.why };
         }
-    };
-    let (mut total, mut sent, mut importer) = (0u64, 0u64, Importer::new(cluster));
-    if args.dry_run || (!is_stdin && args.file.is_file()) {
-        each_message(&mut |_, _| {
-            total += 1;
+        let skipped = self.skip_lines.get().ok().flatten().unwrap_or_default();
+        skipped.iter().for_each(|(from, to)| stopped.done.add(from, to));
+        let skip = stopped.later_lines().map(|lines| format!(" --skip-lines {lines}"));
+        let flags = format!("--from-line {}{}", stopped.resume_at, skip.unwrap_or_default());
+        Error::PartlyImported { number: stopped.line, why: stopped.why, sent, flags }
+    }
+}
+
+fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> {
+    let mut total = 0;
+    if args.dry_run || (!args.is_stdin() && args.file.is_file()) {
+        args.each_line(args.open()?, |_, messages| {
+            total += messages.len() as u64;
             Ok(())
         })?;
     }
@@ -132,15 +188,24 @@ fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> 
         return out.finish(json!({"imported": total, "dryRun": true}));
     }
     let bar = progress::bar("importing", total);
-    let outcome = each_message(&mut |number, message| {
-        importer.send(message).map_err(|failure| Error::BadLine { number, why: failure.text })?;
-        sent += 1;
-        bar.set_position(sent);
-        Ok(())
+    let importer = RefCell::new(Importer::new(cluster));
+    let failure = RefCell::new(None);
+    let stop_reading = |stopped: Stopped| {
+        failure.replace(Some(stopped));
+        io::Error::other("the import has stopped")
+    };
+    // A read from a pipe can take any time, and the messages that have arrived must not wait for it.
+    let input = BeforeRead { input: args.open()?, before: || importer.borrow_mut().flush().map_err(stop_reading) };
+    let read = args.each_line(input, |number, messages| {
+        bar.set_position(importer.borrow().sent);
+        importer.borrow_mut().push(number, messages).map_err(stop_reading).map_err(Error::Input)
     });
+    let mut importer = importer.into_inner();
+    let stopped = failure.into_inner().or_else(|| importer.flush().err());
     drop(bar);
-    match outcome {
-        Err(Error::BadLine { number, why }) if sent > 0 => Err(Error::PartlyImported { number, why, sent }),
-        outcome => outcome.and_then(|()| out.finish(json!({"imported": sent, "dryRun": false}))),
+    match (stopped, read) {
+        (Some(stopped), _) => Err(args.error_of(stopped, importer.sent)),
+        (None, Err(Error::BadLine { number, why })) => Err(args.error_of(Stopped::at(number, why), importer.sent)),
+        (None, read) => read.and_then(|()| out.finish(json!({"imported": importer.sent, "dryRun": false}))),
     }
 }

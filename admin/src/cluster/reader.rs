@@ -3,6 +3,7 @@ use super::filter::has_tag;
 use super::messages::Message;
 use super::{Broker, Cluster, Outcome, number, unless};
 use std::collections::VecDeque;
+use uringmq_proto::body::bulk::ANY_QUEUE;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::offset::{QueryConsumerOffset, UpdateConsumerOffset};
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
@@ -119,14 +120,15 @@ impl<'a> Reader<'a> {
         Ok(message)
     }
 
-    /// Pulls the next batch for the cursor at `index`. Returns whether the cursor's offset changed.
+    /// Pulls the next batch for the cursor at `index`. Returns whether the cursor's offset changed, or will
+    /// once the group's rate limit allows.
     fn pull(&mut self, index: usize) -> Outcome<bool> {
         let cursor = &mut self.cursors[index];
         let pulled =
             self.cluster.pull(&cursor.broker, (self.topic, cursor.queue), cursor.next, (self.group, self.tags))?;
         cursor.pulled.extend(pulled.messages);
         cursor.is_drained = pulled.is_at_end;
-        Ok(std::mem::replace(&mut cursor.next, pulled.next) != pulled.next)
+        Ok(std::mem::replace(&mut cursor.next, pulled.next) != pulled.next || pulled.is_held_back)
     }
 
     /// Commits the group's offsets past the messages that [`Reader::read`] has returned.
@@ -152,6 +154,8 @@ pub(super) struct Pulled {
     pub messages: Vec<Message>,
     pub next: i64,
     pub is_at_end: bool,
+    /// The queue has messages, but the group's rate limit let none pass in time.
+    is_held_back: bool,
 }
 
 impl Cluster {
@@ -159,16 +163,32 @@ impl Cluster {
     pub(super) fn pull(
         &self,
         broker: &Broker,
-        (topic, queue): (&str, i32),
+        queue: (&str, i32),
         offset: i64,
+        subscription: (&str, &str),
+    ) -> Outcome<Pulled> {
+        self.pull_with(broker, queue, (offset, PULLED_MAX), subscription, false)
+    }
+
+    /// Pulls up to `most` messages for a scan, even from a queue beyond `readQueueNums`.
+    pub(super) fn pull_any(&self, broker: &Broker, queue: (&str, i32), offset: i64, most: i32) -> Outcome<Pulled> {
+        self.pull_with(broker, queue, (offset, most), (TOOLS_CONSUMER, "*"), true)
+    }
+
+    fn pull_with(
+        &self,
+        broker: &Broker,
+        (topic, queue): (&str, i32),
+        (offset, most): (i64, i32),
         (group, tags): (&str, &str),
+        any_queue: bool,
     ) -> Outcome<Pulled> {
         let header = PullMessage {
             consumer_group: group,
             topic,
             queue_id: queue,
             queue_offset: offset,
-            max_msg_nums: PULLED_MAX,
+            max_msg_nums: most,
             sys_flag: pull_flag::SUBSCRIPTION,
             commit_offset: 0,
             suspend_timeout_ms: 0,
@@ -180,7 +200,9 @@ impl Cluster {
             proxy_forward_client_id: None,
             lite_topic: None,
         };
-        let answer = self.call(&broker.address, request::PULL_MESSAGE, &header.ext(), b"")?;
+        let mut ext = header.ext();
+        ext.extend(any_queue.then(|| (ANY_QUEUE, true.into())));
+        let answer = self.call(&broker.address, request::PULL_MESSAGE, &ext, b"")?;
         if ![response::SUCCESS, response::PULL_NOT_FOUND, response::PULL_RETRY_IMMEDIATELY, response::PULL_OFFSET_MOVED]
             .contains(&answer.code)
         {
@@ -194,6 +216,7 @@ impl Cluster {
         let messages = Message::all(&broker.name, &answer.body)?.into_iter();
         let messages = messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted);
         let (next, is_at_end) = (number(&answer, "nextBeginOffset")?, answer.code == response::PULL_NOT_FOUND);
-        Ok(Pulled { messages: messages.collect(), next, is_at_end })
+        let is_held_back = next == offset && answer.remark.as_deref() == Some("NO_MATCHED_MESSAGE");
+        Ok(Pulled { messages: messages.collect(), next, is_at_end, is_held_back })
     }
 }

@@ -4,15 +4,16 @@ use super::filter::Filter;
 use super::messages::Message;
 use super::reader::PULLED_MAX;
 use super::{Broker, Cluster, Outcome};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Instant;
 use uringmq_proto::codes::request;
-use uringmq_proto::names::TOOLS_CONSUMER;
 
 /// The maximum number of offsets that a backward scan reads in one step. The step doubles while it finds no messages,
 /// so that the gaps in a compacted queue are crossed quickly.
 const STEP_MAX: i64 = 1024;
+/// A forward scan reads about this many messages ahead, in all its queues together.
+const READ_AHEAD: usize = 1024;
 /// A page ends once its bodies have this many bytes.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
@@ -34,9 +35,29 @@ struct Source {
     /// The messages that were pulled but not returned yet, in the scan's order.
     pulled: VecDeque<Message>,
     is_drained: bool,
+    /// From this offset on, the key index has ruled out all messages but `hits`.
+    indexed_from: i64,
+    hits: BTreeSet<i64>,
 }
 
 impl Source {
+    /// Skips the next offsets that the key index has ruled out. Returns whether the offset after them is one of its hits.
+    fn skip_to_hit(&mut self, order: Order) -> bool {
+        let indexed = self.left.start.max(self.indexed_from)..self.left.end;
+        if indexed.is_empty() {
+            return false;
+        }
+        let mut hits = self.hits.range(indexed.clone()).copied();
+        if order == Order::NewestFirst {
+            self.left.end = hits.next_back().map_or(indexed.start, |hit| hit + 1);
+            return self.left.end > indexed.start;
+        }
+        if indexed == self.left {
+            self.left.start = hits.next().unwrap_or(indexed.end);
+        }
+        indexed.contains(&self.left.start)
+    }
+
     fn unread(&self, order: Order) -> Range<i64> {
         match self.pulled.front() {
             Some(next) if order == Order::NewestFirst => self.left.start..next.offset + 1,
@@ -53,6 +74,8 @@ pub(crate) struct Scan<'a> {
     sources: Vec<Source>,
     /// The number of messages that `next` has returned.
     pub scanned: u64,
+    /// The number of offsets that were not read, because the key index ruled them out.
+    pub skipped: u64,
 }
 
 /// The limits of one page, which ends as soon as one of them is reached.
@@ -74,7 +97,7 @@ impl<'a> Scan<'a> {
         let resumed = cursor.map(parse_cursor).transpose()?;
         let mut sources = Vec::new();
         for (broker, queues) in cluster.holders(topic, None)? {
-            for queue in 0..queues {
+            for queue in 0..cluster.queues_to_scan(&broker, topic, queues)? {
                 let ask = |code, time_ms| cluster.queue_offset(&broker, (topic, queue), code, time_ms);
                 let at = |time_ms: Option<i64>, otherwise| match time_ms {
                     Some(time_ms) => ask(request::SEARCH_OFFSET_BY_TIMESTAMP, time_ms),
@@ -92,7 +115,15 @@ impl<'a> Scan<'a> {
                     }
                 };
                 let pulled = VecDeque::new();
-                sources.push(Source { broker: broker.clone(), queue, left, pulled, is_drained: false });
+                sources.push(Source {
+                    broker: broker.clone(),
+                    queue,
+                    left,
+                    pulled,
+                    is_drained: false,
+                    indexed_from: i64::MAX,
+                    hits: BTreeSet::new(),
+                });
             }
         }
         if let Some((name, ..)) =
@@ -100,7 +131,36 @@ impl<'a> Scan<'a> {
         {
             return Err(format!("the cursor names broker {name}, which does not have topic {topic} now").into());
         }
-        Ok(Scan { cluster, topic: topic.to_owned(), order, sources, scanned: 0 })
+        Ok(Scan { cluster, topic: topic.to_owned(), order, sources, scanned: 0, skipped: 0 })
+    }
+
+    /// Makes the scan skip the messages that, by their broker's key index, lack the filter's key. It still reads all
+    /// that the index does not cover. The scan's range is fixed before this, so the index has seen all of that range.
+    pub fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
+        let Some(key) = filter.key.as_deref().filter(|key| !key.is_empty() && self.order != Order::Live) else {
+            return Ok(());
+        };
+        for sources in self.sources.chunk_by_mut(|a, b| a.broker.name == b.broker.name) {
+            let located = match self.cluster.locate(&sources[0].broker, &self.topic, &[key], true) {
+                Err(failure) if failure.code.is_some() => continue,
+                located => located?.unwrap_or_default(),
+            };
+            let complete_from: HashMap<i32, i64> = located.complete_from.iter().copied().collect();
+            for source in sources {
+                let own = located.places.iter().flatten().filter(|(queue, _)| *queue == source.queue);
+                source.hits = own.map(|(_, offset)| *offset).collect();
+                source.indexed_from = complete_from.get(&source.queue).copied().unwrap_or(i64::MAX);
+            }
+        }
+        Ok(())
+    }
+
+    /// The brokers that have unread offsets, sorted by name.
+    pub fn unread_brokers(&self) -> Vec<Broker> {
+        let unread = self.sources.iter().filter(|source| !source.unread(self.order).is_empty());
+        let mut brokers = Vec::from_iter(unread.map(|source| source.broker.clone()));
+        brokers.dedup();
+        brokers
     }
 
     pub fn queues(&self) -> impl Iterator<Item = (&Broker, i32)> {
@@ -132,12 +192,19 @@ impl<'a> Scan<'a> {
     /// Returns the next message, or `None` at the end. After `None`, the next call of a live scan polls the queues
     /// again.
     pub fn next(&mut self) -> Outcome<Option<Message>> {
+        let ahead = PULLED_MAX.max((READ_AHEAD / self.sources.len().max(1)) as i32);
         for source in &mut self.sources {
             let mut step = i64::from(PULLED_MAX);
             while source.pulled.is_empty() && !source.left.is_empty() && !source.is_drained {
+                let before = source.left.end - source.left.start;
+                let is_hit = source.skip_to_hit(self.order);
+                self.skipped += before.abs_diff(source.left.end - source.left.start);
                 match self.order {
-                    Order::NewestFirst => pull_backward(self.cluster, &self.topic, source, step)?,
-                    order => pull_forward(self.cluster, &self.topic, source, order)?,
+                    _ if source.left.is_empty() => {}
+                    Order::NewestFirst => {
+                        pull_backward(self.cluster, &self.topic, source, if is_hit { 1 } else { step })?
+                    }
+                    order => pull_forward(self.cluster, &self.topic, source, order, if is_hit { 1 } else { ahead })?,
                 }
                 step = (step * 2).min(STEP_MAX);
             }
@@ -171,8 +238,8 @@ impl<'a> Scan<'a> {
     }
 }
 
-fn pull_forward(cluster: &Cluster, topic: &str, source: &mut Source, order: Order) -> Outcome<()> {
-    let pulled = cluster.pull(&source.broker, (topic, source.queue), source.left.start, (TOOLS_CONSUMER, "*"))?;
+fn pull_forward(cluster: &Cluster, topic: &str, source: &mut Source, order: Order, most: i32) -> Outcome<()> {
+    let pulled = cluster.pull_any(&source.broker, (topic, source.queue), source.left.start, most)?;
     source.pulled.extend(pulled.messages.into_iter().filter(|message| source.left.contains(&message.offset)));
     match pulled.next > source.left.start {
         true => source.left.start = pulled.next,
@@ -192,7 +259,7 @@ fn pull_backward(cluster: &Cluster, topic: &str, source: &mut Source, step: i64)
     let window = source.left.start.max(source.left.end - step)..source.left.end;
     let (mut at, mut found) = (window.start, Vec::new());
     while at < window.end {
-        let pulled = cluster.pull(&source.broker, (topic, source.queue), at, (TOOLS_CONSUMER, "*"))?;
+        let pulled = cluster.pull_any(&source.broker, (topic, source.queue), at, PULLED_MAX.min(step as i32))?;
         found.extend(pulled.messages.into_iter().filter(|message| window.contains(&message.offset)));
         at = if pulled.next > at { pulled.next } else { window.end };
     }

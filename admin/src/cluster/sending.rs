@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::{self, group::SubscriptionGroupConfig};
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, UniqKeys, prop, sys_flag};
 use uringmq_proto::names::{self, perm};
@@ -41,6 +42,13 @@ pub(crate) fn encode_properties(pairs: &[(&str, Option<&str>)]) -> Outcome<Strin
     Ok(text)
 }
 
+/// A message's flag, system flags and born time.
+pub(super) type Flags = (i32, i32, i64);
+
+pub(super) fn flags_of_copy(message: &Message) -> Flags {
+    (message.flag, message.sys_flag & !sys_flag::OF_BROKER, message.born_ms)
+}
+
 impl SendResult {
     /// Fails unless the status is `SEND_OK`. With any other status, the broker has stored the message but could not
     /// confirm its flush or replication.
@@ -55,9 +63,9 @@ impl SendResult {
 /// Sends to one queue, so that its messages stay in order.
 pub(crate) struct Sender<'a> {
     cluster: &'a Cluster,
-    topic: String,
-    broker: Broker,
-    queue: i32,
+    pub(super) topic: String,
+    pub(super) broker: Broker,
+    pub(super) queue: i32,
     /// Whether the topic had no route, so that the first send will auto-create it.
     pub creates: bool,
     ids: UniqKeys,
@@ -77,22 +85,7 @@ impl<'a> Sender<'a> {
         })
     }
 
-    /// Picks the queue with the message's broker name and queue id, if that queue is writable. Otherwise derives a
-    /// queue from that name and id, so that all messages of one source queue go to the same queue.
-    pub fn for_source_of(cluster: &'a Cluster, message: &Message) -> Outcome<Self> {
-        Self::choose(cluster, &message.topic, "", |mut queues| {
-            queues.sort_by(|a, b| (&a.0.name, a.1).cmp(&(&b.0.name, b.1)));
-            let own = queues.iter().position(|(master, id)| (&master.name, *id) == (&message.broker, message.queue));
-            // Hash the source broker's name to a target broker, and count queues from that broker's queue 0. This
-            // spreads the source queues, and keeps the queue id if the target broker has enough queues.
-            let starts = Vec::from_iter((0..queues.len()).filter(|index| queues[*index].1 == 0));
-            let start =
-                starts.get(message::java_hash(&message.broker, 0).unsigned_abs() as usize % starts.len().max(1))?;
-            Some(queues.swap_remove(own.unwrap_or((start + message.queue as usize) % queues.len())))
-        })
-    }
-
-    fn choose(
+    pub(super) fn choose(
         cluster: &'a Cluster,
         topic: &str,
         such: &str,
@@ -144,8 +137,13 @@ impl<'a> Sender<'a> {
         self.send_with(request::SEND_MESSAGE_V2, (0, 0, now_ms()), &properties, body)
     }
 
-    /// Sends a copy of `message` without the properties that earlier deliveries and delays added.
     pub fn send_copy(&self, message: &Message) -> Outcome<SendResult> {
+        let properties = self.properties_of_copy(message);
+        self.send_with(request::SEND_MESSAGE_V2, flags_of_copy(message), &properties, &message.stored_body)
+    }
+
+    /// Returns the properties of `message` without those that earlier deliveries and delays added.
+    pub(super) fn properties_of_copy(&self, message: &Message) -> String {
         use prop::*;
         let mut added = vec![
             DELAY,
@@ -180,8 +178,7 @@ impl<'a> Sender<'a> {
             message::push_property(&mut properties, RETRY_TOPIC, topic);
         }
         self.mark_as_copy(&mut properties);
-        let flags = (message.flag, message.sys_flag & !sys_flag::OF_BROKER, message.born_ms);
-        self.send_with(request::SEND_MESSAGE_V2, flags, &properties, &message.stored_body)
+        properties
     }
 
     /// A copy keeps its id and key, so without a stamp the broker could take it for a resend.
@@ -209,13 +206,7 @@ impl<'a> Sender<'a> {
         self.send_with(request::SEND_BATCH_MESSAGE, (0, 0, *born_ms), "", &batch)
     }
 
-    fn send_with(
-        &self,
-        code: i32,
-        (flag, sys_flag, born_timestamp_ms): (i32, i32, i64),
-        properties: &str,
-        body: &[u8],
-    ) -> Outcome<SendResult> {
+    fn send_with(&self, code: i32, flags: Flags, properties: &str, body: &[u8]) -> Outcome<SendResult> {
         if properties.len() > uringmq_proto::record::PROPERTIES_BYTES_MAX {
             return Err(format!(
                 "the properties have {} bytes, limit {}",
@@ -224,7 +215,17 @@ impl<'a> Sender<'a> {
             )
             .into());
         }
-        let header = SendMessage {
+        let header = self.header(code, flags, properties);
+        self.result_of(&self.cluster.call(&self.broker.address, code, &header.ext(code), body)?, properties)
+    }
+
+    pub(super) fn header<'h>(
+        &'h self,
+        code: i32,
+        (flag, sys_flag, born_timestamp_ms): Flags,
+        properties: &'h str,
+    ) -> SendMessage<'h> {
+        SendMessage {
             producer_group: GROUP,
             topic: &self.topic,
             default_topic: names::AUTO_CREATE_TOPIC,
@@ -239,15 +240,17 @@ impl<'a> Sender<'a> {
             max_reconsume_times: None,
             batch: code == request::SEND_BATCH_MESSAGE,
             broker_name: Some(&self.broker.name),
-        };
-        let answer = self.cluster.call(&self.broker.address, code, &header.ext(code), body)?;
+        }
+    }
+
+    pub(super) fn result_of(&self, answer: &OwnedCommand, properties: &str) -> Outcome<SendResult> {
         let status = match answer.code {
             response::SUCCESS => "SEND_OK",
             // With these codes the message has still been stored.
             code @ (response::FLUSH_DISK_TIMEOUT | response::SLAVE_NOT_AVAILABLE | response::FLUSH_SLAVE_TIMEOUT) => {
                 response::name(code)
             }
-            _ => return Err(self.cluster.refusal(&self.broker.address, &answer)),
+            _ => return Err(self.cluster.refusal(&self.broker.address, answer)),
         };
         let first_id = answer.get("duplicate").and(answer.get("transactionId"));
         if let Some(id) = first_id {
@@ -257,7 +260,7 @@ impl<'a> Sender<'a> {
             status,
             broker: self.broker.name.clone(),
             queue: self.queue,
-            offset: number(&answer, "queueOffset").ok(),
+            offset: number(answer, "queueOffset").ok(),
             id: first_id.or(message::property(properties, prop::UNIQ_KEY)).map(str::to_owned),
             offset_id: answer.get("msgId").map(str::to_owned),
         })
@@ -265,17 +268,6 @@ impl<'a> Sender<'a> {
 }
 
 impl Cluster {
-    /// Sends a message to its topic again, or a dead letter to its group.
-    pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
-        match message.topic.strip_prefix(names::DLQ_PREFIX) {
-            _ if message.real_topic().is_some() => {
-                Err("the message has yet to reach its topic, so a copy would be a duplicate".into())
-            }
-            Some(group) if message.first_topic().is_some() => self.resend_letter(message, group, false),
-            _ => Sender::new(self, &message.topic, None, None)?.send_copy(message),
-        }
-    }
-
     /// Returns a sender to the group's retry topic, for copies of `letter`. If the group consumes by POP, the broker
     /// moves them to the POP retry topic.
     pub(super) fn retry_sender(&self, letter: &Message, group: &str) -> Outcome<Sender<'_>> {

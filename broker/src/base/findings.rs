@@ -7,6 +7,9 @@ pub(crate) use uringmq_monitor::findings::Level;
 use uringmq_monitor::findings::runtime_info_row;
 use uringmq_monitor::metrics::{Metrics, names};
 
+/// The kind of finding that reports damage to the consume queues or the key index.
+pub(crate) const DERIVED_SCRUB: &str = "derivedScrub";
+
 /// The level and text of each kind of finding. Kinds are constants, which bounds the table.
 type Table = BTreeMap<&'static str, (Level, String)>;
 

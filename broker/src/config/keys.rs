@@ -309,7 +309,7 @@ listed_config! {
     "enableConsumeQueueExt" => extended: bool = false, Restart;
     /// The size of a file in `consumequeue_ext`.
     "mappedFileSizeConsumeQueueExt" => extension_file_bytes: u64 = 48 << 20, Restart;
-    /// Keeps the index for queries by key.
+    /// Keeps the index for queries by key. A start without it deletes the index, and a start with it builds it again.
     "messageIndexEnable" => index_enabled: bool = true, Restart;
     /// The hash slots of an index file.
     "maxHashSlotNum" => index_slots: u32 = 5_000_000, Restart, 1..=2_147_483_647;

@@ -162,6 +162,7 @@ pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
     if shard.stopping.is_closed() {
         return; // the broker has closed the connection, and its next start awaits the client
     }
+    control.redrives.release(conn);
     let left = control.clients.borrow_mut().close(conn);
     members_left(shard, &left, false);
 }

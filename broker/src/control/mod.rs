@@ -12,6 +12,7 @@ pub(crate) mod offsets_file;
 pub mod peers;
 mod pending_resets;
 pub mod persist;
+pub(crate) mod redrives;
 pub mod registration;
 pub(crate) mod resets;
 pub(crate) mod settings;
@@ -107,6 +108,7 @@ pub struct Control {
     pub deleted_turn: AsyncLock,
     /// An async lock, held while building a response that lists a large table.
     pub(crate) listing_lock: AsyncLock,
+    pub(crate) redrives: redrives::Redrives,
     pub(crate) resets: resets::Resets,
     pub(crate) log_queue: confirm::LogQueue,
     pub(crate) files: stamps::Files,
@@ -185,6 +187,7 @@ impl Control {
             cold: RefCell::default(),
             registration: Registration::default(),
             peers: Peers::of(config),
+            redrives: redrives::Redrives::default(),
             making: PendingCreations::default(),
             deletions: Rc::default(),
             deleted_turn: AsyncLock::default(),

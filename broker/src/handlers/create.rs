@@ -194,6 +194,10 @@ fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &
     let limit = h.max_reconsume_times.filter(|_| req.origin.version >= OWN_LIMIT_FROM_VERSION);
     let limit = limit.unwrap_or(config.retry_max_times);
     if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.steady_ms()) {
+        if req.cmd.code == request::SEND_COPIES {
+            let remark = format!("group {name} takes no retries now, so the messages would become dead letters");
+            return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
+        }
         return store_dead_letter(shard, req, h, name);
     }
     topic_for_retries(shard, req, h.topic, 1, h.unit_mode)

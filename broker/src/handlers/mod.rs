@@ -13,6 +13,7 @@ pub(crate) mod identity;
 mod lifecycle;
 mod listing;
 pub mod lite;
+pub(crate) mod locate;
 pub mod lock;
 pub mod offset;
 pub mod pop;

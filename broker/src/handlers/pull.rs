@@ -1,6 +1,7 @@
 //! PULL_MESSAGE (11) and LITE_PULL_MESSAGE (361): validates the request before it goes to the shard that owns the
 //! queue. Checks run in the same order as in Apache's `PullMessageProcessor`.
 use crate::base::error::BrokerError;
+use crate::config::QUEUES_MAX;
 use crate::delivery::pop::{handover, retry};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, static_topic};
@@ -11,6 +12,7 @@ use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::{PullAsk, SysFlags, pull_refusal};
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_proto::body::bulk::ANY_QUEUE;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUB_ALL};
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::FAQ;
@@ -63,7 +65,7 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     if topic.config.perm & perm::READ == 0 {
         return forbidden(format!("the topic[{}] pulling message is forbidden", h.topic), 3);
     }
-    if h.queue_id < 0 || h.queue_id >= topic.config.read_queue_nums {
+    if h.queue_id < 0 || (h.queue_id >= topic.config.read_queue_nums && !may_read_any_queue(req, &h)) {
         let remark = format!(
             "queueId[{}] is illegal, topic:[{}] topicConfig.readQueueNums:[{}] consumer:[{}]",
             h.queue_id, h.topic, topic.config.read_queue_nums, req.origin.peer
@@ -117,6 +119,12 @@ pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
     }
     shard.mesh.push(owner, Msg::Pull(Box::new(ask)));
     Ok(Answer::Later)
+}
+
+/// Searches and exports also read the queues that `readQueueNums` hides from consumers.
+fn may_read_any_queue(req: &Request<'_>, h: &PullMessage<'_>) -> bool {
+    let only_reads = h.consumer_group == names::TOOLS_CONSUMER && h.sys_flag == pull_flag::SUBSCRIPTION;
+    only_reads && req.cmd.ext.get(ANY_QUEUE).is_some() && i64::from(h.queue_id) < QUEUES_MAX
 }
 
 /// Returns the filter for a group's retry topic. Members that disagree get every retry, because another member may have

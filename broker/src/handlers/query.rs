@@ -103,7 +103,7 @@ pub async fn read_at(shard: &Shard, offset: i64) -> Result<Option<Vec<u8>>, Stor
 
 /// The message property that a key query matches. The letters below are values of the header field `indexType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum KeyKind {
+pub(super) enum KeyKind {
     /// `K`, the default: a word of `KEYS`, or the unique key. As in Apache, the index does not distinguish them.
     Key,
     /// `U`: the unique key.
@@ -134,7 +134,7 @@ impl KeyKind {
     }
 
     /// Whether the record really has this topic and key. The index matches only hashes, which can collide.
-    fn matches(self, record: &Record<'_>, topic: &str, key: &str) -> bool {
+    pub(super) fn matches(self, record: &Record<'_>, topic: &str, key: &str) -> bool {
         let has = |name| message::property(record.properties, name);
         let unique = || has(prop::UNIQ_KEY) == Some(key);
         record.topic == topic

@@ -5,7 +5,7 @@
 //! those that it lists. A mark that is older than the queue's first dead letter is ignored, because it may belong to a
 //! deleted topic with the same offsets.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{self, confirm::check_receipt};
+use crate::control::{self, Control, confirm::check_receipt};
 use crate::delivery::pop::source;
 use crate::delivery::{append, system_queue};
 use crate::handlers::replicated;
@@ -15,6 +15,7 @@ use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use crate::shard::queue_info::{bounds, queue_key};
 use std::rc::Rc;
+use uringmq_proto::body::bulk::CLAIM;
 use uringmq_proto::body::on_call::Redriven;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
@@ -44,8 +45,15 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     let mut marked: Redriven = body::parse_request(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
     replicated::refuse_on_slave(shard)?;
     let key = dead_letter_queue(shard, &h)?;
+    // Claim before the first await, so that the close of the connection is handled afterwards. The ranges are stored
+    // even if another client has the claim, because their letters have been sent.
+    let mut response = Response::ok();
+    if let Some(key) = key.filter(|_| req.cmd.ext.get(CLAIM).is_some()) {
+        response =
+            response.with(CLAIM, shard.get::<Control>().redrives.claim(key.topic, req.origin, shard.steady_ms()));
+    }
     if marked.ranges.is_empty() {
-        return Ok(Response::ok());
+        return Ok(response);
     }
     let key = key.ok_or_else(|| BrokerError::NoTopic(names::dlq_topic(h.group)))?;
     let end = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
@@ -71,7 +79,7 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
         wait_durable: true,
     };
     check_receipt(shard, append::store(shard, mark).await?)?;
-    Ok(Response::ok())
+    Ok(response)
 }
 
 /// Handles `GET_REDRIVEN` on shard 0.

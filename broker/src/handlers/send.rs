@@ -1,5 +1,6 @@
-//! Handles `SEND_MESSAGE`, `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`. This module validates a send, `destination`
-//! selects its queue, and `store` encodes it. Checks run in the same order as in Apache's `SendMessageProcessor`.
+//! Handles `SEND_MESSAGE`, `SEND_MESSAGE_V2`, `SEND_BATCH_MESSAGE` and `SEND_COPIES`. This module validates a send,
+//! `destination` selects its queue, and `store` encodes it. Checks run in the same order as in Apache's
+//! `SendMessageProcessor`.
 mod destination;
 mod properties;
 pub(crate) mod resent;
@@ -18,7 +19,7 @@ use destination::Decision;
 use properties::SendProps;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use uringmq_proto::codes::response as code;
+use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{ExtWriter, Response, write_fields};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::send::SendMessage;
@@ -69,6 +70,7 @@ fn refuse(shard: &Shard, error: &BrokerError) -> Response {
 
 fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = SendMessage::decode(req.cmd)?;
+    h.batch |= req.cmd.code == request::SEND_COPIES;
     let config = shard.config.borrow();
     let now = shard.cached_now_ms();
     let logical = match static_topic::for_send(shard, req.cmd, h.topic, h.queue_id, now as usize) {
@@ -151,6 +153,9 @@ fn send_one(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
 }
 
 fn send_batch(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
+    if send.req.cmd.code == request::SEND_COPIES {
+        return store::copies::store(send).map(|()| Answer::Later);
+    }
     let props = SendProps::of(send.header.properties, send.config.index_enabled);
     let stored = destination::of_batch(send, &props).and_then(|form| store::batch(send, &props, form));
     let Err(e) = stored else { return Ok(Answer::Later) };

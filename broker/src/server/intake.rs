@@ -191,10 +191,11 @@ fn route(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
 /// Returns an error if the request must be refused because of overload. Sends and large requests are refused first, so
 /// that heartbeats, offsets, pulls, acknowledgements and admin requests still pass.
 fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerError> {
-    const SENDS: [i32; 5] = [
+    const SENDS: [i32; 6] = [
         code::SEND_MESSAGE_V2,
         code::SEND_MESSAGE,
         code::SEND_BATCH_MESSAGE,
+        code::SEND_COPIES,
         code::SEND_REPLY_MESSAGE,
         code::SEND_REPLY_MESSAGE_V2,
     ];

@@ -49,9 +49,10 @@ requests! {
     SEND_MESSAGE             => Local,   Write, sync, SEND, h::send::send_message;
     SEND_MESSAGE_V2          => Local,   Write, sync, SEND, h::send::send_message;
     SEND_BATCH_MESSAGE       => Local,   Write, sync, SEND, h::send::send_message;
+    SEND_COPIES              => Local,   Write, sync, SEND, h::send::send_message;
     SEND_REPLY_MESSAGE       => Control, Write, task, REPLY, h::reply::send_reply;
     SEND_REPLY_MESSAGE_V2    => Control, Write, task, REPLY, h::reply::send_reply;
-    PULL_MESSAGE             => Local,   Read,  sync, RECEIVE, h::pull::pull_message, main_only;
+    PULL_MESSAGE             => Local,   Read,  sync, PULL, h::pull::pull_message, main_only;
     LITE_PULL_MESSAGE        => Local,   Read,  sync, RECEIVE, h::pull::pull_message, main_only;
     HEART_BEAT               => Control, Light, sync, HEARTBEAT, h::client::heart_beat;
     UNREGISTER_CLIENT        => Control, Light, sync, LEAVE, h::client::unregister_client;
@@ -69,12 +70,14 @@ requests! {
     UPDATE_AND_CREATE_TOPIC_LIST => Control, Light, edit, CREATE_TOPICS, h::topic::create_topics;
     UPDATE_AND_CREATE_STATIC_TOPIC => Control, Light, edit, OPERATE, h::static_topic::create;
     DELETE_TOPIC_IN_BROKER   => Control, Light, edit, DELETE_TOPIC, h::topic::delete_topic;
+    DELETE_TOPIC_IN_BROKER_LIST => Control, Light, edit, DELETE_TOPICS, h::topic::delete_topics;
     GET_TOPIC_CONFIG         => Control, Light, sync, GET_TOPIC, h::topic::topic_config;
     GET_ALL_TOPIC_CONFIG     => Control, Light, sync, INSPECT, h::topic::all_topic_configs;
     GET_SYSTEM_TOPIC_LIST_FROM_BROKER => Control, Light, sync, INSPECT, h::topic::system_topics;
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Control, Light, edit, CREATE_GROUP, h::group::create_group;
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => Control, Light, edit, CREATE_GROUPS, h::group::create_groups;
     DELETE_SUBSCRIPTIONGROUP => Control, Light, edit, DELETE_GROUP, h::group::delete_group;
+    DELETE_SUBSCRIPTION_GROUP_LIST => Control, Light, edit, DELETE_GROUPS, h::group::delete_groups;
     GET_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, GET_GROUP, h::group::group_config;
     GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, INSPECT, h::group::all_group_configs;
     UPDATE_AND_GET_GROUP_FORBIDDEN => Control, Light, task, UPDATE_BOTH, h::group::group_forbidden;
@@ -121,9 +124,9 @@ requests! {
     QUERY_CONSUME_TIME_SPAN  => Local,   Read,  task, GET_BOTH, h::stats::consume_time_span;
     QUERY_TOPIC_CONSUME_BY_WHO => Local, Light, task, GET_TOPIC, h::stats::consumed_by_whom;
     QUERY_TOPICS_BY_CONSUMER => Local,   Light, task, GET_GROUP, h::stats::topics_by_consumer;
-    QUERY_SUBSCRIPTION_BY_CONSUMER => Local, Light, task, GET_BOTH, h::stats::subscription_by_consumer;
-    VIEW_BROKER_STATS_DATA   => Control, Light, task, INSPECT, h::stats::broker_stats;
-    GET_BROKER_REPORT        => Control, Read,  task, INSPECT, h::stats::report::report;
+    QUERY_SUBSCRIPTION_BY_CONSUMER => Local, Light, task, GET_SUBSCRIPTION, h::stats::subscription_by_consumer;
+    VIEW_BROKER_STATS_DATA   => Control, Light, task, STATISTICS, h::stats::broker_stats;
+    GET_BROKER_REPORT        => Control, Read,  task, REPORT, h::stats::report::report;
 
     UPDATE_BROKER_CONFIG     => Control, Light, task, CONFIGURE, h::admin::update_config;
     GET_BROKER_CONFIG        => Control, Light, sync, INSPECT, h::admin::get_config;
@@ -151,10 +154,11 @@ requests! {
     UNDELETE_TOPIC           => Control, Light, edit, OPERATE, h::undelete::undelete_topic;
     PURGE_TIER               => Control, Light, task, OPERATE, h::undelete::purge_tier;
     GET_WAITING_MESSAGES     => Control, Read,  task, QUERY, h::waiting::waiting_messages;
-    GET_GROUP_POSITION       => Owner,   Read,  task, GET_POLLING, h::stats::position::group_position;
+    GET_GROUP_POSITION       => Owner,   Read,  task, READ_OFFSET, h::stats::position::group_position;
+    LOCATE_MESSAGES          => Control, Read,  task, QUERY, h::locate::locate_messages;
     GET_REDRIVEN             => Control, Read,  task, GET_REDRIVEN, h::redriven::list;
     MARK_REDRIVEN            => Control, Light, task, MARK_REDRIVEN, h::redriven::mark;
-    GET_TRAFFIC_HISTORY      => Control, Light, task, INSPECT, h::stats::traffic_history;
+    GET_TRAFFIC_HISTORY      => Control, Light, task, STATISTICS, h::stats::traffic_history;
     ACT_FOR_ADDRESS          => Local,   Light, sync, SUPER, h::replicas::act_for_address;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::update_thresholds;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => Control, Light, sync, OPERATE, h::cold::remove_threshold;

@@ -125,22 +125,29 @@ impl Shard {
                     if first {
                         shard.commit_of(&mut ask);
                     }
-                    match outcome.map_err(BrokerError::from) {
+                    match outcome {
                         Ok(scan) => shard.hold_or_answer(ask, scan, first),
-                        // A consumer pulls again at once, and so waits for its turn without an error. A tool, which
-                        // does not long-poll, could take that response for the end of the queue.
-                        Err(e) if ask.suspend_ms.is_some() && matches!(tier_cause(&e), Some(TierError::Crowded)) => {
-                            shard.answer_pull(&ask, ScanResult::nothing(PullStatus::NoMatchedMessage, ask.offset));
-                        }
-                        Err(e) => {
-                            error!(queue = ?ask.key, error = %e, "consume queue unreadable");
-                            shard.respond(ask.origin, crate::base::responses::of_error(&e));
-                        }
+                        Err(e) => shard.answer_unreadable(&ask, &e.into()),
                     }
                 })
                 .detach();
             }
         }
+    }
+
+    pub(super) fn answer_unreadable(self: &Rc<Self>, ask: &PullAsk, e: &BrokerError) {
+        // A consumer pulls again at once, and so waits for its turn without an error. A tool, which does not long-poll,
+        // could take that response for the end of the queue.
+        if ask.suspend_ms.is_some() && matches!(tier_cause(e), Some(TierError::Crowded)) {
+            return self.answer_pull_again(ask);
+        }
+        error!(queue = ?ask.key, error = %e, "consume queue unreadable");
+        self.respond(ask.origin, crate::base::responses::of_error(e));
+    }
+
+    /// Makes the client pull the same offset again.
+    pub(super) fn answer_pull_again(self: &Rc<Self>, ask: &PullAsk) {
+        self.answer_pull(ask, ScanResult::nothing(PullStatus::NoMatchedMessage, ask.offset));
     }
 
     fn commit_of(&self, ask: &mut PullAsk) {
@@ -286,6 +293,8 @@ impl Shard {
         let (mut bytes, mut messages) = (0usize, 0usize);
         let mut next = from;
         let mut last = None;
+        // Only the size limits a tool's response, which saves an export or a redrive most of its round trips.
+        let is_tool = &*ask.group.name == uringmq_proto::names::TOOLS_CONSUMER;
         let acked = self.events.acked_ahead(self, ask.key, &ask.group.name);
         for (index, e) in entries.iter().enumerate() {
             // A batch record is never split. The first record is returned however many messages it holds.
@@ -295,7 +304,8 @@ impl Shard {
             }
             if e.phy >= log_min && !e.is_hole() && !acked.contains(&(e.base as i64)) && matches(index, e)? {
                 let caps = Caps::of(&config, e.phy >= hot_from);
-                let over = count > caps.count || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
+                let over =
+                    (count > caps.count && !is_tool) || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
                 if over && !positions.is_empty() {
                     break;
                 }

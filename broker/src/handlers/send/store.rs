@@ -1,4 +1,6 @@
 //! Encodes a send's records and adds them to the shard's append group, the next batch for the commit log writer.
+pub(super) mod copies;
+
 use super::destination::{BatchForm, Deferral, Destination};
 use super::properties::{SET_BY_BROKER, SendProps};
 use super::{AdmittedSend, TargetQueue, answer, illegal, refuse};

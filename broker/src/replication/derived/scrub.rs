@@ -1,6 +1,7 @@
 //! Reads all consume queues, compacted files, index files and the timer log, at the scrub's rate.
 use super::compacted_files;
 use crate::base::error::stopping;
+use crate::base::findings::DERIVED_SCRUB;
 use crate::base::findings::Level;
 use crate::delivery::timer;
 use crate::replication::scrub_schedule::{self, SLEEP_MAX};
@@ -11,8 +12,6 @@ use std::time::Duration;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
-
-const FINDING: &str = "derivedScrub";
 
 /// Scrubs periodically until shutdown begins. It does not wait for the commit log's scrub, which can take days.
 pub(super) async fn run(shard: Rc<Shard>) {
@@ -32,10 +31,10 @@ async fn pass(shard: &Rc<Shard>) {
     compacted_files::report_losses(shard).await;
     match outcomes.into_iter().find_map(Result::err) {
         _ if rate(shard).is_none() => {}
-        Some(error) => shard.findings.set(FINDING, Level::Fault, error.to_string()),
+        Some(error) => shard.findings.set(DERIVED_SCRUB, Level::Fault, error.to_string()),
         None => {
             let text = "the last scrub read the consume queues, the key index, and the compacted and timer files";
-            shard.findings.set(FINDING, Level::Fine, text);
+            shard.findings.set(DERIVED_SCRUB, Level::Fine, text);
         }
     }
 }

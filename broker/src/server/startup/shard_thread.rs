@@ -88,6 +88,9 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         };
         writer = Some(Writer::new(keeper, ops, copier));
     }
+    if id == placement::indexer(parts.shards) && !config.index_enabled {
+        remove_index(&io, config).await?;
+    }
     let index = match id == placement::indexer(parts.shards) && config.index_enabled {
         true => Some(open_index(&io, parts).await?),
         false => None,
@@ -128,6 +131,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         mappings: RefCell::default(),
         groups: RefCell::default(),
         rosters: Default::default(),
+        consume_rates: Default::default(),
         generations,
         marks: parts.marks.clone(),
         findings: parts.findings.clone(),
@@ -169,6 +173,24 @@ async fn open_index(io: &Io, parts: &ShardContext) -> Result<Index, StoreError> 
     let index = Index::open(io.clone(), &parts.store).await?;
     open::index_again(io, &parts.store, &parts.opened, &index).await?;
     Ok(index)
+}
+
+/// An index that was kept while it is switched off would have a gap once it is switched on again. Without its files,
+/// that start indexes the whole log.
+async fn remove_index(io: &Io, config: &BrokerConfig) -> Result<(), StoreError> {
+    use uringmq_store::io::Io as _;
+    let dir = config.store_root.join("index");
+    let remove = async {
+        let is_index_file = |name: &&std::path::PathBuf| name.to_str().is_some_and(|name| name.parse::<u64>().is_ok());
+        // Newest first, so that an interruption leaves no gap between the files.
+        for name in io.list(&dir).await?.iter().rev().filter(is_index_file) {
+            info!(file = %name.display(), "removing a key index file, because messageIndexEnable is false");
+            io.remove(&dir.join(name)).await?;
+        }
+        io.sync_dir(&dir).await
+    };
+    let failure = remove.await.err().filter(|error| error.kind() != std::io::ErrorKind::NotFound);
+    failure.map_or(Ok(()), |source| Err(StoreError::File { op: "empty", path: dir, source }))
 }
 
 fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {

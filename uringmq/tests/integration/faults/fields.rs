@@ -140,6 +140,11 @@ pub const BROKER: &[Request] = &[
     message(324, LONG),
     message(325, LETTERS),
     Request { body: "\0\0\0\x17\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01x\0\0", ..message(320, LETTERS) },
+    Request {
+        body: "\0\0\0\x23\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0d\0\0\0\0\0\0\0\x01\0\0\0\0x\0\0",
+        ..message(31044, LONG)
+    },
+    Request { fields: &[must("topic", Text, "P")], ..with_body(31045, "{\"keys\":[\"k\"],\"withCoverage\":true}") },
     head(11, PULL),
     head(361, PULL),
     Request {
@@ -273,12 +278,14 @@ pub const BROKER: &[Request] = &[
     Request { takes: BodyFormat::Object, body_optional: true, ..head(513, CREATE) },
     with_body(18, "{\"topicConfigList\":[]}"),
     head(215, &[must("topic", Text, "P-gone")]),
+    with_body(5002, r#"{"topicList":["P-gone"]}"#),
     head(351, &[must("topic", Text, "P"), may("lo", Bool, "true")]),
     head(21, &[may("topicSeq", Int, "0"), may("dataVersion", Text, ""), may("maxTopicNum", Int, "5")]),
     head(305, &[]),
     with_body(200, "{\"groupName\":\"g\"}"),
     with_body(225, "{\"groupConfigList\":[]}"),
     head(207, &[must("groupName", Text, "P-gone"), may("cleanOffset", Bool, "false")]),
+    with_body(5003, r#"{"groupNameList":["P-gone"],"cleanOffset":true}"#),
     head(352, &[must("group", Text, "g")]),
     head(201, &[may("groupSeq", Int, "0"), may("dataVersion", Text, ""), may("maxGroupNum", Int, "5")]),
     head(353, &[must("group", Text, "g"), must("topic", Text, "P"), may("readable", Bool, "true")]),

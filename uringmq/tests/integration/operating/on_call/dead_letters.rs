@@ -4,7 +4,7 @@ use crate::common::Pull;
 use std::ops::Range;
 
 /// Stores dead letters of the group `g`. Odd ones have the tag `odd`.
-fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
+pub(super) fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
     client.ok(200, &[], br#"{"groupName":"g"}"#);
     ["%DLQ%g", "%RETRY%g"].into_iter().for_each(|topic| create(server, client, topic, 1));
     let letter = |number: usize| {
@@ -18,7 +18,7 @@ fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
     }
 }
 
-fn retries(client: &mut Client) -> Vec<usize> {
+pub(super) fn retries(client: &mut Client) -> Vec<usize> {
     let (mut all, end) = (Vec::new(), client.bounds("%RETRY%g", 0).1);
     while (all.len() as i64) < end {
         let pulled = client.pull(&Pull::at("%RETRY%g", 0, all.len() as i64)).messages;

@@ -159,11 +159,16 @@ fn a_bad_line_is_reported_by_number_before_anything_is_sent() {
         std::fs::write(server.dir.join("in"), format!("\u{feff}{{\"body\":\"a\"}}\r\n\r\n{last}")).unwrap()
     };
     for (line, why) in [
-        ("{\"body\":", "EOF"),
+        ("{\"body\":", "ends within its object"),
         ("{}", "one of body and bodyBase64"),
         (r#"{"bodyBase64":"*"}"#, "bodyBase64"),
         (r#"{"body":"b","properties":{"a":"\u0001"}}"#, "the property \"a\""),
-        (r#"{"body":"b","queue":-1}"#, "column 22"),
+        (r#"{"body":"b","queue":-1}"#, "queue is -1; expected a number from 0 to 65535"),
+        (r#"[{"body":"b"}]"#, "a JSON array, but each line must be one JSON object; convert the file with jq"),
+        (r#"{"body":"b","tag":"paid"}"#, "the field 'tag' is unknown"),
+        (r#"{"body":"b","body":"c"}"#, "body is given twice"),
+        (r#"{"body":"b","properties":{"n":7}}"#, "the property n is 7; expected text"),
+        (r#"{"body":"b","tags":"x","properties":{"TAGS":"y"}}"#, "both 'x' and 'y'"),
     ] {
         write(line);
         let said = refusal(&server, "import in -t T");

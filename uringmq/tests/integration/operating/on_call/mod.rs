@@ -1,10 +1,14 @@
 //! The tasks of an incident, each by `uringmq admin`. `bench-harness/interop/operations/test_on_call.py` does them in
 //! the console.
 mod access;
+mod bulk;
 mod changes;
 mod dead_letters;
 mod diagnosis;
 mod messages;
+mod tenant;
+mod tool_reads;
+mod typed_input;
 mod waiting;
 
 use super::{Http, admin, try_admin};

@@ -1,0 +1,73 @@
+//! Asks brokers where a topic's messages are, without fetching them.
+use super::messages::{ALWAYS, Index, Message};
+use super::{Broker, Cluster, Failure, Outcome, parse, unless};
+use serde_json::json;
+use uringmq_proto::body::bulk::Located;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::message::prop;
+
+/// The search for hidden queues on the Apache broker ends after this many unused ones in a row.
+const UNUSED_QUEUES_MAX: i32 = 8;
+
+/// Whether an ordinary request should be tried in place of one of UringMQ's own. Access control may refuse an unknown
+/// request code; if a right is missing, the ordinary request reports that.
+pub(super) fn is_unsupported(failure: &Failure) -> bool {
+    matches!(failure.code, Some(response::REQUEST_CODE_NOT_SUPPORTED | response::NO_PERMISSION))
+}
+
+impl Cluster {
+    /// Returns `None` if the broker does not serve `LOCATE_MESSAGES`.
+    pub(super) fn locate(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        keys: &[&str],
+        with_coverage: bool,
+    ) -> Outcome<Option<Located>> {
+        let body = json!({"keys": keys, "withCoverage": with_coverage}).to_string();
+        match self.ok(&broker.address, request::LOCATE_MESSAGES, &[("topic", topic.into())], body.as_bytes()) {
+            Err(failure) if is_unsupported(&failure) => Ok(None),
+            answer => parse(&answer?).map(Some),
+        }
+    }
+
+    /// Returns the number of queues to scan, which includes those beyond `readable` that have had messages. Warns of
+    /// each one that the broker does not let a tool read.
+    pub(super) fn queues_to_scan(&self, broker: &Broker, topic: &str, readable: i32) -> Outcome<i32> {
+        if let Some(located) = self.locate(broker, topic, &[], false)? {
+            return Ok(located.queues.max(readable));
+        }
+        let mut unchecked = readable..readable.saturating_add(UNUSED_QUEUES_MAX);
+        while let Some(queue) = unchecked.next() {
+            // A static topic refuses a queue id that it does not have.
+            let ask = |code| self.queue_offset(broker, (topic, queue), code, 0).unwrap_or(0);
+            let end = ask(request::GET_MAX_OFFSET);
+            if end > 0 && end > ask(request::GET_MIN_OFFSET) {
+                let name = &broker.name;
+                self.warn(format!(
+                    "queue {queue} of {name} has messages, but is left out; raise readQueueNums to read it"
+                ));
+                unchecked.end = unchecked.start.saturating_add(UNUSED_QUEUES_MAX);
+            }
+        }
+        Ok(readable)
+    }
+
+    /// Returns the id of the queue of `topic` in which `broker` stored each dead letter first, if it still knows.
+    pub(super) fn first_queues(&self, broker: &Broker, topic: &str, letters: &[&Message]) -> Outcome<Vec<Option<i32>>> {
+        let ids = Vec::from_iter(letters.iter().map(|letter| letter.id()));
+        let both = letters
+            .iter()
+            .zip(&ids)
+            .flat_map(|(letter, id)| [letter.property(prop::ORIGIN_MESSAGE_ID).unwrap_or_default(), id.as_str()]);
+        if let Some(located) = self.locate(broker, topic, &Vec::from_iter(both), false)? {
+            let queue_of = |key: usize| located.places.get(key)?.first().map(|(queue, _)| *queue);
+            return Ok((0..letters.len()).map(|letter| queue_of(2 * letter).or(queue_of(2 * letter + 1))).collect());
+        }
+        let look_up = |id: &String| -> Outcome<Option<i32>> {
+            let found = self.find_by_key(&[(broker.clone(), 0)], topic, (Index::Id, id), ALWAYS, 32);
+            Ok(unless(response::NO_PERMISSION, found)?.unwrap_or_default().first().map(|first| first.queue))
+        };
+        ids.iter().map(look_up).collect()
+    }
+}

@@ -1,0 +1,130 @@
+//! Chooses the queue for the copy of a dead letter, and resends single messages.
+use super::messages::Message;
+use super::outbox::{LaneId, Outbox};
+use super::ranges::Ranges;
+use super::sending::{SendResult, Sender};
+use super::{Broker, Cluster, Failure, Outcome, unless};
+use serde_json::{Value, json};
+use std::collections::{BTreeSet, HashMap};
+use uringmq_proto::codes::response;
+use uringmq_proto::message::prop;
+use uringmq_proto::names;
+
+/// A broker name and a queue id.
+pub(super) type QueueName = (String, i32);
+
+/// The queues that a group's dead letters are sent to.
+pub(super) struct Targets<'a> {
+    cluster: &'a Cluster,
+    group: &'a str,
+    to_topic: bool,
+    /// Each copy is labelled with the queue and the offset of its dead letter.
+    pub outbox: Outbox<'a, (QueueName, u64)>,
+    /// The lanes to the retry topic, by the name of the dead letter's broker.
+    retries: HashMap<String, LaneId>,
+    /// The brokers of each original topic.
+    holders: HashMap<String, Vec<(Broker, i32)>>,
+}
+
+impl<'a> Targets<'a> {
+    pub fn new(cluster: &'a Cluster, group: &'a str, to_topic: bool) -> Self {
+        let outbox = Outbox::new(cluster);
+        Targets { cluster, group, to_topic, outbox, retries: HashMap::new(), holders: HashMap::new() }
+    }
+
+    /// Finds the queue in which each letter was first stored, if it is to go back there. Takes at most 128 letters.
+    pub fn origins(&mut self, letters: &[Message]) -> Outcome<Vec<Option<QueueName>>> {
+        let mut origins = vec![None; letters.len()];
+        for topic in BTreeSet::from_iter(letters.iter().filter(|_| self.to_topic).filter_map(Message::first_topic)) {
+            if !self.holders.contains_key(topic) {
+                let holders = unless(response::TOPIC_NOT_EXIST, self.cluster.holders(topic, None))?;
+                self.holders.insert(topic.to_owned(), holders.unwrap_or_default());
+            }
+            for (broker, _) in &self.holders[topic] {
+                let unknown = letters.iter().zip(&mut origins).filter(|(_, origin)| origin.is_none());
+                let (asked, slots): (Vec<_>, Vec<_>) =
+                    unknown.filter(|(letter, _)| letter.first_topic() == Some(topic)).unzip();
+                for (slot, queue) in slots.into_iter().zip(self.cluster.first_queues(broker, topic, &asked)?) {
+                    *slot = queue.map(|queue| (broker.name.clone(), queue));
+                }
+            }
+        }
+        Ok(origins)
+    }
+
+    pub fn lane(&mut self, letter: &Message, origin: Option<QueueName>) -> Outcome<LaneId> {
+        if self.to_topic {
+            return self.lane_to_topic(letter, origin);
+        }
+        if let Some(lane) = self.retries.get(&letter.broker) {
+            return Ok(*lane);
+        }
+        let sender = self.cluster.retry_sender(letter, self.group)?;
+        let lane = self.outbox.lane(&sender.topic, &sender.broker, sender.queue);
+        self.retries.insert(letter.broker.clone(), lane);
+        Ok(lane)
+    }
+
+    fn lane_to_topic(&mut self, letter: &Message, origin: Option<QueueName>) -> Outcome<LaneId> {
+        let no_topic = |text: String| Failure { text, code: Some(response::TOPIC_NOT_EXIST) };
+        let topic =
+            letter.first_topic().ok_or_else(|| no_topic("the message does not name its original topic".to_owned()))?;
+        let writable = self.outbox.writable(topic)?;
+        if writable.creates {
+            return Err(no_topic(format!("topic {topic} does not exist")));
+        }
+        let key = letter.property(prop::SHARDING_KEY).or(letter.property(prop::LITE_TOPIC));
+        let (broker, queue) = match (origin, key) {
+            (Some((broker, queue)), _) => writable.like(&broker, queue),
+            (None, Some(key)) => writable.of_key(key),
+            (None, None) => {
+                let fixed = writable.like(&letter.broker, 0);
+                let (Broker { name, .. }, queue) = fixed;
+                self.cluster.warn(format!(
+                    "dead letters whose original was not found in topic {topic} go to queue {queue} of {name}"
+                ));
+                fixed
+            }
+        };
+        Ok(self.outbox.lane(topic, broker, *queue))
+    }
+}
+
+impl Cluster {
+    /// Sends a message to its queue again, or a dead letter to its group.
+    pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
+        match message.topic.strip_prefix(names::DLQ_PREFIX) {
+            _ if message.real_topic().is_some() => {
+                Err("the message has yet to reach its topic, so a copy would be a duplicate".into())
+            }
+            Some(group) if message.first_topic().is_some() => self.resend_letter(message, group, false),
+            _ => Sender::new(self, &message.topic, Some(&message.broker), Some(message.queue))
+                .or_else(|_| Sender::new(self, &message.topic, None, None))?
+                .send_copy(message),
+        }
+    }
+
+    /// Resends a dead letter to its group's retry topic or, with `to_all_groups`, to its original topic. The dead
+    /// letter is not removed, but marked as redriven.
+    pub fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
+        let dead = names::dlq_topic(group);
+        let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
+        let letter = found.ok_or_else(|| format!("group {group} has no dead letter {offset_id}"))?;
+        Ok(json!(self.resend_letter(&letter, group, to_all_groups)?))
+    }
+
+    fn resend_letter(&self, letter: &Message, group: &str, to_topic: bool) -> Outcome<SendResult> {
+        let mut targets = Targets::new(self, group, to_topic);
+        let origin = targets.origins(std::slice::from_ref(letter))?.remove(0);
+        let lane = targets.lane(letter, origin)?;
+        let result = targets.outbox.sender(lane).send_copy(letter)?;
+        let mut offsets = Ranges::default();
+        offsets.add(letter.offset as u64, letter.offset as u64 + 1);
+        let holder = result.confirmed().and_then(|()| self.holder_of_letters(group, &letter.broker));
+        let marked = holder.and_then(|holder| self.mark_redriven(&holder, (group, letter.queue), &offsets, false));
+        if let Err(failure) = marked {
+            self.warn(format!("the dead letter was sent, but is not marked as redriven: {}", failure.text));
+        }
+        Ok(result)
+    }
+}

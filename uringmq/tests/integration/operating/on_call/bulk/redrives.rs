@@ -1,0 +1,83 @@
+//! Where a redrive sends each letter, and that it sends it once.
+use super::super::dead_letters::{add_letters, retries};
+use super::relay::Fault;
+use super::*;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+#[test]
+fn a_second_redrive_waits_for_the_first_and_no_letter_is_sent_twice() {
+    let (server, mut client) = start("two-redrives", "");
+    add_letters(&server, &mut client, 0..300);
+    // This connection acts as a redrive that has sent the first ten letters by the time it ends.
+    let mut first = server.client();
+    let ext = [("group", "g"), ("queueId", "0"), ("claim", "true")];
+    assert_eq!(first.ok(31025, &ext, b"{}").get("claim"), Some("granted"));
+    let mut waiting = [(); 2].map(|()| {
+        let mut redrive = command_at(server.namesrv, "dlq redrive -g g --rate 500");
+        redrive.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    });
+    for redrive in &mut waiting {
+        let said = BufReader::new(redrive.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+        assert!(said.starts_with("another redrive of group g is running, from 127.0.0.1:"), "{said}");
+    }
+    assert_eq!(admin(server.namesrv, "dlq redrive -g g --dry-run")["redriven"], 300);
+    assert_eq!(first.ok(31025, &ext, br#"{"ranges":[[0,10]]}"#).get("claim"), Some("renewed"));
+    drop(first);
+    for mut redrive in waiting {
+        assert!(redrive.wait().unwrap().success());
+    }
+    assert_eq!(retries(&mut client), Vec::from_iter(10..300));
+}
+
+#[test]
+fn a_lost_response_repeats_one_batch_in_order() {
+    let (server, mut client) = start("redrive-broken", "");
+    add_letters(&server, &mut client, 0..250);
+    let broken = command_at(relay::start(&server, Fault::LosesResponse), "dlq redrive -g g").output().unwrap();
+    assert!(text(&broken.stderr).contains("redriven so far"), "{broken:?}");
+    admin(server.namesrv, "dlq redrive -g g");
+    let all = retries(&mut client);
+    assert!((251..=350).contains(&all.len()), "{}", all.len());
+    assert_eq!(without_repeats(all), Vec::from_iter(0..250));
+}
+
+#[test]
+fn a_refused_letter_stays_pending_and_the_others_keep_their_order() {
+    let (server, mut client) = start("redrive-refused", "");
+    add_letters(&server, &mut client, 0..20);
+    let illegal = props(&[("RETRY_TOPIC", "T"), ("UNIQ_KEY", "bad"), ("INNER_NUM", "2")]);
+    assert_eq!(client.send_batch("%DLQ%g", 0, &[(b"x", &illegal)]).code, 0);
+    add_letters(&server, &mut client, 20..40);
+    assert!(refusal(&server, "dlq redrive -g g").contains("1 dead letters could not be sent"));
+    assert_eq!(retries(&mut client), Vec::from_iter(0..40));
+    assert_eq!(column(&admin(server.namesrv, "dlq list -g g --pending")["messages"], "id"), ["bad"]);
+}
+
+#[test]
+fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
+    let (server, mut client) = start("redrive-to-topic", "");
+    create(&server, &mut client, "Wide", 4);
+    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    for n in 0..12 {
+        let sent = client.sent("Wide", n % 4, "", n.to_string().as_bytes());
+        let offset = client.pull_all("Wide", n % 4, sent.queue_offset, 1)[0].phy_offset.to_string();
+        client.ok(36, &[("group", "g"), ("offset", &offset), ("delayLevel", "-1")], b"");
+    }
+    await_route(&server, "%DLQ%g");
+    assert!(eventually(|| client.bounds("%DLQ%g", 0).1 == 12));
+    admin(server.namesrv, "dlq redrive -g g --to-topic");
+    admin(relay::start(&server, Fault::LikeApache), "dlq redrive -g g --to-topic --again");
+    for queue in 0..4 {
+        assert_eq!(numbers(&mut client, "Wide", queue as i32), [queue, queue + 4, queue + 8].repeat(3));
+    }
+
+    // These have no original, as after its expiry.
+    let key = ["a", "b", "c", "d"].into_iter().find(|key| uringmq_proto::sharding::queue_of(key, 4) != 0).unwrap();
+    client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "Wide"), ("__SHARDINGKEY", key)]), b"20");
+    client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "Wide")]), b"21");
+    let said = text(&run(&server, &["dlq", "redrive", "-g", "g", "--to-topic"]).stderr);
+    assert!(said.contains("not found in topic Wide go to queue 0 of broker-a"), "{said}");
+    assert_eq!(numbers(&mut client, "Wide", uringmq_proto::sharding::queue_of(key, 4) as i32)[9..], [20]);
+    assert_eq!(numbers(&mut client, "Wide", 0)[9..], [21]);
+}
