@@ -44,6 +44,7 @@ use sides::{Flush, Side};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use table::Measured;
+use uringmq_proto::typed::{InputError, Unit};
 
 const QUEUES: u32 = 8;
 /// Duration of the `first` load, which runs right after startup without a warm-up.
@@ -114,10 +115,10 @@ pub(crate) struct CompareArgs {
     #[arg(long)]
     rocketmq_rust: Option<PathBuf>,
     /// Store size for the startup measurements
-    #[arg(long, default_value_t = 4.0)]
+    #[arg(long, default_value_t = 4.0, value_parser = store_size)]
     store_gb: f64,
     /// Size of the large store for the startup measurements
-    #[arg(long, default_value_t = 20.0)]
+    #[arg(long, default_value_t = 20.0, value_parser = store_size)]
     large_gb: f64,
     /// Thousands of queues for the many-queue startup measurements; the Apache broker keeps a file open per queue,
     /// UringMQ does not
@@ -127,7 +128,7 @@ pub(crate) struct CompareArgs {
     #[arg(long, default_value_t = 1.234, value_parser = gigabytes)]
     backlog_gb: f64,
     /// Size of the backlog that is drained cold, and of the one that a slave catches up with
-    #[arg(long, default_value_t = 7.0)]
+    #[arg(long, default_value_t = 7.0, value_parser = store_size)]
     cold_gb: f64,
     /// Also write a self-contained HTML report with plots
     #[arg(long)]
@@ -161,11 +162,12 @@ fn percent(text: &str) -> Result<f64, String> {
     percent.ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
 }
 
-fn gigabytes(text: &str) -> Result<f64, String> {
-    text.parse()
-        .ok()
-        .filter(|gb| (0.001..=1e4).contains(gb))
-        .ok_or_else(|| "expected GB from 0.001 to 10000".to_owned())
+fn gigabytes(text: &str) -> Result<f64, InputError> {
+    Unit::GB.fractional(text, &(0.001..=1e4))
+}
+
+fn store_size(text: &str) -> Result<f64, InputError> {
+    Unit::GB.fractional(text, &(0.0..=1e6))
 }
 
 fn disk_rate(text: &str) -> Result<f64, String> {

@@ -12,6 +12,7 @@ use crate::{on_executor, resolve, seconds};
 use clap::Args;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_proto::typed::Unit;
 
 const ROUTE_MAX: Duration = Duration::from_secs(60);
 
@@ -31,7 +32,7 @@ pub(crate) struct GrpcArgs {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1000))]
     inflight: u32,
     /// Bytes of each body
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4 << 20))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(1u32..=4 << 20))]
     size: u32,
     /// Seconds of each load before the first round; a JVM needs about a minute
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]

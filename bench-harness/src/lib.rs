@@ -31,6 +31,7 @@ use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_proto::typed::{InputError, Unit};
 use uringmq_runtime::Executor;
 
 pub use crate::support::clock::Clock;
@@ -163,11 +164,8 @@ struct Timing {
     hlog: Option<PathBuf>,
 }
 
-fn seconds(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(secs) if (0.0..=1e6).contains(&secs) => Ok(secs),
-        _ => Err("not a number of seconds".to_owned()),
-    }
+fn seconds(text: &str) -> Result<f64, InputError> {
+    Unit::SECONDS.fractional(text, &(0.0..=1e6))
 }
 
 /// Runs the selected benchmark and returns the process exit code: 0 on success, 1 if a correctness check failed (such

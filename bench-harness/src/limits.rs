@@ -11,6 +11,7 @@ use crate::support::error::BenchError;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use tables::Table;
+use uringmq_proto::typed::Unit;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LimitsArgs {
@@ -41,7 +42,7 @@ pub(crate) struct LimitsArgs {
     #[arg(long, default_value_t = 60.0, value_parser = crate::seconds)]
     secs: f64,
     /// Bytes of a message during the overload
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(4..=1 << 20))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(4u32..=1 << 20))]
     size: u32,
 }
 

@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::message::parse_offset_id;
+use uringmq_proto::typed::Unit;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
@@ -70,7 +71,7 @@ struct LoadArgs {
     #[arg(long, default_value = "uringmq ready")]
     ready: String,
     /// Seconds to wait for the broker to become ready
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = Unit::SECONDS.within(0..=u64::MAX))]
     ready_secs: u64,
     /// Address of the broker
     #[arg(long, default_value = "127.0.0.1:10911")]
@@ -88,16 +89,16 @@ struct LoadArgs {
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     inflight: u32,
     /// Largest body in bytes; sizes vary up to it
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(12..=4_194_304))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(12u32..=4_194_304))]
     size: u32,
     /// Number of kills
     #[arg(long, visible_alias = "kills", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Minimum milliseconds of load before a kill
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, value_parser = Unit::MILLISECONDS.within(0..=u64::MAX))]
     min_ms: u64,
     /// Maximum milliseconds of load before a kill
-    #[arg(long, default_value_t = 1500)]
+    #[arg(long, default_value_t = 1500, value_parser = Unit::MILLISECONDS.within(0..=u64::MAX))]
     max_ms: u64,
     /// Text of the log line that shows the broker saved the consumer offsets
     #[arg(long, default_value = "consumer offsets saved")]

@@ -8,6 +8,7 @@ pub(super) use protocols::{PROTOCOLS, Protocol};
 
 use super::outcome::Outcome;
 use super::sides::Flush;
+use uringmq_proto::typed;
 
 /// The name of the column that holds fio's measurements of the disk.
 pub(super) const FIO: &str = "fio";
@@ -607,7 +608,8 @@ pub(super) fn chosen(text: &str) -> Result<Chosen, String> {
         "pairs" => pairs().collect(),
         list => {
             let find = |name| known().find(|known| *known == name).ok_or_else(|| unknown(name));
-            let mut names = list.split(',').map(find).collect::<Result<Vec<_>, _>>()?;
+            let items = typed::list(list).map_err(|why| why.to_string())?;
+            let mut names = items.into_iter().map(find).collect::<Result<Vec<_>, _>>()?;
             // The drain reads what the closed loop has sent.
             if names.contains(&"drain") && !names.contains(&"closed") {
                 names.push("closed");

@@ -16,6 +16,7 @@ use serde::Serialize;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_proto::typed::Unit;
 
 const COMBINATIONS_MAX: usize = 256;
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -48,7 +49,7 @@ pub(crate) struct SweepArgs {
     #[arg(long, default_value_t = 10_000.0, value_parser = crate::load::send::rate)]
     rate: f64,
     /// Message body size in bytes
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4_194_304))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(1u32..=4_194_304))]
     size: u32,
     /// Seconds of load before measuring starts, for each load
     #[arg(long, default_value_t = 1.0, value_parser = crate::seconds)]

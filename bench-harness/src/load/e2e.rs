@@ -16,6 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_proto::typed::Unit;
 use uringmq_runtime::{Timer, spawn_local};
 
 /// How long the last messages may take to arrive.
@@ -33,7 +34,7 @@ pub(crate) struct E2eArgs {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     groups: u32,
     /// Send timer messages, due this many ms after creation; latency is measured from the due time
-    #[arg(long, default_value_t = 0, conflicts_with = "batch")]
+    #[arg(long, default_value_t = 0, conflicts_with = "batch", value_parser = Unit::MILLISECONDS.within(0..=u32::MAX))]
     timer_ms: u32,
     /// During each round, another consumer reads this topic (with the same number of queues) from its first message
     #[arg(long)]

@@ -18,6 +18,7 @@ use uringmq_proto::headers::pull::PullMessage;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::batch_items;
 use uringmq_proto::record::{self, NewRecord};
+use uringmq_proto::typed::Unit;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, Bound, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
@@ -33,7 +34,7 @@ pub(crate) struct NullArgs {
     #[arg(long, default_value_t = 200_000)]
     messages: u64,
     /// Body size of those messages in bytes
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(1u32..=65_536))]
     size: u32,
     /// Run on this processor core only
     #[arg(long)]
@@ -42,7 +43,7 @@ pub(crate) struct NullArgs {
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
     /// Size of that file; writes wrap around at its end
-    #[arg(long, default_value_t = 8192, requires = "write", value_parser = clap::value_parser!(u32).range(32..))]
+    #[arg(long, default_value_t = 8192, requires = "write", value_parser = Unit::MIB.within(32..=u32::MAX))]
     write_mib: u32,
     /// Sync each of those writes to stable storage
     #[arg(long, requires = "write")]

@@ -6,6 +6,7 @@ use crate::support::report::Report;
 use crate::{Target, Timing, on_executor};
 use clap::Args;
 use std::time::Duration;
+use uringmq_proto::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SendArgs {
@@ -41,7 +42,7 @@ pub(crate) struct Shape {
     #[arg(long, value_parser = rate, conflicts_with = "inflight")]
     pub(crate) rate: Option<f64>,
     /// Message body size in bytes
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4_194_304))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(1u32..=4_194_304))]
     pub(crate) size: u32,
     /// Messages in a request
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4096))]
@@ -58,7 +59,7 @@ struct KindArgs {
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=18))]
     delay_level: u32,
     /// Send timer messages, due this many ms after creation
-    #[arg(long, default_value_t = 0, conflicts_with_all = ["delay_level", "batch", "transactional"])]
+    #[arg(long, default_value_t = 0, conflicts_with_all = ["delay_level", "batch", "transactional"], value_parser = Unit::MILLISECONDS.within(0..=u32::MAX))]
     timer_ms: u32,
     /// Send each message as a transaction: a half message, then its commit once acknowledged; latency ends at the
     /// commit's response

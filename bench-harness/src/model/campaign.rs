@@ -8,6 +8,7 @@ use crate::support::error::BenchError;
 use clap::Args;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use uringmq_proto::typed::Unit;
 
 /// A sequence is rerun after a timeout, and counts as a failure after this many runs.
 const ATTEMPTS: usize = 3;
@@ -21,7 +22,7 @@ pub(crate) struct Plan {
     #[arg(long)]
     seed: Option<u32>,
     /// Start new sequences for this long
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = Unit::SECONDS.within(0..=u32::MAX))]
     seconds: u32,
     /// Run exactly this many sequences, however long they take
     #[arg(long, conflicts_with = "seconds", value_parser = clap::value_parser!(u32).range(1..))]
@@ -40,10 +41,10 @@ pub(crate) struct Plan {
     #[arg(long)]
     keep_going: bool,
     /// Seconds for shortening each failed sequence
-    #[arg(long, default_value_t = 180, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 180, value_name = "SECONDS", value_parser = Unit::SECONDS.within(0..=u32::MAX))]
     shrink: u32,
     /// Seconds that a responsive broker may take for something that is due
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = Unit::SECONDS.within(0..=u32::MAX))]
     patience: u32,
 }
 

@@ -8,6 +8,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use uringmq_proto::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClusterArgs {
@@ -21,7 +22,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "DIR")]
     pub(super) dir: PathBuf,
     /// Seconds during which faults are injected; without --failovers, each of --nemesis is injected at least once
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = Unit::SECONDS.within(0..=u64::MAX))]
     pub(super) seconds: u64,
     /// Run until this many failovers have occurred, with all faults aimed at the master (--seconds is then the time
     /// limit)
@@ -47,7 +48,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long)]
     pub(super) messages_only: bool,
     /// Milliseconds between two steps of each client that exercises other state
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=500))]
+    #[arg(long, default_value_t = 50, value_parser = Unit::MILLISECONDS.within(1u64..=500))]
     pub(super) state_pause_ms: u64,
     /// Extra line for every broker's configuration; it replaces what the seed draws for that key
     #[arg(long = "set", value_name = "KEY=VALUE")]
@@ -56,16 +57,16 @@ pub(crate) struct ClusterArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) producers: u32,
     /// Milliseconds between two sends of a producer
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = Unit::MILLISECONDS.within(0..=u64::MAX))]
     pub(super) pause_ms: u64,
     /// Queues of the topic, each with a consumer
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(super) queues: u32,
     /// Largest body in bytes
-    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(12..=65536))]
+    #[arg(long, default_value_t = 512, value_parser = Unit::BYTES.within(12u32..=65536))]
     pub(super) size: u32,
     /// Seconds of commits, before the last one, that a consumer may have to repeat after a failover
-    #[arg(long, default_value_t = 15)]
+    #[arg(long, default_value_t = 15, value_parser = Unit::SECONDS.within(0..=u32::MAX))]
     pub(super) window_secs: u32,
     /// Name prefix for namespaces, links and cgroups; concurrent runs need different prefixes and subnets
     #[arg(long, default_value = "uq", value_parser = prefix)]
@@ -74,7 +75,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, default_value = "10.231.77", value_parser = subnet)]
     pub(super) subnet: Subnet,
     /// Size of each node's disk in MiB, if disk faults or power cuts are selected
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(256..))]
+    #[arg(long, default_value_t = 1024, value_parser = Unit::MIB.within(256..=u32::MAX))]
     pub(super) disk_mib: u32,
     /// Whether a node runs a release without `dedup.window`.
     #[arg(skip)]
