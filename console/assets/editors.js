@@ -2,13 +2,15 @@
 // return the text for its status line.
 import { api, change, showProblems } from "./api.js";
 import { confirmed, showForm } from "./dialogs.js";
-import { count, flagged, time, withZone } from "./format.js";
+import { count, flagged, time, zone } from "./format.js";
 import { t } from "./i18n.js";
-import { el, go, href, messageOf, note, select, sum } from "./parts.js";
+import { el, go, href, messageOf, note, select } from "./parts.js";
 import { table } from "./table.js";
 
 /** @typedef {"topic" | "group"} Kind */
 /** @typedef {Record<string, [string, import("./dialogs.js").Input]>} Inputs */
+
+const CONSUME_RATE = "consume.rate";
 
 /** @param {number} value */
 const number = (value) => el("input", { type: "number", min: "0", required: true, value: String(value) });
@@ -36,6 +38,15 @@ function inputsOf(kind, settings) {
       consumeMessageOrderly: [t("Consumes in order"), yesOrNo(settings.consumeMessageOrderly)],
       consumeBroadcastEnable: [t("May broadcast"), yesOrNo(settings.consumeBroadcastEnable)],
       retryMaxTimes: [t("Retries before a dead letter"), number(settings.retryMaxTimes)],
+      consumeRate: [
+        t("Rate limit: messages per second on each broker"),
+        el("input", {
+          type: "number",
+          min: "1",
+          placeholder: t("no limit"),
+          value: settings.attributes?.[CONSUME_RATE] ?? "",
+        }),
+      ],
       attributes: [label, attributes],
     };
   }
@@ -52,6 +63,16 @@ function inputsOf(kind, settings) {
   };
 }
 
+/**
+ * Turns a changed rate limit into the change of its attribute.
+ * @type {(values: Fields, settings: Row) => Fields}
+ */
+function withRateAsAttribute({ consumeRate = "", ...values }, settings) {
+  if (consumeRate === (settings.attributes?.[CONSUME_RATE] ?? "")) return values;
+  const edit = consumeRate ? `+${CONSUME_RATE}=${Number(consumeRate)}` : `-${CONSUME_RATE}`;
+  return { ...values, attributes: [edit, values.attributes].filter(Boolean).join(",") };
+}
+
 /** @param {Kind} kind */
 export async function create(kind) {
   const defaults = await api("settings", { [kind]: "*" }).catch((error) =>
@@ -66,7 +87,11 @@ export async function create(kind) {
   };
   const title = kind === "topic" ? t("Create a topic") : t("Create a group");
   const name = await showForm({ title, verb: t("Create"), inputs }, async (values) => {
-    await change(`save-${kind}`, { ...values, name: values.name.trim(), create: "true" });
+    await change(`save-${kind}`, {
+      ...withRateAsAttribute(values, defaults),
+      name: values.name.trim(),
+      create: "true",
+    });
     return values.name.trim();
   });
   if (name) go(href(kind, { name }));
@@ -79,7 +104,7 @@ export async function create(kind) {
 export function edit(kind, name, settings) {
   const inputs = inputsOf(kind, settings);
   return showForm({ title: t("Edit {}", name), verb: t("Save"), inputs }, async (values) => {
-    const changed = Object.entries(values).filter(
+    const changed = Object.entries(withRateAsAttribute(values, settings)).filter(
       ([key, value]) => value !== (key === "attributes" ? "" : String(settings[key])),
     );
     if (changed.length === 0) return t("Nothing was changed.");
@@ -99,7 +124,7 @@ export function sendMessage(topic) {
     keys: [t("Keys"), el("input")],
     tag: [t("Tag"), el("input")],
     properties: [t("Properties, one NAME=VALUE on each line"), el("textarea", { rows: 2 })],
-    delay: [t("Delay in seconds"), el("input", { type: "number", min: "1" })],
+    delay: [t("Delay, such as 90s, 5m or 2h"), el("input")],
   };
   return showForm({ title: t("Send to {}", topic), verb: t("Send"), inputs }, async (values) => {
     const { status, id } = await change("send", { ...values, topic });
@@ -124,14 +149,17 @@ export function resetOffsets(group, topics) {
   return showForm(
     { title: t("Reset the offsets of {}", group), verb: t("Preview"), inputs },
     async ({ topic, time: typed }) => {
-      const preview = await api("reset-preview", { group, topic, time: withZone(typed) });
-      /** @param {Row[]} queues */
-      const effect = (queues) =>
-        t(
-          "{} messages are delivered again, and {} are skipped.",
-          count(sum(queues, "repeated")),
-          count(sum(queues, "skipped")),
-        );
+      const preview = await api("reset-preview", { group, topic, time: typed, zone: zone() });
+      /** @param {number | null} value */
+      const known = (value) => (value === null ? t("an unknown number of") : count(value));
+      /** @param {Row} reset */
+      const effect = ({ repeated, skipped, retries }) => {
+        const moved =
+          skipped === null
+            ? t("How many messages are delivered again or skipped is unknown.")
+            : t("{} messages are delivered again, and {} are skipped.", count(repeated), count(skipped));
+        return retries === 0 ? moved : `${moved} ${t("This drops {} POP retries.", known(retries))}`;
+      };
       const queues = table(
         [
           [t("Broker"), "broker"],
@@ -146,8 +174,8 @@ export function resetOffsets(group, topics) {
       );
       const title =
         preview.time < 0 ? t("Skip to the end of {}?", topic) : t("Reset {} to {}?", topic, time(preview.time));
-      if (!(await confirmed(title, t("Reset"), el("p", {}, effect(preview.queues)), queues))) return undefined;
-      return effect((await change("reset", { group, topic, time: String(preview.time) })).queues);
+      if (!(await confirmed(title, t("Reset"), el("p", {}, effect(preview)), queues))) return undefined;
+      return effect(await change("reset", { group, topic, time: String(preview.time) }));
     },
   );
 }

@@ -22,6 +22,13 @@ export function span(ms) {
   return ms >= 1e3 ? `${Math.floor(ms / 1e3)} s` : `${ms} ms`;
 }
 
+/** @param {number} value */
+export function bytes(value) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+  const power = Math.floor(Math.log2(Math.max(1, value)) / 10);
+  return `${rate(value / 1024 ** power)} ${units[power]}`;
+}
+
 /** @type {Set<Show | undefined>} */
 const NUMBERS = new Set([count, rate, flagged, span]);
 
@@ -37,22 +44,26 @@ export function numeric(show) {
   return show;
 }
 
-const DATES = [
-  /^(\d{4})-(\d\d)-(\d\d)(?:[ T](\d\d):(\d\d)(?::(\d\d))?)?$/,
-  /^(20\d\d)(\d\d)(\d\d)(?:(\d\d)(\d\d)(\d\d))?$/,
-];
+const WEEK_MS = 7 * 864e5;
 
 /**
- * Adds this browser's time zone to a typed date, because the page shows times in that zone. The broker parses all forms.
- * @param {string} text
+ * This browser's time zone, in which the broker reads typed dates: the minutes east of UTC five years ago, and then
+ * each change up to a year from now, as MS:MINUTES.
  */
-export function withZone(text) {
-  const match = DATES.map((form) => form.exec(text.trim())).find(Boolean);
-  if (!match) return text;
-  const [, year, month, day, hour = "00", minute = "00", second = "00"] = match;
-  const local = `${year}-${month}-${day}T${hour}:${minute}:${second}`;
-  const minutes = -new Date(local).getTimezoneOffset();
-  if (Number.isNaN(minutes)) return text;
-  const zone = [Math.trunc(Math.abs(minutes) / 60), Math.abs(minutes) % 60].map((part) => `${part}`.padStart(2, "0"));
-  return `${local}${minutes < 0 ? "-" : "+"}${zone.join(":")}`;
+export function zone() {
+  /** @param {number} ms */
+  const minutesAt = (ms) => -new Date(ms).getTimezoneOffset();
+  const start = Date.now() - 261 * WEEK_MS;
+  const parts = [String(minutesAt(start))];
+  for (let week = start; week < Date.now() + 52 * WEEK_MS; week += WEEK_MS) {
+    let [before, after] = [week, week + WEEK_MS];
+    if (minutesAt(before) === minutesAt(after)) continue;
+    while (after - before > 1) {
+      const middle = Math.floor((before + after) / 2);
+      if (minutesAt(middle) === minutesAt(week)) before = middle;
+      else after = middle;
+    }
+    parts.push(`${after}:${minutesAt(after)}`);
+  }
+  return parts.join(",");
 }

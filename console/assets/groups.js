@@ -2,6 +2,7 @@
 import { api } from "./api.js";
 import { chart, differences } from "./chart.js";
 import { COLUMN, LAG, listPage } from "./cluster.js";
+import { deleteButton } from "./deletion.js";
 import { create, edit, resetOffsets } from "./editors.js";
 import { count, numeric, rate, span } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
@@ -26,9 +27,9 @@ export const groups = () =>
       COLUMN.outRate,
       COLUMN.failed,
       [
-        t("Dead letters"),
-        "deadLetters",
-        numeric((value, row) => (value > 0 ? toDeadLetters(row.group, count(value)) : "0")),
+        t("Dead letters, not redriven"),
+        "notRedriven",
+        numeric((value, row) => (row.deadLetters > 0 ? toDeadLetters(row.group, count(value)) : "0")),
       ],
     ],
     isSystem: (row) => row.system,
@@ -116,6 +117,7 @@ export function group({ name }) {
   const controls = actions(
     button(t("Reset offsets"), () => status.report(() => resetOffsets(name, topics))),
     button(t("Edit"), () => status.report(async () => edit("group", name, await api("settings", { group: name })))),
+    deleteButton("group", name, status),
     toDeadLetters(name, t("Dead letters")),
     el("a", { href: href("waiting", { topic: `%RETRY%${name}` }) }, t("Pending retries")),
   );

@@ -2,11 +2,13 @@
 import { api } from "./api.js";
 import { chart, differences } from "./chart.js";
 import { COLUMN, LAG, listPage } from "./cluster.js";
+import { deleteButton } from "./deletion.js";
 import { create, edit, sendMessage } from "./editors.js";
 import { count, rate } from "./format.js";
 import { t } from "./i18n.js";
 import { actions, button, card, el, href, select, statusLine, tiles } from "./parts.js";
 import { table } from "./table.js";
+import { producersCard, storageCard } from "./topic-facts.js";
 import { importMessages } from "./transfer.js";
 import { countWaiting } from "./waiting.js";
 
@@ -97,10 +99,14 @@ export function topic({ name }) {
     (total) => (waitingLink.textContent = t("Waiting messages: {}", count(total))),
     () => {},
   );
+  const storage = storageCard(name);
   const controls = actions(
     button(t("Send a message"), () => status.report(() => sendMessage(name))),
     button(t("Import"), () => status.report(() => importMessages(name, status))),
-    button(t("Edit"), () => status.report(async () => edit("topic", name, await api("settings", { topic: name })))),
+    button(t("Edit"), () =>
+      status.report(async () => edit("topic", name, await api("settings", { topic: name }))).then(storage.load),
+    ),
+    deleteButton("topic", name, status),
     el("a", { href: href("messages", { topic: name }) }, t("Newest messages")),
     waitingLink,
   );
@@ -111,6 +117,8 @@ export function topic({ name }) {
     load,
     card(t("Groups"), readers),
     card(t("Brokers"), brokers),
+    storage,
+    producersCard(name),
   ];
   return { title: name, section: "topics", nodes, call: "topic", update };
 }

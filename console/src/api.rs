@@ -17,6 +17,7 @@ use uringmq_admin::calls::{Access, Call};
 use uringmq_admin::cluster::Cluster;
 use uringmq_monitor::watch::ServerStatus;
 use uringmq_proto::codes::response::NO_PERMISSION;
+use uringmq_proto::settings::security::shown;
 use uringmq_security::acl::AclStore;
 use uringmq_security::signature::Credentials;
 
@@ -130,6 +131,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
         }
         Access::View => None,
         Access::Read => (!is_local).then_some("Reading messages from another host needs a login."),
+        Access::Inspect => (!is_local).then_some("Viewing users or settings from another host needs a login."),
         _ => Some("A change needs a login."),
     };
     why.map_or(Ok(()), |why| Err((StatusCode::UNAUTHORIZED, why.to_owned())))?;
@@ -150,10 +152,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     }
     let result = call.run(&cluster, form);
     if call.access() == Access::Change {
-        let truncate =
-            |(name, value): (&String, &String)| (name.clone(), String::from_iter(value.chars().take(LOGGED_CHARS_MAX)));
-        let logged = form.iter().filter(|(name, _)| !CONTENTS.contains(&name.as_str()));
-        let fields = BTreeMap::from_iter(logged.take(16).map(truncate));
+        let fields = logged_fields(form);
         let (user, error) = (user.as_ref().map(Credentials::name), result.as_ref().err().map(|failure| &failure.text));
         let outcome = if error.is_none() { "changed from the console" } else { "change from the console failed" };
         info!(user, peer = %peer.ip, call = name, ?fields, error, "{outcome}");
@@ -166,6 +165,17 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     let mut answer = json!({"problems": cluster.take_problems()});
     answer["result"] = result;
     Ok(answer)
+}
+
+/// The fields of a change for the log: shortened, and without messages and secrets.
+fn logged_fields(form: &Form) -> BTreeMap<&String, String> {
+    let logged = form.iter().filter(|(name, _)| !CONTENTS.contains(&name.as_str()));
+    let fields = logged.take(16).map(|(name, value)| {
+        // Whether a setting's value is a secret depends on its key.
+        let key = form.get("key").filter(|_| name == "value").unwrap_or(name);
+        (name, shown(key, value).chars().take(LOGGED_CHARS_MAX).collect())
+    });
+    fields.collect()
 }
 
 /// Whether the user's permissions depend on the client address. The console must then pass that address to the brokers,

@@ -2,7 +2,7 @@
 use super::copy::{self, CopyArgs};
 use super::drain::{self, DrainArgs};
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, boolean, within};
+use super::flags::{OptionalFlag, Parsed, boolean, seconds};
 use super::output::Output;
 use super::targets::{ByAddress, Changed, Targets, change_each, name_servers, query_each, replicas_of};
 use crate::cluster::rows::{self, BrokerRow};
@@ -12,8 +12,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
 use uringmq_proto::codes::request;
-use uringmq_proto::properties;
-use uringmq_proto::settings::reader::UNKNOWN;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -108,8 +106,8 @@ pub(super) struct ClusterListArgs {
     /// Show today's and yesterday's totals instead
     #[arg(id = "moreStats", short = 'm', long)]
     more_stats: bool,
-    /// Repeat at this interval, in seconds
-    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    /// Repeat at this interval, in seconds or as 5m
+    #[arg(short = 'i', long, value_parser = seconds(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
 }
 
@@ -186,12 +184,7 @@ fn config(
     with_sources: bool,
 ) -> Result<ByAddress<BTreeMap<String, String>>> {
     let fields = Vec::from_iter(with_sources.then(|| ("withSources", true.into())));
-    query_each(servers, |address| {
-        let body = cluster.ok(address, code, &fields, b"")?.body;
-        let pairs = properties::parse(&String::from_utf8_lossy(&body))
-            .map_err(|cause| Error::UnreadableConfig { address: address.to_owned(), cause })?;
-        Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
-    })
+    query_each(servers, |address| Ok(cluster.server_config(address, code, &fields)?))
 }
 
 #[derive(Args)]
@@ -224,11 +217,7 @@ fn update_brokers(cluster: &Cluster, args: &UpdateBrokerConfigArgs) -> Result<Ve
 }
 
 fn set(cluster: &Cluster, setting: &Setting, servers: &[Broker], code: i32) -> Result<Vec<Changed>> {
-    let body = properties::write(&mut vec![(setting.key.clone(), setting.value.clone())]);
-    change_each(servers, |address| match cluster.ok(address, code, &[], body.as_bytes())?.remark {
-        Some(remark) if remark.contains(UNKNOWN) => Err(Error::UnknownKey { address: address.to_owned(), remark }),
-        remark => Ok(remark),
-    })
+    change_each(servers, |address| Ok(cluster.set_config(address, code, &setting.key, &setting.value)?))
 }
 
 #[derive(Args)]
@@ -263,8 +252,8 @@ fn write_perm(
 pub(super) struct HaStatusArgs {
     #[command(flatten)]
     targets: Targets,
-    /// Repeat at this interval, in seconds
-    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    /// Repeat at this interval, in seconds or as 5m
+    #[arg(short = 'i', long, value_parser = seconds(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
 }
 
@@ -283,17 +272,22 @@ struct SlaveRow {
     lag_bytes: i64,
     bytes_per_second: i64,
     in_sync: bool,
+    /// The source address of the slave's connection.
+    connection: String,
 }
 
 fn replication(cluster: &Cluster, targets: &Targets) -> Result<ByAddress<Replication>> {
     query_each(&targets.masters(cluster)?, |address| {
-        let status: HaRuntimeInfo = cluster.get(address, request::GET_BROKER_HA_STATUS, &[])?;
-        let slaves = status.ha_connection_info.into_iter().map(|slave| SlaveRow {
+        let mut status: HaRuntimeInfo = cluster.get(address, request::GET_BROKER_HA_STATUS, &[])?;
+        let sources = Vec::from_iter(status.ha_connection_info.iter().map(|slave| slave.addr.clone()));
+        cluster.name_slaves(address, &mut status.ha_connection_info);
+        let slaves = status.ha_connection_info.into_iter().zip(sources).map(|(slave, connection)| SlaveRow {
             slave: slave.addr,
             ack_offset: slave.slave_ack_offset,
             lag_bytes: slave.diff,
             bytes_per_second: slave.transferred_byte_in_second,
             in_sync: slave.in_sync,
+            connection,
         });
         Ok(match status.ha_client_runtime_info {
             Some(slave) if !status.master => Replication::Slave {

@@ -1,8 +1,9 @@
 //! Subcommands that manage the controller group's membership and the broker replicas registered with it.
 use super::error::{Error, InvalidValue, Result};
-use super::flags::{OptionalFlag, Parsed, within};
+use super::flags::{OptionalFlag, Parsed, seconds, within};
 use super::output::Output;
 use super::targets::replicas_of;
+use crate::cluster::replicas::{ReplicaRow, replica_rows};
 use crate::cluster::{Cluster, Fields, number, parse};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -13,6 +14,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CHANGE_WAIT_SECONDS, ChangeControllerMembers, CleanBrokerData, ElectMaster};
+use uringmq_proto::typed;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The time that the leading controller may need for a membership change, in addition to the `--wait` seconds in which
@@ -136,7 +138,7 @@ pub(super) struct NewController {
     #[arg(short = 'p', long)]
     peer: String,
     /// Seconds to wait until the new controller has the Raft log and the brokers' heartbeats [default: 30]
-    #[arg(long, value_parser = within(1..=600i64))]
+    #[arg(long, value_parser = seconds(1..=600i64))]
     wait: Option<Parsed<i64>>,
     /// Add it even if some live brokers send it no heartbeats
     #[arg(long)]
@@ -207,21 +209,9 @@ pub(super) struct GetSyncStateSetArgs {
     /// Only this broker name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: Option<String>,
-    /// Repeat at this interval, in seconds
-    #[arg(short = 'i', long, value_parser = within(1..=86_400u64))]
+    /// Repeat at this interval, in seconds or as 5m
+    #[arg(short = 'i', long, value_parser = seconds(1..=86_400u64))]
     interval: Option<Parsed<u64>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ReplicaRow {
-    broker: String,
-    id: i64,
-    address: String,
-    master: bool,
-    in_sync: bool,
-    alive: bool,
-    master_epoch: i32,
 }
 
 fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<ReplicaRow>> {
@@ -231,18 +221,7 @@ fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<Repli
         (None, None) => return Err(Error::Usage("give either -b NAME or -c CLUSTER")),
     };
     let known = args.controller.replicas(cluster, &names)?;
-    let rows = known.replicas_info_table.iter().flat_map(|(name, group)| {
-        group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| ReplicaRow {
-            broker: name.clone(),
-            id: replica.broker_id,
-            address: replica.broker_address.clone(),
-            master: group.master_broker_id == Some(replica.broker_id),
-            in_sync: group.in_sync_replicas.contains(replica),
-            alive: replica.alive,
-            master_epoch: group.master_epoch,
-        })
-    });
-    Ok(rows.collect())
+    Ok(replica_rows(&known.replicas_info_table))
 }
 
 #[derive(Args)]
@@ -313,10 +292,11 @@ struct Cleaned<'a> {
 
 fn clean<'a>(cluster: &Cluster, args: &'a CleanBrokerMetadataArgs) -> Result<Cleaned<'a>> {
     let ids = args.broker_controller_ids_to_clean.as_deref();
+    let joined = ids.map(|ids| Vec::from_iter(typed::items(ids)).join(";"));
     let header = CleanBrokerData {
         cluster_name: args.cluster_name.as_deref(),
         broker_name: &args.broker_name,
-        broker_controller_ids_to_clean: ids,
+        broker_controller_ids_to_clean: joined.as_deref(),
         clean_living_broker: args.clean_living_broker,
         invoke_ms: Some(crate::time::now_ms()),
     };
@@ -333,11 +313,11 @@ fn check_removal(cluster: &Cluster, args: &CleanBrokerMetadataArgs, ids: &str) -
     let mut known = args.controller.replicas(cluster, &[name.clone()].into())?.replicas_info_table;
     let group = known.remove(name).ok_or_else(|| Error::UnknownToControllers(name.clone()))?;
     // An empty list is invalid, because the controller would remove the whole group.
-    let parsed: Option<BTreeSet<i64>> = ids.trim_end_matches(';').split(';').map(|id| id.trim().parse().ok()).collect();
-    let ids = parsed.ok_or_else(|| InvalidValue {
+    let parsed: Option<BTreeSet<i64>> = typed::items(ids).map(|id| id.parse().ok()).collect();
+    let ids = parsed.filter(|ids| !ids.is_empty()).ok_or_else(|| InvalidValue {
         flag: "brokerControllerIdsToClean".to_owned(),
         text: ids.to_owned(),
-        expected: "numbers separated by ;".to_owned(),
+        why: "expected numbers separated by ;".to_owned(),
     })?;
     let all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
     for id in ids.iter().filter(|id| all.clone().all(|replica| replica.broker_id != **id)) {

@@ -1,9 +1,9 @@
 //! Subcommands for groups, their progress and their clients.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, boolean, within};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each};
-use super::topics;
+use crate::cluster::deletion::topics_of_group;
 use crate::cluster::rows::{self, GroupRow};
 use crate::cluster::settings::{Edit, set};
 use crate::cluster::{Cluster, Outcome, unless};
@@ -18,7 +18,8 @@ use uringmq_proto::body::stats::{
     BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, ProducerConnection,
 };
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::{fastjson, names};
+use uringmq_proto::fastjson;
+use uringmq_proto::typed::Unit;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -45,7 +46,7 @@ impl Command {
     pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::UpdateSubGroup(args) => out.finish(update(cluster, args)?),
-            Self::DeleteSubGroup(args) => out.finish(delete(cluster, args)?),
+            Self::DeleteSubGroup(args) => out.finish(delete(cluster, args, out)?),
             Self::GetConsumerConfig(args) => out.finish(config(cluster, &args.group_name)?),
             Self::ConsumerProgress(args) => match &args.group_name {
                 Some(group) => out.finish(group_progress(cluster, group, args)?),
@@ -146,17 +147,26 @@ pub(super) struct DeleteSubGroupArgs {
     remove_offset: Option<Parsed<bool>>,
 }
 
-fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs) -> Result<Vec<Changed>> {
+fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     let (group, masters) = (args.group_name.as_str(), args.targets.masters(cluster)?);
-    let ext = [("groupName", group.into()), ("cleanOffset", args.remove_offset.get_or(false)?.into())];
+    let with_offsets = args.remove_offset.get_or(false)?;
     if args.targets.broker_addr.is_none() {
         warn_unless(cluster, config(cluster, group));
     }
-    let done =
-        change_each(&masters, |address| Ok(cluster.ok(address, request::DELETE_SUBSCRIPTIONGROUP, &ext, b"")?.remark))?;
+    let scope = match &args.targets.broker_addr {
+        Some(address) => format!("from {address}, keeping its dead letters"),
+        None => format!("from cluster {}, with its dead letters", masters[0].cluster),
+    };
+    let offsets = if with_offsets { "with" } else { "keeping" };
+    out.note(&format!(
+        "deleting group {group} {scope}, {offsets} its offsets; {}",
+        cluster.group_loss(&masters, group)
+    ));
+    let done = cluster.delete_group(&masters, group, with_offsets)?;
     if args.targets.broker_addr.is_none() {
-        for topic in [names::retry_topic(group), names::dlq_topic(group)] {
-            topics::remove(cluster, &topic, &masters, &masters[0].cluster)?;
+        for topic in topics_of_group(group) {
+            cluster.delete_topic(&masters, &topic)?;
+            cluster.delete_routes(&masters[0].cluster, &topic)?;
         }
     }
     Ok(done)
@@ -288,7 +298,7 @@ pub(super) struct BrokerConsumeStatsArgs {
     #[arg(id = "brokerAddr", short = 'b', long)]
     broker_addr: String,
     /// How long to wait for the broker, in ms
-    #[arg(id = "timeoutMillis", short = 't', long, value_parser = within(1..=86_400_000u64))]
+    #[arg(id = "timeoutMillis", short = 't', long, value_parser = Parser::explaining(Unit::MILLISECONDS.within(1..=86_400_000u64)))]
     timeout_millis: Option<Parsed<u64>>,
     /// Only queues with at least this lag
     #[arg(short = 'l', long, value_parser = within(0..=i64::MAX))]

@@ -1,6 +1,7 @@
 //! Selects the servers that a subcommand addresses, and queries or changes each of them.
 use super::error::{Error, Result};
-use crate::cluster::{Broker, Cluster};
+pub(super) use crate::cluster::changes::Changed;
+use crate::cluster::{Broker, Cluster, changes};
 use clap::Args;
 use serde::{Serialize, Serializer};
 
@@ -86,28 +87,9 @@ pub(super) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Result<T
     results.collect::<Result<_>>().map(ByAddress)
 }
 
-/// A server's confirmation of a change.
-#[derive(Serialize)]
-pub(super) struct Changed {
-    address: String,
-    result: &'static str,
-    remark: Option<String>,
-}
-
-/// Makes a change on each server; `change` returns the server's remark. An error lists the servers already changed.
+/// As [`changes::each`], with the errors of subcommands.
 pub(super) fn change_each(servers: &[Broker], change: impl Fn(&str) -> Result<Option<String>>) -> Result<Vec<Changed>> {
-    let mut done = Vec::new();
-    for server in servers {
-        match change(&server.address) {
-            Ok(remark) => done.push(Changed { address: server.address.clone(), result: "success", remark }),
-            Err(cause) if done.is_empty() => return Err(cause),
-            Err(cause) => {
-                let done = done.into_iter().map(|changed| changed.address).collect();
-                return Err(Error::PartlyChanged { cause: Box::new(cause), done });
-            }
-        }
-    }
-    Ok(done)
+    Ok(changes::each(servers, |address| change(address).map_err(|error| error.to_string().into()))?)
 }
 
 #[cfg(test)]

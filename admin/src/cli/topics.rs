@@ -5,7 +5,7 @@ use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use crate::cluster::rows::{merged_subscriptions, merged_topics};
 use crate::cluster::settings::{Edit, set};
-use crate::cluster::{Broker, Cluster, parse};
+use crate::cluster::{Cluster, parse};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::cell::RefCell;
@@ -51,7 +51,7 @@ impl Command {
             Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
             Self::UpdateTopic(args) => out.finish(update(cluster, args, out)?),
             Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args, out)?),
-            Self::DeleteTopic(args) => out.finish(delete(cluster, args)?),
+            Self::DeleteTopic(args) => out.finish(delete(cluster, args, out)?),
             Self::StatsAll(args) => out.finish(stats(cluster, args)?),
         }
     }
@@ -238,7 +238,7 @@ pub(super) struct UpdateTopicArgs {
     /// Whether the topic has unit subscribers
     #[arg(id = "hasUnitSub", short = 's', long, value_parser = boolean())]
     has_unit_sub: Option<Parsed<bool>>,
-    /// Attribute changes, as +a=b,-c; for example, +dedup.window=300
+    /// Attribute changes, as +a=b,-c; for example, +dedup.window=5m,+reserve.time=365d
     #[arg(short = 'a', long)]
     attributes: Option<String>,
     /// Keep the settings that are not given, instead of resetting them to their defaults
@@ -321,22 +321,14 @@ pub(super) struct DeleteTopicArgs {
     cluster_name: Option<String>,
 }
 
-fn delete(cluster: &Cluster, args: &DeleteTopicArgs) -> Result<Vec<Changed>> {
+fn delete(cluster: &Cluster, args: &DeleteTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     let cluster_name = &cluster_or_only(cluster, &args.cluster_name)?;
     let masters = masters_of(cluster, cluster_name)?;
     warn_unless(cluster, brokers_with(cluster, &args.topic, Some(cluster_name)));
-    remove(cluster, &args.topic, &masters, cluster_name)
-}
-
-/// Deletes a topic from the brokers and then from the NameServers. In the other order, a registration could restore it.
-pub(super) fn remove(cluster: &Cluster, topic: &str, brokers: &[Broker], cluster_name: &str) -> Result<Vec<Changed>> {
-    let mut ext = vec![("topic", topic.into())];
-    let done =
-        change_each(brokers, |address| Ok(cluster.ok(address, request::DELETE_TOPIC_IN_BROKER, &ext, b"")?.remark))?;
-    ext.push(("clusterName", cluster_name.into()));
-    for address in &cluster.namesrv {
-        cluster.ok(address, request::DELETE_TOPIC_IN_NAMESRV, &ext, b"")?;
-    }
+    let loss = cluster.topic_loss(&masters, &args.topic);
+    out.note(&format!("deleting topic {} from cluster {cluster_name}; {loss}", args.topic));
+    let done = cluster.delete_topic(&masters, &args.topic)?;
+    cluster.delete_routes(cluster_name, &args.topic)?;
     Ok(done)
 }
 

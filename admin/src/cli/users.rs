@@ -2,15 +2,11 @@
 use super::error::{Error, Result};
 use super::output::{Output, warn_unless};
 use super::passwords;
-use super::targets::{Changed, Targets, change_each};
-use crate::cluster::{Broker, Cluster, parse};
+use super::targets::{Changed, Targets};
+use crate::cluster::Cluster;
+use crate::cluster::users::{Change, Entries, EntryRow, User, UserBody, entry_rows};
 use clap::{Args, Subcommand};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use uringmq_monitor::report::Scope;
 use uringmq_proto::codes::request;
-use uringmq_proto::command::Value;
-use uringmq_security::acl::wire::AclInfo;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -54,50 +50,13 @@ impl Command {
     }
 }
 
-/// Request header fields. A field whose value is `None` is not sent.
-type OptionalFields<'a> = [(&'a str, Option<&'a str>)];
-
-fn present<'a>(fields: &OptionalFields<'a>) -> Vec<(&'a str, Value<'a>)> {
-    fields.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect()
+fn change(cluster: &Cluster, targets: &Targets, change: &Change<'_>) -> Result<Vec<Changed>> {
+    Ok(cluster.change_users(targets.masters(cluster)?, targets.replicas(cluster)?, change)?)
 }
 
-fn encode(body: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(body).expect("a body consists of strings and lists")
-}
-
-/// Sends a user or ACL change to the masters, and also to Apache slaves, which do not replicate their master's users.
-fn change(
-    cluster: &Cluster,
-    targets: &Targets,
-    code: i32,
-    fields: &OptionalFields<'_>,
-    body: &[u8],
-) -> Result<Vec<Changed>> {
-    let is_apache =
-        |broker: &Broker| cluster.report(broker, &Scope::Node).is_ok_and(|report| report.node.now_time.is_none());
-    let mut brokers = targets.masters(cluster)?;
-    brokers.extend(targets.replicas(cluster)?.into_iter().filter(|broker| broker.id != 0 && is_apache(broker)));
-    change_each(&brokers, |address| Ok(cluster.ok(address, code, &present(fields), body)?.remark))
-}
-
-/// Queries the first master. Returns `None` if it finds nothing.
-fn query<T: DeserializeOwned>(
-    cluster: &Cluster,
-    targets: &Targets,
-    code: i32,
-    fields: &OptionalFields<'_>,
-) -> Result<Option<T>> {
-    let response = cluster.ok(&targets.masters(cluster)?[0].address, code, &present(fields), b"")?;
-    Ok(if response.body.is_empty() { None } else { parse(&response)? })
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct UserBody<'a> {
-    username: &'a str,
-    password: Option<&'a str>,
-    user_type: Option<&'a str>,
-    user_status: Option<&'a str>,
+/// The address of the master that is queried.
+fn first_master(cluster: &Cluster, targets: &Targets) -> Result<String> {
+    Ok(targets.masters(cluster)?.swap_remove(0).address)
 }
 
 #[derive(Args)]
@@ -135,7 +94,7 @@ fn create_user(cluster: &Cluster, args: &CreateUserArgs) -> Result<Vec<Changed>>
         user_type: args.user_type.as_deref(),
         user_status: None,
     };
-    change(cluster, &args.targets, request::AUTH_CREATE_USER, &[("username", Some(user.username))], &encode(&user))
+    change(cluster, &args.targets, &Change::put_user(request::AUTH_CREATE_USER, &user))
 }
 
 #[derive(Args)]
@@ -174,7 +133,7 @@ fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>>
         user_type: args.user_type.as_deref(),
         user_status: args.user_status.as_deref(),
     };
-    change(cluster, &args.targets, request::AUTH_UPDATE_USER, &[("username", Some(user.username))], &encode(&user))
+    change(cluster, &args.targets, &Change::put_user(request::AUTH_UPDATE_USER, &user))
 }
 
 #[derive(Args)]
@@ -189,14 +148,16 @@ pub(super) struct UserArgs {
 
 fn delete_user(cluster: &Cluster, args: &UserArgs) -> Result<Vec<Changed>> {
     warn_unless(cluster, get_user(cluster, args));
-    change(cluster, &args.targets, request::AUTH_DELETE_USER, &[("username", Some(&args.username))], b"")
+    change(cluster, &args.targets, &Change::delete_user(&args.username))
 }
 
-/// A user as the broker returned it, with the field order preserved.
-type User = serde_json::Map<String, serde_json::Value>;
-
 fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {
-    query(cluster, &args.targets, request::AUTH_GET_USER, &[("username", Some(&args.username))])?
+    cluster
+        .query_users(
+            &first_master(cluster, &args.targets)?,
+            request::AUTH_GET_USER,
+            &[("username", Some(&args.username))],
+        )?
         .ok_or_else(|| Error::UnknownUser(args.username.clone()))
 }
 
@@ -211,12 +172,7 @@ pub(super) struct ListUserArgs {
 }
 
 fn list_users(cluster: &Cluster, args: &ListUserArgs) -> Result<Vec<User>> {
-    let fields = [("filter", args.filter.as_deref())];
-    let mut users: Vec<User> = query(cluster, &args.targets, request::AUTH_LIST_USER, &fields)?.unwrap_or_default();
-    for user in &mut users {
-        user.shift_remove("password");
-    }
-    Ok(users)
+    Ok(cluster.list_users(&first_master(cluster, &args.targets)?, args.filter.as_deref())?)
 }
 
 #[derive(Args)]
@@ -241,39 +197,16 @@ pub(super) struct PutAclArgs {
     source_ip: Option<String>,
 }
 
-#[derive(Serialize)]
-struct AclBody<'a> {
-    subject: &'a str,
-    policies: [PolicyBody<'a>; 1],
-}
-
-#[derive(Serialize)]
-struct PolicyBody<'a> {
-    entries: Vec<EntryBody<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct EntryBody<'a> {
-    resource: &'a str,
-    actions: Vec<&'a str>,
-    source_ips: Vec<&'a str>,
-    decision: &'a str,
-}
-
-fn split_list(text: &str) -> Vec<&str> {
-    text.split(',').map(str::trim).collect()
-}
-
 fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Changed>> {
-    let entries = split_list(&args.resources).into_iter().map(|resource| EntryBody {
-        resource,
-        actions: split_list(&args.actions),
-        source_ips: args.source_ip.as_deref().map(split_list).unwrap_or_default(),
+    let entries = Entries {
+        subject: &args.subject,
+        policy_type: None,
+        resources: &args.resources,
+        actions: &args.actions,
+        source_ips: args.source_ip.as_deref(),
         decision: &args.decision,
-    });
-    let acl = AclBody { subject: &args.subject, policies: [PolicyBody { entries: entries.collect() }] };
-    change(cluster, &args.targets, code, &[("subject", Some(acl.subject))], &encode(&acl))
+    };
+    change(cluster, &args.targets, &Change::put_entries(code, &entries)?)
 }
 
 #[derive(Args)]
@@ -290,8 +223,7 @@ pub(super) struct DeleteAclArgs {
 }
 
 fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
-    let fields = [("subject", Some(args.subject.as_str())), ("resource", args.resources.as_deref())];
-    change(cluster, &args.targets, request::AUTH_DELETE_ACL, &fields, b"")
+    change(cluster, &args.targets, &Change::delete_entries(&args.subject, None, args.resources.as_deref()))
 }
 
 #[derive(Args)]
@@ -305,7 +237,11 @@ pub(super) struct GetAclArgs {
 }
 
 fn get_acl(cluster: &Cluster, args: &GetAclArgs) -> Result<Vec<EntryRow>> {
-    let acl = query(cluster, &args.targets, request::AUTH_GET_ACL, &[("subject", Some(&args.subject))])?;
+    let acl = cluster.query_users(
+        &first_master(cluster, &args.targets)?,
+        request::AUTH_GET_ACL,
+        &[("subject", Some(&args.subject))],
+    )?;
     Ok(acl.map(entry_rows).unwrap_or_default())
 }
 
@@ -323,33 +259,9 @@ pub(super) struct ListAclArgs {
 }
 
 fn list_acls(cluster: &Cluster, args: &ListAclArgs) -> Result<Vec<EntryRow>> {
-    let fields = [("subjectFilter", args.subject.as_deref()), ("resourceFilter", args.resource.as_deref())];
-    let acls: Vec<AclInfo> = query(cluster, &args.targets, request::AUTH_LIST_ACL, &fields)?.unwrap_or_default();
-    Ok(acls.into_iter().flat_map(entry_rows).collect())
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct EntryRow {
-    subject: Option<String>,
-    policy_type: Option<String>,
-    resource: Option<String>,
-    actions: Option<Vec<String>>,
-    source_ips: Option<Vec<String>>,
-    decision: Option<String>,
-}
-
-fn entry_rows(acl: AclInfo) -> Vec<EntryRow> {
-    let mut rows = Vec::new();
-    for policy in acl.policies.unwrap_or_default() {
-        rows.extend(policy.entries.into_iter().flatten().map(|entry| EntryRow {
-            subject: acl.subject.clone(),
-            policy_type: policy.policy_type.clone(),
-            resource: entry.resource,
-            actions: entry.actions,
-            source_ips: entry.source_ips,
-            decision: entry.decision,
-        }));
-    }
-    rows
+    Ok(cluster.list_entries(
+        &first_master(cluster, &args.targets)?,
+        args.subject.as_deref(),
+        args.resource.as_deref(),
+    )?)
 }

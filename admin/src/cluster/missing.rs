@@ -11,7 +11,7 @@ use uringmq_proto::headers::route::GetMissingBrokers;
 const PROBE_MAX: Duration = Duration::from_secs(20);
 
 impl Cluster {
-    pub(super) fn probe_servers(&self, broker: &Broker) -> Outcome<ProbedServers> {
+    pub(crate) fn probe_servers(&self, broker: &Broker) -> Outcome<ProbedServers> {
         let probe = || self.get(&broker.address, request::PROBE_SERVERS, &[]);
         self.with_timeout(&broker.address, self.timeout.get() + PROBE_MAX, probe)
     }

@@ -1,6 +1,6 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
-use super::{Cluster, Outcome, unless};
+use super::{Cluster, Fields, Outcome, unless};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -8,6 +8,8 @@ use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::topic::CreateTopic;
+use uringmq_proto::settings::reader::UNKNOWN;
+use uringmq_proto::typed;
 use uringmq_proto::{fastjson, names, properties};
 
 const QUEUES_DEFAULT: i32 = 8;
@@ -52,8 +54,21 @@ pub(crate) fn new_group(name: &str) -> SubscriptionGroupConfig {
 }
 
 impl Cluster {
-    pub(super) fn broker_config(&self, address: &str) -> Outcome<Config> {
-        let body = self.ok(address, request::GET_BROKER_CONFIG, &[], b"")?.body;
+    pub(crate) fn broker_config(&self, address: &str) -> Outcome<Config> {
+        self.server_config(address, request::GET_BROKER_CONFIG, &[])
+    }
+
+    /// Sets one key of a broker or a NameServer, and returns its remark. An unknown key is an error.
+    pub(crate) fn set_config(&self, address: &str, code: i32, key: &str, value: &str) -> Outcome<Option<String>> {
+        let body = properties::write(&mut vec![(key.to_owned(), value.to_owned())]);
+        match self.ok(address, code, &[], body.as_bytes())?.remark {
+            Some(remark) if remark.contains(UNKNOWN) => Err(format!("{address}: {remark}").into()),
+            remark => Ok(remark),
+        }
+    }
+
+    pub(crate) fn server_config(&self, address: &str, code: i32, fields: &Fields<'_>) -> Outcome<Config> {
+        let body = self.ok(address, code, fields, b"")?.body;
         let pairs = properties::parse(&String::from_utf8_lossy(&body)).map_err(|why| format!("{address}: {why}"))?;
         Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
     }
@@ -77,6 +92,7 @@ impl Cluster {
     ) -> Outcome<(Option<String>, TopicConfig)> {
         let (config, resets) = combine(edit, self.topic_config(address, edit.name), new_topic(edit.name))?;
         let filter_type = json!(config.topic_filter_type);
+        let attributes = edit.attributes.map(|text| Vec::from_iter(typed::items(text)).join(","));
         let header = CreateTopic {
             topic: edit.name,
             default_topic: Some(names::AUTO_CREATE_TOPIC),
@@ -86,7 +102,7 @@ impl Cluster {
             topic_filter_type: filter_type.as_str().unwrap_or_default(),
             topic_sys_flag: config.topic_sys_flag,
             order: config.order,
-            attributes: edit.attributes,
+            attributes: attributes.as_deref(),
             force: false,
         };
         let remark = self.ok(address, request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"")?.remark;
@@ -122,7 +138,7 @@ impl Cluster {
         let changes = edit
             .attributes
             .iter()
-            .flat_map(|text| text.split(','))
+            .flat_map(|text| typed::items(text))
             .map(|change| change.split_once('=').unwrap_or((change, "")));
         config.attributes = changes.map(|(name, value)| (name.trim().to_owned(), value.to_owned())).collect();
         let remark =

@@ -2,7 +2,8 @@
 
 import os
 
-from support import console_url
+from playwright.sync_api import expect
+from support import WORK, console_url
 
 MARKUP = "<img/src=x/onerror=window.hit=1>"
 
@@ -22,3 +23,27 @@ def tile(page, name):
 
 def row(page, name):
     return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+
+
+def press(scope, name):
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def dialog(page):
+    return page.locator("dialog[open]").last
+
+
+def status(page):
+    return page.get_by_role("status").first
+
+
+def log_in(page, password=None, user="admin"):
+    page.locator("#account").click()
+    dialog(page).get_by_label("User").fill(user)
+    dialog(page).get_by_label("Password").fill(password or (WORK / "store/config/consolePassword").read_text().strip())
+    press(dialog(page), "Log in")
+    expect(page.locator("#account")).to_have_text(f"Log out {user}")
+
+
+def assert_no_markup(page):
+    assert page.locator("main img, dialog img").count() == 0 and page.evaluate("window.hit") is None

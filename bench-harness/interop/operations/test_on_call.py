@@ -3,39 +3,15 @@
 import json
 import re
 
-from pages import MARKUP, picture, row, tile, visit
+from pages import MARKUP, assert_no_markup, dialog, log_in, picture, press, row, status, tile, visit
 from playwright.sync_api import expect
-from support import REPO, WORK, admin, create, produce, run, stream, text, until
-
-
-def press(scope, name):
-    scope.get_by_role("button", name=name, exact=True).click()
-
-
-def dialog(page):
-    return page.locator("dialog[open]").last
-
-
-def status(page):
-    return page.get_by_role("status").first
-
-
-def log_in(page, password=None, user="admin"):
-    page.locator("#account").click()
-    dialog(page).get_by_label("User").fill(user)
-    dialog(page).get_by_label("Password").fill(password or (WORK / "store/config/consolePassword").read_text().strip())
-    press(dialog(page), "Log in")
-    expect(page.locator("#account")).to_have_text(f"Log out {user}")
+from support import REPO, admin, create, produce, run, stream, text, until
 
 
 def download(page, scope, name):
     with page.expect_download() as started:
         press(scope, name)
     return started.value.path()
-
-
-def assert_no_markup(page):
-    assert page.locator("main img, dialog img").count() == 0 and page.evaluate("window.hit") is None
 
 
 def test_too_few_replicas_and_a_dead_master_lead_the_first_page(page, servers):
@@ -131,8 +107,7 @@ def test_messages_are_paged_searched_followed_and_viewed(page):
     page.get_by_label("SQL92").fill("region = 'eu'")
     press(page, "Search")
     shown = page.locator("#message pre")
-    expect(shown).to_have_text(body)
-    page.get_by_label("View").select_option("JSON")
+    expect(page.get_by_label("View")).to_have_value("json")
     assert shown.inner_text() == f'{{\n  "id": 12345678901234567890,\n  "note": "{MARKUP}"\n}}'
     picture(page, "search")
     assert_no_markup(page)

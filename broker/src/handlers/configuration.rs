@@ -16,7 +16,7 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::settings::key::Keeps;
+use uringmq_proto::settings::key::{Keeps, Key};
 use uringmq_proto::settings::listed::{Listed, Settings};
 use uringmq_proto::settings::update::{self, Pending, Update};
 use uringmq_proto::{fastjson, properties};
@@ -210,7 +210,7 @@ fn refused_update(e: UpdateError) -> BrokerError {
 }
 
 /// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values. The UringMQ-only field `withSources=true` adds
-/// a line `KEY.source` for each honoured key.
+/// a line `KEY.source` for each honoured key. With it, `withDescriptions=true` adds the lines of [`describe`].
 pub fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if req.cmd.ext.get(report::FIELD) == Some("true") {
         return Ok(report::respond(shard).into());
@@ -229,8 +229,23 @@ pub fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     }
     let mut rows = Vec::from_iter(config.values(shard.shards.into()));
     let honoured = BrokerConfig::keys().iter().filter(|key| key.effect != Effect::Inert);
+    if req.cmd.ext.get("withDescriptions") == Some("true") {
+        rows.extend(honoured.clone().flat_map(|key| describe(&config, key)));
+    }
     rows.extend(honoured.map(|key| (format!("{}.source", key.name), config.source_of(key.name))));
     Ok(response.body(properties::write(&mut rows).into_bytes()).into())
+}
+
+/// The lines that say how a key can be changed, which values it takes, and what it means.
+fn describe(config: &BrokerConfig, key: &Key) -> [(String, String); 3] {
+    let change = match key.effect {
+        _ if update::is_file_only(config, key) || config.node_keys.contains(&key.name) => "file",
+        Effect::AtOnce if key.keeps.is_some() => "group",
+        Effect::AtOnce => "live",
+        Effect::Restart | Effect::Inert => "restart",
+    };
+    [("change", change.to_owned()), ("values", key.values()), ("description", key.description.to_owned())]
+        .map(|(suffix, text)| (format!("{}.{suffix}", key.name), text))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub fn is_secret(key: &str) -> bool {
 }
 
 /// Returns the value for display, masked if it is a secret.
-pub(super) fn shown<'a>(key: &str, value: &'a str) -> &'a str {
+pub fn shown<'a>(key: &str, value: &'a str) -> &'a str {
     // Search the value for `"password"`, because the JSON of `socksProxyConfig` may hold one.
     let is_in_value = value.contains("\"password\"") || is_url_with_secret(key, value);
     if !value.is_empty() && (is_secret(key) || is_in_value) { HIDDEN } else { value }

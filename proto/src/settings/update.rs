@@ -1,5 +1,5 @@
 //! Updates the configuration of a running server. A request is applied completely or not at all.
-use super::key::{Effect, names_path};
+use super::key::{Effect, Key, names_path};
 use super::listed::{IS_GUARDED, NAMES_A_PATH, Settings, UpdateError};
 use super::reader::{not_honoured, with_cause};
 use super::{doubt, environment, file, readable, security, unmet};
@@ -36,8 +36,7 @@ impl<C: Settings> Update<C> {
     /// Applies the properties text of a request.
     pub fn of_request(running: &C, pending: &Pending, text: &str) -> Result<Self, UpdateError> {
         let pairs = properties::parse(text).map_err(|_| UpdateError::Syntax)?;
-        let listed = |key: &str| running.black_list().split([';', ',']).any(|item| item.trim() == key);
-        if pairs.iter().any(|pair| C::NEVER_UPDATED.contains(&pair.key.as_str()) || listed(&pair.key)) {
+        if pairs.iter().any(|pair| is_black_listed(running, &pair.key)) {
             return Err(UpdateError::BlackList);
         }
         let values = running.values(1);
@@ -159,6 +158,15 @@ impl Changes {
         );
         Response { remark: (!self.notes.is_empty()).then(|| self.notes.join("; ").into()), ..Response::ok() }
     }
+}
+
+fn is_black_listed<C: Settings>(running: &C, key: &str) -> bool {
+    C::NEVER_UPDATED.contains(&key) || running.black_list().split([';', ',']).any(|item| item.trim() == key)
+}
+
+/// Whether a request to change this key is refused, whatever the new value.
+pub fn is_file_only<C: Settings>(running: &C, key: &Key) -> bool {
+    key.is_guarded || names_path(key.name) || is_black_listed(running, key.name)
 }
 
 /// Whether the store keeps this key's value, so that it outlasts a restart with any file and environment.

@@ -1,0 +1,124 @@
+//! A topic's size and producers. Brokers record neither, so both come from samples.
+use super::reader::PULLED_MAX;
+use super::{Broker, Cluster, Outcome};
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+use uringmq_proto::body::stats::{ProducerTable, QueryConsumeQueueBody, TopicStatsTable};
+use uringmq_proto::codes::request;
+use uringmq_proto::headers::topic::QueryConsumeQueue;
+
+/// The number of queues that are sampled on each broker.
+const QUEUES_MAX: usize = 16;
+/// The number of consume queue entries that are sampled in each queue.
+const ENTRIES_MAX: i64 = 256;
+/// The producer group that every Java client registers for its own use.
+const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Size {
+    messages: i64,
+    /// The bytes of the records. `None` if there are messages, but none is on the broker's disk.
+    bytes: Option<i64>,
+    is_estimate: bool,
+}
+
+/// The sampled messages of one connected client, or of one host's other connections.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Producer {
+    host: String,
+    client: Option<String>,
+    language: Option<String>,
+    groups: BTreeSet<String>,
+    messages: u64,
+    last_time: i64,
+}
+
+/// Producers by host and client id.
+pub(crate) type Producers = BTreeMap<(IpAddr, Option<String>), Producer>;
+
+impl Cluster {
+    /// Returns the id and the offsets of each queue that has messages, the most recently written first.
+    fn filled_queues(&self, broker: &Broker, topic: &str) -> Outcome<Vec<(i32, Range<i64>)>> {
+        let ext = super::no_aliases(vec![("topic", topic.into())]);
+        let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
+        let mut rows = Vec::from_iter(stats.offset_table.iter().filter(|(_, row)| row.min_offset < row.max_offset));
+        rows.sort_by_key(|(_, row)| Reverse(row.last_update_timestamp));
+        Ok(rows.into_iter().map(|(queue, row)| (queue.queue_id, row.min_offset..row.max_offset)).collect())
+    }
+
+    /// Extrapolates from the newest consume queue entries, and reads no message.
+    pub(crate) fn topic_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
+        let mut queues = self.filled_queues(broker, topic)?;
+        queues.sort_by_key(|(_, offsets)| Reverse(offsets.end - offsets.start));
+        let messages: i64 = queues.iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
+        let mut sampled = 0;
+        let mut covered_messages = 0.0;
+        let mut covered_bytes = 0.0;
+        for (queue_id, offsets) in queues.into_iter().take(QUEUES_MAX) {
+            let length = offsets.end - offsets.start;
+            let count = length.min(ENTRIES_MAX);
+            let header = QueryConsumeQueue {
+                topic,
+                queue_id,
+                index: offsets.end - count,
+                count: count as i32,
+                consumer_group: None,
+            };
+            let response = self.ok(&broker.address, request::QUERY_CONSUME_QUEUE, &header.ext(), b"")?;
+            // There is no body if the entries have left the disk.
+            if !response.body.is_empty() {
+                let entries = super::parse::<QueryConsumeQueueBody>(&response)?.queue_data;
+                let bytes: f64 = entries.iter().map(|entry| f64::from(entry.physic_size)).sum();
+                sampled += count;
+                covered_messages += length as f64;
+                covered_bytes += bytes * length as f64 / count as f64;
+            }
+        }
+        let bytes = (covered_bytes * messages as f64 / f64::max(covered_messages, 1.0)).round() as i64;
+        Ok(Size { messages, bytes: (sampled > 0 || messages == 0).then_some(bytes), is_estimate: sampled < messages })
+    }
+
+    /// Adds the senders of the newest messages on one broker. A sender that is still connected is found by its address.
+    pub(crate) fn add_producers(&self, broker: &Broker, topic: &str, all: &mut Producers) -> Outcome<()> {
+        let mut sent = Vec::new();
+        for (queue, offsets) in self.filled_queues(broker, topic)?.into_iter().take(QUEUES_MAX) {
+            let mut next = offsets.start.max(offsets.end - i64::from(PULLED_MAX));
+            while next < offsets.end {
+                let pulled = self.pull_any(broker, (topic, queue), next, PULLED_MAX)?;
+                sent.extend(pulled.messages.iter().map(|message| (message.born_host, message.stored_ms)));
+                next = if pulled.next > next { pulled.next } else { offsets.end };
+            }
+        }
+        let table = self.get(&broker.address, request::GET_ALL_PRODUCER_INFO, &[]).unwrap_or_else(|failure| {
+            self.warn(format!("the connected producers could not be read: {}", failure.text));
+            ProducerTable::default()
+        });
+        let mut connected: BTreeMap<SocketAddr, Vec<_>> = BTreeMap::new();
+        for (group, members) in &table.data {
+            for member in members {
+                if let Ok(address) = member.remote_ip.trim_start_matches('/').parse() {
+                    connected.entry(address).or_default().push((group, member));
+                }
+            }
+        }
+        for (address, stored_ms) in sent {
+            let memberships = connected.get(&address).map(Vec::as_slice).unwrap_or_default();
+            let client = memberships.first().map(|(_, member)| member.client_id.clone());
+            let row = all.entry((address.ip(), client.clone())).or_insert_with(|| Producer {
+                host: address.ip().to_string(),
+                client,
+                language: memberships.first().map(|(_, member)| member.language.clone()),
+                groups: memberships.iter().map(|(group, _)| (*group).clone()).filter(|it| it != INNER_GROUP).collect(),
+                ..Producer::default()
+            });
+            row.messages += 1;
+            row.last_time = row.last_time.max(stored_ms);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! The requests that read and change the users and policies of ACL 2.0.
+use super::changes::{self, Changed};
+use super::{Broker, Cluster, Outcome, parse};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use uringmq_monitor::report::Scope;
+use uringmq_proto::codes::request;
+use uringmq_proto::command::Value;
+use uringmq_proto::typed;
+use uringmq_security::acl::wire::AclInfo;
+
+/// Request header fields. A field whose value is `None` is not sent.
+pub(crate) type OptionalFields<'a> = [(&'a str, Option<&'a str>)];
+
+fn present<'a>(fields: &OptionalFields<'a>) -> Vec<(&'a str, Value<'a>)> {
+    fields.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect()
+}
+
+/// A user as the broker returned it, with the field order preserved.
+pub(crate) type User = serde_json::Map<String, serde_json::Value>;
+
+/// A new user, or the changes to one.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UserBody<'a> {
+    pub username: &'a str,
+    pub password: Option<&'a str>,
+    pub user_type: Option<&'a str>,
+    pub user_status: Option<&'a str>,
+}
+
+/// One policy entry for each of `resources`. The lists are as the operator typed them.
+pub(crate) struct Entries<'a> {
+    pub subject: &'a str,
+    pub policy_type: Option<&'a str>,
+    pub resources: &'a str,
+    pub actions: &'a str,
+    pub source_ips: Option<&'a str>,
+    pub decision: &'a str,
+}
+
+/// A request that changes a user or a policy.
+pub(crate) struct Change<'a> {
+    code: i32,
+    fields: Vec<(&'a str, Value<'a>)>,
+    body: String,
+}
+
+impl<'a> Change<'a> {
+    /// `code` is `AUTH_CREATE_USER` or `AUTH_UPDATE_USER`.
+    pub fn put_user(code: i32, user: &UserBody<'a>) -> Self {
+        Change { code, fields: vec![("username", user.username.into())], body: json!(user).to_string() }
+    }
+
+    pub fn delete_user(name: &'a str) -> Self {
+        Change { code: request::AUTH_DELETE_USER, fields: vec![("username", name.into())], body: String::new() }
+    }
+
+    /// `code` is `AUTH_CREATE_ACL` or `AUTH_UPDATE_ACL`. Both replace the entries that the resources have.
+    pub fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
+        let list = |name: &str, text: &'a str| typed::list(text).map_err(|why| format!("{name} is '{text}'; {why}"));
+        let actions = list("actions", given.actions)?;
+        let sources = given.source_ips.filter(|text| !text.trim().is_empty());
+        let sources = sources.map(|text| list("sourceIp", text)).transpose()?.unwrap_or_default();
+        let entries = list("resources", given.resources)?.into_iter().map(
+            |resource| json!({"resource": resource, "actions": actions, "sourceIps": sources, "decision": given.decision}),
+        );
+        let mut policy = json!({"entries": Vec::from_iter(entries)});
+        if let Some(policy_type) = given.policy_type {
+            policy["policyType"] = policy_type.into();
+        }
+        let body = json!({"subject": given.subject, "policies": [policy]}).to_string();
+        Ok(Change { code, fields: vec![("subject", given.subject.into())], body })
+    }
+
+    /// Deletes the entries for one resource, or else all of the subject's entries.
+    pub fn delete_entries(subject: &'a str, policy_type: Option<&'a str>, resource: Option<&'a str>) -> Self {
+        let fields = present(&[("subject", Some(subject)), ("policyType", policy_type), ("resource", resource)]);
+        Change { code: request::AUTH_DELETE_ACL, fields, body: String::new() }
+    }
+}
+
+impl Cluster {
+    /// Sends a change to the masters, and also to the Apache slaves among `replicas`, which do not replicate their
+    /// master's users.
+    pub(crate) fn change_users(
+        &self,
+        masters: Vec<Broker>,
+        replicas: Vec<Broker>,
+        change: &Change<'_>,
+    ) -> Outcome<Vec<Changed>> {
+        let is_apache = |broker: &Broker| self.report(broker, &Scope::Node).is_ok_and(|it| it.node.now_time.is_none());
+        let slaves = replicas.into_iter().filter(|broker| broker.id != 0 && is_apache(broker));
+        changes::each(&Vec::from_iter(masters.into_iter().chain(slaves)), |address| {
+            Ok(self.ok(address, change.code, &change.fields, change.body.as_bytes())?.remark)
+        })
+    }
+
+    /// Returns `None` if the broker finds nothing.
+    pub(crate) fn query_users<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        code: i32,
+        fields: &OptionalFields<'_>,
+    ) -> Outcome<Option<T>> {
+        let response = self.ok(address, code, &present(fields), b"")?;
+        if response.body.is_empty() { Ok(None) } else { parse(&response) }
+    }
+
+    /// Lists the users whose names contain `filter`, without their passwords.
+    pub(crate) fn list_users(&self, address: &str, filter: Option<&str>) -> Outcome<Vec<User>> {
+        let mut users: Vec<User> =
+            self.query_users(address, request::AUTH_LIST_USER, &[("filter", filter)])?.unwrap_or_default();
+        for user in &mut users {
+            user.shift_remove("password");
+        }
+        Ok(users)
+    }
+
+    /// Lists the policy entries whose subject and resource contain the given texts.
+    pub(crate) fn list_entries(
+        &self,
+        address: &str,
+        subject: Option<&str>,
+        resource: Option<&str>,
+    ) -> Outcome<Vec<EntryRow>> {
+        let fields = [("subjectFilter", subject), ("resourceFilter", resource)];
+        let acls: Vec<AclInfo> = self.query_users(address, request::AUTH_LIST_ACL, &fields)?.unwrap_or_default();
+        Ok(acls.into_iter().flat_map(entry_rows).collect())
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EntryRow {
+    subject: Option<String>,
+    policy_type: Option<String>,
+    resource: Option<String>,
+    actions: Option<Vec<String>>,
+    source_ips: Option<Vec<String>>,
+    decision: Option<String>,
+}
+
+pub(crate) fn entry_rows(acl: AclInfo) -> Vec<EntryRow> {
+    let mut rows = Vec::new();
+    for policy in acl.policies.unwrap_or_default() {
+        rows.extend(policy.entries.into_iter().flatten().map(|entry| EntryRow {
+            subject: acl.subject.clone(),
+            policy_type: policy.policy_type.clone(),
+            resource: entry.resource,
+            actions: entry.actions,
+            source_ips: entry.source_ips,
+            decision: entry.decision,
+        }));
+    }
+    rows
+}

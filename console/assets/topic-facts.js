@@ -1,0 +1,88 @@
+// A topic's type, size, retention and producers.
+import { COLUMN } from "./cluster.js";
+import { bytes, count, time } from "./format.js";
+import { t } from "./i18n.js";
+import { panel, unread } from "./panel.js";
+import { actions, button, card, el, note } from "./parts.js";
+import { table } from "./table.js";
+
+/** @param {number} value */
+const hours = (value) =>
+  value >= 48 && value % 24 === 0 ? t("{} days", count(value / 24)) : t("{} hours", count(value));
+
+/** @param {Row} row */
+const isCompacted = (row) => row.attributes?.["cleanup.policy"] === "COMPACTION";
+
+/** @type {Show} */
+function size({ error, bytes: total, isEstimate }) {
+  if (error) return unread(error);
+  if (total === null) return t("unknown: no message is on the disk");
+  return isEstimate ? t("about {}", bytes(total)) : bytes(total);
+}
+
+/** @type {Show} */
+function onDisk({ error, diskHours, logBytesMax, deletesWhenFull }, row) {
+  if (isCompacted(row)) return t("the newest message of each key");
+  if (error) return unread(error);
+  const limits = [
+    logBytesMax > 0 && t("less if the log exceeds {}", bytes(logBytesMax)),
+    deletesWhenFull && t("less if the disk fills"),
+  ];
+  return el(
+    "div",
+    {},
+    hours(diskHours),
+    limits.map((text) => text && el("div", { className: "muted" }, text)),
+  );
+}
+
+/** @type {Show} */
+function inTier({ error, tierHours }, row) {
+  if (error) return t("unknown");
+  if (tierHours === null) return t("no tier");
+  const own = Number(row.attributes?.["reserve.time"] ?? -1);
+  if (isCompacted(row) && own !== 0) return t("only for a restore");
+  const kept = own < 0 ? tierHours : own;
+  return kept === 0 ? t("not uploaded") : hours(kept);
+}
+
+/** @type {Column[]} */
+const STORAGE = [
+  COLUMN.broker,
+  [t("Message type"), "type"],
+  [t("Size"), "size", size],
+  [t("Kept on disk"), "retention", onDisk],
+  [t("Kept in the tier"), "retention", inTier],
+];
+
+/** @param {string} name */
+export function storageCard(name) {
+  /** @param {Row} row */
+  const withType = (row) => ({ ...row, type: row.attributes?.["message.type"] ?? "NORMAL" });
+  const content = panel("topic-storage", { name }, (rows) => [table(STORAGE, "", rows.map(withType))]);
+  content.load();
+  return Object.assign(card(t("Type, size and retention"), content), { id: "storage", load: content.load });
+}
+
+/** @type {Column[]} */
+const PRODUCERS = [
+  [t("Address"), "host"],
+  [t("Connected client"), "client"],
+  [t("Its producer groups"), "groups", (names) => names.join(", ") || "–"],
+  [t("Language"), "language"],
+  [t("Messages in the sample"), "messages", count],
+  [t("Last message"), "lastTime", time],
+];
+
+/**
+ * The search waits for a click, because it reads messages, which count as delivered.
+ * @param {string} name
+ */
+export function producersCard(name) {
+  const content = panel("producers", { name }, (rows) => [table(PRODUCERS, t("The topic has no messages."), rows)]);
+  content.append(actions(button(t("Find producers"), content.load)));
+  const method = note(
+    t("The senders of a sample of the newest messages. A producer that seldom sends may be missing."),
+  );
+  return Object.assign(card(t("Producers"), method, content), { id: "producers" });
+}
