@@ -177,6 +177,8 @@ pub mod request {
         AUTH_GET_ACL = 3009,
         AUTH_LIST_ACL = 3010,
         SWITCH_TIMER_ENGINE = 5001,
+        DELETE_TOPIC_IN_BROKER_LIST = 5002,
+        DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
         GET_BROKER_REPORT = 31000, // UringMQ only
         FOLLOW_STATE_LOG = 31001, // UringMQ only
         FORWARD_FOR_CLIENT = 31002, // UringMQ only

@@ -4,16 +4,21 @@
 use super::judge::{Judge, Verdict};
 use crate::base::error::BrokerError;
 use serde::de::DeserializeOwned;
-use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
+use uringmq_monitor::report::ACCEPTS_RESTRICTED;
+use uringmq_proto::body::group::{DeleteGroupList, SubscriptionGroupConfig, SubscriptionGroupList};
 use uringmq_proto::body::heartbeat::{CheckClientRequest, HeartbeatData};
 use uringmq_proto::body::lite::SubscriptionChanges;
 use uringmq_proto::body::lock::LockBatchRequest;
 use uringmq_proto::body::pop::{BatchAckRequest, QueryAssignmentRequest, SetMessageRequestMode};
+use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::CreateTopicList;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
-use uringmq_proto::headers::HeaderError;
+use uringmq_proto::headers::admin::GetBrokerReport;
+use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::headers::{Header, HeaderError};
+use uringmq_proto::names::{self, TOOLS_CONSUMER};
 use uringmq_security::acl::Actions as A;
 
 pub struct Rule {
@@ -74,6 +79,39 @@ fn consume(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
     j.messages(Some(group), field(cmd, "topic")?, A::SUB)
 }
 
+/// A pull as `TOOLS_CONSUMER` that neither commits nor waits only browses, so it needs the rights of a query by key. A
+/// pull of a light queue does not count, because it creates the queue.
+fn pull(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
+    if field(cmd, "consumerGroup")? == TOOLS_CONSUMER && !j.denies_group_by_name(TOOLS_CONSUMER, A::SUB) {
+        let h = PullMessage::decode(cmd)?;
+        if h.sys_flag == pull_flag::SUBSCRIPTION && h.lite_topic.is_none() && !names::is_light_queue(h.topic) {
+            return consume(j, cmd).or_else(|_| (QUERY.check)(j, cmd));
+        }
+    }
+    consume(j, cmd)
+}
+
+/// The handler removes the rows that the user has no rights on.
+fn report(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
+    let Err(refusal) = j.inspection() else { return Ok(()) };
+    let h = GetBrokerReport::decode(cmd)?;
+    if h.node_only || cmd.ext.get(ACCEPTS_RESTRICTED) != Some("true") {
+        return Err(refusal);
+    }
+    h.consumer_group.map_or(Ok(()), |group| j.group(group, A::SUB | A::GET))?;
+    h.topic.map_or(Ok(()), |topic| j.topic(topic, A::SUB | A::GET))
+}
+
+fn statistics(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
+    let Err(refusal) = j.inspection() else { return Ok(()) };
+    let key = field(cmd, "statsKey")?;
+    match (field(cmd, "statsName")?.split('_').next(), names::split_topic_group(key)) {
+        (Some("TOPIC"), _) => j.topic(key, A::SUB | A::GET),
+        (Some("GROUP" | "SNDBCK"), Some((topic, group))) => j.both(group, topic, A::SUB | A::GET),
+        _ => Err(refusal),
+    }
+}
+
 fn pop(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
     consume(j, cmd)?;
     j.pop_retries(field(cmd, "consumerGroup")?, field(cmd, "topic")?)
@@ -91,12 +129,15 @@ pub const REPLY: Rule = rule("Pub on the topic and on the cluster's reply topic"
 pub const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
 pub const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
 pub const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
-    j.topic(optional(cmd, "topic").unwrap_or(uringmq_proto::names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
+    j.topic(optional(cmd, "topic").unwrap_or(names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
 })
 .change();
 
 // Rules for consumers' requests.
 pub const RECEIVE: Rule = rule("Sub on group and topic", consume).with_deferred_deliveries();
+pub(crate) const PULL: Rule =
+    rule("Sub on group and topic; Sub or Get on the topic to browse as `TOOLS_CONSUMER`", pull)
+        .with_deferred_deliveries();
 pub const POP: Rule = rule("Sub on group and topic", pop).with_deferred_deliveries();
 pub const CONSUME: Rule = rule("Sub on group and topic", pop);
 pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
@@ -160,11 +201,17 @@ pub const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
 })
 .change();
 pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE)).change();
+pub(crate) const DELETE_TOPICS: Rule = rule("Delete on each topic", |j, cmd| {
+    body::<TopicList>(cmd)?.topic_list.iter().try_for_each(|topic| j.topic(topic, A::DELETE))
+})
+.change();
 
 // Rules for consumer group administration.
 pub const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
 pub const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
 pub const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
+pub(crate) const GET_SUBSCRIPTION: Rule =
+    rule("Sub or Get on group and topic", |j, cmd| both(j, cmd, "group", A::SUB | A::GET));
 pub const GET_POLLING: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::GET));
 pub const GET_PROGRESS: Rule = rule("Get on the group and each topic that is named", |j, cmd| {
     let group = field(cmd, "consumerGroup")?;
@@ -198,13 +245,20 @@ pub const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
 .change();
 pub const DELETE_GROUP: Rule =
     rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE)).change();
+pub(crate) const DELETE_GROUPS: Rule = rule("Delete on each group", |j, cmd| {
+    body::<DeleteGroupList>(cmd)?.group_name_list.iter().try_for_each(|group| j.group(group, A::DELETE))
+})
+.change();
 pub(crate) const GET_REDRIVEN: Rule =
     rule("Sub or Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB | A::GET));
 pub(crate) const MARK_REDRIVEN: Rule =
     rule("Sub on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB)).change();
 
 // Rules for broker and cluster administration.
-pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.cluster(A::GET | A::LIST));
+pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.inspection());
+pub(crate) const REPORT: Rule = rule("Get or List on the cluster, or Sub or Get on each topic and group shown", report);
+pub(crate) const STATISTICS: Rule =
+    rule("Get or List on the cluster, or Sub or Get on the key's topic and group", statistics);
 pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE)).change();
 /// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay
 /// them.

@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
-use uringmq_proto::body::group::{GroupForbiddenBody, SubscriptionGroupConfig, SubscriptionGroupList};
+use uringmq_proto::body::group::{DeleteGroupList, GroupForbiddenBody, SubscriptionGroupConfig, SubscriptionGroupList};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
@@ -71,11 +71,27 @@ async fn create_all(
 /// Handles `DELETE_SUBSCRIPTIONGROUP`. Succeeds even if the group does not exist.
 pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeleteSubscriptionGroup::decode(req.cmd)?;
-    let existed = lifecycle::delete_group(shard, h.group_name, h.clean_offset).await;
-    if existed.map_err(|e| control::confirm::unsaved(shard, e))? {
-        info!(group = h.group_name, by = %req.origin.peer, "group deleted");
+    delete_one(shard, req, h.group_name, h.clean_offset).await?;
+    Ok(Response::ok())
+}
+
+/// Handles `DELETE_SUBSCRIPTION_GROUP_LIST`. If one name is blank, nothing is deleted.
+pub(crate) async fn delete_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let list: DeleteGroupList = body(req)?;
+    lifecycle::check_list("group name", &list.group_name_list)?;
+    for name in &list.group_name_list {
+        lifecycle::pause_in_list(shard).await?;
+        delete_one(shard, req, name, list.clean_offset).await?;
     }
     Ok(Response::ok())
+}
+
+async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str, with_offsets: bool) -> Result<(), BrokerError> {
+    let existed = lifecycle::delete_group(shard, name, with_offsets).await;
+    if existed.map_err(|e| control::confirm::unsaved(shard, e))? {
+        info!(group = name, by = %req.origin.peer, "group deleted");
+    }
+    Ok(())
 }
 
 /// Handles `GET_SUBSCRIPTIONGROUP_CONFIG`. Creates the group if auto-creation allows it.

@@ -19,12 +19,33 @@ use crate::shard::Shard;
 use crate::shard::queue_info::groups_of_topic;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
 /// The reset timestamp that means the end of the queue.
 const END: i64 = -1;
+/// The most names in one request that deletes a list.
+const LISTED_MAX: usize = 10_000;
+
+/// Checks the names in a request that deletes a list. `what` names one of them, as in Apache's remarks.
+pub(super) fn check_list(what: &str, listed: &[String]) -> Result<(), BrokerError> {
+    let problem = match listed.len() {
+        0 => "list is blank".to_owned(),
+        count if count > LISTED_MAX => format!("list has {count} names, limit {LISTED_MAX}"),
+        _ if listed.iter().any(|name| name.trim().is_empty()) => "is blank".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(BrokerError::refused(code::INVALID_PARAMETER, format!("The specified {what} {problem}.")))
+}
+
+/// Lets other work run before the next deletion of a list. Fails if the broker is stopping.
+pub(super) async fn pause_in_list(shard: &Shard) -> Result<(), BrokerError> {
+    yield_to_io().await;
+    if shard.stopping.is_closed() { Err(stopping().into()) } else { Ok(()) }
+}
 
 /// Deletes a topic with its lite topics and POP retries. Returns the names of the deleted topics.
 pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Arc<str>>, BrokerError> {

@@ -96,14 +96,33 @@ pub(super) async fn create_all(
 /// shard has the topic's queues, held pulls or offsets, so that a recreated topic starts at offset 0.
 pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
-    let control = shard.get::<Control>();
-    let config = shard.config();
-    control.topics.borrow().check_delete(h.topic, control::policy(&config)).map_err(refused)?;
-    let gone = lifecycle::delete_topic(shard, h.topic).await.map_err(|e| control::confirm::unsaved(shard, e))?;
+    check_delete(shard, h.topic)?;
+    delete_one(shard, req, h.topic).await?;
+    Ok(Response::ok())
+}
+
+/// Handles `DELETE_TOPIC_IN_BROKER_LIST`. If one name is invalid, nothing is deleted.
+pub(crate) async fn delete_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let list: TopicList = body(req)?;
+    lifecycle::check_list("topic", &list.topic_list)?;
+    list.topic_list.iter().try_for_each(|name| check_delete(shard, name))?;
+    for name in &list.topic_list {
+        lifecycle::pause_in_list(shard).await?;
+        delete_one(shard, req, name).await?;
+    }
+    Ok(Response::ok())
+}
+
+fn check_delete(shard: &Shard, name: &str) -> Result<(), BrokerError> {
+    shard.get::<Control>().topics.borrow().check_delete(name, control::policy(&shard.config())).map_err(refused)
+}
+
+async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str) -> Result<(), BrokerError> {
+    let gone = lifecycle::delete_topic(shard, name).await.map_err(|e| control::confirm::unsaved(shard, e))?;
     if !gone.is_empty() {
         info!(topics = ?gone, by = %req.origin.peer, "topics deleted");
     }
-    Ok(Response::ok())
+    Ok(())
 }
 
 /// Handles `GET_TOPIC_CONFIG`.

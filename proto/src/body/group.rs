@@ -131,6 +131,16 @@ pub struct SubscriptionGroupList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
+/// Request body of `DELETE_SUBSCRIPTION_GROUP_LIST`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct DeleteGroupList {
+    #[serde(deserialize_with = "nullable")]
+    pub group_name_list: Vec<String>,
+    pub clean_offset: bool,
+}
+
 /// Response body of `UPDATE_AND_GET_GROUP_FORBIDDEN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

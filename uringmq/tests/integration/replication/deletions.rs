@@ -1,6 +1,7 @@
 //! A slave deletes what its master has deleted, and nothing else.
 use super::{POLLING, TOPIC, pulled};
 use crate::common::{Client, Pair, until};
+use uringmq_proto::codes::request::{DELETE_SUBSCRIPTION_GROUP_LIST, DELETE_TOPIC_IN_BROKER_LIST};
 
 fn lists(client: &mut Client, name: &str) -> [bool; 2] {
     [21, 201].map(|code| String::from_utf8_lossy(&client.ok(code, &[], b"").body).contains(&format!("\"{name}\"")))
@@ -84,6 +85,20 @@ fn applies_missed_deletions(name: &str, mode: &str) {
 #[test]
 fn a_slave_applies_the_deletions_and_recreations_that_it_missed() {
     applies_missed_deletions("replication-tombstones", "");
+}
+
+#[test]
+fn a_slave_applies_the_deletions_of_lists() {
+    let pair = in_sync("replication-lists", "");
+    let mut master = pair.master.client();
+    let mut slave = pair.slave.client();
+    for (cleans, left) in [(false, Some(1)), (true, None)] {
+        let groups = format!(r#"{{"groupNameList":["gone","{TOPIC}"],"cleanOffset":{cleans}}}"#);
+        master.ok(DELETE_SUBSCRIPTION_GROUP_LIST, &[], groups.as_bytes());
+        assert_eq!(master.stored_offset(TOPIC, TOPIC, 1), left);
+    }
+    master.ok(DELETE_TOPIC_IN_BROKER_LIST, &[], format!(r#"{{"topicList":["gone","{TOPIC}"]}}"#).as_bytes());
+    until("the deletions", || (["gone", TOPIC].map(|name| lists(&mut slave, name)) == [[false; 2]; 2]).then_some(()));
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod certificates;
 mod every_code;
 mod files;
 mod internal_ports;
+mod list_deletions;
 mod misread;
 mod reach;
 mod tls;
@@ -35,7 +36,7 @@ pub fn login(addr: SocketAddr, name: &str) -> Client {
 
 /// The request body for a user's ACL. Each entry is a space-separated resource, comma-separated actions, and optionally
 /// `Deny` or source addresses.
-fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
+pub fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
     let entry = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
         let sources: Vec<&str> = words[2..].iter().copied().filter(|word| *word != "Deny").collect();
