@@ -38,7 +38,7 @@ use crate::cluster::{Cluster, Failure};
 use crate::secure;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use error::{Error, Result};
-use flags::{OptionalFlag, Parsed, within};
+use flags::{OptionalFlag, Parsed, seconds};
 use options::Connection;
 use output::Output;
 use std::ffi::OsString;
@@ -78,7 +78,7 @@ struct CommonOptions {
     #[arg(global = true, long)]
     json: bool,
     /// How long to wait for each response [default: 10]
-    #[arg(global = true, long, value_name = "SECONDS", value_parser = within(1..=86_400u64))]
+    #[arg(global = true, long, value_name = "SECONDS", value_parser = seconds(1..=86_400u64))]
     timeout: Option<Parsed<u64>>,
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uringmq_proto::properties;
 use uringmq_proto::settings::ConfigValue;
+use uringmq_proto::typed::Unit;
 use uringmq_security::hosts::Hosts;
 use uringmq_security::networks::Networks;
 use uringmq_security::tls::TlsError;
@@ -40,7 +41,7 @@ struct SecureArgs {
     #[arg(long, value_name = "CIDR,CIDR", value_parser = Networks::read)]
     nodes: Option<Networks>,
     /// How long the certificates are valid
-    #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u16).range(1..=36_500))]
+    #[arg(long, default_value_t = 3650, value_parser = Unit::DAYS.within(1..=36_500u16))]
     days: u16,
 }
 

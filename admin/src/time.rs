@@ -1,6 +1,10 @@
 //! Parses and formats times for operators, in the local time zone.
-use chrono::{DateTime, Local, NaiveDateTime, TimeZone};
-use std::ops::Range;
+mod zone;
+
+pub(crate) use zone::Zone;
+
+use chrono::{DateTime, Datelike, Local, NaiveDateTime, TimeZone};
+use uringmq_proto::typed::{InputError, Unit};
 
 pub(crate) fn now_ms() -> i64 {
     Local::now().timestamp_millis()
@@ -10,6 +14,14 @@ pub(crate) fn now_ms() -> i64 {
 pub fn show(ms: i64) -> String {
     let time = Local.timestamp_millis_opt(ms).single().filter(|_| ms > 0);
     time.map_or("-".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S%.3f").to_string())
+}
+
+/// Formats a time so that its reader can notice a mistake: with the time zone, and the distance from now.
+pub(crate) fn describe(ms: i64) -> String {
+    let Some(time) = Local.timestamp_millis_opt(ms).single() else { return format!("{ms} ms after 1970") };
+    let age_ms = now_ms() - ms;
+    let direction = if age_ms < 0 { "from now" } else { "ago" };
+    format!("{} ({} {direction})", time.format("%Y-%m-%d %H:%M:%S %:z"), show_span(age_ms.abs()))
 }
 
 pub(crate) fn show_span(ms: i64) -> String {
@@ -25,36 +37,94 @@ pub(crate) fn show_span(ms: i64) -> String {
 pub(crate) const FORMS: &str = "now; a time ago, as 90m or 2d; a local time, as 2026-01-31, '2026-01-31 08:00:00' or \
                                 20260131080000; RFC 3339; or seconds or ms since 1970";
 
-const LOCAL_FORMS: [&str; 5] =
-    ["%Y-%m-%d#%H:%M:%S:%3f", "%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M", "%Y-%m-%dT%H:%M"];
-/// Numbers in this range are seconds, from 2001 on. As ms they would lie before 1974.
-const SECONDS: Range<i64> = 1_000_000_000..100_000_000_000;
+const LOCAL_FORMS: [&str; 3] = ["%Y-%m-%d %H:%M:%S:%3f", "%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
 
-/// Parses one of [`FORMS`] into ms since the epoch.
-pub(crate) fn parse(text: &str) -> Option<i64> {
+/// Why text is not a time, and what would be accepted.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum TimeError {
+    #[error("expected {FORMS}")]
+    Malformed,
+    #[error(
+        "this number has no unit; write {0}s or {0}m for a time ago, a date as 2026-01-31, 0 for the start, or now"
+    )]
+    NoUnit(u64),
+    #[error("this could be a date or seconds since 1970; write {0}00 for the date, or {0}000 for ms since 1970")]
+    DateOrSeconds(i64),
+    #[error("this has too many digits for seconds (10) or ms (13) since 1970, or for a date as 20260131080000")]
+    TooPrecise,
+    #[error("a change of the clocks skips or repeats this local time; add the offset, as in 2026-10-25T02:30:00+02:00")]
+    ClockChange,
+    #[error(transparent)]
+    Duration(InputError),
+}
+
+/// Parses one of [`FORMS`] into ms since the epoch, in this host's time zone.
+pub(crate) fn parse(text: &str) -> Result<i64, TimeError> {
+    parse_in(text, &Zone::Host)
+}
+
+/// The result is negative only for `-1`, because brokers take any negative time for the end of a queue.
+pub(crate) fn parse_in(text: &str, zone: &Zone) -> Result<i64, TimeError> {
     let text = text.trim();
-    let local = |text: &str, form: &str| {
-        let time = Local.from_local_datetime(&NaiveDateTime::parse_from_str(text, form).ok()?).earliest()?;
-        Some(time.timestamp_millis())
+    let ms = if text == "-1" {
+        return Ok(-1);
+    } else if text.eq_ignore_ascii_case("now") {
+        now_ms()
+    } else if let Ok(number) = text.parse() {
+        of_number(number, zone)?
+    } else if let Some(time) = local_time(text) {
+        zone.resolve(time).ok_or(TimeError::ClockChange)?
+    } else if let Ok(time) = text.parse::<DateTime<chrono::FixedOffset>>()
+        && time.year() >= 1000
+    {
+        time.timestamp_millis()
+    } else {
+        now_ms() - age_ms(text)?
     };
-    if let Ok(number) = text.parse::<i64>() {
-        return match text.len() {
-            // As ms, 14 digits would lie after the year 2286, so an invalid date is rejected rather than read as ms.
-            14 => local(text, "%Y%m%d%H%M%S"),
-            8 if text.starts_with("20") => local(&format!("{text}000000"), "%Y%m%d%H%M%S").or(Some(number)),
-            _ if SECONDS.contains(&number) => Some(number * 1000),
-            _ => Some(number),
-        };
+    Ok(ms.max(0))
+}
+
+fn of_number(number: i64, zone: &Zone) -> Result<i64, TimeError> {
+    let digits = number.to_string();
+    let is_this_century = digits.starts_with("20");
+    let date = NaiveDateTime::parse_from_str(&format!("{digits:0<14}"), "%Y%m%d%H%M%S").ok();
+    let as_date = || zone.resolve(date.ok_or(TimeError::Malformed)?).ok_or(TimeError::ClockChange);
+    match digits.len() {
+        _ if number < 0 => Err(TimeError::NoUnit(number.unsigned_abs())),
+        // Scripts pass 0 or 1 for the start.
+        _ if number <= 1 => Ok(number),
+        // As ms, these would lie before 1977 or after 2286.
+        8 | 12 if is_this_century => as_date(),
+        14 => as_date(),
+        ..10 => Err(TimeError::NoUnit(number.unsigned_abs())),
+        10 if is_this_century && date.is_some() && number * 1000 > now_ms() => Err(TimeError::DateOrSeconds(number)),
+        10 | 11 => Ok(number * 1000),
+        // These are microseconds, nanoseconds or a date with ms. Numbers such as `Long.MAX_VALUE` mean "no limit".
+        15.. if digits.starts_with(['1', '2']) => Err(TimeError::TooPrecise),
+        _ => Ok(number),
     }
-    let ago = || {
-        let duration = humantime::parse_duration(text.strip_suffix(" ago").unwrap_or(text).trim_start_matches('-'));
-        Some((now_ms() - i64::try_from(duration.ok()?.as_millis()).ok()?).max(0))
-    };
-    (LOCAL_FORMS.iter().find_map(|form| local(text, form)))
-        .or_else(|| local(&format!("{text} 00:00"), "%Y-%m-%d %H:%M"))
-        .or_else(|| DateTime::parse_from_rfc3339(text).ok().map(|time| time.timestamp_millis()))
-        .or_else(ago)
-        .or_else(|| (text == "now").then(now_ms))
+}
+
+fn local_time(text: &str) -> Option<NaiveDateTime> {
+    let mut text = text.replace(['#', 'T'], " ").replace('/', "-");
+    if !text.contains(' ') {
+        text.push_str(" 00:00");
+    }
+    let time = LOCAL_FORMS.iter().find_map(|form| NaiveDateTime::parse_from_str(&text, form).ok());
+    // In 01/02/26, any of the numbers could be the year.
+    time.filter(|time| time.year() >= 1000)
+}
+
+fn age_ms(text: &str) -> Result<i64, TimeError> {
+    let duration = text.strip_suffix(" ago").unwrap_or(text).trim_start_matches('-');
+    if !duration.ends_with(char::is_alphabetic) {
+        return Err(TimeError::Malformed);
+    }
+    match Unit::MILLISECONDS.fractional(duration, &(0.0..=1e18)) {
+        Ok(ms) => Ok(ms as i64),
+        Err(error @ InputError::MinutesOrMonths(_)) => Err(TimeError::Duration(error)),
+        Err(_) => Err(TimeError::Malformed),
+    }
 }
 
 #[cfg(test)]
@@ -65,17 +135,32 @@ mod tests {
     fn a_time_that_is_shown_can_be_typed() {
         let ms = parse("2026-01-15#04:05:06:789").unwrap();
         assert_eq!(show(ms), "2026-01-15 04:05:06.789");
-        assert_eq!([parse(&show(ms)), parse(&ms.to_string()), parse("yesterday")], [Some(ms), Some(ms), None]);
+        assert_eq!(
+            [parse(&show(ms)), parse(&ms.to_string()), parse("yesterday")],
+            [Ok(ms), Ok(ms), Err(TimeError::Malformed)]
+        );
     }
 
     #[test]
     fn every_form_of_a_time_means_the_same() {
         let ms = parse("2026-01-01 00:00:00").unwrap();
-        for text in ["20260101000000", "20260101", "2026-01-01", "2026-01-01T00:00", &(ms / 1000).to_string()] {
-            assert_eq!(parse(text), Some(ms), "{text}");
+        for text in [
+            "20260101000000",
+            "202601010000",
+            "20260101",
+            "2026/1/1",
+            "2026-01-01",
+            "2026-01-01T00:00",
+            &(ms / 1000).to_string(),
+        ] {
+            assert_eq!(parse(text), Ok(ms), "{text}");
         }
-        assert_eq!(["1970-01-01T08:00:01+08:00", "1000", "0", "-1"].map(parse), [1000, 1000, 0, -1].map(Some));
-        assert_eq!(["20261301000000", "2026-02-30", "1 hr later", ""].map(parse), [None; 4]);
+        assert_eq!(["1970-01-01T08:00:01+08:00", "1969-01-01", "0", "-1"].map(parse), [1000, 0, 0, -1].map(Ok));
+        for text in
+            ["20261301000000", "20260230", "2026-02-30", "01/02/26", "1 hr later", "+1h", "1.5", "5 ago", "inf", ""]
+        {
+            assert_eq!(parse(text), Err(TimeError::Malformed), "{text}");
+        }
     }
 
     #[test]

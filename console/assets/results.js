@@ -1,6 +1,6 @@
 // A list of messages that is found by index, read page by page, or followed live, and the form fields that filter it.
 import { api } from "./api.js";
-import { count, time, withZone } from "./format.js";
+import { count, time, zone } from "./format.js";
 import { t } from "./i18n.js";
 import { details, textOf } from "./message.js";
 import { actions, button, card, el, failure, field, note, select, sleep } from "./parts.js";
@@ -55,47 +55,62 @@ export function valuesOf(form) {
 }
 
 /** @type {(fields: Fields) => Fields} */
-export const forBroker = (fields) => ({ ...fields, from: withZone(fields.from ?? ""), to: withZone(fields.to ?? "") });
+export const forBroker = (fields) => ({ ...fields, zone: zone() });
+
+/**
+ * Identifies a row. Resends share an id, and the messages of a batch share an offset id.
+ * @param {Row} message
+ */
+const placeOf = (message) => `${message.offsetId}/${message.offset}`;
 
 /**
  * @param {Fields} fields Without `order`, a lookup in the index.
  * @param {Column[]} columns Those after the id and the time.
  */
 export function results(fields, columns) {
-  const [heading, footer, open] = [el("h2", {}, t("Loading…")), el("div"), el("div", { id: "message" })];
+  const heading = el("h2", {}, t("Loading…"));
+  const footer = el("div");
+  /** @type {{ message: Row, view: HTMLElement } | null} */
+  let open = null;
   /** @param {Row} message */
-  const show = (message) => open.replaceChildren(details(message, fields.charset));
+  const opened = (message) => ({ message, view: details(message, fields.charset) });
+  /** @param {Row} message */
+  const isOpen = (message) => open !== null && placeOf(open.message) === placeOf(message);
+
+  /** @param {Row} message */
+  function toggle(message) {
+    open = isOpen(message) ? null : opened(message);
+    rows.draw();
+    [...rows.querySelectorAll("button")].find((it) => it.value === placeOf(message))?.focus();
+    open?.view.querySelector("pre")?.scrollIntoView({ block: "nearest" });
+  }
+
   /** @type {Show} */
-  const opener = (id, message) => {
-    const onclick = () => {
-      show(message);
-      open.scrollIntoView({ block: "nearest" });
-    };
-    return el(
-      "button",
-      { type: "button", className: "link", onclick, title: id },
-      el("code", {}, id.length > ID_CHARS ? `…${id.slice(-ID_CHARS)}` : id),
+  const opener = (id, message) =>
+    Object.assign(
+      button(id.length > ID_CHARS ? `…${id.slice(-ID_CHARS)}` : id, () => toggle(message)),
+      { className: "link opener", title: id, value: placeOf(message), ariaExpanded: String(isOpen(message)) },
     );
-  };
   const rows = table(
     [[t("Id"), "id", opener], [t("Stored at"), "storeTime", time], ...columns],
     t("Nothing was found."),
+    undefined,
+    (message) => isOpen(message) && open?.view,
   );
-  const node = el("div", { className: "stack" }, card(null, heading, rows, footer), open);
+  const node = card(null, heading, rows, footer);
 
   /** @param {Row[]} found */
   function fill(found) {
     heading.textContent = found.length === 1 ? t("1 message") : t("{} messages", found.length);
+    open = found.length === 1 && fields.order !== "live" ? opened(found[0]) : null;
     rows.fill(
       found.map((message) => ({ ...message, preview: textOf(message, fields.charset).slice(0, PREVIEW_CHARS) })),
     );
-    if (found.length === 1 && fields.order !== "live") show(found[0]);
   }
 
   /** @param {string[]} cursors Those of the pages so far; the last is that of the page to show. */
   async function showPage(cursors) {
     const page = await api("search", { ...forBroker(fields), cursor: cursors.at(-1) ?? "" });
-    open.replaceChildren();
     fill(page.messages);
     /** @type {(label: string, next: string[]) => HTMLElement} */
     const turn = (label, next) => button(label, () => showPage(next).catch(fail));
@@ -118,7 +133,9 @@ export function results(fields, columns) {
     do {
       const page = await api("search", { ...forBroker(fields), cursor });
       [found, cursor] = [[...page.messages.toReversed(), ...found].slice(0, LIVE_ROWS), page.cursor ?? ""];
-      fill(found);
+      // New rows would push the open message out of view.
+      if (open) heading.textContent = t("Paused while a message is open");
+      else fill(found);
       footer.replaceChildren(note(t("Live: the newest {} are shown.", LIVE_ROWS)));
       await sleep(page.messages.length < LIVE_ROWS ? LIVE_MS : 0);
     } while (node.isConnected);

@@ -77,6 +77,10 @@ pub fn take_reports(bytes: &[u8]) -> Result<(Option<u64>, usize), HaError> {
     Ok((newest, whole))
 }
 
+/// UringMQ only: the field of a `GET_BROKER_HA_STATUS` response that lists `SOURCE_ADDRESS=BROKER_ID` for each slave.
+/// Slaves send their ids only in controller mode.
+pub const SLAVE_IDS_FIELD: &str = "slaveIds";
+
 #[cfg(test)]
 mod tests {
     use super::*;

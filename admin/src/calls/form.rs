@@ -1,8 +1,9 @@
 //! The fields of a call. An empty field counts as absent.
 use crate::cluster::Outcome;
 use crate::cluster::filter::{self, Filter};
-use crate::time;
+use crate::time::{self, Zone};
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 pub(super) struct Form<'a>(pub &'a HashMap<String, String>);
@@ -17,14 +18,24 @@ impl Form<'_> {
     }
 
     pub fn parsed<T>(&self, name: &str, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Outcome<Option<T>> {
-        let parsed = |text: &str| {
-            parse(text.trim()).ok_or_else(|| format!("the field {name} is '{text}'; expected {expected}").into())
-        };
+        self.typed(name, |text| parse(text).ok_or_else(|| format!("expected {expected}")))
+    }
+
+    /// As [`Form::parsed`], for a function whose error says what is wrong with the text.
+    pub fn typed<T, E: Display>(&self, name: &str, parse: impl Fn(&str) -> Result<T, E>) -> Outcome<Option<T>> {
+        let parsed =
+            |text: &str| parse(text.trim()).map_err(|why| format!("the field {name} is '{text}'; {why}").into());
         self.get(name).map(parsed).transpose()
     }
 
+    /// The time zone of the form's dates.
+    pub fn zone(&self) -> Outcome<Zone> {
+        Ok(self.parsed("zone", Zone::FORM, Zone::parse)?.unwrap_or(Zone::Host))
+    }
+
     pub fn time(&self, name: &str) -> Outcome<Option<i64>> {
-        self.parsed(name, time::FORMS, time::parse)
+        let zone = self.zone()?;
+        self.typed(name, |text| time::parse_in(text, &zone))
     }
 
     pub fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {

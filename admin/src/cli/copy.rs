@@ -1,5 +1,6 @@
 //! `copyMetadata`: gives a broker group the users, policies, consumer groups and topics of another.
 use super::error::{Error, Result};
+use super::flags::{Parsed, list};
 use super::output::Output;
 use super::targets::master_named;
 use crate::cluster::holdings::copy::Options;
@@ -17,8 +18,8 @@ pub(super) struct CopyArgs {
     #[arg(long)]
     to: String,
     /// Also copy these topics, separated by commas, with their attributes
-    #[arg(short = 't', long, value_delimiter = ',', group = "chosen")]
-    topics: Vec<String>,
+    #[arg(short = 't', long, value_parser = list(), group = "chosen")]
+    topics: Vec<Parsed<Vec<String>>>,
     /// Also copy all topics
     #[arg(id = "allTopics", long, group = "chosen")]
     all_topics: bool,
@@ -50,6 +51,7 @@ pub(super) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Resul
     if with_state && !dry_run && !source.is_draining {
         return Err(Error::Usage("--withState needs a source that takes no sends; drain it first"));
     }
+    let topics = &topics.iter().map(Parsed::get).collect::<Result<Vec<_>>>()?.concat();
     let options = Options { topics, all_topics, overwrite, recreate, with_state, move_keys, dry_run };
     let steps = cluster.copy_holdings(&source, &master_named(cluster, to)?, &options)?;
     out.finish(&steps)?;

@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
+use uringmq_proto::typed::{self, Unit};
 
 /// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
 /// with a hyphen, as in `--attributes -a`.
@@ -44,19 +45,24 @@ impl<T: Clone> OptionalFlag<T> for Option<Parsed<T>> {
     }
 }
 
-type ParseFn<T> = dyn Fn(&str) -> Option<T> + Send + Sync;
+type ParseFn<T> = dyn Fn(&str) -> Result<T, String> + Send + Sync;
 
 /// The `value_parser` of a [`Parsed`] field.
 #[derive(Clone)]
 pub(super) struct Parser<T> {
-    expected: String,
     parse: Arc<ParseFn<T>>,
 }
 
 impl<T> Parser<T> {
     /// `expected` describes the valid values for the error message.
     pub fn new(expected: impl Into<String>, parse: impl Fn(&str) -> Option<T> + Send + Sync + 'static) -> Self {
-        Parser { expected: expected.into(), parse: Arc::new(parse) }
+        let expected = expected.into();
+        Self::explaining(move |text| parse(text).ok_or_else(|| format!("expected {expected}")))
+    }
+
+    /// For a function whose error says what is wrong with the text.
+    pub fn explaining<E: Display>(parse: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static) -> Self {
+        Parser { parse: Arc::new(move |text| parse(text).map_err(|why| why.to_string())) }
     }
 }
 
@@ -67,7 +73,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Parser<T> {
         let text = StringValueParser::new().parse_ref(command, arg, value)?;
         let flag = arg.and_then(Arg::get_long).unwrap_or_default().to_owned();
         let parsed = (self.parse)(&text);
-        Ok(Parsed(parsed.ok_or_else(|| Box::new(InvalidValue { flag, text, expected: self.expected.clone() }))))
+        Ok(Parsed(parsed.map_err(|why| Box::new(InvalidValue { flag, text, why }))))
     }
 }
 
@@ -76,13 +82,25 @@ pub(super) fn within<T: Display + FromStr + PartialOrd + Send + Sync + 'static>(
     Parser::new(expected, move |text| text.trim().parse().ok().filter(|number| range.contains(number)))
 }
 
+/// Parses a duration into seconds, which is also the unit of a bare number.
+pub(super) fn seconds<T>(range: RangeInclusive<T>) -> Parser<T>
+where
+    T: Clone + Display + PartialOrd + TryFrom<i128> + Send + Sync + 'static,
+{
+    Parser::explaining(Unit::SECONDS.within(range))
+}
+
+pub(super) fn list() -> Parser<Vec<String>> {
+    Parser::explaining(|text| typed::list(text).map(|items| items.into_iter().map(str::to_owned).collect()))
+}
+
 pub(super) fn boolean() -> Parser<bool> {
     Parser::new("true or false", |text| text.trim().to_ascii_lowercase().parse().ok())
 }
 
 /// Parses a time into milliseconds since the epoch.
 pub(super) fn time_ms() -> Parser<i64> {
-    Parser::new(time::FORMS, time::parse)
+    Parser::explaining(time::parse)
 }
 
 pub(super) fn charset() -> Parser<&'static Encoding> {
@@ -102,7 +120,7 @@ mod tests {
     #[test]
     fn values_may_have_spaces_around_them() {
         assert_eq!(parse(within(0..=7), " 7 ").unwrap(), 7);
-        assert_eq!(parse(time_ms(), " 1000").unwrap(), 1000);
+        assert_eq!(parse(time_ms(), " 1700000000").unwrap(), 1_700_000_000_000);
         assert!(parse(boolean(), "TRUE ").unwrap());
     }
 

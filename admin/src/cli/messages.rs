@@ -1,6 +1,6 @@
 //! mqadmin's subcommands for messages.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, charset, time_ms, within};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, charset, list, time_ms, within};
 use super::groups;
 use super::output::{self, Output};
 use super::targets::brokers_with;
@@ -115,8 +115,8 @@ pub(super) struct QueryMsgByIdArgs {
     #[arg(short = 't', long)]
     topic: String,
     /// The producer's id of the message, or its offset id
-    #[arg(id = "msgId", short = 'i', long)]
-    msg_id: String,
+    #[arg(id = "msgId", short = 'i', long, value_parser = list())]
+    msg_id: Parsed<Vec<String>>,
     #[command(flatten)]
     recipient: Recipient,
     /// Whether to send the message to its topic again, or a dead letter to its group
@@ -136,12 +136,12 @@ pub(super) struct QueryMsgByIdArgs {
 fn by_id(cluster: &Cluster, args: &QueryMsgByIdArgs) -> Result<Vec<QueryResult>> {
     let charset = args.body_format.get()?;
     let resends = args.send_message.get_or(false)?;
-    let query = |id: &str| match cluster.find_by_id(&args.topic, args.cluster.as_deref(), id.trim())?.first() {
+    let query = |id: &str| match cluster.find_by_id(&args.topic, args.cluster.as_deref(), id)?.first() {
         None => Err(Error::NoMessageWithId { topic: args.topic.clone(), id: id.to_owned() }),
         Some(message) if resends => Ok(QueryResult::Resent(cluster.send_again(message)?)),
         Some(message) => show_or_deliver(cluster, &args.recipient, message, charset),
     };
-    args.msg_id.split(',').map(query).collect()
+    args.msg_id.get()?.iter().map(|id| query(id)).collect()
 }
 
 #[derive(Args)]

@@ -3,9 +3,9 @@ use super::error::{Error, Result};
 use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
 use super::targets::server_at;
-use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, OFFSET_BY_TIME, QueueReset, parse_target};
-use crate::cluster::{Cluster, number, unless};
-use crate::time;
+use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
+use crate::cluster::{Broker, Cluster, number, unless};
+use crate::time::{self, Zone};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use uringmq_proto::codes::{request, response};
@@ -25,9 +25,9 @@ pub(super) enum Command {
 impl Command {
     pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
-            Self::ResetOffsetByTime(args) => out.finish(reset(cluster, args)?),
-            Self::SkipAccumulatedMessage(args) => out.finish(skip(cluster, args)?),
-            Self::CloneGroupOffset(args) => out.finish(copy(cluster, args)?),
+            Self::ResetOffsetByTime(args) => out.finish(reset(cluster, args, out)?),
+            Self::SkipAccumulatedMessage(args) => out.finish(skip(cluster, args, out)?),
+            Self::CloneGroupOffset(args) => out.finish(copy(cluster, args, out)?),
         }
     }
 }
@@ -48,7 +48,7 @@ pub(super) struct ResetOffsetByTimeArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    #[arg(short = 's', long, value_parser = Parser::new(time::FORMS, parse_target), help = time::FORMS)]
+    #[arg(short = 's', long, value_parser = Parser::explaining(|text| parse_target(text, &Zone::Host)), help = time::FORMS)]
     timestamp: Parsed<i64>,
     /// With false, a broker that resets through its clients moves offsets back only [default: true]
     #[arg(short = 'f', long, value_parser = boolean())]
@@ -70,7 +70,7 @@ pub(super) struct ResetOffsetByTimeArgs {
     dry_run: bool,
 }
 
-fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<QueueReset>> {
+fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs, out: &Output<'_>) -> Result<Vec<QueueReset>> {
     let (queue, offset) = (args.queue.get()?, args.offset.get()?);
     if (queue.is_some() && args.broker.is_none()) || (offset.is_some() && queue.is_none()) {
         return Err(Error::Usage("-o needs -q, and -q needs -b"));
@@ -78,7 +78,8 @@ fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<QueueRes
     let header = ResetConsumerOffset {
         group: &args.group,
         topic: &args.topic,
-        timestamp_ms: args.timestamp.get()?,
+        // With `-o` the time is not used, so scripts pass any number.
+        timestamp_ms: args.timestamp.get().or_else(|error| offset.map(|_| 0).ok_or(error))?,
         is_force: args.force.get_or(true)?,
         queue_id: queue.unwrap_or(ALL_QUEUES),
         offset: offset.unwrap_or(OFFSET_BY_TIME),
@@ -94,7 +95,27 @@ fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs) -> Result<Vec<QueueRes
             None => vec![(server_at(address), 0)],
         },
     };
-    Ok(cluster.reset(&holders, &header, args.dry_run)?)
+    apply(&holders, &header, args.dry_run, out)
+}
+
+/// Runs a reset, and says how it was understood and how many messages it affects.
+fn apply(
+    holders: &[(Broker, i32)],
+    header: &ResetConsumerOffset<'_>,
+    is_dry_run: bool,
+    out: &Output<'_>,
+) -> Result<Vec<QueueReset>> {
+    let reset = out.cluster.reset(holders, header, is_dry_run)?;
+    let verb = if is_dry_run { "would move" } else { "moved" };
+    let queue = if header.queue_id < 0 { String::new() } else { format!("queue {} of ", header.queue_id) };
+    let target = match header.timestamp_ms {
+        _ if header.offset >= 0 => format!("offset {}", header.offset),
+        END_OF_QUEUE => "the end".to_owned(),
+        0 => "the start".to_owned(),
+        ms => time::describe(ms),
+    };
+    out.note(&format!("{verb} group {} on {queue}topic {} to {target}; {}", header.group, header.topic, reset.effect));
+    Ok(reset.queues)
 }
 
 #[derive(Args)]
@@ -117,7 +138,7 @@ pub(super) struct SkipAccumulatedMessageArgs {
     dry_run: bool,
 }
 
-fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<QueueReset>> {
+fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs, out: &Output<'_>) -> Result<Vec<QueueReset>> {
     let header = ResetConsumerOffset {
         group: &args.group,
         topic: &args.topic,
@@ -126,7 +147,7 @@ fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs) -> Result<Vec<Queu
         queue_id: ALL_QUEUES,
         offset: OFFSET_BY_TIME,
     };
-    Ok(cluster.reset(&cluster.holders(&args.topic, args.cluster.as_deref())?, &header, args.dry_run)?)
+    apply(&cluster.holders(&args.topic, args.cluster.as_deref())?, &header, args.dry_run, out)
 }
 
 #[derive(Args)]
@@ -146,9 +167,11 @@ pub(super) struct CloneGroupOffsetArgs {
     offline: Option<String>,
 }
 
-fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs) -> Result<Vec<NewOffset>> {
+fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Result<Vec<NewOffset>> {
     let (topic, mut rows) = (args.topic.as_str(), Vec::new());
+    let mut effect = Effect::NONE;
     for (broker, queues) in cluster.holders(topic, None)? {
+        let positions = cluster.positions(&broker, &args.dest_group, topic);
         for queue in 0..queues {
             let call = |code, group: &str, field| {
                 let ext = [("consumerGroup", group.into()), ("topic", topic.into()), ("queueId", queue.into()), field];
@@ -158,11 +181,16 @@ fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs) -> Result<Vec<NewOffset>
             let Some(source) = unless(response::QUERY_NOT_FOUND, source)? else { continue };
             let offset = number(&source, "offset")?;
             call(request::UPDATE_CONSUMER_OFFSET, &args.dest_group, ("commitOffset", offset.into()))?;
+            effect.add_move(positions.get(&queue).copied(), Some(offset));
             rows.push(NewOffset { broker: broker.name.clone(), queue, offset });
         }
     }
     if rows.is_empty() {
         return Err(Error::NoOffsets { group: args.src_group.clone(), topic: args.topic.clone() });
     }
+    out.note(&format!(
+        "moved group {} on topic {topic} to the offsets of {}; {effect}",
+        args.dest_group, args.src_group
+    ));
     Ok(rows)
 }

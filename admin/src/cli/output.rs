@@ -35,6 +35,12 @@ impl Output<'_> {
         }
     }
 
+    /// Says what a subcommand has understood, and what it affects. Scripts read standard output, so this is not there.
+    pub fn note(&self, text: &str) {
+        self.print_warnings();
+        eprintln!("note: {}", visible(text));
+    }
+
     /// Prints a subcommand's only result, after its warnings.
     pub fn finish(&self, result: impl Serialize) -> Result<()> {
         self.print_warnings();

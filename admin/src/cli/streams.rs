@@ -1,6 +1,6 @@
 //! The subcommands that mqadmin lacks: `produce`, `consume`, `lag` and `top`.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, within};
+use super::flags::{OptionalFlag, Parsed, Parser, seconds, within};
 use super::output::{self, Output};
 use super::render::visible;
 use super::top::{self, TopArgs};
@@ -64,8 +64,8 @@ pub(super) struct ProduceArgs {
     /// The queue [default: any]
     #[arg(short = 'q', long, value_parser = within(0..=i32::MAX))]
     queue: Option<Parsed<i32>>,
-    /// Deliver after this many seconds
-    #[arg(long, value_parser = within(1..=i32::MAX))]
+    /// Deliver after this many seconds, or a duration such as 5m
+    #[arg(long, value_parser = seconds(1..=i32::MAX))]
     delay: Option<Parsed<i32>>,
     /// All of standard input is one message
     #[arg(long)]
@@ -152,10 +152,10 @@ pub(super) struct ConsumeArgs {
 }
 
 fn start_position() -> Parser<Start> {
-    Parser::new(format!("{}, or first", time::FORMS), |text| match text {
-        "first" => Some(Start::First),
-        "now" => Some(Start::End),
-        _ => time::parse(text.trim()).map(Start::Time),
+    Parser::explaining(|text| match text.trim().to_ascii_lowercase().as_str() {
+        "first" => Ok(Start::First),
+        "now" => Ok(Start::End),
+        _ => time::parse(text).map(Start::Time).map_err(|why| format!("{why}; first also works")),
     })
 }
 

@@ -1,6 +1,6 @@
 //! `top`: a screen of brokers, topics and lags that is refreshed at an interval.
 use super::error::Result;
-use super::flags::{OptionalFlag, Parsed, within};
+use super::flags::{OptionalFlag, Parsed, seconds, within};
 use super::output::{self, Output};
 use crate::cluster::Cluster;
 use crate::cluster::rows::{self, BrokerRow, LagRow, TopicLoad};
@@ -18,7 +18,7 @@ const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 #[group(skip)]
 pub(super) struct TopArgs {
     /// Seconds between two screens [default: 2]
-    #[arg(short = 'i', long, value_parser = within(1..=3600u64))]
+    #[arg(short = 'i', long, value_parser = seconds(1..=3600u64))]
     interval: Option<Parsed<u64>>,
     /// Stop after this many refreshes
     #[arg(short = 'c', long, value_parser = within(1..=i64::MAX))]

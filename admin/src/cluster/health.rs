@@ -121,8 +121,10 @@ fn of_rivals(one: &Broker, other: &Broker) -> Option<Check> {
 /// Adds the checks of one broker, and returns its configuration.
 fn inspect(cluster: &Cluster, broker: &Broker, subject: &str, checks: &mut Vec<Check>) -> Outcome<Config> {
     let asked_ms = now_ms();
-    let (report, conflicts) = cluster.report_with_conflicts(broker, &Scope::Node)?;
-    checks.extend(of_broker(subject, &report.node, (asked_ms, now_ms())));
+    let (mut report, conflicts) = cluster.report_with_conflicts(broker, &Scope::Node)?;
+    let answered_ms = now_ms();
+    cluster.name_slaves(&broker.address, &mut report.node.replication.ha_connection_info);
+    checks.extend(of_broker(subject, &report.node, (asked_ms, answered_ms)));
     checks.extend(of_runtime_info(cluster, &report.node, broker, subject));
     if broker.id == 0 {
         checks.extend(of_members(subject, conflicts));
@@ -135,6 +137,9 @@ fn inspect(cluster: &Cluster, broker: &Broker, subject: &str, checks: &mut Vec<C
     match cluster.broker_config(&broker.address) {
         Ok(config) => {
             checks.push(access::of_broker(subject, &config));
+            if broker.id == 0 {
+                checks.extend(access::of_policies(cluster, &broker.address, subject, &config));
+            }
             Ok(config)
         }
         Err(failure) => {

@@ -5,6 +5,7 @@ use super::{Broker, Cluster};
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
 use uringmq_proto::names::perm;
+use uringmq_proto::typed;
 
 const KEYED_TYPES: [&str; 3] = ["FIFO", "LITE", "MIXED"];
 const NAMED_MAX: usize = 10;
@@ -36,7 +37,7 @@ impl Cluster {
             return is_keyed(&old) && writable_queues(&old) != writable_queues(&new);
         }
         let added =
-            edit.attributes.unwrap_or_default().split(',').filter_map(|one| one.strip_prefix('+')?.split_once('='));
+            typed::items(edit.attributes.unwrap_or_default()).filter_map(|one| one.strip_prefix('+')?.split_once('='));
         new.attributes.extend(added.map(|(key, value)| (key.to_owned(), value.to_owned())));
         let exists = || self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", edit.name.into())]).is_ok();
         is_keyed(&new) && writable_queues(&new) > 0 && exists()

@@ -1,8 +1,11 @@
 //! Moves a group's offsets, and reports them before and after.
+use super::losses::{between, show_count};
+use super::settings::{Config, is_on};
 use super::{Broker, Cluster, Outcome, findings, number};
-use crate::time::{self, now_ms};
+use crate::time::{self, TimeError, Zone, now_ms};
 use serde::Serialize;
 use std::collections::HashMap;
+use std::fmt;
 use std::time::{Duration, Instant};
 use uringmq_monitor::conflicts::Kind;
 use uringmq_monitor::report::Scope;
@@ -10,6 +13,7 @@ use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::headers::offset::QueryConsumerOffset;
+use uringmq_proto::names;
 
 // Sentinel values for the timestamp, queue id and offset of an offset reset request.
 pub(crate) const END_OF_QUEUE: i64 = -1;
@@ -21,8 +25,46 @@ const TAKE_MAX: Duration = Duration::from_secs(4);
 const TAKE_POLL: Duration = Duration::from_millis(250);
 
 /// Parses the target of a reset. `now` means the end of each queue, whatever the broker's clock says.
-pub(crate) fn parse_target(text: &str) -> Option<i64> {
-    if text.trim() == "now" { Some(END_OF_QUEUE) } else { time::parse(text) }
+pub(crate) fn parse_target(text: &str, zone: &Zone) -> Result<i64, TimeError> {
+    if text.trim().eq_ignore_ascii_case("now") { Ok(END_OF_QUEUE) } else { time::parse_in(text, zone) }
+}
+
+/// How many messages a change of offsets affects. A count that could not be read is `None`.
+#[derive(Serialize)]
+pub(crate) struct Effect {
+    /// Includes unacknowledged pops, and the queues that were removed from the topic.
+    skipped: Option<u64>,
+    repeated: Option<u64>,
+    /// The POP retries that are dropped.
+    retries: Option<u64>,
+}
+
+fn add(total: &mut Option<u64>, count: Option<u64>) {
+    *total = total.zip(count).map(|(total, count)| total.saturating_add(count));
+}
+
+impl Effect {
+    pub const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
+
+    /// Counts the move of a group's position in one queue.
+    pub fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
+        add(&mut self.skipped, from.zip(to).map(|(from, to)| between(from, to)));
+        add(&mut self.repeated, from.zip(to).map(|(from, to)| between(to, from)));
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "messages skipped: {}, delivered again: {}", show_count(self.skipped), show_count(self.repeated))?;
+        if self.retries == Some(0) { Ok(()) } else { write!(f, ", POP retries dropped: {}", show_count(self.retries)) }
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Reset {
+    pub queues: Vec<QueueReset>,
+    #[serde(flatten)]
+    pub effect: Effect,
 }
 
 /// The effect of a reset on one queue. The optional fields are `None` if the group had no offset there, or if the query
@@ -48,7 +90,7 @@ impl Cluster {
         holders: &[(Broker, i32)],
         header: &ResetConsumerOffset<'_>,
         is_dry_run: bool,
-    ) -> Outcome<Vec<QueueReset>> {
+    ) -> Outcome<Reset> {
         if header.offset < 0 && header.timestamp_ms > now_ms() + 60_000 {
             self.warn(format!(
                 "{} lies in the future, so the whole backlog is skipped",
@@ -56,11 +98,15 @@ impl Cluster {
             ));
         }
         let mut rows = Vec::new();
+        let mut effect = Effect::NONE;
         for (broker, queues) in holders {
             let ids = if header.queue_id < 0 { 0..*queues } else { header.queue_id..header.queue_id.saturating_add(1) };
             let committed = |queue| Some((queue, self.committed(broker, header, queue)?));
             let before: HashMap<i32, i64> = ids.clone().filter_map(committed).collect();
+            let mut positions = self.positions(broker, header.group, header.topic);
+            let retries = self.counted(self.retries_before_target(broker, header));
             let after: Vec<(String, i32, i64)> = if is_dry_run {
+                self.check_reset(broker, header)?;
                 let row = |queue| Ok((broker.name.clone(), queue, self.target(broker, header, queue)?));
                 ids.map(row).collect::<Outcome<_>>()?
             } else {
@@ -76,18 +122,70 @@ impl Cluster {
                     .map(|(queue, offset)| (queue.broker_name, queue.queue_id, offset))
                     .collect()
             };
+            // A reset that moves the group back in any queue keeps the retries.
+            let rewinds =
+                after.iter().any(|(_, queue, offset)| before.get(queue).is_some_and(|before| offset < before));
+            if header.timestamp_ms < 0 || !rewinds {
+                add(&mut effect.retries, retries);
+            }
             for (broker, queue, offset) in after {
                 let before = before.get(&queue).copied();
+                effect.add_move(positions.remove(&queue).or(before), Some(offset));
                 let (repeated, skipped) =
                     before.map(|before| ((before - offset).max(0), (offset - before).max(0))).unzip();
                 rows.push(QueueReset { broker, queue, before, offset, repeated, skipped });
+            }
+            // The broker also resets the queues that were removed from the topic, but does not list them.
+            for (queue, position) in positions.into_iter().filter(|_| header.queue_id < 0) {
+                effect.add_move(Some(position), self.counted(self.target(broker, header, queue)));
             }
         }
         if !is_dry_run {
             let deadline = Instant::now() + TAKE_MAX;
             holders.iter().for_each(|(broker, _)| self.await_members(broker, header.group, deadline));
         }
-        Ok(rows)
+        Ok(Reset { queues: rows, effect })
+    }
+
+    /// Returns the offset from which the group's lag counts, by queue. It is empty if the broker does not report them.
+    pub(crate) fn positions(&self, broker: &Broker, group: &str, topic: &str) -> HashMap<i32, i64> {
+        let progress = self.counted(self.progress(broker, group, Some(topic))).unwrap_or_default();
+        progress.iter().map(|(queue, row)| (queue.queue_id, row.consumer_offset)).collect()
+    }
+
+    /// Fails where the broker would refuse the reset.
+    fn check_reset(&self, broker: &Broker, header: &ResetConsumerOffset<'_>) -> Outcome<()> {
+        let ResetConsumerOffset { group, topic, queue_id, offset, .. } = *header;
+        match self.group_config(&broker.address, group) {
+            Ok(None) if !names::is_light_queue(group) => {
+                return Err(format!("group {group} does not exist on {}", broker.name).into());
+            }
+            Ok(_) => {}
+            Err(failure) => self.warn(format!("whether group {group} exists is unknown: {}", failure.text)),
+        }
+        if offset >= 0 {
+            let min = self.queue_offset(broker, (topic, queue_id), request::GET_MIN_OFFSET, 0)?;
+            let max = self.queue_offset(broker, (topic, queue_id), request::GET_MAX_OFFSET, 0)?;
+            if !(min..=max + 1).contains(&offset) {
+                return Err(format!("offset {offset} is outside queue {queue_id}, which is from {min} to {max}").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the POP retries that the reset drops if it moves the group forward.
+    fn retries_before_target(&self, broker: &Broker, header: &ResetConsumerOffset<'_>) -> Outcome<u64> {
+        if header.queue_id >= 0 {
+            return Ok(0);
+        }
+        let mut count = 0;
+        for (queue, row) in self.retry_progress(broker, header.group, header.topic)? {
+            let of_retries = ResetConsumerOffset { topic: &queue.topic, ..*header };
+            count += between(row.consumer_offset, self.target(broker, &of_retries, queue.queue_id)?);
+        }
+        // Only UringMQ has the key `shards`. The Apache broker keeps retries, as does a reset through the clients.
+        let keeps = |config: Config| !config.contains_key("shards") || !is_on(&config, "useServerSideResetOffset");
+        Ok(if count > 0 && self.broker_config(&broker.address).is_ok_and(keeps) { 0 } else { count })
     }
 
     /// Waits until the group's members have taken their resets on `broker`, and warns of those that have not.

@@ -55,6 +55,9 @@ pub(crate) struct Waiting {
     pub halves: usize,
     pub discarded: usize,
     pub messages: Vec<Row>,
+    /// Whether a search stopped at its limit of pages.
+    #[serde(skip)]
+    pub is_partial: bool,
 }
 
 impl Cluster {
@@ -105,6 +108,7 @@ impl Cluster {
             listed.truncate(query.listed_max.saturating_mul(2).saturating_add(1000));
             cursor = found.next;
             if cursor.is_some() && page == query.pages_max {
+                all.is_partial = true;
                 self.warn(format!(
                     "the result is partial: {} has more waiting messages than were searched",
                     broker.name

@@ -1,4 +1,5 @@
 //! Command-line options that select records.
+use crate::time;
 use clap::Args;
 use uringmq_proto::message::{prop, properties};
 use uringmq_proto::record::Record;
@@ -17,12 +18,17 @@ pub(crate) struct Filter {
     /// Only records with this key: one of the message's KEYS, or its UNIQ_KEY
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Only records stored at or after this time, in ms since the epoch
-    #[arg(long, value_name = "MS")]
+    /// Only records stored at or after this time, such as 90m, '2026-01-31 08:00:00' or ms since 1970
+    #[arg(long, value_name = "TIME", value_parser = time_or_ms, allow_hyphen_values = true)]
     pub(crate) from: Option<i64>,
-    /// Only records stored before this time, in ms since the epoch
-    #[arg(long, value_name = "MS")]
+    /// Only records stored before this time
+    #[arg(long, value_name = "TIME", value_parser = time_or_ms, allow_hyphen_values = true)]
     pub(crate) to: Option<i64>,
+}
+
+/// Scripts pass any number of ms here, including those that are ambiguous elsewhere.
+fn time_or_ms(text: &str) -> Result<i64, time::TimeError> {
+    time::parse(text).or_else(|error| text.parse().ok().filter(|ms| *ms >= 0).ok_or(error))
 }
 
 impl Filter {

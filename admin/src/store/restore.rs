@@ -22,15 +22,11 @@ pub(super) struct RestoreArgs {
     #[arg(long, conflicts_with = "force")]
     read_only: bool,
     /// Restore the state of this time, within the grace period, such as 90m or '2026-01-31 08:00:00'
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     at: Option<i64>,
     /// Restore less than the newest state, because of --at or of missing objects; without this, that is only shown
     #[arg(long)]
     yes: bool,
-}
-
-fn parse_time(text: &str) -> Result<i64, String> {
-    time::parse(text).ok_or_else(|| format!("expected {}", time::FORMS))
 }
 
 #[non_exhaustive]
@@ -50,6 +46,9 @@ pub struct RestoreJob<'a> {
 pub type Restore = fn(&RestoreJob<'_>) -> Result<String, String>;
 
 pub(super) fn main(args: &RestoreArgs, restore: Restore) -> Result<i32, ToolError> {
+    if let Some(at_ms) = args.at {
+        eprintln!("note: --at is {}", time::describe(at_ms));
+    }
     let bar = RefCell::new(None);
     let progress = &|done, total| bar.borrow_mut().get_or_insert_with(|| Bar::new("restoring", 0, total)).at(done);
     let report = restore(&RestoreJob {

@@ -24,7 +24,7 @@ def test_a_message_is_found_by_key_and_its_markup_stays_text(page, java):
     expect(page.locator("#message").get_by_role("row").filter(has_text="sent")).to_contain_text("shop")
     assert page.locator("main img, main script").count() == 0 and page.evaluate("window.hit") is None
     picture(page, "messages")
-    for query, found in [(f"id={sent}", "1 message"), ("from=1000", "1 message"), ("from=1000&to=2000", "0 messages"), ("key=absent", "0 messages")]:
+    for query, found in [(f"id={sent}", "1 message"), ("from=2001-01-01", "1 message"), ("from=2001-01-01&to=20020101", "0 messages"), ("key=absent", "0 messages")]:
         visit(page, f"messages?topic=Orders&{query}")
         expect(page.get_by_role("heading", name=found, exact=True)).to_be_visible()
 

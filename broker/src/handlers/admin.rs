@@ -21,6 +21,7 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DEDUP_WINDOW_S_MAX;
 use uringmq_proto::command::{Response, VERSION};
 use uringmq_proto::fastjson;
+use uringmq_proto::ha::SLAVE_IDS_FIELD;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ResetMasterFlushOffset;
 use uringmq_proto::names;
@@ -69,9 +70,10 @@ pub async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Re
 
 /// Handles `GET_BROKER_HA_STATUS`. A master reports its slaves, and a slave reports its connection to the master.
 pub async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let status = |s: Rc<Shard>| async move { s.get::<Replication>().status(&s) };
-    let body = shard.run_on(shard.ha_shard, status).await.ok_or_else(stopping)?;
-    Ok(Response::ok().body(fastjson::to_vec(&body)))
+    let status = |s: Rc<Shard>| async move { (s.get::<Replication>().status(&s), s.get::<Replication>().slave_ids()) };
+    let (body, ids) = shard.run_on(shard.ha_shard, status).await.ok_or_else(stopping)?;
+    let response = Response::ok().body(fastjson::to_vec(&body));
+    Ok(if ids.is_empty() { response } else { response.with(SLAVE_IDS_FIELD, ids) })
 }
 
 /// Handles `RESET_MASTER_FLUSH_OFFSET`. The request is validated and has no effect.

@@ -8,6 +8,7 @@ use uringmq_proto::body::topic::{
     DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, ROUTE_ALIASES, TopicConfig,
 };
 use uringmq_proto::names::{self, perm};
+use uringmq_proto::typed::{InputError, Unit};
 use uringmq_store::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
@@ -41,6 +42,8 @@ pub enum AttributeError {
     OutOfRange { min: i64, max: i64, value: String },
     #[error("route.aliases=true is refused for topic {topic}: {why}")]
     Aliases { topic: String, why: &'static str },
+    #[error("{key} is '{value}'; {why}")]
+    NotDuration { key: &'static str, value: String, why: InputError },
 }
 
 /// The allowed values of an attribute.
@@ -48,6 +51,8 @@ enum Kind {
     OneOf(&'static [&'static str]),
     /// An integer in this inclusive range.
     Long(i64, i64),
+    /// As `Long`, or a duration such as `365d`. The plain number is stored, because other brokers read only that.
+    Duration(Unit, i64, i64),
     /// `true` or `false`, case-insensitive.
     Switch,
     Text,
@@ -79,6 +84,7 @@ const LITE_RESET_ON_EVICTION: &str = "lite.sub.reset.offset.exclusive";
 const LITE_RESET_ON_LEAVING: &str = "lite.sub.reset.offset.unsubscribe";
 const LITE_WILDCARD: &str = "lite.sub.wildcard";
 pub(crate) const STRICT: &str = "subscription.strict";
+pub(crate) const CONSUME_RATE: &str = "consume.rate";
 
 const TOPIC_RULES: &[Rule] = &[
     Rule { key: QUEUE_TYPE, changeable: false, kind: Kind::OneOf(&[QUEUE_TYPE_BATCH, "SimpleCQ"]) },
@@ -88,9 +94,9 @@ const TOPIC_RULES: &[Rule] = &[
         changeable: true,
         kind: Kind::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, LITE, MIXED]),
     },
-    Rule { key: RESERVE_TIME, changeable: true, kind: Kind::Long(-1, i64::MAX) },
-    Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Long(-1, i64::MAX) },
-    Rule { key: DEDUP_WINDOW, changeable: true, kind: Kind::Long(0, DEDUP_WINDOW_S_MAX as i64) },
+    Rule { key: RESERVE_TIME, changeable: true, kind: Kind::Duration(Unit::HOURS, -1, i64::MAX) },
+    Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Duration(Unit::MINUTES, -1, i64::MAX) },
+    Rule { key: DEDUP_WINDOW, changeable: true, kind: Kind::Duration(Unit::SECONDS, 0, DEDUP_WINDOW_S_MAX as i64) },
     Rule { key: DEDUP_BY, changeable: true, kind: Kind::OneOf(&["ID", DEDUP_BY_KEY]) },
     Rule { key: ROUTE_ALIASES, changeable: true, kind: Kind::Switch },
 ];
@@ -100,6 +106,7 @@ const TOPIC_RULES: &[Rule] = &[
 const GROUP_RULES: &[Rule] = &[
     Rule { key: PRIORITY_FACTOR, changeable: true, kind: Kind::Long(0, 100) },
     Rule { key: STRICT, changeable: true, kind: Kind::Switch },
+    Rule { key: CONSUME_RATE, changeable: true, kind: Kind::Long(1, 1_000_000_000) },
     Rule { key: LITE_PARENT, changeable: true, kind: Kind::Text },
     Rule { key: LITE_MODEL, changeable: true, kind: Kind::OneOf(&["Shared", EXCLUSIVE]) },
     Rule { key: LITE_RESET_ON_EVICTION, changeable: true, kind: Kind::Switch },
@@ -132,6 +139,11 @@ pub fn priority_factor(group: &Attributes) -> u32 {
 /// Whether the group refuses members whose subscriptions differ from those of its first member.
 pub(crate) fn is_strict(group: &Attributes) -> bool {
     group.get(STRICT).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+}
+
+/// The most messages per second that this broker delivers to the group.
+pub(crate) fn consume_rate(group: &Attributes) -> Option<u32> {
+    group.get(CONSUME_RATE)?.parse().ok().filter(|rate| *rate > 0)
 }
 
 /// Whether the topic is a parent of lite topics.
@@ -270,17 +282,29 @@ fn alter(rules: &[Rule], current: Option<&Attributes>, signed: &Attributes) -> R
             }
             continue;
         }
-        check_value(rule, value)?;
-        after.insert(key.to_owned(), value.clone());
+        let value = stored_form(rule, value)?;
+        check_value(rule, &value)?;
+        after.insert(key.to_owned(), value);
     }
     Ok(after)
+}
+
+fn stored_form(rule: &Rule, value: &str) -> Result<String, AttributeError> {
+    match rule.kind {
+        // A plain number that is out of range gets Apache's remark.
+        Kind::Duration(unit, min, max) if value.parse::<i128>().is_err() => match unit.whole(value, &(min..=max)) {
+            Ok(number) => Ok(number.to_string()),
+            Err(why) => Err(AttributeError::NotDuration { key: rule.key, value: value.to_owned(), why }),
+        },
+        _ => Ok(value.to_owned()),
+    }
 }
 
 fn check_value(rule: &Rule, value: &str) -> Result<(), AttributeError> {
     match rule.kind {
         Kind::OneOf(values) if values.contains(&value) => Ok(()),
         Kind::OneOf(values) => Err(AttributeError::NotInSet(values)),
-        Kind::Long(min, max) => match value.parse::<i64>() {
+        Kind::Long(min, max) | Kind::Duration(_, min, max) => match value.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(()),
             _ => Err(AttributeError::OutOfRange { min, max, value: value.to_owned() }),
         },
@@ -336,7 +360,7 @@ mod tests {
             ("-message.type", "", "only add attribute is supported while creating topic. key: "),
             ("+message.type", "fifo", "value is not in set: "),
             ("+reserve.time", "-2", "value is not in range(-1, "),
-            ("+reserve.time", "x", "value is not in range(-1, "),
+            ("+reserve.time", "x", "reserve.time is 'x'; expected a number of hours"),
             ("message.type", "FIFO", "wrong format key: "),
         ] {
             assert!(

@@ -176,6 +176,12 @@ impl Replication {
 }
 
 impl Replication {
+    /// Returns the value of [`uringmq_proto::ha::SLAVE_IDS_FIELD`].
+    pub(crate) fn slave_ids(&self) -> String {
+        let pair = |slave: &Rc<Slave>| Some(format!("{}={}", slave.link.peer, slave.replica.get()?));
+        Vec::from_iter(self.slaves.borrow().iter().filter_map(pair)).join(",")
+    }
+
     /// Builds the response body for `GET_BROKER_HA_STATUS`.
     pub fn status(&self, shard: &Shard) -> HaRuntimeInfo {
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
@@ -196,7 +202,8 @@ impl Replication {
             let acked = slave.acked.get() as i64;
             HaConnectionInfo {
                 addr: slave.link.peer.to_string(),
-                diff: end - acked,
+                // An empty slave reports 0, but the log may start much later: a restored one starts beyond 1 TiB.
+                diff: end - acked.max(shard.marks.min().0 as i64),
                 in_sync: end - acked <= gap_max,
                 slave_ack_offset: acked,
                 transfer_from_where: slave.next.get().map_or(-1, |next| next as i64),

@@ -2,6 +2,7 @@
 use super::{POLL, PerBroker, Selection, masters, of};
 use crate::cli::error::{Error, Result};
 use crate::cli::output::{self, Output};
+use crate::cluster::losses::show_count;
 use crate::cluster::{Broker, Cluster, number, parse, unless};
 use crate::time::show_span;
 use clap::Args;
@@ -118,6 +119,10 @@ pub(super) fn purge(cluster: &Cluster, args: &PurgeArgs, out: &Output<'_>) -> Re
     if let Some(topic) = args.topic.as_ref().filter(|_| rows.is_empty()) {
         return Err(Error::NoRemoval(topic.clone()));
     }
+    let verb = if args.yes { "erasing" } else { "would erase" };
+    let scope = args.topic.as_ref().map_or("all topics".to_owned(), |topic| format!("topic {topic}"));
+    let messages = show_count(rows.iter().map(|row| row.result.messages).sum());
+    out.note(&format!("{verb} the deleted and expired data of {scope}; messages: {messages}"));
     out.finish(rows)?;
     if !args.yes {
         eprintln!("{NOT_CONFIRMED}");

@@ -1,0 +1,48 @@
+//! Names a master's slaves. The master knows only the source address of each connection.
+use super::{Cluster, parse};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use uringmq_proto::body::route::ClusterInfo;
+use uringmq_proto::body::stats::HaConnectionInfo;
+use uringmq_proto::codes::request;
+use uringmq_proto::ha::SLAVE_IDS_FIELD;
+
+fn ip_of(address: &str) -> Option<IpAddr> {
+    address.trim_start_matches('/').parse::<SocketAddr>().ok().map(|socket| socket.ip().to_canonical())
+}
+
+impl Cluster {
+    /// Replaces each source address with the slave's registered address, if its broker id or its host identifies it.
+    pub(crate) fn name_slaves(&self, master: &str, connections: &mut [HaConnectionInfo]) {
+        if connections.is_empty() {
+            return;
+        }
+        let Some(slaves) = self.registered_slaves(master) else { return };
+        let status = self.ok(master, request::GET_BROKER_HA_STATUS, &[], b"").ok();
+        let ids = status.as_ref().and_then(|status| status.get(SLAVE_IDS_FIELD)).unwrap_or_default();
+        let sources = Vec::from_iter(connections.iter().filter_map(|connection| ip_of(&connection.addr)));
+        let only_slave_at = |ip: IpAddr| {
+            let mut there = slaves.values().filter(|address| ip_of(address) == Some(ip));
+            let is_only_connection = sources.iter().filter(|source| **source == ip).count() == 1;
+            there.next().filter(|_| is_only_connection && there.next().is_none())
+        };
+        for connection in connections {
+            let id =
+                ids.split(',').find_map(|pair| pair.strip_prefix(&connection.addr)?.strip_prefix('=')?.parse().ok());
+            let address = match id {
+                Some(id) => slaves.get::<i64>(&id),
+                None => ip_of(&connection.addr).and_then(only_slave_at),
+            };
+            if let Some(address) = address {
+                connection.addr.clone_from(address);
+            }
+        }
+    }
+
+    fn registered_slaves(&self, master: &str) -> Option<BTreeMap<i64, String>> {
+        let info: ClusterInfo = parse(&self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]).ok()?).ok()?;
+        let mut groups = info.broker_addr_table.values().map(|group| &group.broker_addrs);
+        let replicas = groups.find(|replicas| replicas.values().any(|address| address == master))?;
+        Some(replicas.iter().filter(|(id, _)| **id != 0).map(|(id, address)| (*id, address.clone())).collect())
+    }
+}

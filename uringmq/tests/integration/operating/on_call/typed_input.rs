@@ -1,0 +1,283 @@
+//! The tools take what people type, refuse what is ambiguous, and say how many messages a change affects.
+use super::*;
+use crate::common::{Pop, free_port};
+use crate::failover::group::Group;
+use crate::security::{acl, add_user, login, secured, signing};
+use crate::tiering;
+use std::io::Write;
+
+/// Returns the standard error of a command that succeeds.
+#[track_caller]
+fn notes(server: &Server, line: &str) -> String {
+    let output = command(server, &Vec::from_iter(line.split(' '))).env("TZ", "CST-8").output().unwrap();
+    assert!(output.status.success() && !text(&output.stdout).contains("note:"), "{line}: {output:?}");
+    text(&output.stderr)
+}
+
+#[track_caller]
+fn assert_has(said: &str, part: &str) {
+    assert!(said.contains(part), "expected {part:?} in: {said}");
+}
+
+/// Stores 10 messages in `T`, of which the group `g` has consumed 4.
+fn add_backlog(client: &mut Client) {
+    client.send_many("T", 0, "", 10);
+    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    assert_eq!(client.commit("g", "T", 0, 4).code, 0);
+}
+
+/// Returns the flags that sign as this user.
+fn as_user(server: &Server, name: &str) -> String {
+    std::fs::write(server.dir.join(name), format!("{name}-s3cret\n")).unwrap();
+    format!("--user {name} --user-password-file {name}")
+}
+
+#[test]
+fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
+    let (server, mut client) = start("typed-reset", "");
+    add_backlog(&mut client);
+    let reset = |flags: &str| format!("resetOffsetByTime -g g -t T -s {flags}");
+    for (flags, why) in [
+        ("-3600", "no unit; write 3600s"),
+        ("3600", "no unit; write 3600s"),
+        ("30M", "write 30m or 30months"),
+        ("2096123119", "write 209612311900 for the date"),
+        ("1790000000000000", "too many digits"),
+        ("202613311916", "expected now"),
+        ("26-01-31", "expected now"),
+        (&format!("0 -b {} -q 0 -o 99 --dry-run", server.broker), "from 0 to 10"),
+    ] {
+        assert_has(&refusal(&server, &reset(flags)), why);
+    }
+    assert_has(&refusal(&server, "resetOffsetByTime -g nope -t T -s 1h --dry-run"), "group nope does not exist");
+    for (time, understood) in [
+        ("202612311916", "would move group g on topic T to 2026-12-31 19:16:00 +08:00"),
+        ("2026-12-31#19:16:00:000", "to 2026-12-31 19:16:00 +08:00"),
+        ("-3h", "(3 h ago); messages skipped: 0, delivered again: 4"),
+        ("1970-01-01", "to the start; messages skipped: 0, delivered again: 4"),
+        ("-1", "to the end; messages skipped: 6, delivered again: 0"),
+    ] {
+        assert_has(&notes(&server, &reset(&format!("{time} --dry-run --timeout 1m"))), understood);
+    }
+    assert_eq!(client.committed("g", "T", 0), Some(4));
+    client.ok(200, &[], br#"{"groupName":"h"}"#);
+    assert_has(&notes(&server, "cloneGroupOffset -s g -d h -t T"), "offsets of g; messages skipped: 4,");
+}
+
+#[test]
+fn a_preview_counts_pop_retries_pops_in_flight_and_removed_queues() {
+    let (server, mut client) = start("typed-retries", "");
+    client.create_topic("T", 2);
+    client.send_many("T", 1, "", 5);
+    client.create_topic("T", 1);
+    add_backlog(&mut client);
+    let popped = client.pop_all(&Pop { count: 3, invisible_ms: 3_600_000, queue: 0, ..Pop::of("T", "g") }, 3);
+    for message in &popped[..2] {
+        client.change_invisible("g", message, 1);
+    }
+    let effect = "messages skipped: 9, delivered again: 0, POP retries dropped: 2\n";
+    let skip = "skipAccumulatedMessage -g g -t T";
+    await_route(&server, "%RETRY%g_T");
+    until(effect, || notes(&server, &format!("{skip} --dry-run")).ends_with(effect).then_some(()));
+    assert!(!notes(&server, "resetOffsetByTime -g g -t T -s 0 --dry-run").contains("retries"));
+    assert_has(&notes(&server, skip), effect);
+    assert_has(&notes(&server, skip), "messages skipped: 0, delivered again: 0\n");
+}
+
+#[test]
+fn the_console_reads_a_date_in_the_zone_of_the_browser() {
+    let (server, mut client) = start("typed-zone", "");
+    add_backlog(&mut client);
+    let http = Http::of(&server);
+    let berlin = "60,1774746000000:120,1792890000000:60";
+    for (time, part) in [
+        ("202601010100", r#""time":1767225600000"#),
+        ("2026-07-01T02:00", r#""time":1782864000000"#),
+        ("2026-03-29T02:30", "skips or repeats"),
+        ("2026-10-25T02:30", "skips or repeats"),
+        ("30M", "write 30m or 30months"),
+        ("now", r#""skipped":6,"repeated":0,"retries":0"#),
+    ] {
+        let line = format!("GET /api/reset-preview?group=g&topic=T&time={time}&zone={berlin}");
+        assert_has(&http.call(&line, &[crate::operating::console::PAGE], "").1, part);
+    }
+}
+
+#[test]
+fn a_deletion_counts_what_it_loses() {
+    let (server, mut client) = start("typed-deletion", "");
+    client.create_topic("T", 2);
+    client.send_many("T", 1, "", 5);
+    client.create_topic("T", 1);
+    add_backlog(&mut client);
+    for (topic, count) in [("%DLQ%g", 3), ("%RETRY%g", 2)] {
+        client.create_topic(topic, 1);
+        client.send_many(topic, 0, "", count);
+    }
+    client.ok(200, &[], br#"{"groupName":"h"}"#);
+    client.commit("h", "T", 0, 9);
+    assert_has(&notes(&server, "deleteSubGroup -g g -r true"), "unconsumed messages: 11, retries: 2, dead letters: 3");
+    client.sent("T", 0, &props(&[("DELAY", "18")]), b"later");
+    assert_has(&notes(&server, "deleteTopic -t T"), "stored messages: 15, waiting: 1, unconsumed by h: 6\n");
+}
+
+#[test]
+fn a_count_that_cannot_be_read_is_unknown_and_does_not_stop_the_command() {
+    let (server, mut root) = secured("typed-unknown", "");
+    create(&server, &mut root, "T", 1);
+    add_backlog(&mut root);
+    add_user(&mut root, "cleaner", &["Topic:T Update,Delete", "Group:g Update,Delete"]);
+    let user = as_user(&server, "cleaner");
+    for (line, counts) in [
+        (
+            "skipAccumulatedMessage -g g -t T",
+            "skipped: unknown, delivered again: unknown, POP retries dropped: unknown",
+        ),
+        ("deleteSubGroup -g g", "unconsumed messages: unknown, retries: unknown, dead letters: unknown"),
+        ("deleteTopic -t T", "stored messages: unknown, waiting: unknown, unconsumed: unknown"),
+    ] {
+        let output = run(&server, &Vec::from_iter(line.split(' ').chain(user.split(' '))));
+        assert_has(&text(&output.stderr), counts);
+    }
+    assert_eq!(root.call(351, &[("topic", "T")], b"").code, 17);
+}
+
+#[test]
+fn attributes_take_durations_and_store_plain_numbers() {
+    let (server, mut client) = start("typed-attributes", "");
+    let stored = || admin(server.namesrv, "getTopicConfig -t T")[0]["config"]["attributes"].clone();
+    client.create_topic_with("T", "1", "+reserve.time=365d,+dedup.window=5m");
+    assert_eq!(stored(), json!({"dedup.window": "300", "reserve.time": "8760"}));
+    for (change, why) in [
+        ("reserve.time=30M", "reserve.time is '30M'; M could mean minutes or months"),
+        ("reserve.time=30m", "not a whole number of hours"),
+        ("dedup.window=10y", "expected from 0 to"),
+    ] {
+        assert_has(&refusal(&server, &format!("updateTopic -t T --merge -a +{change}")), why);
+    }
+    admin(server.namesrv, "updateTopic -t T --merge -a +reserve.time=72;-dedup.window;+lite.topic.expiration=2h");
+    assert_eq!(stored(), json!({"lite.topic.expiration": "120", "reserve.time": "72"}));
+}
+
+#[test]
+fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic() {
+    let (server, mut root) = secured("typed-policies", "");
+    ["C", "D"].into_iter().for_each(|topic| create(&server, &mut root, topic, 1));
+    add_user(&mut root, "app", &["Topic:* Pub"]);
+    for (user, entry, why) in [
+        ("app", "Topic:C;Topic:D Pub Deny", "separate them with commas"),
+        ("app", "Cluster:DefaultCluster;Topic:* All Deny", "separate them with commas"),
+        ("app", "Topic:orders.* Pub", "no name contains '.'"),
+        ("app", "Topic:%RETRY%g Sub Deny", "write Group:NAME"),
+        ("app", "Namespace:shop All Deny", "namespace"),
+        ("app", "Cluster:Default All Deny", "this cluster is named DefaultCluster"),
+        ("app", "Group:g Pub Deny", "are Sub, Create"),
+        ("app", "Topic:C Pub Deny 0.0.0.0", "no client has the address"),
+        ("app", "Topic:C Pub Deny ::ffff:10.0.0.0/104", "no client has the address"),
+        ("app;User:root", "Topic:C Pub Deny", "is not exist"),
+        ("root", "Topic:C Pub Deny", "super user"),
+    ] {
+        for code in [3006, 3007] {
+            let response = root.call(code, &[], &acl(user, &[entry]));
+            assert_eq!(response.code, 16, "{entry}");
+            assert_has(&response.remark.unwrap(), why);
+        }
+    }
+    let combined = root.ok(3006, &[], &acl("app", &["Topic:E Pub", "Group:g Pub"]));
+    assert_has(&combined.remark.unwrap(), "'Group:g' can never match");
+
+    let sends = || ["C", "D"].map(|topic| login(server.broker, "app").send(topic, 0, "", b"x").code);
+    let flags = format!("-s User:app -r Topic:C;Topic:D {}", as_user(&server, "root"));
+    notes(&server, &format!("createAcl -a Pub;Sub -d Deny {flags}"));
+    assert_eq!(sends(), [16, 16]);
+    notes(&server, &format!("deleteAcl {flags}"));
+    assert_eq!(sends(), [0, 0]);
+}
+
+#[test]
+fn a_stored_policy_that_can_never_match_loads_and_is_named_until_it_is_deleted() {
+    let (mut server, mut root) = secured("typed-stored-policy", "");
+    add_user(&mut root, "app", &[]);
+    root.create_topic("T", 1);
+    root.ok(3006, &[("uringmqCopy", "true")], &acl("app", &["Topic:C;Topic:D Pub Deny"]));
+    server.kill();
+    server.start_stopped();
+    await_route(&server, "T");
+    let finding = "User:app: The entry for 'Topic:C;Topic:D' can never match";
+    assert!(eventually(|| server.log().contains(finding)));
+    let user = as_user(&server, "root");
+    let doctor = || text(&run(&server, &Vec::from_iter(format!("doctor {user}").split(' '))).stdout);
+    assert_has(&doctor(), finding);
+    notes(&server, &format!("deleteAcl -s User:app -r Topic:C;Topic:D {user}"));
+    assert!(!doctor().contains(finding));
+}
+
+#[test]
+fn a_pattern_in_an_acl_1_account_is_logged_from_a_file_and_refused_in_a_request() {
+    let mut server = Server::stopped("typed-accounts", "");
+    let file = server.dir.join("plain_acl.yml");
+    let accounts = "accounts:\n- {accessKey: operator, secretKey: operator, admin: true}\n\
+                    - {accessKey: shop-app, secretKey: shop-app, topicPerms: ['pay*=DENY'], groupPerms: [g=SUB]}\n";
+    std::fs::write(&file, accounts).unwrap();
+    server.settings = format!("aclEnable=true\naclFilePath={}\n", file.display());
+    server.start_stopped();
+    assert!(eventually(|| server.log().contains("'Topic:pay*' can never match")));
+    let fields = [("accessKey", "shop-app"), ("topicPerms", "C;D=DENY")];
+    let response = signing(server.broker, "operator", "operator").call(50, &fields, b"");
+    assert_has(&response.remark.unwrap(), "no name contains ';'");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), accounts);
+    assert!(!server.log().contains("Group:g"));
+}
+
+#[test]
+fn json_output_escapes_every_control_character() {
+    let (mut server, mut client) = start("typed-json", "");
+    let odd = "\u{9b}2J\u{7f}\u{85}°";
+    client.sent("T", 0, &props(&[("TAGS", odd)]), odd.as_bytes());
+    let lines = ["consume -t T --json", "find -t T --json", "export -t T"];
+    let mut outputs = Vec::from(lines.map(|line| stdout(&server, &Vec::from_iter(line.split(' ')))));
+    assert_eq!(serde_json::from_str::<Value>(&outputs[0]).unwrap()["body"], odd);
+    server.stop();
+    let dump = uringmq().args(["store", "dump", "--topic", "T", "--from", "1d"]).arg(server.store()).output();
+    outputs.push(text(&dump.unwrap().stdout));
+    for output in outputs {
+        assert_has(&output, r"\u009b2J\u007f\u0085°");
+        assert!(!output.trim_end().contains(char::is_control), "{output:?}");
+    }
+}
+
+#[test]
+fn an_empty_slave_of_a_restored_master_lacks_only_the_bytes_that_exist() {
+    let port = free_port();
+    let (mut server, mut client) = tiering::start("typed-restored", &format!("haListenPort={port}\n"));
+    client.create_topic("Filler", 1);
+    tiering::await_snapshot(&mut client);
+    tiering::lose_and_restore(&mut server);
+    await_route(&server, "Filler");
+    // A real slave stays at its first report for too short a time.
+    let mut slave = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let behind: u64 = until("the slave in doctor", || {
+        slave.write_all(&[0; 8]).unwrap();
+        let report = text(&run(&server, &["doctor"]).stdout);
+        report.split_once(" bytes behind")?.0.rsplit(' ').next()?.parse().ok()
+    });
+    let log = tiering::log_range(&mut server.client());
+    assert!(log.start >= 1 << 40 && behind <= log.end - log.start, "{behind} of {log:?}");
+}
+
+#[test]
+fn slaves_on_one_host_are_named_by_their_own_addresses() {
+    let group = Group::start("typed-slaves", 3, "");
+    group.in_sync(&[1, 2, 3]);
+    let namesrv = group.servers[1].addr;
+    let mut slaves = Vec::from_iter(group.brokers.iter().map(|broker| broker.addr.to_string()));
+    let master = slaves.remove(group.master().0);
+    until("both slaves by name", || {
+        let status = admin(namesrv, &format!("haStatus -b {master}"));
+        let report = text(&try_admin(namesrv, "doctor").stdout);
+        let named = column(&status[&master]["slaves"], "slave");
+        let is_named =
+            |slave: &String| named.contains(&slave.as_str()) && report.contains(&format!("slave {slave} is"));
+        slaves.iter().all(is_named).then_some(())
+    });
+}
