@@ -383,12 +383,13 @@ run_stage() {
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     bulk) stage bulk cargo test --test integration --quiet -- --ignored --nocapture a_hundred_thousand_ ;;
+    consume-rate) stage consume-rate cargo test --test integration --quiet -- --ignored --nocapture within_a_tenth_of_its_rate ;;
     million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
     large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
     small-files) stage small-files cargo test --test integration --quiet -- --ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 consume-rate differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -428,6 +429,8 @@ long_part() {
       run_stage tiering
       # It keeps two cores busy.
       run_stage model-30
+      # Its consumers must be able to reach their limit.
+      run_stage consume-rate
       ;;
   esac
 }

@@ -21,6 +21,8 @@ pub enum Kind {
     Skipped,
     /// Members have not taken an offset reset.
     UntakenReset,
+    /// Members wait for the group's consume rate limit.
+    RateLimit,
     /// A kind that a later release has added.
     #[serde(other)]
     Unknown,
@@ -33,11 +35,14 @@ pub struct Conflict {
     pub kind: Kind,
     /// A sentence for operators. It contains text from clients.
     pub text: String,
+    /// The name of the broker, if the finding holds only there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker: Option<String>,
 }
 
 impl Conflict {
     pub fn new(group: &Arc<str>, kind: Kind, text: String) -> Self {
-        Conflict { group: group.clone(), kind, text }
+        Conflict { group: group.clone(), kind, text, broker: None }
     }
 }
 

@@ -28,11 +28,19 @@ pub(crate) fn remedy(kind: Kind) -> &'static str {
         }
         Kind::Skipped => "Once the members agree, resetOffsetByTime delivers these messages, and repeats the others.",
         Kind::UntakenReset => "A member takes the reset with its next pull. Restart one that stays stuck.",
+        Kind::RateLimit => {
+            "Raise it with updateSubGroup --merge --attributes +consume.rate=N, or remove it with --attributes=-consume.rate. More consumers will not help."
+        }
         _ => "Read the broker's log.",
     }
 }
 
 pub fn of(report: &Report) -> Vec<Finding> {
+    beside_limit(report, false)
+}
+
+/// As [`of`]. If the group `is_limited` by its consume rate, leaves out the signs of slowness that the limit explains.
+pub(super) fn beside_limit(report: &Report, is_limited: bool) -> Vec<Finding> {
     let Some(group) = report.groups.first() else { return Vec::new() };
     let mut found = Vec::new();
     let mut add = |cause: String, remedy| found.push(Finding { cause, remedy });
@@ -70,9 +78,14 @@ pub fn of(report: &Report) -> Vec<Finding> {
         } else if group.forbidden_topics.iter().any(|name| **name == *row.topic) {
             add(format!("The group is forbidden to read {place}."), "Allow it again with request 353 (readable=true).");
         }
-        let causes =
-            of_queues(group, row, topic.map_or(i32::MAX, |topic| topic.read_queues), report.node.now_time.is_some());
-        let is_explained = !causes.is_empty() || group.members.is_empty();
+        let causes = of_queues(
+            group,
+            row,
+            topic.map_or(i32::MAX, |topic| topic.read_queues),
+            report.node.now_time.is_some(),
+            is_limited,
+        );
+        let is_explained = is_limited || !causes.is_empty() || group.members.is_empty();
         for ((what, remedy), queues) in causes {
             add(
                 format!("Queue{} {} of {place}: {what}.", if queues.len() > 1 { "s" } else { "" }, list(&queues)),
@@ -96,6 +109,7 @@ fn of_queues(
     row: &Subscription,
     read_queues: i32,
     knows_pulls: bool,
+    is_limited: bool,
 ) -> BTreeMap<(String, &'static str), Vec<String>> {
     let mut causes: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for queue in row.queues.iter().filter(|queue| knows_pulls && queue.lag() > 0) {
@@ -105,15 +119,15 @@ fn of_queues(
                 "Raise it with updateTopic --merge -r until these queues are consumed.",
             )
         });
-        if let Some(cause) = hidden.or_else(|| of_queue(group, queue)) {
+        if let Some(cause) = hidden.or_else(|| of_queue(group, queue, is_limited)) {
             causes.entry(cause).or_default().push(queue.id.to_string());
         }
     }
     causes
 }
 
-fn of_queue(group: &Group, queue: &Queue) -> Option<(String, &'static str)> {
-    let waited = queue.age_ms.filter(|age| *age > IDLE_MS).map(show_span);
+fn of_queue(group: &Group, queue: &Queue, is_limited: bool) -> Option<(String, &'static str)> {
+    let waited = queue.age_ms.filter(|age| *age > IDLE_MS && !is_limited).map(show_span);
     match (&queue.lock, waited) {
         (Some(lock), _) if !group.members.iter().any(|member| *member.id == *lock.holder) => Some((
             format!("locked by {}, which is not a member of the group", lock.holder),

@@ -20,7 +20,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{Notification, PeekMessage, PollingInfo, PopMessage};
 use uringmq_proto::names::{self, perm};
-use uringmq_runtime::{spawn_local, spawn_unboxed};
+use uringmq_runtime::spawn_local;
 
 /// The maximum number of messages per pop. A checkpoint has one bit for each.
 pub const MESSAGES_MAX: i32 = 32;
@@ -171,22 +171,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
     if pause::applies_to(shard, req.origin.conn) {
         return Ok(job.nothing(shard).into());
     }
-    let (shard, task) = (shard.clone(), shard.memory.task(req.frame.len()));
-    spawn_unboxed(async move {
-        let _counted = pause::count_task(&shard);
-        let _task = task;
-        match job.run(&shard).await {
-            Ok(outcome) if !outcome.found && job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
-                let origin = job.origin;
-                if !park::enter(&shard, Rc::new(Waiter::Pop(job))) {
-                    shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
-                }
-            }
-            Ok(outcome) => shard.respond(job.origin, outcome.response),
-            Err(e) => shard.respond(job.origin, no_pop(responses::of_error(&e), 0)),
-        }
-    })
-    .detach();
+    park::start(shard, job, req.frame.len());
     Ok(Answer::Later)
 }
 

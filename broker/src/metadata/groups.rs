@@ -200,6 +200,13 @@ impl Groups {
         self.check_name(&wanted.group_name)?;
         let current = self.configs.get(wanted.group_name.as_str()).map(|config| &config.attributes);
         wanted.attributes = attributes::apply_to_group(current, &wanted.attributes)?;
+        if wanted.group_name == names::TOOLS_CONSUMER && attributes::consume_rate(&wanted.attributes).is_some() {
+            return Err(GroupError::Attributes(format!(
+                "{} is refused for {}: searches, exports and repairs read as this group",
+                attributes::CONSUME_RATE,
+                wanted.group_name
+            )));
+        }
         Ok(wanted)
     }
 

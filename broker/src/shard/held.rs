@@ -1,15 +1,22 @@
-//! Long polling: pulls that wait on their queue's owner until a message arrives or their time is over.
+//! Long polling: pulls that wait on their queue's owner until a message arrives, their group's rate limit lets them
+//! pass, or their time is over.
 use crate::base::responses;
 use crate::shard::Shard;
+use crate::shard::consume_rate::Demand;
+use crate::shard::memory::TASK_BYTES;
 use crate::shard::pulls::{Held, PullAsk, PullStatus, ScanResult};
 use crate::shard::queues::Queue;
 use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::spawn_local;
 
 /// If only non-matching messages arrive for a held pull, it gets a response after this time, so that the consumer's
 /// offset moves past them. Equals the period of Apache's hold service.
 const RECHECK_MS: i64 = 5000;
+/// The longest wait for a rate limit. The queue's owner does not see connections close, so the pulls of a member that
+/// has left take its group's credit for this long.
+const RATE_WAIT_MS_MAX: u64 = 5000;
 
 /// Estimates the memory of a held pull, including its own copy of the subscription as text and as tag codes.
 fn bytes_of(ask: &PullAsk) -> usize {
@@ -38,29 +45,72 @@ impl Shard {
             let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
             return self.hold(held);
         }
-        self.answer_pull(&ask, scan);
+        self.answer_within_rate(ask, scan);
+    }
+
+    fn answer_within_rate(self: &Rc<Self>, ask: PullAsk, scan: ScanResult) {
+        if scan.status != PullStatus::Found || self.consume_rate(&ask.group.name).is_none() {
+            return self.answer_pull(&ask, scan);
+        }
+        // One task waits here, and one on shard 0.
+        let bytes = bytes_of(&ask) + 2 * TASK_BYTES;
+        if self.charge_or_refuse(&ask, bytes) {
+            let shard = self.clone();
+            let found = scan.messages as usize;
+            spawn_local(async move {
+                let conn = ask.origin.conn;
+                shard.answer_when_permitted(ask, found).await;
+                shard.memory.release(conn, bytes);
+            })
+            .detach();
+        }
+    }
+
+    /// Waits for credit for `wanted` messages. Then scans again, because the queue may have changed meanwhile.
+    async fn answer_when_permitted(self: &Rc<Self>, mut ask: PullAsk, wanted: usize) {
+        let group = &ask.group.name;
+        let now_ms = self.steady_ms();
+        self.offsets.record_pull(ask.key, group, None, (now_ms, ask.origin.conn.serial));
+        let until_ms = ask.suspend_ms.filter(|ms| *ms > 0).map(|ms| now_ms + ms.min(RATE_WAIT_MS_MAX) as i64);
+        let demand = Demand { group, reader: (ask.origin.conn, ask.key), wanted, until_ms };
+        let is_outdated = || self.offsets.reset_waits(ask.key, group) || self.queues.get(ask.key).is_none();
+        let mut permit = self.await_permit(demand, is_outdated).await;
+        if permit.is_empty() || is_outdated() {
+            return self.answer_pull_again(&ask);
+        }
+        ask.max_count = permit.messages() as u32;
+        match self.look(&ask).await {
+            Ok(scan) => {
+                permit.spend(scan.messages as usize);
+                self.answer_pull(&ask, scan);
+            }
+            Err(e) => self.answer_unreadable(&ask, &e.into()),
+        }
+    }
+
+    /// Charges the memory of a waiting pull. If memory is short, refuses the pull and returns false.
+    fn charge_or_refuse(self: &Rc<Self>, ask: &PullAsk, bytes: usize) -> bool {
+        let Err(full) = self.memory.hold(ask.origin.conn, bytes) else { return true };
+        self.respond_or_refuse(ask.origin, uringmq_proto::codes::request::PULL_MESSAGE, responses::of_error(&full));
+        false
     }
 
     fn hold(self: &Rc<Self>, held: Held) {
         let Some(queue) = self.queues.get_or_make(held.ask.key, &self.topics.borrow()) else {
             return self.answer_pull(&held.ask, ScanResult::nothing(PullStatus::NoMessageInQueue, 0));
         };
-        let origin = held.ask.origin;
-        if let Err(full) = self.memory.hold(origin.conn, bytes_of(&held.ask)) {
-            return self.respond_or_refuse(
-                origin,
-                uringmq_proto::codes::request::PULL_MESSAGE,
-                responses::of_error(&full),
-            );
+        if !self.charge_or_refuse(&held.ask, bytes_of(&held.ask)) {
+            return;
         }
         self.queues.check_at(&queue, held.due_ms());
         self.timer_wake.set();
         queue.held.borrow_mut().push(held);
     }
 
+    /// Returns the pull with what is left of its polling time.
     fn unhold(&self, held: Held) -> PullAsk {
         self.memory.release(held.ask.origin.conn, bytes_of(&held.ask));
-        held.ask
+        PullAsk { suspend_ms: Some((held.until_ms - self.steady_ms()).max(1) as u64), ..held.ask }
     }
 
     /// Retries the held pulls, and notifies other waiting consumers, of the queues that got new entries.
@@ -90,7 +140,7 @@ impl Shard {
                 held.looked_to = scan.next;
                 queue.held.borrow_mut().push(held);
             }
-            Some(scan) => self.answer_pull(&self.unhold(held), scan),
+            Some(scan) => self.answer_within_rate(self.unhold(held), scan),
             None => self.look_and_answer(self.unhold(held), false),
         }
     }

@@ -8,6 +8,7 @@ pub(crate) mod clock_file;
 mod cold_pace;
 pub mod committed;
 pub mod components;
+pub(crate) mod consume_rate;
 pub mod dispatch;
 pub mod events;
 mod held;
@@ -142,6 +143,7 @@ pub struct Shard {
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
     pub(crate) rosters: rosters::Rosters,
+    pub(crate) consume_rates: consume_rate::ConsumeRates,
     pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
     pub marks: Arc<Marks>,
     pub(crate) findings: Arc<Findings>,

@@ -102,6 +102,7 @@ impl Shard {
         let by_name = &mut Arc::make_mut(&mut groups).by_name;
         for GroupChange { name, group, roster } in changes {
             self.rosters.set(name, roster.clone());
+            self.follow_consume_rate(name, group.as_deref());
             match group {
                 Some(group) => by_name.insert(name.clone(), group.clone()),
                 None => {

@@ -11,6 +11,7 @@ use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
+use crate::shard::consume_rate::Permit;
 use crate::shard::memory::TASK_BYTES;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::sparse_reads::extents_of;
@@ -35,6 +36,7 @@ pub const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
 const SCAN_MS: i64 = 200;
 
 /// The parameters of a pop, peek or notification request.
+#[derive(Clone)]
 pub struct Job {
     pub origin: Origin,
     pub mode: Mode,
@@ -210,11 +212,24 @@ impl Job {
     /// # Errors
     /// Fails if an error prevented taking any message, or if the response cannot be built.
     pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
+        self.run_with(shard, self.permit_now(shard).await).await
+    }
+
+    /// What the group's rate limit lets this request take without waiting.
+    pub(super) async fn permit_now(&self, shard: &Rc<Shard>) -> Permit {
+        match self.mode {
+            Mode::Peek => Permit::unlimited(self.max),
+            Mode::Pop | Mode::Ordered => shard.permit_now(&self.group.name, self.max).await,
+        }
+    }
+
+    pub(super) async fn run_with(&self, shard: &Rc<Shard>, mut permit: Permit) -> Result<Outcome, BrokerError> {
         let until_ms = self.until_ms.max(shard.steady_ms() + SCAN_MS);
         loop {
-            let pass = self.take(shard).await?;
+            let pass = self.take(shard, &mut permit).await?;
             let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(shard, self.origin.conn);
             if !pass.is_scanning || !may_go_on() {
+                drop(permit);
                 return self.answer(shard, pass).await;
             }
             yield_to_io().await;
@@ -228,11 +243,13 @@ impl Job {
     }
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
-    /// a slow client.
-    pub(super) async fn take(&self, shard: &Rc<Shard>) -> Result<Pass, BrokerError> {
+    /// a slow client. With an empty permit, it only sets a new group's offsets.
+    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: &mut Permit) -> Result<Pass, BrokerError> {
         let reader =
             || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1), self.mode == Mode::Peek);
-        let turn = shard.get::<Pop>().rotations.next_turn(reader());
+        let wanted = permit.messages();
+        // A pass that cannot take anything must not rotate, or some queues might never come first.
+        let turn = if wanted == 0 { Turn::at(0) } else { shard.get::<Pop>().rotations.next_turn(reader()) };
         let ranked = self.by_priority(turn.pop);
         let retry_first = {
             let config = shard.config.borrow();
@@ -253,11 +270,12 @@ impl Job {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
         let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let (mut taken, progress) = take_all(shard, &attempt, groups, self.max).await;
+        let (mut taken, progress) = take_all(shard, &attempt, groups, wanted).await;
         if let Some(withheld) = taken.parts.pop_if(|_| progress.is_unconfirmed) {
             self.release(shard, &attempt, &[withheld]).await;
         }
-        if progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
+        permit.spend(taken.count());
+        if wanted > 0 && progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
             shard.get::<Pop>().rotations.give_back(&reader());
         }
         let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;

@@ -2,16 +2,19 @@
 //! by one task. The task tries the first pop and, if it finds nothing, asks the queues' owners to notify it when a
 //! message arrives. An owner notifies immediately if a message is already there, so none is missed between the attempt
 //! and the registration.
+//!
+//! A pop that has messages but lacks credit under its group's rate limit leaves the list, and waits in its own task.
 use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
 use crate::base::responses;
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_delivery_pop_park::*;
-use crate::delivery::pop::ask::{Job, Pass, by_owner};
+use crate::delivery::pop::ask::{Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
 pub use crate::delivery::pop::wake::notify_queue_changed;
 use crate::delivery::pop::{Pop, pause};
 use crate::shard::Shard;
+use crate::shard::consume_rate::Demand;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
@@ -22,10 +25,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_base::wake::Event;
+use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_runtime::{spawn_local, yield_to_io};
+use uringmq_runtime::{spawn_local, spawn_unboxed, yield_to_io};
 
 /// A wait list is rechecked at least this often, even without a notification.
 const RECHECK_MS: i64 = 2000;
@@ -52,7 +56,7 @@ impl Waiter {
     async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
-            Waiter::Pop(job) => match job.take(shard).await {
+            Waiter::Pop(job) => match job.take(shard, &mut job.permit_now(shard).await).await {
                 Ok(pass) => Reply::Taken(pass),
                 Err(e) => Reply::Ready(refused(&e)),
             },
@@ -109,6 +113,61 @@ impl QueueState {
     }
 }
 
+/// Serves a pop in a new task, and parks it if it finds nothing and may wait.
+pub(crate) fn start(shard: &Rc<Shard>, job: Job, request_bytes: usize) {
+    let task = shard.memory.task(request_bytes);
+    let shard = shard.clone();
+    spawn_unboxed(async move {
+        let _counted = pause::count_task(&shard);
+        let origin = job.origin;
+        let permit = job.permit_now(&shard).await;
+        let lacks_credit = permit.is_empty();
+        let mut outcome = job.run_with(&shard, permit).await;
+        drop(task);
+        if lacks_credit && outcome.is_ok() && shard.memory.hold(origin.conn, job.bytes()).is_ok() {
+            outcome = Box::pin(run_when_permitted(&shard, &job)).await.unwrap_or(outcome);
+            shard.memory.release(origin.conn, job.bytes());
+        }
+        match outcome {
+            Ok(outcome) if !outcome.found && job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
+                if !enter(&shard, Rc::new(Waiter::Pop(job))) {
+                    shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
+                }
+            }
+            Ok(outcome) => shard.respond(origin, outcome.response),
+            Err(e) => shard.respond(origin, refused(&e)),
+        }
+    })
+    .detach();
+}
+
+/// Waits for credit under the group's rate limit, and pops. Returns `None` if there is nothing to pop, or no credit in
+/// time. No message is taken before the wait, so the wait uses up no invisible time.
+async fn run_when_permitted(shard: &Rc<Shard>, job: &Job) -> Option<Result<Outcome, BrokerError>> {
+    if !can_pop(shard, job).await {
+        return None;
+    }
+    let demand = Demand {
+        group: &job.group.name,
+        reader: (job.origin.conn, QueueKey { topic: job.topic().id, queue: job.queue_id.max(-1) as u32 }),
+        wanted: job.max,
+        until_ms: (job.until_ms > 0).then_some(job.until_ms),
+    };
+    let must_end = || pause::applies_to(shard, job.origin.conn) || job.refresh(shard).is_err();
+    let permit = shard.await_permit(demand, must_end).await;
+    if let Err(gone) = job.refresh(shard) {
+        return Some(Err(gone));
+    }
+    if permit.is_empty() || must_end() {
+        return None;
+    }
+    Some(job.run_with(shard, permit).await)
+}
+
+async fn can_pop(shard: &Rc<Shard>, job: &Job) -> bool {
+    check_all_queues(shard, job, true, None).await.is_some_and(|state| state.available)
+}
+
 /// Serves the requests of a wait list until it is empty, and then removes the list.
 async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
     let _counted = pause::count_task(&shard);
@@ -163,21 +222,30 @@ async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
     }
 }
 
-/// Tries to serve the first waiter, and returns whether it got a response or its scan advanced. Only the list's own
+/// Tries to serve the first waiter, and returns whether it left the list or its scan advanced. Only the list's own
 /// task removes waiters, so the first one stays the same across awaits.
 async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
     let Some(waiter) = list.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
         Waiter::Pop(job) => match job.refresh(shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
-            Ok(()) => match job.take(shard).await {
-                Ok(pass) if pass.is_scanning => {
-                    yield_to_io().await;
+            Ok(()) => {
+                let mut permit = job.permit_now(shard).await;
+                if permit.is_empty() && can_pop(shard, job).await {
+                    list.waiting.borrow_mut().pop_front();
+                    unpark(shard, job);
+                    start(shard, job.clone(), 0);
                     return true;
                 }
-                Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
-                Err(e) => Some(Reply::Ready(refused(&e))),
-            },
+                match job.take(shard, &mut permit).await {
+                    Ok(pass) if pass.is_scanning => {
+                        yield_to_io().await;
+                        return true;
+                    }
+                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
+                    Err(e) => Some(Reply::Ready(refused(&e))),
+                }
+            }
         },
         Waiter::Notify(job) => match available(shard, job).await {
             Some(false) => None,

@@ -210,6 +210,11 @@ pub(crate) async fn take_more(
     let (mut taken, mut locked) = (Taken::default(), Vec::new());
     for target in targets {
         shard.assert_owns(target.key());
+        // A pop that the rate limit holds back still shows that the queue has a consumer.
+        if progress.wanted == 0 && progress.bytes == 0 && attempt.mode != Mode::Peek {
+            let visit = (attempt.popped_ms, attempt.origin.conn.serial);
+            shard.offsets.record_pull(target.key(), &attempt.group.name, None, visit);
+        }
         let parts = taken.parts.len();
         let outcome = match progress.wanted {
             0 => pop_rest(&shard, &attempt, &target).await,

@@ -12,6 +12,7 @@ use crate::handlers::request::Request;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
+use crate::shard::consume_rate::{Demand, Permit};
 use crate::shard::property_filter::PropertyFilter;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::names::perm;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Source};
+use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{yield_if_needed, yield_to_io};
 
 const WHAT: &str = "pop lite message";
@@ -68,6 +70,8 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
     if h.poll_ms <= 0 {
         shard.hear_from_all().await;
     }
+    // The result of a wait for the rate limit. The request is checked again before it is used.
+    let mut awaited: Option<Permit> = None;
     loop {
         let broadcasts = waiters.broadcasts();
         let is_paused =
@@ -77,11 +81,29 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
             return Ok(answer(code::POLLING_TIMEOUT, &attempt, PoppedMessages::default()));
         }
         let next = with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten();
-        let (reserved, popped) = match next.is_some_and(|at| at <= Instant::now()) {
-            true => {
-                (Some(shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?), take_due(shard, h, &attempt).await?)
+        let is_due = next.is_some_and(|at| at <= Instant::now());
+        let group = &attempt.group.name;
+        let wanted = h.max_msg_num as usize;
+        let has_waited = awaited.is_some();
+        let permit = match awaited.take() {
+            None if is_due => Some(shard.permit_now(group, wanted).await),
+            permit => permit,
+        };
+        if !has_waited && permit.as_ref().is_some_and(Permit::is_empty) {
+            if !shard.memory.work.is_below(2) {
+                return Ok(answer(code::POLLING_FULL, &attempt, PoppedMessages::default()));
             }
-            false => (None, PoppedMessages::default()),
+            let reader = (origin.conn, QueueKey { topic: find_parent(shard, h.topic)?.id, queue: u32::MAX });
+            let demand = Demand { group, reader, wanted, until_ms: (h.poll_ms > 0).then_some(until_ms) };
+            awaited = Some(Box::pin(shard.await_permit(demand, || waiters.broadcasts() != broadcasts)).await);
+            continue;
+        }
+        let (reserved, popped) = match permit.filter(|permit| !permit.is_empty()) {
+            Some(permit) => {
+                let reserved = shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?;
+                (Some(reserved), take_due(shard, h, &attempt, permit).await?)
+            }
+            None => (None, PoppedMessages::default()),
         };
         let left_ms = until_ms.saturating_sub(shard.steady_ms());
         if !popped.body.is_empty() {
@@ -172,9 +194,10 @@ async fn take_due(
     shard: &Rc<Shard>,
     h: &PopLiteMessage<'_>,
     attempt: &Arc<Attempt>,
+    mut permit: Permit,
 ) -> Result<PoppedMessages, BrokerError> {
     let (mut all, begun) = (PoppedMessages::default(), Instant::now());
-    let mut progress = Progress::wanting(h.max_msg_num as usize);
+    let mut progress = Progress::wanting(permit.messages());
     while progress.wanted > 0 && all.body.len() < BODY_BYTES_ENOUGH {
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
@@ -198,6 +221,7 @@ async fn take_due(
         match popped {
             Ok((popped, further)) => {
                 progress = further;
+                permit.spend(popped.counts.len());
                 all.targets.extend(popped.targets);
                 all.body.extend(popped.body);
                 all.counts.extend(popped.counts);

@@ -11,7 +11,8 @@ use uringmq_monitor::report::Scope;
 /// The most groups whose conflicts are listed, and the most conflicts of one group.
 const LISTED_MAX: usize = 100;
 
-/// Returns the present conflicts. The report on a single group adds its skipped messages and untaken resets.
+/// Returns the present conflicts. The report on a single group adds its skipped messages, its untaken resets, and
+/// its rate limit if that is reached.
 pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict> {
     let present = &shard.get::<Control>().members.conflicts;
     let name = match scope {
@@ -24,7 +25,8 @@ pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict>
         }
         Scope::Group(name) => name.as_str(),
     };
-    let mut found = present.of(name);
+    let mut found = Vec::from_iter(reached_limit(shard, name));
+    found.extend(present.of(name));
     found.extend(untaken_resets::conflicts(shard, &name.into()).await);
     for ((group, topic), messages) in skipped(shard).await.into_iter().filter(|((group, _), _)| **group == *name) {
         let broker = &shard.config().broker_name;
@@ -35,6 +37,15 @@ pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict>
     }
     found.truncate(LISTED_MAX);
     found
+}
+
+fn reached_limit(shard: &Shard, group: &str) -> Option<Conflict> {
+    let rate = shard.reached_consume_rate(group)?;
+    let broker = shard.config().broker_name.clone();
+    let text = format!("The group is held back by its rate limit on {broker}: consume.rate is {rate} per second.");
+    let mut found = Conflict::new(&group.into(), Kind::RateLimit, text);
+    found.broker = Some(broker);
+    Some(found)
 }
 
 pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {

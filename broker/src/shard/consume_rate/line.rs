@@ -1,0 +1,115 @@
+//! The requests that wait for one group's credit, longest wait first. Runs on shard 0.
+use super::bucket::Bucket;
+use crate::shard::Shard;
+use futures_lite::future;
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use uringmq_base::wake::Event;
+use uringmq_proto::types::QueueKey;
+use uringmq_remoting::ConnId;
+use uringmq_runtime::timeout;
+
+/// Readers that never return leave their places behind, so the table is cleared at this size.
+const KEPT_PLACES_MAX: usize = 16_384;
+
+/// A connection and the queue that it requests. A pop of any queue has the id `u32::MAX`.
+pub(crate) type Reader = (ConnId, QueueKey);
+
+pub(super) struct Line {
+    /// `None` once the limit is removed.
+    bucket: RefCell<Option<Bucket>>,
+    /// Only the first request watches the bucket. It wakes the next when it leaves.
+    waiting: RefCell<BTreeMap<u64, Rc<Event>>>,
+    next_place: Cell<u64>,
+    /// The places of requests that timed out. The reader's next request continues there, so a line that is longer than
+    /// the polling time starves nobody.
+    kept_places: RefCell<HashMap<Reader, u64>>,
+}
+
+impl Line {
+    pub fn new(rate: u32, now_ms: i64) -> Self {
+        Line {
+            bucket: RefCell::new(Some(Bucket::full(rate, now_ms))),
+            waiting: RefCell::default(),
+            next_place: Cell::new(0),
+            kept_places: RefCell::default(),
+        }
+    }
+
+    fn with_bucket<T>(&self, action: impl FnOnce(&mut Bucket) -> T) -> Option<T> {
+        self.bucket.borrow_mut().as_mut().map(action)
+    }
+
+    fn take(&self, wanted: usize, now_ms: i64) -> Result<usize, u64> {
+        self.with_bucket(|bucket| bucket.take(wanted, now_ms)).unwrap_or(Ok(wanted))
+    }
+
+    fn wake_first(&self) {
+        if let Some(woken) = self.waiting.borrow().values().next() {
+            woken.set();
+        }
+    }
+
+    pub fn set_rate(&self, rate: u32, now_ms: i64) {
+        self.with_bucket(|bucket| bucket.set_rate(rate, now_ms));
+        self.wake_first();
+    }
+
+    pub fn remove_limit(&self) {
+        self.bucket.take();
+        self.wake_first();
+    }
+
+    pub fn settle(&self, unused: i64, now_ms: i64) {
+        self.with_bucket(|bucket| bucket.settle(unused, now_ms));
+        self.wake_first();
+    }
+
+    pub fn is_holding_back(&self, now_ms: i64) -> bool {
+        !self.waiting.borrow().is_empty() || self.with_bucket(|bucket| bucket.is_saturated(now_ms)) == Some(true)
+    }
+
+    /// Grants up to `wanted` messages if that needs no wait and passes nobody, and otherwise 0.
+    pub fn take_now(&self, wanted: usize, now_ms: i64) -> usize {
+        if self.waiting.borrow().is_empty() { self.take(wanted, now_ms).unwrap_or(0) } else { 0 }
+    }
+
+    /// Waits for a grant of up to `wanted` messages. Returns 0 if `cancelled` ends first. Must run to its end.
+    pub async fn wait(&self, shard: &Shard, reader: Reader, wanted: usize, cancelled: impl Future) -> usize {
+        let kept = self.kept_places.borrow_mut().remove(&reader);
+        let place = kept.unwrap_or_else(|| self.next_place.replace(self.next_place.get() + 1));
+        let woken = Rc::new(Event::default());
+        self.waiting.borrow_mut().insert(place, woken.clone());
+        let served = async {
+            loop {
+                let is_first = self.waiting.borrow().keys().next() == Some(&place);
+                match is_first.then(|| self.take(wanted, shard.steady_ms())) {
+                    Some(Ok(granted)) => return granted,
+                    Some(Err(wait_ms)) => _ = timeout(Duration::from_millis(wait_ms), woken.wait()).await,
+                    None => woken.wait().await,
+                }
+            }
+        };
+        let unserved = async {
+            cancelled.await;
+            self.keep_place(reader, place);
+            0
+        };
+        let granted = future::or(served, unserved).await;
+        self.waiting.borrow_mut().remove(&place);
+        self.wake_first();
+        granted
+    }
+
+    fn keep_place(&self, reader: Reader, place: u64) {
+        let mut places = self.kept_places.borrow_mut();
+        if places.len() >= KEPT_PLACES_MAX {
+            places.clear();
+        }
+        let kept = places.entry(reader).or_insert(place);
+        *kept = place.min(*kept);
+    }
+}
