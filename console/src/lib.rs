@@ -19,7 +19,8 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use uringmq_monitor::{MonitorConfig, Watch, priority};
+use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, priority};
+use uringmq_security::signature::Credentials;
 
 /// The maximum number of concurrent scrapes. Each holds its whole response in memory until it is sent.
 const SCRAPES_MAX: usize = 2;
@@ -38,6 +39,7 @@ pub struct Settings {
 struct Port {
     settings: Settings,
     hosts: AllowedHosts,
+    metrics_token: Option<Credentials>,
     sessions: login::Sessions,
     scrapes: Arc<Semaphore>,
     calls: Arc<Semaphore>,
@@ -51,6 +53,15 @@ pub fn start(settings: Settings) -> io::Result<SocketAddr> {
 
 /// Like [`start`], but rejects requests whose `Host` is not in `allowed_hosts`, the value of `consoleAllowedHosts`.
 pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<SocketAddr> {
+    serve(settings, allowed_hosts, "")
+}
+
+/// Like [`start`], but applies `consoleAllowedHosts` and `metricsToken`.
+pub fn start_restricted(settings: Settings, config: &ConsoleConfig) -> io::Result<SocketAddr> {
+    serve(settings, &config.allowed_hosts, config.metrics_token.expose())
+}
+
+fn serve(settings: Settings, allowed_hosts: &str, metrics_token: &str) -> io::Result<SocketAddr> {
     let (http_host, http_port) = (&settings.monitor.http_host, settings.monitor.http_port);
     let host = if http_host.is_empty() { &settings.bind_address } else { http_host }.trim_matches(['[', ']']);
     let named =
@@ -70,6 +81,7 @@ pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<So
     let port = Arc::new(Port {
         settings,
         hosts,
+        metrics_token: (!metrics_token.is_empty()).then(|| Credentials::new("", metrics_token)),
         sessions: login::Sessions::default(),
         scrapes,
         calls,
@@ -83,6 +95,11 @@ pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<So
     Ok(addr)
 }
 
+fn may_scrape(port: &Port, request: &Request<Incoming>) -> bool {
+    let given = request.headers().get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    port.metrics_token.as_ref().is_none_or(|token| token.matches(&Credentials::new("", given.unwrap_or_default())))
+}
+
 async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
     let (path, has_console) = (request.uri().path(), port.settings.console.is_some());
     match path {
@@ -92,6 +109,9 @@ async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Rep
         _ if has_console && path.starts_with("/api/") => api::respond(port, peer, request).await,
         _ if ![Method::GET, Method::HEAD].contains(request.method()) => {
             replies::text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served")
+        }
+        "/metrics" if !may_scrape(&port, &request) => {
+            replies::text(StatusCode::UNAUTHORIZED, "send the broker's metricsToken as Authorization: Bearer TOKEN")
         }
         "/metrics" => health::metrics(port).await,
         "/healthz" => health::alive(&port).await,

@@ -7,6 +7,12 @@ use uringmq_proto::names;
 /// The maximum number of rows per table, so that the response fits in one frame.
 const ROWS_MAX: usize = 20_000;
 
+/// The request field by which a client accepts a report of only the topics and groups that its user has rights on.
+/// Without it, a user who lacks rights on the cluster is refused, so no tool takes a part for the whole.
+pub const ACCEPTS_RESTRICTED: &str = "acceptsRestricted";
+/// The response field that is `true` if rows may be missing for that reason.
+pub const RESTRICTED: &str = "restricted";
+
 /// Whether a topic is a built-in system topic, or is named after this broker or its cluster.
 pub fn is_system_topic(topic: &str, cluster: &str, broker: &str) -> bool {
     names::is_system_topic(topic)

@@ -6,7 +6,7 @@ use tracing::{info, warn};
 use uringmq_broker::config::BrokerConfig;
 use uringmq_broker::stop_signal::{self, StopHandle};
 use uringmq_console::{Password, Settings};
-use uringmq_monitor::{MonitorConfig, Watch, logs};
+use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, logs};
 
 /// Sets up logging, and logs the configuration warnings.
 pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
@@ -17,16 +17,15 @@ pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
 /// The settings of the HTTP port.
 pub struct Http {
     settings: Settings,
-    /// The value of `consoleAllowedHosts`, or `None` to allow any host. Only a broker's port is restricted, because
-    /// only it exposes topic and group names.
-    allowed_hosts: Option<String>,
+    /// The keys that restrict the port. Only a broker has them, because only its port exposes topic and group names.
+    restrictions: Option<ConsoleConfig>,
 }
 
 /// Builds the HTTP settings for a process's main server and the servers embedded in it (`inside`).
 pub fn http<'a>(monitor: &'a MonitorConfig, bind_address: &str, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
     let servers = [&monitor.watch].into_iter().chain(inside).cloned().collect();
     let settings = Settings { monitor: monitor.clone(), bind_address: bind_address.to_owned(), servers, console: None };
-    Http { settings, allowed_hosts: None }
+    Http { settings, restrictions: None }
 }
 
 pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
@@ -38,7 +37,7 @@ pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<It
         console: Some(password).filter(|_| config.console.is_enabled),
         ..http(&config.monitor, &config.bind_address, inside).settings
     };
-    Http { settings, allowed_hosts: Some(config.console.allowed_hosts.clone()) }
+    Http { settings, restrictions: Some(config.console.clone()) }
 }
 
 /// Starts signal handling, log summaries and the HTTP port. Must be called before any other thread exists. Returns the
@@ -55,9 +54,9 @@ pub fn handle_signals() -> io::Result<StopHandle> {
     Ok(stop)
 }
 
-pub fn open_http(Http { settings, allowed_hosts }: Http) -> Option<SocketAddr> {
-    let opened = settings.monitor.serves_http().then(|| match allowed_hosts {
-        Some(hosts) => uringmq_console::start_for_hosts(settings, &hosts),
+pub fn open_http(Http { settings, restrictions }: Http) -> Option<SocketAddr> {
+    let opened = settings.monitor.serves_http().then(|| match restrictions {
+        Some(config) => uringmq_console::start_restricted(settings, &config),
         None => uringmq_console::start(settings),
     });
     match &opened {

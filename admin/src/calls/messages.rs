@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Outcome, unless};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use uringmq_proto::codes::response::TOPIC_NOT_EXIST;
+use uringmq_proto::codes::response::{NO_PERMISSION, TOPIC_NOT_EXIST};
 use uringmq_proto::names;
 
 const MESSAGES_MAX: usize = 100;
@@ -106,7 +106,9 @@ pub(super) fn body(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 
 pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (message, topic) = (find_message(cluster, form)?, form.get("traceTopic").unwrap_or(names::TRACE_TOPIC));
-    let events = unless(TOPIC_NOT_EXIST, cluster.trace(topic, &message.id(), ALWAYS, 64))?.unwrap_or_default();
+    let events = unless(TOPIC_NOT_EXIST, cluster.trace(topic, &message.id(), ALWAYS, 64));
+    // The events are null for a user who may not read the trace topic.
+    let events = unless(NO_PERMISSION, events)?.map(Option::unwrap_or_default);
     let groups = if message.real_topic().is_some() { Vec::new() } else { cluster.states_of(&message)? };
     Ok(json!({"events": events, "groups": groups}))
 }

@@ -2,16 +2,57 @@
 use super::form::Form;
 use crate::cluster::health::{self, State};
 use crate::cluster::settings::{new_group, new_topic};
-use crate::cluster::{Cluster, Outcome, views};
+use crate::cluster::{Cluster, Outcome, rows, unless, views};
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 use uringmq_monitor::report::{Node, Scope};
+use uringmq_proto::codes::response::NO_PERMISSION;
+
+/// The time that one call may spend on counting pending dead letters, which takes several requests for each group.
+const COUNTING_MAX: Duration = Duration::from_secs(3);
+
+fn sees_cluster(cluster: &Cluster) -> Outcome<bool> {
+    Ok(unless(NO_PERMISSION, cluster.require_inspect())?.is_some())
+}
+
+/// Tells the page which tabs to offer. Each call is still authorized by the brokers.
+pub(super) fn rights(cluster: &Cluster, _: &Form<'_>) -> Outcome<Value> {
+    Ok(json!({"cluster": sees_cluster(cluster)?}))
+}
+
+pub(super) fn latency(cluster: &Cluster, _: &Form<'_>) -> Outcome<Value> {
+    cluster.require_inspect()?;
+    Ok(json!(cluster.nodes()?))
+}
+
+/// Lists all groups, or the one in the field `group`. `notRedriven` is null where it could not be counted.
+pub(super) fn groups(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let mut groups = rows::groups(&cluster.reports(&Scope::All)?);
+    groups.retain(|row| form.get("group").is_none_or(|name| name == row.group));
+    let begun = Instant::now();
+    let view = |row: &rows::GroupRow| {
+        let pending = match row.dead_letters {
+            0 => Some(0),
+            _ if begun.elapsed() > COUNTING_MAX => None,
+            _ => cluster.pending_dead_letters(&row.group).ok(),
+        };
+        let mut view = json!(row);
+        view["notRedriven"] = json!(pending);
+        view
+    };
+    Ok(groups.iter().map(view).collect())
+}
 
 pub(super) fn overview(cluster: &Cluster, _: &Form<'_>) -> Outcome<Value> {
     let reports = cluster.reports(&Scope::All)?;
-    let (mut lags, mut nodes) = (views::lags(&reports, &Scope::All), cluster.nodes()?);
+    let mut lags = views::lags(&reports, &Scope::All);
     let lag: u64 = lags.iter().filter_map(|row| row["lag"].as_u64()).sum();
     lags.retain(|row| row["lag"].as_u64() > Some(0));
     lags.truncate(10);
+    if !sees_cluster(cluster)? {
+        return Ok(json!({"brokers": [], "lag": lag, "lags": lags, "checks": [], "restricted": true}));
+    }
+    let mut nodes = cluster.nodes()?;
     nodes.extend(cluster.missing_brokers().into_iter().map(|broker| Node {
         cluster: broker.cluster,
         name: broker.name,

@@ -48,20 +48,34 @@ impl Cluster {
             sum.failed_rate +=
                 apache::traffic(self, broker, "SNDBCK_PUT_NUMS", &format!("{}@{group}", row.topic))?.rate;
         }
-        let dead = names::dlq_topic(group);
-        let [first, end] = [request::GET_MIN_OFFSET, request::GET_MAX_OFFSET]
-            .map(|code| self.queue_offset(broker, (&dead, 0), code, 0));
-        let (first, end) = (first?.max(0) as u64, end?.max(0) as u64);
-        if first < end {
-            let redriven = self.redriven(broker, group, 0)?.map_or(0, |offsets| offsets.count_from(first));
-            sum.dead_letters += end - first;
-            sum.not_redriven += (end - first).saturating_sub(redriven);
-        }
+        self.add_dead_letters(broker, group, 0, sum)?;
         let (retry, mut waiting) = (names::retry_topic(group), Waiting::default());
         let query = Query { listed_max: 0, pages_max: RETRY_PAGES_MAX, delay_levels_only: true, ..Query::of(&retry) };
         self.add_waiting(broker, query, &mut waiting)?;
         sum.retrying += waiting.delayed as u64;
         Ok(())
+    }
+
+    /// Counts one queue of the group's dead letters.
+    fn add_dead_letters(&self, broker: &Broker, group: &str, queue: i32, sum: &mut Failures) -> Outcome<()> {
+        let dead = names::dlq_topic(group);
+        let first = self.queue_offset(broker, (&dead, queue), request::GET_MIN_OFFSET, 0)?.max(0) as u64;
+        let end = self.queue_offset(broker, (&dead, queue), request::GET_MAX_OFFSET, 0)?.max(0) as u64;
+        if first < end {
+            let redriven = self.redriven(broker, group, queue)?.map_or(0, |offsets| offsets.count_from(first));
+            sum.dead_letters += end - first;
+            sum.not_redriven += (end - first).saturating_sub(redriven);
+        }
+        Ok(())
+    }
+
+    /// Counts the group's dead letters that were not redriven.
+    pub(crate) fn pending_dead_letters(&self, group: &str) -> Outcome<u64> {
+        let mut sum = Failures::default();
+        for (broker, queues) in self.holders(&names::dlq_topic(group), None)? {
+            (0..queues.max(1)).try_for_each(|queue| self.add_dead_letters(&broker, group, queue, &mut sum))?;
+        }
+        Ok(sum.not_redriven)
     }
 
     fn blocking(&self, brokers: &[Broker], group: &str, row: &QueueRow) -> Option<Blocking> {

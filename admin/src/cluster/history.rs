@@ -18,10 +18,15 @@ impl Cluster {
     /// for a group, messages delivered and failed.
     pub(crate) fn history(&self, scope: &Scope) -> Outcome<Vec<(i64, f64, f64)>> {
         let mut series: [Vec<Steps>; 2] = Default::default();
-        for broker in self.leaders()? {
-            if let Err(failure) = self.add_history(&broker, scope, &mut series) {
-                self.warn(format!("the history omits broker {}: {}", broker.name, failure.text));
+        let brokers = self.leaders()?;
+        let mut refusals = 0;
+        for broker in &brokers {
+            let Err(failure) = self.add_history(broker, scope, &mut series) else { continue };
+            refusals += usize::from(failure.code == Some(response::NO_PERMISSION));
+            if refusals == brokers.len() {
+                return Err(failure);
             }
+            self.warn(format!("the history omits broker {}: {}", broker.name, failure.text));
         }
         // The brokers' series have different timestamps, so sample all of them at the timestamps of the longest one.
         let times = series.iter().flatten().max_by_key(|steps| steps.len()).into_iter().flatten().map(|step| step.0);
@@ -38,7 +43,7 @@ impl Cluster {
             second.push(steps("BROKER_GET_NUMS", &broker.cluster)?);
             return Ok(());
         }
-        let mut pairs = self.report(broker, scope)?.subscriptions;
+        let mut pairs = self.visible_report(broker, scope)?.subscriptions;
         pairs.sort_by_key(|row| std::cmp::Reverse(row.got.day));
         for row in pairs.iter().take(PAIRS_MAX) {
             let key = format!("{}@{}", row.topic, row.group);

@@ -89,7 +89,11 @@ impl Cluster {
         if let Err(failure) = &count {
             // A refusal names the group or topic, which this user may not see.
             let is_refused = failure.code == Some(response::NO_PERMISSION);
-            let why = if is_refused { "this user has no permission to Get every topic and group involved" } else { &failure.text };
+            let why = if is_refused {
+                "this user has no permission to Get every topic and group involved"
+            } else {
+                &failure.text
+            };
             self.warn(format!("some messages could not be counted: {why}"));
         }
         count.ok()

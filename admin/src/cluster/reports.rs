@@ -1,41 +1,65 @@
 //! Fetches reports from brokers. An unreachable broker causes a warning, and the other reports are still returned.
-use super::{Broker, Cluster, Outcome, apache, unless};
+use super::{Broker, Cluster, Failure, Outcome, apache, unless};
 use uringmq_monitor::conflicts::{self, Conflict};
-use uringmq_monitor::report::{Report, Scope};
+use uringmq_monitor::report::{ACCEPTS_RESTRICTED, RESTRICTED, Report, Scope};
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::GetBrokerReport;
 
+struct Fetched {
+    report: Report,
+    conflicts: Option<Vec<Conflict>>,
+    /// Whether the broker may have left out rows that the user has no rights on.
+    is_restricted: bool,
+}
+
 impl Cluster {
+    /// Fetches a complete report, which needs Get on the cluster.
     pub fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
-        self.report_with_conflicts(broker, scope).map(|(report, _)| report)
+        Ok(self.fetch_report(broker, scope, false)?.report)
     }
 
-    /// Also returns the conflicts between group members; `None` if the broker does not look for them.
+    /// Fetches as much of a report as the user may see.
+    pub(crate) fn visible_report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
+        Ok(self.fetch_report(broker, scope, true)?.report)
+    }
+
+    /// As [`Cluster::visible_report`], with the conflicts between group members; `None` if the broker does not look for
+    /// them.
     pub(crate) fn report_with_conflicts(
         &self,
         broker: &Broker,
         scope: &Scope,
     ) -> Outcome<(Report, Option<Vec<Conflict>>)> {
+        self.fetch_report(broker, scope, true).map(|fetched| (fetched.report, fetched.conflicts))
+    }
+
+    /// Fails unless the console's own broker lets the user see the whole cluster. NameServers and controllers respond
+    /// to anyone, so call this before showing what they know.
+    pub(crate) fn require_inspect(&self) -> Outcome<()> {
+        let own = self.fallback.iter().flat_map(Broker::all_of).next().filter(|_| self.credentials.is_some());
+        own.map_or(Ok(()), |own| self.ok(&own.address, request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[], b"").map(drop))
+    }
+
+    fn fetch_report(&self, broker: &Broker, scope: &Scope, accepts_restricted: bool) -> Outcome<Fetched> {
         let (topic, consumer_group) = match scope {
             Scope::Topic(topic) => (Some(topic.as_str()), None),
             Scope::Group(group) => (None, Some(group.as_str())),
             Scope::Node | Scope::All => (None, None),
         };
         let header = GetBrokerReport { topic, consumer_group, node_only: *scope == Scope::Node };
-        match unless(
-            response::REQUEST_CODE_NOT_SUPPORTED,
-            self.ok(&broker.address, request::GET_BROKER_REPORT, &header.ext(), b""),
-        )? {
-            Some(answer) => {
-                let unreadable =
-                    |error: serde_json::Error| format!("the report of {} cannot be read: {error}", broker.address);
-                let conflicts =
-                    answer.get(conflicts::FIELD).map(serde_json::from_str).transpose().map_err(unreadable)?;
-                Ok((Report::decode(&answer.body).map_err(unreadable)?, conflicts))
-            }
-            None => Ok((apache::report(self, broker, scope)?, None)),
-        }
+        let mut ext = header.ext();
+        ext.push((ACCEPTS_RESTRICTED, accepts_restricted.into()));
+        let asked = self.ok(&broker.address, request::GET_BROKER_REPORT, &ext, b"");
+        let Some(answer) = unless(response::REQUEST_CODE_NOT_SUPPORTED, asked)? else {
+            return Ok(Fetched { report: apache::report(self, broker, scope)?, conflicts: None, is_restricted: false });
+        };
+        let unreadable = |error: serde_json::Error| format!("the report of {} cannot be read: {error}", broker.address);
+        Ok(Fetched {
+            report: Report::decode(&answer.body).map_err(unreadable)?,
+            conflicts: answer.get(conflicts::FIELD).map(serde_json::from_str).transpose().map_err(unreadable)?,
+            is_restricted: answer.get(RESTRICTED) == Some("true"),
+        })
     }
 
     pub(crate) fn tier_status(&self, address: &str) -> Outcome<TierStatus> {
@@ -56,19 +80,22 @@ impl Cluster {
         }
     }
 
-    /// Fetches one report per broker group. Failed brokers cause only warnings, unless all brokers fail.
+    /// Fetches one report per broker group. Failed brokers cause only warnings, unless all brokers fail. A user
+    /// without rights on the cluster gets only their own topics and groups, with a warning.
     pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
         self.reports_with_conflicts(scope).map(|(reports, _)| reports)
     }
 
     pub(crate) fn reports_with_conflicts(&self, scope: &Scope) -> Outcome<(Vec<Report>, Vec<Conflict>)> {
         let mut conflicts = Vec::new();
+        let mut is_restricted = false;
         let (mut reports, mut failures) = (Vec::new(), Vec::new());
         for broker in self.leaders()? {
-            match self.report_with_conflicts(&broker, scope) {
-                Ok((report, found)) => {
-                    reports.push(report);
-                    conflicts.extend(found.into_iter().flatten());
+            match self.fetch_report(&broker, scope, true) {
+                Ok(fetched) => {
+                    reports.push(fetched.report);
+                    conflicts.extend(fetched.conflicts.into_iter().flatten());
+                    is_restricted |= fetched.is_restricted;
                 }
                 Err(failure) => failures.push(failure),
             }
@@ -77,6 +104,13 @@ impl Cluster {
             return Err(failure);
         }
         failures.into_iter().for_each(|failure| self.warn_of_unseen(failure.text));
+        if is_restricted {
+            if *scope == Scope::All && reports.iter().all(|it| it.topics.is_empty() && it.groups.is_empty()) {
+                let text = "this user has no permission to see any topic or group; it needs Sub or Get on one";
+                return Err(Failure { text: text.to_owned(), code: Some(response::NO_PERMISSION) });
+            }
+            self.warn("only the topics and groups that this user has rights on are shown".to_owned());
+        }
         for report in reports.iter().filter(|report| report.omitted > 0) {
             self.warn(format!("{} left out {} rows of idle topics and small lags", report.node.name, report.omitted));
         }

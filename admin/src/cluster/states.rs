@@ -48,7 +48,7 @@ impl Cluster {
     pub(crate) fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
         let broker = self.leaders()?.into_iter().find(|broker| broker.name == message.broker);
         let broker = broker.ok_or_else(|| format!("broker {} is gone", message.broker))?;
-        let (report, mut all) = (self.report(&broker, &Scope::Topic(message.topic.clone()))?, Vec::new());
+        let (report, mut all) = (self.visible_report(&broker, &Scope::Topic(message.topic.clone()))?, Vec::new());
         for row in report.subscriptions.iter().filter(|row| *row.topic == *message.topic) {
             let Some(by_offsets) = state_by_offsets(row, message) else { continue };
             let mut state = GroupState { group: row.group.to_string(), state: by_offsets, retries: None, note: None };

@@ -63,6 +63,11 @@ impl Judge<'_> {
         self.verdict(Kind::Cluster, &self.shard.config.borrow().cluster_name, actions)
     }
 
+    /// Checks the right to see the names, settings and statistics of the whole cluster.
+    pub(crate) fn inspection(&self) -> Verdict {
+        self.cluster(Actions::GET | Actions::LIST)
+    }
+
     /// Refuses with a remark that a super user is required. Super users never get here, because `run` lets them pass.
     pub fn super_user(&self) -> Verdict {
         self.refuse(Kind::Cluster, &self.shard.config.borrow().cluster_name, "this needs a super user.")
@@ -70,6 +75,12 @@ impl Judge<'_> {
 
     pub fn group(&self, name: &str, actions: Actions) -> Verdict {
         self.verdict(Kind::Group, name, actions)
+    }
+
+    /// Whether a Deny entry covers the group by its name or a prefix of it. A blanket `*` does not count.
+    pub(super) fn denies_group_by_name(&self, name: &str, actions: Actions) -> bool {
+        let entry = self.user.decide(Kind::Group, name, actions, self.peer);
+        entry.is_some_and(|entry| !entry.allows() && !entry.name().is_empty())
     }
 
     pub fn topic(&self, name: &str, actions: Actions) -> Verdict {
@@ -151,7 +162,9 @@ impl Judge<'_> {
         if in_light_queue && self.shard.config.borrow().light_queues() {
             Ok(())
         } else {
-            self.messages(group, topic, actions)
+            // The request has not named the topic, so the refusal must not reveal it.
+            let why = || format!("it needs {} on the message's topic.", actions.names().join(" or "));
+            self.messages(group, topic, actions).or_else(|_| self.refuse(Kind::Topic, "(hidden)", &why()))
         }
     }
 

@@ -12,6 +12,7 @@ pub(crate) mod position;
 pub(crate) mod report;
 mod samples;
 mod survey;
+mod visible;
 
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_handlers_stats::*;

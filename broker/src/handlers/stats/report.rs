@@ -1,6 +1,7 @@
 //! `GET_BROKER_REPORT` (UringMQ only): returns in one response the data that the console and `uringmq admin` show about
 //! this broker.
 use super::history::History;
+use super::visible::Visible;
 use super::{AdminState, broker_addr, members, survey};
 use crate::base::error::BrokerError;
 use crate::base::machine;
@@ -16,7 +17,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use uringmq_monitor::report::{Core, Disk, Latency, Node, Scope};
+use uringmq_monitor::report::{Core, Disk, Latency, Node, RESTRICTED, Scope};
 use uringmq_monitor::survey::Survey;
 use uringmq_monitor::{conflicts, priority};
 use uringmq_proto::command::Response;
@@ -40,6 +41,8 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
         (None, Some(topic)) => Scope::Topic(topic.to_owned()),
         (None, None) => Scope::All,
     };
+    let sender = req.sender();
+    let sees_all = sender.check(shard, |judge| judge.inspection()).is_ok();
     let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
     let _turn = shard.get::<History>().surveying.take().await;
     let mut survey = gather(shard, &scope).await;
@@ -47,11 +50,19 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
         add_details(shard, &mut survey.report.node).await;
     }
     let rows = survey.rows();
-    let found = serde_json::to_string(&members::conflicts(shard, &scope).await).expect("texts");
-    Ok(Response::ok().with(conflicts::FIELD, found).body(
-        run_off_shard_with(priority::lower_thread_priority, rows, move || survey.into_report(&scope).encode(&scope))
-            .await,
-    ))
+    let mut found = members::conflicts(shard, &scope).await;
+    let visible = if sees_all { None } else { Some(Visible::in_survey(shard, &sender, &survey).await) };
+    if let Some(visible) = &visible {
+        found = found.into_iter().filter_map(|conflict| visible.conflict(conflict)).collect();
+    }
+    let encode = move || {
+        let mut report = survey.into_report(&scope);
+        let is_restricted = visible.is_some_and(|visible| visible.restrict(&mut report, &scope));
+        (report.encode(&scope), is_restricted)
+    };
+    let (body, is_restricted) = run_off_shard_with(priority::lower_thread_priority, rows, encode).await;
+    let found = serde_json::to_string(&found).expect("texts");
+    Ok(Response::ok().with(conflicts::FIELD, found).with(RESTRICTED, is_restricted).body(body))
 }
 
 /// Collects the data for a report from all shards. Must run on shard 0.

@@ -26,7 +26,7 @@ fn access_to_a_message_is_authorized_by_its_own_topic() {
         for answer in [viewed, app.call(36, &back, b"")] {
             match topic {
                 "mine" => assert_eq!(answer.code, 0, "{answer:?}"),
-                _ => assert_refused(&answer, "Topic:theirs"),
+                _ => assert_refused(&answer, "Topic:(hidden)"),
             }
         }
     }
