@@ -42,9 +42,12 @@ function options(names, colours) {
     points,
     value,
   }));
+  /** @type {(plot: Row, ticks: number[]) => string[]} */
+  const compact = (_, ticks) =>
+    ticks.map((tick) => tick.toLocaleString("en-US", { notation: "compact", maximumFractionDigits: 2 }));
   const axes = [
     { ...axis, space: 90, size: 30, values },
-    { ...axis, size: 70 },
+    { ...axis, size: 56, values: compact },
   ];
   return {
     width: 600,

@@ -2,7 +2,7 @@
 import { chart, differences } from "./chart.js";
 import { count, flagged, numeric, rate, span, time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
-import { actions, card, el, finding, link, note, sum, tiles } from "./parts.js";
+import { actions, card, el, finding, href, link, note, sum, tiles } from "./parts.js";
 import { table } from "./table.js";
 
 /** @satisfies {Record<string, Column>} */
@@ -41,14 +41,21 @@ export function overview() {
       [t("Slaves"), "slaves", count],
       [t("Slave lag, bytes"), "slaveLagBytes", count],
       [t("Started"), "startTime", time],
+      ["", "address", (address) => el("a", { href: href("broker", { address }) }, t("Settings"))],
     ],
     t("No broker is registered."),
   );
   const lags = table([COLUMN.group, COLUMN.topic, ...LAG, COLUMN.outRate, COLUMN.members], t("No group is behind."));
-  /** @param {{ brokers: Row[], checks: Row[], lags: Row[], lag: number, inTotal: number, outTotal: number }} data */
+  const rateCard = card(t("Messages per second"), load);
+  const brokerCard = card(t("Brokers"), brokers);
+  const clusterWide = [checks, rateCard, brokerCard];
+  /** @param {{ brokers: Row[], checks: Row[], lags: Row[], lag: number, inTotal: number, outTotal: number, restricted?: boolean }} data */
   const update = (data) => {
+    lags.fill(data.lags);
+    clusterWide.forEach((node) => (node.hidden = Boolean(data.restricted)));
+    if (data.restricted) return figures.replaceChildren(...tiles([[t("Lag"), count(data.lag)]]));
     const found = data.checks.map((check) =>
-      finding(`${check.subject}: ${fromBroker(check.finding)}`, check.remedy, check.state === "fail"),
+      finding(`${fromBroker(check.subject)}: ${fromBroker(check.finding)}`, check.remedy, check.state === "fail"),
     );
     checks.replaceChildren(...(found.length ? found : [el("p", { className: "good" }, t("All checks pass."))]));
     const ready = data.brokers.filter((broker) => broker.state === "ready").length;
@@ -63,16 +70,9 @@ export function overview() {
     );
     load.push(...(rates([data.inTotal, data.outTotal]) ?? [inRate, outRate]));
     brokers.fill(data.brokers);
-    lags.fill(data.lags);
   };
   load.loadHour({});
-  const nodes = [
-    checks,
-    figures,
-    card(t("Messages per second"), load),
-    card(t("Brokers"), brokers),
-    card(t("Largest lags"), lags),
-  ];
+  const nodes = [checks, figures, rateCard, brokerCard, card(t("Largest lags"), lags)];
   return { title: t("Cluster"), nodes, call: "overview", update };
 }
 
@@ -131,7 +131,11 @@ function stagesOf(node) {
       [t("Max"), "3", micros],
       [t("p99, relative"), "share", bar],
     ],
-    node.unready ?? (node.nowTime ? t("Nothing was sent yet.") : t("Only UringMQ brokers report their latency.")),
+    node.unready
+      ? fromBroker(node.unready)
+      : node.nowTime
+        ? t("Nothing was sent yet.")
+        : t("Only UringMQ brokers report their latency."),
     measured.map((row) => ({
       ...row.micros,
       count: row.count,

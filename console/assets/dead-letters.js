@@ -4,7 +4,7 @@ import { COLUMN } from "./cluster.js";
 import { showForm } from "./dialogs.js";
 import { count, flagged } from "./format.js";
 import { t } from "./i18n.js";
-import { actions, button, card, el, field, go, href, note, select, sleep, statusLine } from "./parts.js";
+import { actions, button, card, el, field, go, href, note, select, sleep, statusLine, tiles } from "./parts.js";
 import { filterFields, forBroker, results, valuesOf } from "./results.js";
 import { table } from "./table.js";
 import { exportMessages, showProgress } from "./transfer.js";
@@ -14,10 +14,16 @@ function groupsWithDeadLetters() {
   /** @type {Show} */
   const open = (group) => el("a", { href: href("dead-letters", { group }) }, group);
   const rows = table(
-    [[t("Group"), "group", open], [t("Dead letters"), "deadLetters", flagged], COLUMN.members],
+    [
+      [t("Group"), "group", open],
+      [t("Not redriven"), "notRedriven", flagged],
+      [t("Stored"), "deadLetters", count],
+      COLUMN.members,
+    ],
     t("No group has dead letters."),
   );
-  const update = (/** @type {Row[]} */ all) => rows.fill(all.filter((row) => row.deadLetters > 0));
+  const update = (/** @type {Row[]} */ all) =>
+    rows.fill(all.filter((row) => row.deadLetters > 0).sort((a, b) => b.notRedriven - a.notRedriven));
   return { title: t("Dead letters"), nodes: [card(null, rows)], call: "groups", update };
 }
 
@@ -138,5 +144,17 @@ export function deadLetters(fields) {
     note(t("A dead letter stays here until it expires. The broker remembers which were redriven.")),
   );
   showList();
-  return { title: t("Dead letters of {}", group), nodes: [card(null, form), card(null, controls, status), list] };
+  const figures = el("div", { className: "tiles" });
+  /** @param {Row} row */
+  const figuresOf = ({ notRedriven, deadLetters }) =>
+    tiles([
+      [t("Not redriven"), notRedriven === null ? "–" : count(notRedriven), notRedriven > 0],
+      [t("Stored"), count(deadLetters)],
+    ]);
+  return {
+    title: t("Dead letters of {}", group),
+    nodes: [figures, card(null, form), card(null, controls, status), list],
+    call: "groups",
+    update: (found) => figures.replaceChildren(...found.flatMap(figuresOf)),
+  };
 }

@@ -1,5 +1,8 @@
 // The page's language. English texts are the keys of the translations, and `{}` stands for a value.
-import { FINDINGS, TEXTS } from "./zh.js";
+import { FINDINGS } from "./zh-broker.js";
+import { CHECKS } from "./zh-checks.js";
+import { REMARKS } from "./zh-server.js";
+import { TEXTS } from "./zh.js";
 
 export const isChinese = (localStorage.language ?? navigator.language).startsWith("zh");
 
@@ -15,7 +18,7 @@ export function switchLanguage() {
  */
 function fill(template, values) {
   let next = 0;
-  return template.replace(/\{(\d?)\}/g, (_, index) => String(values[index ? Number(index) : next++]));
+  return template.replace(/\{=?(\d?)\}/g, (_, index) => String(values[index ? Number(index) : next++]));
 }
 
 /**
@@ -24,19 +27,82 @@ function fill(template, values) {
  */
 export const t = (text, ...values) => fill((isChinese && TEXTS.get(text)) || text, values);
 
-const PATTERNS = [...FINDINGS].map(([english, chinese]) => {
-  const parts = english.split("{}").map((part) => part.replace(/[.*+?^$()|[\]\\]/g, "\\$&"));
-  return { pattern: new RegExp(`^${parts.join("(.*?)")}$`), chinese };
-});
+const OF_SERVERS = new Map(Object.entries({ ...REMARKS, ...CHECKS, ...FINDINGS }));
+const PATTERNS = [...OF_SERVERS].map(([english, chinese]) => ({ parts: english.split("{}"), chinese }));
+/** A pattern with no more fixed text than this, such as `{} is {}`, also matches sentences that it is not meant for. */
+const VAGUE_CHARS = 6;
+/** @type {Fields} */
+const JOINTS = { "; ": "；", ": ": "：", ". ": "。", ", ": "，" };
+/** The most pieces of one text that are tried, because a text from a client can be split in very many ways. */
+const PIECES_MAX = 2000;
 
 /**
- * Translates a finding or a remedy from the broker. An unknown one stays in English.
+ * Returns what stands between the fixed parts of a pattern, or null if the text does not match.
+ * @param {string} text
+ * @param {string[]} parts
+ */
+function valuesIn(text, parts) {
+  if (!text.startsWith(parts[0])) return null;
+  const values = [];
+  let at = parts[0].length;
+  for (let index = 1; index < parts.length; index++) {
+    const part = parts[index];
+    const found = text.indexOf(part, index === parts.length - 1 ? Math.max(at, text.length - part.length) : at);
+    if (found < 0) return null;
+    values.push(text.slice(at, found));
+    at = found + part.length;
+  }
+  return at === text.length ? values : null;
+}
+
+/** @param {string} text */
+const isBalanced = (text) => text.split("(").length === text.split(")").length;
+
+/** @typedef {{ text: string, covered: number }} Reading A translation, and how many English characters it replaces. */
+
+/**
+ * Servers nest and join their texts, so this finds the reading that leaves the least English.
+ * @param {string} text
+ * @param {Map<string, Reading>} known
+ * @returns {Reading}
+ */
+function bestReading(text, known) {
+  let best = known.get(text) ?? { text, covered: 0 };
+  if (known.has(text) || known.size >= PIECES_MAX) return best;
+  known.set(text, best);
+  /** @type {(chinese: string, values: string[], own: number) => void} */
+  const consider = (chinese, values, own) => {
+    if (isBalanced(text) && !values.every(isBalanced)) return;
+    // A single word may be a name, and `{=0}` marks a value that is a user's text.
+    const inner = values.map((value, index) =>
+      value.includes(" ") && !chinese.includes(`{=${index}}`) ? bestReading(value, known) : { text: value, covered: 0 },
+    );
+    const hasProse = inner.some((reading) => !reading.covered && /\b[a-z]+ [a-z]+\b/i.test(reading.text));
+    if (own > 0 && own <= VAGUE_CHARS && hasProse) return;
+    const covered = inner.reduce((total, reading) => total + reading.covered, own);
+    const texts = inner.map((reading) => reading.text);
+    if (covered > best.covered) best = { text: fill(chinese, texts), covered };
+  };
+  for (const { parts, chinese } of PATTERNS) {
+    const values = valuesIn(text, parts);
+    if (values) consider(chinese, values, parts.join("").length);
+  }
+  for (const { 0: joint, index } of text.matchAll(/[;:.,] /g)) {
+    const rest = text.slice(index + joint.length);
+    consider(`{}${JOINTS[joint]}{}`, [text.slice(0, index), rest], 0);
+    if (joint === ". ") consider("{}{}", [text.slice(0, index + 1), rest], 0);
+  }
+  // Some texts have no placeholder for the name that stands before or after them.
+  const [, subject, predicate] = /^(\S+) ((?:is|has) .*)$/.exec(text) ?? [];
+  if (subject) consider("{} {}", [subject, predicate], 0);
+  const [, kind, name] = /^(.*) (\S+)$/.exec(text) ?? [];
+  if (OF_SERVERS.has(kind)) consider(`${OF_SERVERS.get(kind)} {}`, [name], kind.length);
+  known.set(text, best);
+  return best;
+}
+
+/**
+ * Translates a warning, an error, a finding or a remedy from a server. Unknown parts stay in English.
  * @param {string} text
  */
-export function fromBroker(text) {
-  for (const { pattern, chinese } of isChinese ? PATTERNS : []) {
-    const match = pattern.exec(text);
-    if (match) return fill(chinese, match.slice(1));
-  }
-  return text;
-}
+export const fromBroker = (text) => (isChinese ? bestReading(text, new Map()).text : text);

@@ -3,6 +3,10 @@ import { fromBroker, t } from "./i18n.js";
 import { actions, button, byId, el, field, messageOf, note } from "./parts.js";
 
 export class LoginNeeded extends Error {}
+export class Forbidden extends Error {}
+
+/** @type {Record<number, new (message: string) => Error>} */
+const ERRORS = { 401: LoginNeeded, 403: Forbidden };
 
 /**
  * @param {string} call
@@ -18,20 +22,30 @@ export async function request(call, fields = {}, method = "GET") {
       : fetch(`api/${call}`, { method, headers, body: form });
   const response = await sent.catch(() => Promise.reject(new Error(t("The broker cannot be reached."))));
   const body = await response.json().catch(() => ({ error: `HTTP ${response.status}` }));
-  if (!response.ok) throw new (response.status === 401 ? LoginNeeded : Error)(fromBroker(body.error));
+  if (!response.ok) throw new (ERRORS[response.status] ?? Error)(fromBroker(body.error));
   return body;
 }
 
 export async function showSession() {
   const session = await request("session");
   byId("account").textContent = session.user ? t("Log out {}", session.user) : t("Log in");
+  const rights = session.user && (await request("rights").catch(() => null));
+  document.body.classList.toggle("restricted", rights?.result.cluster === false);
   return session;
 }
+
+/** Loads the first page anew, so that nothing of the last user stays in this tab's page or memory. */
+const startOver = () => location.replace(location.pathname);
 
 /** @param {string} why */
 async function ask(why) {
   const hint = note(`${why} ${fromBroker((await showSession()).hint)}`);
-  const user = el("input", { name: "user", autocomplete: "username", value: "admin", required: true });
+  const user = el("input", {
+    name: "user",
+    autocomplete: "username",
+    value: sessionStorage.user ?? "admin",
+    required: true,
+  });
   const password = el("input", {
     name: "password",
     type: "password",
@@ -45,6 +59,9 @@ async function ask(why) {
     event.preventDefault();
     try {
       sessionStorage.token = (await request("login", { user: user.value, password: password.value }, "POST")).token;
+      const lastUser = sessionStorage.user ?? user.value;
+      sessionStorage.user = user.value;
+      if (lastUser !== user.value) return startOver();
       await showSession();
       dialog.close("done");
     } catch (cause) {
@@ -86,5 +103,6 @@ export const logIn = (why = "") => (asking ??= ask(why).finally(() => (asking = 
 export async function logOut() {
   await request("logout", {}, "POST");
   delete sessionStorage.token;
-  await showSession();
+  delete sessionStorage.user;
+  startOver();
 }

@@ -1,18 +1,36 @@
 // Routing and refreshing.
 import { api, clearProblems, showProblems } from "./api.js";
+import { broker } from "./broker.js";
 import { latency, overview } from "./cluster.js";
+import { controllers } from "./controllers.js";
 import { deadLetters } from "./dead-letters.js";
 import { group, groups } from "./groups.js";
 import { isChinese, switchLanguage, t } from "./i18n.js";
-import { LoginNeeded, logIn, logOut, showSession } from "./login.js";
+import { Forbidden, LoginNeeded, logIn, logOut, showSession } from "./login.js";
 import { messages } from "./messages.js";
 import { byId, el, messageOf, sleep } from "./parts.js";
+import { tier } from "./tier.js";
 import { topic, topics } from "./topics.js";
+import { users } from "./users.js";
 import { waiting } from "./waiting.js";
 
 /** @type {Map<string, (fields: Fields) => Page>} */
 const PAGES = new Map(
-  Object.entries({ overview, topics, topic, groups, group, messages, waiting, "dead-letters": deadLetters, latency }),
+  Object.entries({
+    overview,
+    topics,
+    topic,
+    groups,
+    group,
+    messages,
+    waiting,
+    "dead-letters": deadLetters,
+    latency,
+    broker,
+    controllers,
+    tier,
+    users,
+  }),
 );
 const TABS = {
   overview: t("Cluster"),
@@ -22,7 +40,12 @@ const TABS = {
   waiting: t("Waiting"),
   "dead-letters": t("Dead letters"),
   latency: t("Latency"),
+  controllers: t("Controllers"),
+  tier: t("Tier"),
+  users: t("Users"),
 };
+/** The tabs that are hidden from a user without rights on the cluster. */
+const CLUSTER_WIDE = new Set(["latency", "users", "controllers", "tier"]);
 const REFRESH_MS = 2000;
 
 /** @type {Page | null} */
@@ -32,11 +55,20 @@ async function route() {
   const [name, query] = location.hash.slice(2).split("?");
   const fields = Object.fromEntries(new URLSearchParams(query));
   clearProblems();
+  byId("menu").ariaExpanded = "false";
   const page = (current = (PAGES.get(name) ?? overview)(fields));
   const section = page.section ?? (PAGES.has(name) ? name : "overview");
   byId("tabs").replaceChildren(
     ...Object.entries(TABS).map(([tab, label]) =>
-      el("a", { href: `#/${tab}`, ariaCurrent: tab === section ? "page" : null }, label),
+      el(
+        "a",
+        {
+          href: `#/${tab}`,
+          className: CLUSTER_WIDE.has(tab) ? "cluster-wide" : "",
+          ariaCurrent: tab === section ? "page" : null,
+        },
+        label,
+      ),
     ),
   );
   document.title = `${page.title} · UringMQ`;
@@ -46,7 +78,11 @@ async function route() {
       if (isFirst || !document.hidden) page.update?.(await api(page.call, fields));
     } catch (error) {
       if (page === current) showProblems(page.call, [messageOf(error)]);
-      if (error instanceof LoginNeeded) return;
+      if (error instanceof LoginNeeded || error instanceof Forbidden) {
+        // Leave neither empty cards nor figures from before the right was lost.
+        if (page === current) byId("page").replaceChildren(el("h1", {}, page.title));
+        return;
+      }
     }
     await sleep(isFirst ? REFRESH_MS / 2 : REFRESH_MS);
   }
@@ -57,11 +93,13 @@ Object.assign(byId("language"), { textContent: isChinese ? "English" : "中文",
 byId("account").onclick = async () => {
   if ((await showSession()).user) {
     await logOut();
-    route();
   } else if (await logIn()) {
     route();
   }
 };
+const menu = Object.assign(byId("menu"), { textContent: t("Menu") });
+menu.onclick = () => void (menu.ariaExpanded = String(menu.ariaExpanded !== "true"));
+byId("tabs").onclick = () => void (menu.ariaExpanded = "false");
 addEventListener("hashchange", route);
 route();
 showSession().catch((error) => showProblems("session", [messageOf(error)]));

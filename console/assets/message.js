@@ -2,8 +2,11 @@
 import { api } from "./api.js";
 import { count, time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
-import { actions, button, card, download, el, failure, href, link, note, pairs, select, statusLine } from "./parts.js";
+import { actions, button, download, el, failure, href, link, note, pairs, select, statusLine } from "./parts.js";
 import { table } from "./table.js";
+
+/** A list has only the start of a long body. Up to this size, the rest is fetched when the message is opened. */
+const FETCHED_BYTES_MAX = 1 << 20;
 
 /** @type {Fields} */
 const STATES = {
@@ -39,19 +42,25 @@ function hexDump(bytes) {
   return lines.join("\n");
 }
 
+/** @param {string} text */
+function isJson(text) {
+  try {
+    return typeof JSON.parse(text) === "object";
+  } catch {
+    return false;
+  }
+}
+
 /**
- * Indents the text itself, because parsing it would round ids of more than 15 digits.
+ * Changes only the white space between tokens. Parsing and printing would round large numbers, drop duplicate keys,
+ * reorder numeric keys and rewrite escapes.
  * @param {string} text
  */
 function indented(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return text;
-  }
+  if (!isJson(text)) return text;
   let depth = 0;
   const line = (/** @type {number} */ change) => `\n${"  ".repeat(Math.min((depth += change), 40))}`;
-  return text.replace(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
     if (token === "{" || token === "[") return token + line(1);
     if (token === "}" || token === "]") return line(-1) + token;
     return token === "," ? `,${line(0)}` : token === ":" ? ": " : token.trim();
@@ -67,37 +76,50 @@ const keyOf = (message) => ({
 
 /** @type {(message: Row, charset?: string) => HTMLElement} */
 function bodyOf(message, charset) {
-  const [bytes, text, status] = [bytesOf(message), el("pre"), statusLine()];
+  let bytes = bytesOf(message);
+  const title = el("h3");
+  const text = el("pre", { tabIndex: 0 });
+  const status = statusLine();
   /** @type {Record<string, () => string>} */
   const views = {
-    text: () => new TextDecoder(charset || "utf-8").decode(bytes),
+    text: () => new TextDecoder(charset || "utf-8", { ignoreBOM: true }).decode(bytes),
     json: () => indented(views.text()),
     hex: () => hexDump(bytes),
     gbk: () => new TextDecoder("gbk").decode(bytes),
   };
-  const view = select(
-    [
-      ["text", t("Text")],
-      ["json", "JSON"],
-      ["hex", t("Hex")],
-      ["gbk", "GBK"],
-    ],
-    message.body === undefined && !charset ? "hex" : "text",
-  );
+  const view = select([
+    ["text", t("Text")],
+    ["json", "JSON"],
+    ["hex", t("Hex")],
+    ["gbk", "GBK"],
+  ]);
   const show = () => (text.textContent = views[view.value]());
   Object.assign(view, { ariaLabel: t("View"), onchange: show });
-  show();
-  const save = async () => void download(`${message.id}.bin`, [fromBase64(await api("body", keyOf(message)))]);
-  const size = count(message.bodyBytes);
-  const title =
-    bytes.length < message.bodyBytes
-      ? t("Body, {} bytes; the first {}", size, count(bytes.length))
-      : t("Body, {} bytes", size);
+
+  function showBestView() {
+    const size = count(message.bodyBytes);
+    title.textContent =
+      bytes.length < message.bodyBytes
+        ? t("Body, {} bytes; the first {}", size, count(bytes.length))
+        : t("Body, {} bytes", size);
+    view.value = message.body === undefined && !charset ? "hex" : isJson(views.text()) ? "json" : "text";
+    show();
+  }
+
+  const fetchWhole = async () => fromBase64(await api("body", keyOf(message)));
+  const save = async () => void download(`${message.id}.bin`, [await fetchWhole()]);
+  showBestView();
+  if (view.value !== "hex" && bytes.length < message.bodyBytes && message.bodyBytes <= FETCHED_BYTES_MAX) {
+    status.report(async () => {
+      bytes = await fetchWhole();
+      return void showBestView();
+    });
+  }
   return el(
     "div",
     { className: "body" },
     actions(
-      el("h3", {}, title),
+      title,
       view,
       button(t("Download"), () => status.report(save)),
     ),
@@ -139,8 +161,10 @@ function progressOf(message, { groups, events }) {
         [t("Took, ms"), "tookMs", count],
         [t("Outcome"), "outcome", fromBroker],
       ],
-      t("There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in the clients."),
-      events,
+      !events
+        ? t("This user may not read the trace topic.")
+        : t("There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in the clients."),
+      events ?? [],
     ),
   ];
 }
@@ -169,5 +193,5 @@ export function details(message, charset) {
     part(t("Record"), place),
     part(t("Properties"), pairs(Object.entries(message.properties))),
   );
-  return card(t("Message"), columns, bodyOf(message, charset), progress);
+  return el("section", { id: "message", ariaLabel: t("Message") }, bodyOf(message, charset), columns, progress);
 }

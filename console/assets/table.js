@@ -9,8 +9,9 @@ const ROWS_SHOWN = 200;
  * @param {Column[]} columns
  * @param {string} empty What to say if there are no rows.
  * @param {Row[]} [rows]
+ * @param {(row: Row) => Child} [detailsOf] What to show below a row, if it is open.
  */
-export function table(columns, empty, rows) {
+export function table(columns, empty, rows, detailsOf) {
   const node = el("div", { className: "scroll" });
   /** @type {Row[]} */
   let all = [];
@@ -27,26 +28,33 @@ export function table(columns, empty, rows) {
   }
 
   /** @type {(row: Row, column: Column) => HTMLElement} */
-  const cell = (row, [, key, show]) => {
+  const cell = (row, [title, key, show]) => {
     const value = row[key] ?? "";
     const properties = {
       className: isNumeric(show) ? "number" : "",
       title: typeof value === "string" ? value.slice(0, 500) : "",
     };
-    return el("td", properties, value === "" ? "–" : show ? show(value, row) : String(value));
+    const node = el("td", properties, value === "" ? title && "–" : show ? show(value, row) : String(value));
+    // A narrow screen shows each row as a block, with the heading above each value.
+    node.dataset.heading = title;
+    return node;
   };
+
+  /** @param {Row} row */
+  function linesOf(row) {
+    const details = detailsOf?.(row);
+    const cells = columns.map((column) => cell(row, column));
+    const line = el("tr", { className: details ? "open" : "" }, cells);
+    return details
+      ? [line, el("tr", { className: "details" }, el("td", { colSpan: columns.length }, details))]
+      : [line];
+  }
 
   function draw() {
     /** @param {Row} row */
     const by = (row) => row[orderKey] ?? -1;
     const sorted = all.toSorted((a, b) => orderSign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
-    const body = sorted.slice(0, ROWS_SHOWN).map((row) =>
-      el(
-        "tr",
-        {},
-        columns.map((column) => cell(row, column)),
-      ),
-    );
+    const body = sorted.slice(0, ROWS_SHOWN).flatMap(linesOf);
     const whole = el("table", {}, el("thead", {}, el("tr", {}, columns.map(heading))), el("tbody", {}, body));
     const rest = all.length > ROWS_SHOWN ? note(t("The first {} of {}.", ROWS_SHOWN, count(all.length))) : "";
     node.replaceChildren(all.length ? whole : note(empty), rest);
@@ -63,5 +71,5 @@ export function table(columns, empty, rows) {
   }
 
   if (rows) fill(rows);
-  return Object.assign(node, { fill });
+  return Object.assign(node, { fill, draw });
 }

@@ -1,0 +1,493 @@
+// The Chinese texts of what brokers report about themselves and their clients.
+// Each key is a format string of the Rust sources; scripts/translations.py lists those that are missing.
+export const FINDINGS = {
+  "Authorization failed. Please verify your access rights and try again.": "鉴权失败。请检查访问权限后重试。",
+  "User:{} has no permission to access {}:{} from {}, {}": "用户 {=0} 无权从 {3} 访问 {1}:{=2}，{4}",
+  "the decision is deny.": "策略明确拒绝。",
+  "no matched policies. It needs {}.": "没有匹配的策略。需要 {} 权限。",
+  "{} or {}": "{} 或 {}",
+  "this needs a super user.": "需要超级用户。",
+  "only a super user can read the broker's internal topics.": "只有超级用户能读取 Broker 的内部主题。",
+  "it needs {} on the message's topic.": "需要该消息所属主题的 {} 权限。",
+  "checksum mismatch": "校验和不匹配",
+  "{}={} at {} waits for the same edit at {}, so it is still {}":
+    "{2} 上的 {0}={1} 正在等待 {3} 做相同的修改，目前仍为 {4}",
+  "the configuration of {}": "{} 的配置",
+  "the master at {}": "位于 {} 的主节点",
+  "with allAckInSyncStateSet=false, an election can lose acknowledged messages; set allAckInSyncStateSet=true and minInSyncReplicas=2":
+    "allAckInSyncStateSet=false 时，选举可能丢失已确认的消息；请设置 allAckInSyncStateSet=true 和 minInSyncReplicas=2",
+  "with minInSyncReplicas=1, a master without slaves goes on alone, and its disk can lose acknowledged messages; set minInSyncReplicas=2 in a group of three":
+    "minInSyncReplicas=1 时，主节点在没有从节点时仍会写入，磁盘故障可能丢失已确认的消息；三副本的组请设置 minInSyncReplicas=2",
+  "no message waits for a slave, so a failure of this master can lose acknowledged messages; set brokerRole=SYNC_MASTER and inSyncReplicas=2":
+    "消息不等待从节点确认，主节点故障可能丢失已确认的消息；请设置 brokerRole=SYNC_MASTER 和 inSyncReplicas=2",
+  "with enableAutoInSyncReplicas, a master without slaves goes on alone, and its disk can lose acknowledged messages; set minInSyncReplicas=2":
+    "启用 enableAutoInSyncReplicas 时，主节点在没有从节点时仍会写入，磁盘故障可能丢失已确认的消息；请设置 minInSyncReplicas=2",
+  "The group subscribes to {}, and refuses other members: {}.": "消费组订阅的是 {}，已拒绝其他成员：{}。",
+  "{} at {} and {}": "{=0}（{1} 和 {2}）",
+  "Members share a client id, and so read the same queues: {}.":
+    "多个成员使用同一个客户端 ID，因此消费相同的队列：{}。",
+  "no configuration to set": "没有要设置的配置",
+  "[OVERLOAD]another update of the configuration is being written": "[OVERLOAD]正在写入另一次配置更新",
+  "in force, but not replicated yet, so a failover may undo it": "已生效，但尚未复制，故障切换后可能失效",
+  "not in force yet: this broker is a slave, and its master takes a setting of the group from it only if that keeps more data; send the request to the master too":
+    "尚未生效：此 Broker 是从节点，只有能保留更多数据的组配置才会被主节点采纳；请同时向主节点发送该请求",
+  "in force, but not saved in the store, so a restart may undo it; the broker's log has the cause":
+    "已生效，但未保存到存储，重启后可能失效；原因见 Broker 日志",
+  "routes now name {}, and the broker listens on port {}": "路由现在指向 {}，Broker 监听端口 {}",
+  "cannot change: a node takes it from --peers or from its group": "无法修改：节点从 --peers 或所在的组获取该值",
+  "leaves no port for haListenPort": "没有为 haListenPort 留出端口",
+  "cannot change: the log has segments of {} bytes": "无法修改：现有日志段的大小为 {} 字节",
+  "{}; other groups or topics affected: {}": "{}；其他受影响的消费组或主题：{}",
+  "{} has not consumed {} messages of {} that expire by {}, the first in {} min{}":
+    "{0} 尚未消费 {2} 的 {1} 条消息，它们将因 {3} 过期，最早的在 {4} 分钟后{5}",
+  "Messages of {} that one member skipped and another subscribed to, since {} started: {}.":
+    "自 {1} 启动以来，{0} 中被某个成员跳过而其他成员已订阅的消息数：{2}。",
+  "The group is held back by its rate limit on {}: consume.rate is {} per second.":
+    "消费组在 {} 上受到限速：consume.rate 为每秒 {} 条。",
+  "the broker is stopping": "Broker 正在停止",
+  "no NameServer has taken the broker's registration": "没有 NameServer 接受该 Broker 的注册",
+  "the slave is not connected to its master": "从节点未连接到主节点",
+  "the slave is not in the SyncStateSet, or is still catching up": "从节点不在 SyncStateSet 中，或仍在追赶",
+  "the master has not taken over yet": "主节点尚未完成接管",
+  "the master's lease has ended": "主节点的租约已到期",
+  "the commit log's disk has stalled or failed": "CommitLog 所在磁盘卡顿或故障",
+  "The group refuses members whose subscriptions differ.": "消费组拒绝了订阅关系不一致的成员。",
+  "Members have skipped messages that other members subscribe to.": "有成员跳过了其他成员订阅的消息。",
+  "The members' subscriptions differ.": "成员的订阅关系不一致。",
+  "An offset reset has not been taken by all members.": "位点重置尚未在所有成员生效。",
+  "The offset reset of {} on {} has not been taken by {}.": "{1} 上 {0} 的位点重置尚未在 {2} 生效。",
+  "add/alter attribute format is wrong: {}": "新增或修改属性的格式错误：{=0}",
+  "delete attribute format is wrong: {}": "删除属性的格式错误：{=0}",
+  "key duplication: {}": "属性重复：{=0}",
+  "wrong format key: {}": "属性名格式错误：{=0}",
+  "only add attribute is supported while creating topic. key: {}": "创建主题时只能新增属性：{=0}",
+  "unsupported key: {}": "不支持的属性：{=0}",
+  "attempt to update an unchangeable attribute. key: {}": "该属性不可修改：{=0}",
+  "attempt to delete a nonexistent key: {}": "要删除的属性不存在：{=0}",
+  "boolean attribute format is wrong: {}": "布尔属性的格式错误：{=0}",
+  "value is not in set: {}": "值不在可选范围内：{}",
+  "value is not in range({}, {}): {}": "值不在 {} 到 {} 的范围内：{}",
+  "route.aliases=true is refused for topic {}: {}": "主题 {} 不能设置 route.aliases=true：{}",
+  "it is ordered, FIFO or LITE, and such sends are not retried on another broker":
+    "它是顺序、FIFO 或 LITE 主题，这类发送不会在其他 Broker 上重试",
+  "clients find the masters by the route of a retry topic, or of a template for new topics":
+    "客户端依靠重试主题或新主题模板的路由查找主节点",
+  "producers of a static topic use only the queues of its mapping": "静态主题的生产者只使用其映射中的队列",
+  "it needs enableControllerMode=true and forwardToMaster=true":
+    "需要 enableControllerMode=true 和 forwardToMaster=true",
+  "topic {} has route.aliases but no dedup.window, so a retry can be stored twice":
+    "主题 {} 设置了 route.aliases 但没有 dedup.window，重试可能造成重复存储",
+  "slave is ahead of master: its commit log ends at {}, the master's at {}":
+    "从节点超前于主节点：其 CommitLog 止于 {}，主节点的止于 {}",
+  "slave is too far behind: its commit log ends at {}, but the master's now starts at {}; {}":
+    "从节点落后过多：其 CommitLog 止于 {}，而主节点的始于 {}；{}",
+  "commit logs have diverged: the record at {} differs from the master's":
+    "CommitLog 已分叉：位于 {} 的记录与主节点不同",
+  "failed to query the master: {}": "无法查询主节点：{}",
+  "stop this slave, move its store away and start it with an empty one": "请停止此从节点，移走其存储，再以空存储启动",
+  "no {}": "缺少 {}",
+  "no controller reports a leader: {}": "没有控制器报告 Leader：{}",
+  "request {} failed with response code {}: {}": "请求 {} 失败，响应码 {}：{}",
+  "invalid response to request {}: {}": "请求 {} 的响应无效：{}",
+  "the controllers do not know broker id {}: it was removed, or other controllers assigned it; to join with a new id, stop this broker and delete {}":
+    "控制器不认识 Broker ID {}：它已被删除，或由其他控制器分配；如需以新 ID 加入，请停止此 Broker 并删除 {}",
+  "{} broker ids in a row were taken by other brokers": "连续 {} 个 Broker ID 被其他 Broker 占用",
+  "this broker has just restarted and is still listed as master of its previous epoch {}; waiting for the controller to time it out and elect a master":
+    "此 Broker 刚刚重启，仍被记录为上一纪元 {} 的主节点；正在等待控制器判定超时并重新选主",
+  "an earlier change got no response and may still be applied as long as the SyncStateSet is unchanged":
+    "之前的一次变更没有收到响应，只要 SyncStateSet 未变，它仍可能生效",
+  "failed to start the heartbeat threads: {}": "无法启动心跳线程：{}",
+  "failed to start the controller client thread: {}": "无法启动控制器客户端线程：{}",
+  "masterBrokerId: {}": "masterBrokerId：{}",
+  "no nextBrokerId": "缺少 nextBrokerId",
+  "controllerAddr has no address": "controllerAddr 中没有地址",
+  "{}: no known leader": "{}：Leader 未知",
+  "its configuration has the group's settings": "其配置与组配置一致",
+  "Make or undo the edit, or set the key with updateBrokerConfig at the master":
+    "请同步或撤销该修改，或在主节点上用 updateBrokerConfig 设置",
+  "it uses its own retention until a NameServer names its master, and that responds":
+    "在 NameServer 给出主节点且主节点响应之前，它使用自己的保留策略",
+  "{}={} waits for a restart of this master": "{}={} 需重启此主节点后生效",
+  "is Apache's broker or an earlier release, so set retention and quorum there too":
+    "是 Apache Broker 或较早版本，请同时在那里设置保留策略和副本数",
+  "has not reported its settings; check that it runs and accepts this broker's credentials":
+    "未报告其配置；请检查它是否在运行并接受此 Broker 的凭据",
+  "{}={} (not {})": "{}={}（而非 {}）",
+  "the group's settings replace those that it started with: {}": "组配置取代了其启动时的配置：{}",
+  "a failed disk": "磁盘故障",
+  "a failed disk, or a power cut without flushDiskType=SYNC_FLUSH,":
+    "磁盘故障，或未设置 flushDiskType=SYNC_FLUSH 时断电，",
+  "this broker has no slave, so {} can lose acknowledged messages": "此 Broker 没有从节点，{}可能丢失已确认的消息",
+  "the group's settings apply, but its own file is unsafe: {}": "当前使用组配置，但其自身的配置文件不安全：{}",
+  "an acknowledged message is on at least two replicas": "已确认的消息至少存于两个副本",
+  "the probe has ended": "探测已结束",
+  "it knows no leader": "没有 Leader",
+  "the segments from {} to {}": "从 {} 到 {} 的日志段",
+  "all or part of segment {}": "日志段 {} 的全部或一部分",
+  "of {} later ones": "之后 {} 个日志段的内容",
+  "its end, with the record at {}": "末尾部分（含位于 {} 的记录）",
+  "the commit log lacks {}": "CommitLog 缺少{}",
+  "{}, and {}": "{}，以及{}",
+  "{} cannot be used for the store: {}; set storePathRootDir, and storePathCommitLog if used, to a directory that this user can write to":
+    "{} 不能用作存储：{}；请将 storePathRootDir（以及用到的 storePathCommitLog）设为此用户可写的目录",
+  "{} is on a filesystem without direct I/O (O_DIRECT): {}; put the store on ext4, xfs or another disk filesystem":
+    "{} 所在文件系统不支持直接 I/O（O_DIRECT）：{}；请将存储放在 ext4、xfs 等磁盘文件系统上",
+  "only {} files may be open at once; raise the limit to {} or more (ulimit -n, LimitNOFILE= in a systemd unit)":
+    "最多只能同时打开 {} 个文件；请将上限调到 {} 以上（ulimit -n，或 systemd 单元的 LimitNOFILE=）",
+  "failed to read the open-file limit: {}": "无法读取打开文件数上限：{}",
+  "{}. It is in memory, so the store is lost on reboot": "{}。它位于内存，重启后存储会丢失",
+  "using buffered writes: {}{}": "正在使用缓冲写入：{}{}",
+  "{} is in memory (tmpfs): writes are buffered and will be lost on reboot or power failure":
+    "{} 位于内存（tmpfs）：写入的数据会在重启或断电后丢失",
+  "this store is from `store restore --read-only`: it never writes to the tier, has no controller or master, and registers only with readOnlyNamesrvAddr or the NameServer of `standalone`":
+    "此存储来自 `store restore --read-only`：它不写入分层存储，没有控制器或主节点，只向 readOnlyNamesrvAddr 或 `standalone` 的 NameServer 注册",
+  "reserve.time of topic {} has no effect, because tieredStoreUrl is not set":
+    "未设置 tieredStoreUrl，主题 {} 的 reserve.time 不生效",
+  "this store belongs to {}, but the controllers have {}. Correct controllerAddr or storePathRootDir. To replace their group with this one, stop its brokers and run `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {}`":
+    "此存储属于 {}，但控制器记录的是 {}。请修正 controllerAddr 或 storePathRootDir。如需用此组取代原有的组，请停止原组的 Broker 并运行 `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {}`",
+  "belongs to {}, but the controllers have the id {}": "属于 {}，但控制器记录的 ID 是 {}",
+  "is an old copy: its serial is {}, but broker {} has reached {}": "是旧的拷贝：其序号为 {}，而 Broker {} 已达到 {}",
+  "this store {}. It waits for a master. Start the other replicas, or remove those that are lost with `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {} -b ID -l`. If two stores are empty, check that their volumes are mounted; enableElectUncleanMaster goes on without their messages":
+    "此存储{}。它正在等待主节点。请启动其他副本，或用 `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {} -b ID -l` 删除已丢失的副本。如果有两个存储为空，请检查数据卷是否已挂载；enableElectUncleanMaster 会放弃其消息继续运行",
+  "the controllers have lost their record of this group, and elect no master until they can compare the logs. Check controllerAddr first. Then start the replicas {}, or, if those are lost, name the newest log with `uringmq admin electMaster -a CONTROLLER -c {} -bn {} -b ID`":
+    "控制器丢失了此组的记录，在能比较日志之前不会选主。请先检查 controllerAddr，再启动副本 {}；如果它们已丢失，请用 `uringmq admin electMaster -a CONTROLLER -c {} -bn {} -b ID` 指定日志最新的副本",
+  "{} and {} more": "{} 以及另外 {} 项",
+  "{} subscribes to {}": "{0} 订阅了 {=1}",
+  "The members' subscriptions differ: {}.": "成员的订阅关系不一致：{}。",
+  "{} line {}": "{} 第 {} 行",
+  "flag {}": "命令行参数 {}",
+  "environment variable {}": "环境变量 {}",
+  "configuration file {} cannot be read: {}": "无法读取配置文件 {}：{}",
+  "configuration file {}, {}": "配置文件 {}，{}",
+  "is not a whole number from {} to {}": "不是 {} 到 {} 之间的整数",
+  "whole number": "整数",
+  "0 to {}": "0 到 {}",
+  "0 or more": "不小于 0",
+  "is neither true nor false": "既不是 true 也不是 false",
+  "true, false": "true、false",
+  "contains a control character": "包含控制字符",
+  "is not UTF-8": "不是 UTF-8",
+  "is not supported: {}": "不受支持：{}",
+  "it concerns Apache's installation": "它只与 Apache 的安装有关",
+  "there is no DLedger log": "没有 DLedger 日志",
+  "nothing is stored in RocksDB": "不使用 RocksDB 存储",
+  "users and policies have one built-in provider, and every request is checked":
+    "用户和策略只有一种内置实现，且每个请求都会检查",
+  "it tunes Apache's statistics and exporters": "它调整的是 Apache 的统计和导出器",
+  "reads of cold data are not limited": "冷数据读取不受限制",
+  "compaction topics are always compacted, when their segments are deleted": "压缩主题总是在删除日志段时压缩",
+  "store plug-ins are not loaded; for tiered storage, set tieredStoreUrl":
+    "不加载存储插件；如需分层存储，请设置 tieredStoreUrl",
+  "the store has a fixed layout below its directory": "存储目录下的布局是固定的",
+  "tables are registered and copied in parts of a fixed size": "元数据表按固定大小分批注册和复制",
+  "the consume mode is set per group, with mqadmin setConsumeMode": "消费模式通过 mqadmin setConsumeMode 按消费组设置",
+  "there are no thread pools or request queues": "没有线程池和请求队列",
+  "it tunes Apache's implementation of POP": "它调整的是 Apache 的 POP 实现",
+  "it tunes Apache's implementation of lite topics": "它调整的是 Apache 的 Lite 主题实现",
+  "it configures Apache's network layer": "它配置的是 Apache 的网络层",
+  "the maxTransfer keys limit every pull": "每次拉取都受 maxTransfer 系列配置项限制",
+  "a subscription ends with its group's last client": "订阅关系随消费组最后一个客户端下线而结束",
+  "a stop is always orderly": "总是优雅停机",
+  "recovery and dispatch work differently and need no tuning": "恢复和分发的机制不同，无需调整",
+  "it tunes Apache's delivery of delayed and timer messages": "它调整的是 Apache 对延迟和定时消息的投递",
+  "no file is memory-mapped, and one thread appends to the log": "不使用内存映射文件，且只有一个线程追加日志",
+  "the feature or mechanism that it configures does not exist here": "它所配置的功能或机制在此不存在",
+  "is not a number": "不是数字",
+  "{} or more": "不小于 {}",
+  "{} to {}": "{} 到 {}",
+  "clamped to {} to {}": "限制在 {} 到 {} 之间",
+  "{} or more, capped at {}": "不小于 {}，最大取 {}",
+  "name of at most {} bytes": "不超过 {} 字节的名称",
+  "is not a whole number ({})": "不是整数（{}）",
+  "must be above 0": "必须大于 0",
+  "must be at least {}": "不能小于 {}",
+  "must be from {} to {}": "必须在 {} 到 {} 之间",
+  "names a path, which only the configuration file may change": "是路径，只能在配置文件中修改",
+  "is a security setting, which only the configuration file may change": "是安全配置，只能在配置文件中修改",
+  "Can not update config in black list.": "不能修改黑名单中的配置项。",
+  "string2Properties error": "配置格式错误",
+  "{} is clamped to {}": "{} 已被限制为 {}",
+  "the environment variable {} will override {} at the next start": "下次启动时，环境变量 {} 会覆盖 {}",
+  "the server was started without a configuration file": "服务启动时未指定配置文件",
+  "the change was not saved and is lost at a restart: {}": "修改未保存，重启后会丢失：{}",
+  "waiting for a restart: {}": "重启后生效：{}",
+  "is not a known key": "不是已知的配置项",
+  "{}: {} is not a key and was not applied; the right one is {}": "{}：{} 不是配置项，未生效；正确的名称是 {}",
+  "{}: {} was already given at {}; the later value counts": "{}：{} 已在 {} 设置过；以后一个值为准",
+  "{}: {} = {} is outside its range; {} is used": "{}：{} = {} 超出范围；改用 {}",
+  "{} = '{}' {}; it is used as written, since the store exists": "{0} = '{=1}' {2}；由于存储已存在，按原样使用",
+  "{} is ignored: {}": "{} 已被忽略：{}",
+  "{}; did you mean {}?": "{}；是否想写 {}？",
+  "{}; a backslash starts an escape, so write a path with '/'": "{}；反斜杠是转义符，路径请使用“/”",
+  "{}; the value {}": "{}；该值 {}",
+  "honoured at once": "立即生效",
+  "honoured at restart": "重启后生效",
+  "refused {}": "已拒绝 {}",
+  "unknown, ignored": "未知，已忽略",
+  "is none of {}": "不是 {} 之一",
+  "using epoll instead of io_uring: {}. Set ioBackend=epoll to accept this without a warning":
+    "正在使用 epoll 而非 io_uring：{}。设置 ioBackend=epoll 可消除此警告",
+  "the request body is not the JSON of {}": "请求体不是{}的 JSON",
+  "The {} of the header differs from that of the body": "请求头与请求体中的 {} 不一致",
+  "The {} is blank": "{} 为空",
+  "The subject of {} is not exist.": "主体 {} 不存在。",
+  "an ACL": "权限策略",
+  "The policies is empty.": "策略为空。",
+  "The super user can only be update by super user": "只有超级用户能修改超级用户",
+  "This user is set by innerClientAuthenticationCredentials; change it there":
+    "此用户由 innerClientAuthenticationCredentials 设置；请在那里修改",
+  "a user": "用户",
+  "The user is existed": "用户已存在",
+  "The user is not exist": "用户不存在",
+  "There are {} users, the limit": "用户数已达上限 {}",
+  "The super user can only be {} by super user": "只有超级用户能对超级用户执行此操作（{}）",
+  "The acl is not exist.": "权限策略不存在。",
+  "check signature failed. User:{} is not found, or has another password.":
+    "签名校验失败。用户 {=0} 不存在，或密码不符。",
+  "User:{} is disabled.": "用户 {=0} 已被禁用。",
+  "user '{}': {}": "用户“{=0}”：{1}",
+  "a user has no username": "有用户缺少用户名",
+  "password can not be blank": "密码不能为空",
+  "{} has more than {} bytes, or a control character": "{} 超过 {} 字节，或包含控制字符",
+  "{} is '{}', not {} or {}": "{0} 为“{=1}”，而不是 {2} 或 {3}",
+  "The subject '{}' is not of the form User:name.": "主体“{=0}”不是 User:name 格式。",
+  "The resource is null.": "资源为空。",
+  "The resource '{}' is not *, or Topic:, Group: or Cluster: and a name of at most {} bytes that may end with *.":
+    "资源“{=0}”应为 *，或 Topic:、Group:、Cluster: 加上不超过 {1} 字节、可以 * 结尾的名称。",
+  "The actions is empty.": "操作为空。",
+  "The actions can not be Any.": "操作不能是 Any。",
+  "The action '{}' is none of All, {}.": "操作“{=0}”不是 All, {1} 之一。",
+  "sourceIps has {} items, limit {}.": "sourceIps 有 {} 项，上限为 {}。",
+  "The source ip is invalid. '{}' is not an address or a CIDR range.": "来源 IP 无效。“{=0}”不是地址或 CIDR 网段。",
+  "The decision is null or illegal. It must be Allow or Deny.": "决策为空或无效，必须是 Allow 或 Deny。",
+  "The policy has {} entries, {} of them with *; the limits are {} and {}.":
+    "策略有 {} 个条目，其中 {} 个含 *；上限分别为 {} 和 {}。",
+  "account '{}': {}": "账号“{=0}”：{1}",
+  "it is defined twice": "重复定义",
+  "there are more than {} accounts": "账号超过 {} 个",
+  "accessKey and secretKey need at least {} characters": "accessKey 和 secretKey 至少需要 {} 个字符",
+  "'{}' is not name=PERMISSION": "“{=0}”不是 name=PERMISSION 格式",
+  "the permission '{}' is not PUB, SUB, PUB|SUB or DENY": "权限“{=0}”不是 PUB、SUB、PUB|SUB 或 DENY",
+  "more than {} white addresses": "白名单地址超过 {} 个",
+  "'{}' is not an address pattern": "“{=0}”不是地址模式",
+  "The entry for '{}' can never match: {}.": "“{=0}”的条目永远无法匹配：{1}。",
+  "aclEnable and migrateAuthFromV1Enabled need aclFilePath or ROCKETMQ_HOME":
+    "aclEnable 和 migrateAuthFromV1Enabled 需要 aclFilePath 或 ROCKETMQ_HOME",
+  "authenticationEnabled needs a first user: set initAuthenticationUser":
+    "authenticationEnabled 需要初始用户：请设置 initAuthenticationUser",
+  "these settings would bring back secrets that were replaced; use the current security directory, or make a new one. To return to the old innerClientAuthenticationCredentials, start once without initAuthenticationUser":
+    "这些配置会恢复已被替换的密钥；请使用当前的安全目录，或新建一个。如需恢复旧的 innerClientAuthenticationCredentials，请在不设置 initAuthenticationUser 的情况下启动一次",
+  "{}: it is damaged at line {} column {}": "{}：第 {} 行第 {} 列已损坏",
+  "{}: it has format {}, and this release reads format {}": "{}：其格式为 {}，而此版本读取的是格式 {}",
+  "users and policies would take {} bytes, limit {}": "用户和策略将占用 {} 字节，上限为 {}",
+  "cannot save {}: {}": "无法保存 {}：{}",
+  "the master's list is not valid JSON": "主节点的列表不是有效的 JSON",
+  "the master shows no passwords; it needs authenticationEnabled and this broker's inner user":
+    "主节点不提供密码；它需要启用 authenticationEnabled 并拥有此 Broker 的内部用户",
+  "cannot read the ACL file {}: {}": "无法读取 ACL 文件 {}：{}",
+  "{} has a value that is not UTF-8; save the file as UTF-8": "{} 中有不是 UTF-8 的值；请以 UTF-8 保存该文件",
+  "{} has no account": "{} 中没有账号",
+  "there is no such account": "没有这个账号",
+  "aclFileFullPath is not one of this broker's ACL files": "aclFileFullPath 不是此 Broker 的 ACL 文件",
+  "header field {} is missing": "缺少请求头字段 {}",
+  "{} line {} column {}": "{} 第 {} 行第 {} 列",
+  "a value of the wrong type": "值的类型错误",
+  "an unknown key; the keys here are {}": "未知的键；此处可用的键为 {}",
+  "an account without {}": "账号缺少 {}",
+  "invalid YAML, such as a tab, a repeated key or wrong indentation": "YAML 无效，例如含有制表符、重复的键或错误的缩进",
+  "the tier is unavailable: {}": "分层存储不可用：{}",
+  "the tier's cache is taken by other readers; try again, or raise memoryLimitBytes":
+    "分层存储的缓存被其他读取方占用；请重试，或调高 memoryLimitBytes",
+  "the object {} is missing from the tier": "分层存储缺少对象 {}",
+  "the object {} of the tier is damaged: {}": "分层存储的对象 {} 已损坏：{}",
+  "the tier has lost commit {} of its manifest; restore the bucket, or set tieredStoreUrl to a new prefix":
+    "分层存储丢失了清单的提交 {}；请恢复存储桶，或将 tieredStoreUrl 设为新的前缀",
+  "another writer has added a commit to the manifest": "另一个写入方向清单添加了提交",
+  "{} has claimed the tier, so this broker no longer uploads; if that is a clone, see `uringmq admin tier takeover`":
+    "{} 已接管分层存储，此 Broker 不再上传；如果对方是克隆，请参见 `uringmq admin tier takeover`",
+  "the server ignores conditional writes (If-None-Match), so two masters could overwrite each other's commits":
+    "服务端忽略条件写入（If-None-Match），两个主节点可能互相覆盖提交",
+  "the commit log differs from the tier, which ends at log offset {}; if no replica or original of this store has the tier's log any more, `uringmq admin tier rewind --dry-run` shows what the master must drop to go on":
+    "CommitLog 与分层存储（止于日志位点 {}）不一致；如果此存储的副本和原件都不再有分层存储中的日志，`uringmq admin tier rewind --dry-run` 会显示主节点继续运行需要丢弃的内容",
+  "the commit log begins at offset {}, after the tier's end at {}; set tieredStoreAllowGaps=true to continue without the messages in between":
+    "CommitLog 始于位点 {}，晚于分层存储的末尾 {}；设置 tieredStoreAllowGaps=true 可放弃其间的消息继续运行",
+  "the tier belongs to another broker group of the same name, and was last claimed by {}, so this broker neither reads nor changes it; set tieredStoreUrl to a prefix of its own":
+    "分层存储属于另一个同名 Broker 组，最近由 {} 接管，此 Broker 不会读取或修改它；请将 tieredStoreUrl 设为独立的前缀",
+  "the tier was last claimed by {}, and {}, so this broker neither reads nor changes it; make it a slave of the owner, or set tieredStoreUrl to a prefix of its own. Only if the owner's stores are gone for good, `uringmq admin tier takeover` shows what replacing them would drop":
+    "分层存储最近由 {} 接管，且{}，此 Broker 不会读取或修改它；请将其设为所有者的从节点，或将 tieredStoreUrl 设为独立的前缀。仅当所有者的存储永久丢失时，才用 `uringmq admin tier takeover` 查看取代它们会丢弃的内容",
+  "cannot rewind: {}": "无法回退：{}",
+  "objects of the tier are missing or damaged: {}, such as {}; the master uploads again what its disk still has; put the others back from a copy of the bucket, and run `uringmq admin tier verify`":
+    "分层存储有 {} 个对象缺失或损坏，例如 {}；主节点会重新上传磁盘上仍有的数据；其余对象请从存储桶的备份恢复，并运行 `uringmq admin tier verify`",
+  "the task has panicked": "任务已崩溃",
+  "it lacks earlier messages of a topic that has opted in": "缺少某个已启用分层的主题的较早消息",
+  "the tier lacks earlier messages that the disk has; retrying: {}": "分层存储缺少磁盘上较早的消息；正在重试：{}",
+  "expired or deleted data may stay in the tier; retrying: {}":
+    "已过期或已删除的数据可能仍留在分层存储中；正在重试：{}",
+  "retention lowered from {} h to {} h": "保留时间从 {} 小时缩短为 {} 小时",
+  "this broker does not upload to the tier now; see `uringmq admin tier status`":
+    "此 Broker 目前不向分层存储上传；参见 `uringmq admin tier status`",
+  "topic {} was purged, or its grace period is over": "主题 {} 已被清除，或宽限期已过",
+  "topic {} was created again": "主题 {} 已被重新创建",
+  "expired and deleted data stays in the tier, because deletions fail; retrying: {}":
+    "删除失败，已过期和已删除的数据仍留在分层存储中；正在重试：{}",
+  "{}: {} (retention {} h)": "{}：{}（保留 {} 小时）",
+  "{}: {} (deleted)": "{}：{}（已删除）",
+  "{} on {} runs as a second cluster, while the first misses its group on those hosts. To unite them, stop those nodes, delete each node.json, and start them with --join. To keep them apart, run uringmq admin forgetBroker in the first cluster":
+    "{1} 上的 {0} 正作为第二个集群运行，而第一个集群在这些主机上的组已失联。如需合并，请停止这些节点，删除各自的 node.json，再用 --join 启动。如需保持独立，请在第一个集群中运行 uringmq admin forgetBroker",
+  "cannot write {}: {}": "无法写入 {}：{}",
+  "config/ is from the group with the id {}, but this store belongs to {}; put its own config/ back, or remove this file to go on with those tables and users":
+    "config/ 来自 ID 为 {} 的组，但此存储属于 {}；请放回它自己的 config/，或删除此文件以沿用这些元数据表和用户",
+  "the broker there did not name its group: response code {}": "对方 Broker 未说明所属的组：响应码 {}",
+  "the broker there belongs to {}, but this one to {}": "对方 Broker 属于 {}，而此 Broker 属于 {}",
+  "the peer is not known to be a replica": "无法确认对方是副本",
+  "topic {} has route.aliases=true, but the NameServer {} lists none for this broker: {}":
+    "主题 {} 设置了 route.aliases=true，但 NameServer {} 没有此 Broker 的别名：{}",
+  "the broker needs enableControllerMode=true and forwardToMaster=true":
+    "Broker 需要设置 enableControllerMode=true 和 forwardToMaster=true",
+  "that NameServer is Apache's or an earlier release": "该 NameServer 是 Apache 的或较早版本",
+  "the master is Apache's or an earlier release, or has forwardToMaster=false":
+    "主节点是 Apache 的或较早版本，或设置了 forwardToMaster=false",
+  "{} cannot be resolved: {}": "无法解析 {}：{}",
+  "{} NameServers were found, and at most {} are used": "发现 {} 个 NameServer，最多使用 {} 个",
+  "the broker is shutting down": "Broker 正在关闭",
+  "the broker at {} has outsideAddress={} too; give each broker its own":
+    "位于 {} 的 Broker 也设置了 outsideAddress={}；请为每个 Broker 设置不同的地址",
+  "failed to save {}: {}; check the store's disk before the next restart":
+    "无法保存 {}：{}；请在下次重启前检查存储磁盘",
+  "{} and {} more (see uringmq_dedup_covered_seconds)": "{} 以及另外 {} 个（参见 uringmq_dedup_covered_seconds）",
+  "resends to topic {}{} are recognised for less than dedup.window, because the table of {} messages was full (raise memoryLimitBytes), it was partly loaded (see the log), or retention deleted messages (keep them longer); a shorter window also helps":
+    "主题 {}{} 能识别重发的时间短于 dedup.window，原因可能是容量为 {} 条消息的表已满（请调高 memoryLimitBytes）、表只加载了一部分（见日志），或消息已过期删除（请延长保留时间）；也可以缩短窗口",
+  "rebuilt the damaged timer files from the commit log": "已根据 CommitLog 重建损坏的定时消息文件",
+  "broker id {} is in use at {}; this copy of its store joins as a new replica":
+    "Broker ID {} 正被 {} 使用；这份存储拷贝将作为新副本加入",
+  "broker id {} is in use at {}; to join as a new replica, delete {} in this store":
+    "Broker ID {} 正被 {} 使用；如需作为新副本加入，请删除此存储中的 {}",
+  "broker id {} is in use at {}": "Broker ID {} 正被 {} 使用",
+  "the controllers know this store as broker {}": "控制器将此存储识别为 Broker {}",
+  "the controllers cannot recognize an old copy of a store, or recover from the loss of their files; upgrade them":
+    "控制器无法识别存储的旧拷贝，也无法在自身文件丢失后恢复；请升级控制器",
+  "queueId and offset must be 0 or more, and endOffset more than offset":
+    "queueId 和 offset 不能小于 0，且 endOffset 必须大于 offset",
+  "lineage names another master than this replica's": "lineage 指向的不是此副本的主节点",
+  "this replica lacks compacted messages of that topic and queueId": "此副本缺少该主题和 queueId 的压缩消息",
+  "messages were lost from {} compacted files, whose names give their offsets; send those keys again, and then remove {}":
+    "{} 个压缩文件丢失了消息，位点见文件名；请重新发送这些 Key，然后删除 {}",
+  "the last scrub read the consume queues, the key index, and the compacted and timer files":
+    "上次巡检读取了消费队列、Key 索引、压缩文件和定时消息文件",
+  "damaged, so queries by key may miss messages; restart the broker to rebuild it":
+    "已损坏，按 Key 查询可能遗漏消息；请重启 Broker 以重建",
+  "HA address {}: {}; correct brokerIP2 on the master, and restart it":
+    "HA 地址 {}：{}；请修正主节点的 brokerIP2 并重启",
+  "broker id {} belongs to the slave at {}": "Broker ID {} 属于位于 {} 的从节点",
+  "the slaves at {} do not check which group they follow, yet their acknowledgements count; upgrade them, and give them the master's innerClientAuthenticationCredentials if it has any":
+    "位于 {} 的从节点不校验所跟随的组，但其确认仍被计入；请升级它们，如果主节点设置了 innerClientAuthenticationCredentials，也请为它们设置",
+  "the commit log is damaged or differs from a replica's (places: {}, the first at offset {}), and no replica has settled it; start any stopped replica, or run `uringmq store check` and restore the segment":
+    "CommitLog 已损坏或与副本不一致（共 {} 处，第一处在位点 {}），且没有副本能修复；请启动已停止的副本，或运行 `uringmq store check` 并恢复该日志段",
+  "the record is damaged, and a replica that may have it does not respond": "记录已损坏，而可能存有它的副本没有响应",
+  "this slave does not copy the invalid record at offset {} of its master {}; compare their mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master":
+    "此从节点拒绝复制主节点 {1} 位点 {0} 处的无效记录；请比较两者的 mappedFileSizeCommitLog、启动已停止的副本，或在主节点上恢复该日志段",
+  "the last scrub read the commit log from {} to {}; {} records have a checksum of their body only":
+    "上次巡检读取了 CommitLog 的 {} 到 {}；{} 条记录只有消息体校验和",
+  "the commit log was damaged or lost from offset {} on, and this start truncated it there; see config/repairReport.json, check the disk or the restored files, and restart the broker":
+    "CommitLog 自位点 {} 起损坏或丢失，本次启动已在该处截断；请查看 config/repairReport.json，检查磁盘或恢复的文件，然后重启 Broker",
+  "Start this group's master, or correct brokerClusterName, brokerName or haMasterAddress and restart":
+    "请启动此组的主节点，或修正 brokerClusterName、brokerName 或 haMasterAddress 后重启",
+  "Their logs have no record in common. To keep this log, stop that broker and {}. To give it up, {}":
+    "两者的日志没有共同的记录。如需保留此日志，请停止该 Broker 并{}。如需放弃，{}",
+  "the master at {} belongs to {}, but this slave to {}. {}": "位于 {} 的主节点属于 {}，而此从节点属于 {}。{}",
+  "let the controllers elect a replica of this group": "让控制器从此组的副本中选主",
+  "start this group's master, or restart this slave with brokerId=0 and the master's brokerRole":
+    "启动此组的主节点，或以 brokerId=0 和主节点的 brokerRole 重启此从节点",
+  "the master has no group id, so only names and logs are compared; upgrade it":
+    "主节点没有组 ID，只能比较名称和日志；请升级主节点",
+  "the master does not name its group, so this slave would follow any broker at its address; upgrade it, and check namesrvAddr and innerClientAuthenticationCredentials":
+    "主节点未说明所属的组，此从节点会跟随该地址上的任何 Broker；请升级主节点，并检查 namesrvAddr 和 innerClientAuthenticationCredentials",
+  "failed to get the HA address of {}: {}": "无法获取 {} 的 HA 地址：{}",
+  "commit log shares no epoch with the master's, so the point of divergence is unknown; {}":
+    "CommitLog 与主节点没有共同的纪元，无法确定分叉点；{}",
+  "restarting to truncate the commit log at {}": "正在重启，以便在 {} 处截断 CommitLog",
+  "this commit log ends at {}, but the master's now starts at {}; restarting to set it aside":
+    "此 CommitLog 止于 {}，而主节点的始于 {}；正在重启以将其移开",
+  "the controller reports a different master": "控制器报告了另一个主节点",
+  "the master was silent for {} (haHousekeepingInterval)": "主节点已 {} 没有消息（haHousekeepingInterval）",
+  "the master sent data from offset {}, but this commit log ends at {}":
+    "主节点从位点 {} 开始发送数据，但此 CommitLog 止于 {}",
+  "failed to fetch the users and policies that the next records need: {}": "无法获取后续记录所需的用户和策略：{}",
+  "the master's epochs match this commit log only up to {}, not {}": "主节点的纪元与此 CommitLog 只匹配到 {}，而非 {}",
+  "no masterHaAddress; it may not be the master yet": "没有 masterHaAddress；它可能还不是主节点",
+  "its size exceeds the master's log": "其大小超出了主节点的日志",
+  "this slave waits for a snapshot from its master": "此从节点正在等待主节点的快照",
+  "this master's log cannot restore the tables; make another replica the master, restart once the log is repaired, or accept the tables by one start with replicateState=false":
+    "此主节点的日志无法恢复元数据表；请让其他副本成为主节点、修复日志后重启，或以 replicateState=false 启动一次来接受现有的表",
+  "{}; restored the group's tables, which change only by admin commands at the master":
+    "{}；已恢复该组的元数据表，它们只能通过主节点上的管理命令修改",
+  "check the disk and the store's config directory; a restart replaces lost files":
+    "请检查磁盘和存储的 config 目录；重启会补回丢失的文件",
+  "failed to save the position in the state log: {}; {}": "无法保存状态日志的位置：{}；{}",
+  "the start found every table as this broker had saved it": "启动时所有元数据表都与此 Broker 保存的一致",
+  "config/ was lost, and the tables were rebuilt from the retained state log, which may lack older changes; check the topics, groups and offsets, and restart the broker":
+    "config/ 已丢失，元数据表由保留的状态日志重建，可能缺少较早的变更；请检查主题、消费组和位点，然后重启 Broker",
+  "config/topics.json was lost": "config/topics.json 已丢失",
+  "config/{} was lost or damaged": "config/{} 已丢失或损坏",
+  "config/{} was changed outside the broker": "config/{} 在 Broker 之外被修改",
+  "using its backup and the retained state log": "改用其备份和保留的状态日志",
+  "using the tables as they are": "按现状使用元数据表",
+  "{}; {}; no replica can confirm them, so check them": "{}；{}；没有副本能确认，请自行检查",
+  "this broker keeps pausing; check its CPU limit and its host": "此 Broker 反复停顿；请检查其 CPU 限额和所在主机",
+  "both copies of accessControl.json are lost or damaged, so clients are refused; start another replica, or restore config/accessControl.json; to begin with initAuthenticationUser, delete accessControl.* in the store and in its config/":
+    "accessControl.json 的两份拷贝都已丢失或损坏，客户端将被拒绝；请启动其他副本，或恢复 config/accessControl.json；如需从 initAuthenticationUser 重新开始，请删除存储目录及其 config/ 中的 accessControl.*",
+  "config/accessControl.json was lost, damaged or replaced; restored it from a copy":
+    "config/accessControl.json 已丢失、损坏或被替换；已从拷贝恢复",
+  "config/accessControl.json was changed outside the broker; using it, so check listUser":
+    "config/accessControl.json 在 Broker 之外被修改；现已采用，请用 listUser 检查",
+  "the commit log was fetched": "已取回 CommitLog",
+  "the commit log has lost its end, and no slave ({}) has supplied it; start a slave first, promote one, or remove this file to go on without those messages":
+    "CommitLog 的末尾已丢失，且没有从节点（{}）能提供；请先启动从节点、将从节点升为主节点，或删除此文件以放弃这些消息继续运行",
+  "{}; waiting for a replica that has them": "{}；正在等待存有这些数据的副本",
+  "takes its role from the controllers; set enableControllerMode=true here too":
+    "的角色由控制器分配；请在此处也设置 enableControllerMode=true",
+  "is a master too; give the outdated one brokerRole=SLAVE and a brokerId above 0":
+    "也是主节点；请为过时的一方设置 brokerRole=SLAVE 和大于 0 的 brokerId",
+  "the replica at {} {}": "位于 {} 的副本{}",
+  "this slave keeps what its master has, and stops copying when no space is left":
+    "此从节点会保留主节点的全部数据，空间用尽时停止复制",
+  "this master will hand over, delete unexpired segments or refuse sends":
+    "此主节点将移交角色、删除未过期的日志段或拒绝发送",
+  "the disk of {} is over its limit: {}; free space there, or lower fileReservedTime or commitLogBytesMax at the master":
+    "{} 所在磁盘已超过上限：{}；请释放空间，或在主节点上调低 fileReservedTime 或 commitLogBytesMax",
+  "this master began to serve without the record at {}, which its checkpoint named; check this disk, and whether a slave reports that it is ahead. A restart clears this finding":
+    "此主节点开始服务时缺少检查点所记的位于 {} 的记录；请检查磁盘，以及是否有从节点报告自己超前。重启可清除此提示",
+  "the commit log has every segment from {} on": "CommitLog 自 {} 起的日志段齐全",
+  "this slave needs a NameServer and its master to compare them": "此从节点需要 NameServer 和主节点才能比较",
+  "{}, but the master may have older ones; {}": "{}，但主节点可能有更早的日志段；{}",
+  "{}; known peers: {}": "{}；已知的副本：{}",
+  "fetching them from a replica that has them": "正在从存有它们的副本取回",
+  "free disk space, so that they can be fetched": "请释放磁盘空间以便取回",
+  "an Apache broker sends them only to an empty slave; start this one with an empty store":
+    "Apache Broker 只向空的从节点发送这些数据；请以空存储启动此节点",
+  "no running replica has them; start one that does, or restore the files and restart":
+    "运行中的副本都没有这些数据；请启动存有它们的副本，或恢复文件后重启",
+  "no replica has the segments from {} to {}, and none knows that they expired; if they are needed, restore the files. A restart clears this finding":
+    "所有副本都没有从 {} 到 {} 的日志段，也没有它们已过期的记录；如有需要，请恢复文件。重启可清除此提示",
+  "rebuilt {} damaged entries of {}/{} from the commit log": "已根据 CommitLog 重建 {1}/{2} 的 {0} 个损坏条目",
+  "the compacted file for offsets {} of {}/{} is damaged or missing, and is being repaired; keep the other replicas running":
+    "{1}/{2} 位点 {0} 的压缩文件已损坏或缺失，正在修复；请保持其他副本运行",
+  "has no tieredStoreUrl": "未设置 tieredStoreUrl",
+  "is configured for {}": "配置的是 {}",
+  "the group's history is in the tier {}, but this broker {}": "该组的历史数据在分层存储 {} 中，但此 Broker {}",
+  "tieredStoreLeave names the tier of tieredStoreUrl; remove one of the two keys":
+    "tieredStoreLeave 与 tieredStoreUrl 指向同一个分层存储；请删除其中一项",
+  "{}. That tier has {}, and consumers would skip those that are no longer on disk. Correct tieredStoreUrl, brokerClusterName or brokerName. To go on without that tier, or with a copy of it, set tieredStoreLeave={}":
+    "{}。该分层存储有 {}，消费者会跳过已不在磁盘上的部分。请修正 tieredStoreUrl、brokerClusterName 或 brokerName。如需放弃该分层存储或改用其拷贝，请设置 tieredStoreLeave={}",
+  "{}; give all replicas the same tieredStoreUrl, and restart it": "{}；请为所有副本设置相同的 tieredStoreUrl 并重启",
+  "save the tables": "保存元数据表",
+  "read the tables": "读取元数据表",
+  "repair a record": "修复记录",
+  "tiered storage: {}": "分层存储：{}",
+  "this master's store is empty, but the tier has messages of this broker name. If this is a new group, set tieredStoreUrl to a prefix of its own. If that group has lost all its stores, empty {} and run `uringmq store restore -c FILE {}`":
+    "此主节点的存储为空，但分层存储中有同名 Broker 的消息。如果这是新的组，请将 tieredStoreUrl 设为独立的前缀。如果该组的存储已全部丢失，请清空 {} 并运行 `uringmq store restore -c FILE {}`",
+  "store {}: `uringmq store restore` has not finished; run it again":
+    "存储 {}：`uringmq store restore` 尚未完成；请重新运行",
+  "store {} is read-only, and has no manifest of this tier; empty it, and restore it again":
+    "存储 {} 是只读的，且没有此分层存储的清单；请清空后重新恢复",
+};
