@@ -344,7 +344,7 @@ run_stage() {
     grpc-apache) stage grpc-apache grpc --target apache ;;
     operations) stage operations bench-harness/interop/run-operations ;;
     operations-apache) stage operations-apache bench-harness/interop/run-operations apache ;;
-    examples-short) stage examples-short bench-harness/interop/run-examples --short python go java ;;
+    examples-short) stage examples-short bench-harness/interop/run-examples --short python java ;;
     examples) stage examples bench-harness/interop/run-examples ;;
     manifests) stage manifests bench-harness/interop/run-manifests ;;
     deb-short) stage deb-short as_root env URINGMQ_BIN="$(server_binary)" scripts/check-deb --short ;;
