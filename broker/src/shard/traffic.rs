@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_monitor::metrics::Buckets;
 pub(crate) use uringmq_monitor::survey::Series;
+use uringmq_proto::names::TOOLS_CONSUMER;
 use uringmq_proto::types::TopicId;
 
 /// The most per-topic and per-group series that are tracked. Further series are not counted.
@@ -81,7 +82,7 @@ impl Totals {
 /// The traffic that a shard has counted since the last collection.
 #[derive(Default)]
 pub(crate) struct Counted {
-    /// Pulls and pops, without peeks.
+    /// Pulls and pops, without peeks and the reads of tools.
     pub delivered: Count,
     pub series: HashMap<Series, Count>,
     /// From the arrival of each send to its response, in microseconds.
@@ -191,9 +192,10 @@ impl Shard {
     }
 
     /// Counts the messages that a read found. `consumer` is `None` for a peek, which delivers to no group.
+    /// Neither do searches, exports and repairs, which read as `TOOLS_CONSUMER`.
     pub(crate) fn count_found(&self, topic: TopicId, consumer: Option<&Arc<str>>, count: Count) {
         increase(&self.counters.get_messages, count.messages);
-        if let Some(group) = consumer {
+        if let Some(group) = consumer.filter(|group| group.as_ref() != TOOLS_CONSUMER) {
             let counted = &mut *self.traffic.borrow_mut();
             counted.delivered += count;
             counted.add(Series::Get(topic, group.clone()), count);
