@@ -165,7 +165,7 @@ export const REMARKS = {
     "字段 scope 的值为“{=0}”；应为 broker、group 或 cluster",
   missing: "失联",
   "{} {} does not exist": "{} {} 不存在",
-  "the field {} has only spaces": "字段 {} 只包含空格",
+  "the field {} is empty or has only spaces": "字段 {} 为空或只包含空格",
   "{} ms after 1970": "1970 年后 {} 毫秒",
   "from now": "之后",
   "{} ms": "{} 毫秒",

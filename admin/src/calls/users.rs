@@ -76,17 +76,8 @@ fn apply(cluster: &Cluster, form: &Form<'_>, change: &Change<'_>) -> Outcome<Val
     Ok(json!(cluster.change_users(masters, replicas, change)?))
 }
 
-/// Brokers take a blank field for an absent one: they would keep the old password, or delete the whole policy.
-fn refuse_blank(form: &Form<'_>, name: &str) -> Outcome<()> {
-    if form.get(name).is_some_and(|text| text.trim().is_empty()) {
-        return Err(format!("the field {name} has only spaces").into());
-    }
-    Ok(())
-}
-
 /// Creates a user if the field `create` is true. Otherwise, what is not in the form keeps its value.
 pub(super) fn save(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    refuse_blank(form, "password")?;
     let user = UserBody {
         username: form.need("name")?,
         password: form.get("password"),
@@ -94,7 +85,7 @@ pub(super) fn save(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
         user_status: form.get("userStatus"),
     };
     let code = if form.flag("create")? == Some(true) { request::AUTH_CREATE_USER } else { request::AUTH_UPDATE_USER };
-    apply(cluster, form, &Change::put_user(code, &user))
+    apply(cluster, form, &Change::put_user(code, &user)?)
 }
 
 pub(super) fn delete(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
@@ -114,7 +105,6 @@ pub(super) fn save_policy(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> 
 }
 
 pub(super) fn delete_policy(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    refuse_blank(form, "resource")?;
     let resource = form.need("resource")?;
-    apply(cluster, form, &Change::delete_entries(form.need("subject")?, form.get("policyType"), Some(resource)))
+    apply(cluster, form, &Change::delete_entries(form.need("subject")?, form.get("policyType"), Some(resource))?)
 }

@@ -94,7 +94,7 @@ fn create_user(cluster: &Cluster, args: &CreateUserArgs) -> Result<Vec<Changed>>
         user_type: args.user_type.as_deref(),
         user_status: None,
     };
-    change(cluster, &args.targets, &Change::put_user(request::AUTH_CREATE_USER, &user))
+    change(cluster, &args.targets, &Change::put_user(request::AUTH_CREATE_USER, &user)?)
 }
 
 #[derive(Args)]
@@ -133,7 +133,7 @@ fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>>
         user_type: args.user_type.as_deref(),
         user_status: args.user_status.as_deref(),
     };
-    change(cluster, &args.targets, &Change::put_user(request::AUTH_UPDATE_USER, &user))
+    change(cluster, &args.targets, &Change::put_user(request::AUTH_UPDATE_USER, &user)?)
 }
 
 #[derive(Args)]
@@ -217,13 +217,13 @@ pub(super) struct DeleteAclArgs {
     /// The subject, as User:NAME
     #[arg(short = 's', long)]
     subject: String,
-    /// Only this resource
+    /// Only these resources, separated by commas
     #[arg(short = 'r', long)]
     resources: Option<String>,
 }
 
 fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
-    change(cluster, &args.targets, &Change::delete_entries(&args.subject, None, args.resources.as_deref()))
+    change(cluster, &args.targets, &Change::delete_entries(&args.subject, None, args.resources.as_deref())?)
 }
 
 #[derive(Args)]

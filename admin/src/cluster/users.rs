@@ -47,10 +47,19 @@ pub(crate) struct Change<'a> {
     body: String,
 }
 
+/// Brokers take a blank field for an absent one: they would keep the old password, or delete the whole policy.
+fn refuse_blank(name: &str, text: Option<&str>) -> Outcome<()> {
+    if text.is_some_and(|text| text.trim().is_empty()) {
+        return Err(format!("the field {name} is empty or has only spaces").into());
+    }
+    Ok(())
+}
+
 impl<'a> Change<'a> {
     /// `code` is `AUTH_CREATE_USER` or `AUTH_UPDATE_USER`.
-    pub fn put_user(code: i32, user: &UserBody<'a>) -> Self {
-        Change { code, fields: vec![("username", user.username.into())], body: json!(user).to_string() }
+    pub fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
+        refuse_blank("password", user.password)?;
+        Ok(Change { code, fields: vec![("username", user.username.into())], body: json!(user).to_string() })
     }
 
     pub fn delete_user(name: &'a str) -> Self {
@@ -75,9 +84,10 @@ impl<'a> Change<'a> {
     }
 
     /// Deletes the entries for one resource, or else all of the subject's entries.
-    pub fn delete_entries(subject: &'a str, policy_type: Option<&'a str>, resource: Option<&'a str>) -> Self {
+    pub fn delete_entries(subject: &'a str, policy_type: Option<&'a str>, resource: Option<&'a str>) -> Outcome<Self> {
+        refuse_blank("resource", resource)?;
         let fields = present(&[("subject", Some(subject)), ("policyType", policy_type), ("resource", resource)]);
-        Change { code: request::AUTH_DELETE_ACL, fields, body: String::new() }
+        Ok(Change { code: request::AUTH_DELETE_ACL, fields, body: String::new() })
     }
 }
 

@@ -167,6 +167,12 @@ fn delete_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_
             let resources: HashSet<Resource> = match Resource::parse(text) {
                 // Earlier releases stored a list such as `Topic:C;Topic:D` as one resource.
                 Ok(whole) if policy.entries().iter().any(|entry| entry.resource == whole) => [whole].into(),
+                // Splitting it would let a repeat of that request delete the valid entries for C and D.
+                _ if text.split(',').any(|item| typed::items(item).count() > 1) => {
+                    return Err(refused(
+                        "The acl is not exist. To delete several resources, separate them with commas.",
+                    ));
+                }
                 _ => {
                     let items = typed::list(text).map_err(refused)?;
                     items.into_iter().map(Resource::parse).collect::<Result<_, _>>().map_err(refused)?

@@ -35,8 +35,8 @@ enum Cause {
 }
 
 impl Cause {
-    /// Whether the entry may be stored together with entries that can match. Tools combine every resource with every
-    /// action, as in `-r Topic:T,Group:g -a Pub`, and a needless Allow does no harm.
+    /// Whether the entry is no reason by itself to refuse a request. Tools combine every resource with every action, as
+    /// in `-r Topic:T,Group:g -a Pub`, and a needless Allow does no harm.
     fn is_tolerable(&self, allows: bool) -> bool {
         match self {
             Cause::List | Cause::Character(_) | Cause::Length(_) | Cause::Source(_) => false,
@@ -102,21 +102,26 @@ pub(super) fn check_request(
     is_copy: bool,
 ) -> Result<Option<String>, RuleError> {
     let mut errors = Vec::new();
-    let mut is_useful = is_copy;
+    let mut denies_something = false;
+    let mut ineffective_deny = None;
     for policy in acl.policies.iter().flatten() {
         let index = policy_index(policy.policy_type.as_deref())?;
         for info in policy.entries.iter().flatten() {
             let entry = Entry::parse(info)?;
-            match of_entry(user, index, &entry, cluster) {
-                None => is_useful = true,
-                Some(cause) if is_copy || cause.is_tolerable(entry.allows()) => {
-                    errors.push(cause.error(&entry.resource))
-                }
-                Some(cause) => return Err(cause.error(&entry.resource)),
+            let Some(cause) = of_entry(user, index, &entry, cluster) else {
+                denies_something |= !entry.allows();
+                continue;
+            };
+            if !is_copy && !cause.is_tolerable(entry.allows()) {
+                return Err(cause.error(&entry.resource));
             }
+            if !entry.allows() {
+                ineffective_deny = Some(cause.error(&entry.resource));
+            }
+            errors.push(cause.error(&entry.resource));
         }
     }
-    if let Some(error) = errors.pop_if(|_| !is_useful) {
+    if let Some(error) = ineffective_deny.filter(|_| !is_copy && !denies_something) {
         return Err(error);
     }
     let texts = Vec::from_iter(errors.iter().take(LISTED_MAX).map(RuleError::to_string));

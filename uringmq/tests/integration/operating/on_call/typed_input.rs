@@ -183,14 +183,18 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
             assert_has(&response.remark.unwrap(), why);
         }
     }
-    let combined = root.ok(3006, &[], &acl("app", &["Topic:E Pub", "Group:g Pub"]));
-    assert_has(&combined.remark.unwrap(), "'Group:g' can never match");
+    for entries in [&["Topic:E Pub Deny", "Group:g Pub Deny"][..], &["Group:g Pub"], &["Topic:%RETRY%g Sub"]] {
+        assert_has(&root.ok(3006, &[], &acl("app", entries)).remark.unwrap(), "g' can never match");
+    }
 
     let sends = || ["C", "D"].map(|topic| login(server.broker, "app").send(topic, 0, "", b"x").code);
-    let flags = format!("-s User:app -r Topic:C;Topic:D {}", as_user(&server, "root"));
-    notes(&server, &format!("createAcl -a Pub;Sub -d Deny {flags}"));
+    let flags = format!("-s User:app {}", as_user(&server, "root"));
+    notes(&server, &format!("createAcl -r Topic:C;Topic:D -a Pub;Sub -d Deny {flags}"));
+    assert_has(&refusal(&server, &format!("deleteAcl --resources= {flags}")), "resource is empty");
+    assert_has(&refusal(&server, &format!("deleteAcl -r Topic:C;Topic:D {flags}")), "separate them with commas");
+    assert_has(&refusal(&server, "updateUser -u app --password="), "password is empty");
     assert_eq!(sends(), [16, 16]);
-    notes(&server, &format!("deleteAcl {flags}"));
+    notes(&server, &format!("deleteAcl -r Topic:C,Topic:D {flags}"));
     assert_eq!(sends(), [0, 0]);
 }
 
