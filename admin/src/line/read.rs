@@ -129,8 +129,10 @@ impl<'a> ReadLine<'a> {
             "topic" => set(&mut self.topic, name, value, TEXT)?,
             "broker" => set(&mut self.broker, name, value, TEXT)?,
             "storeHost" => set(&mut self.store_host, name, value, TEXT)?,
-            "queue" => set(&mut self.queue, name, value, "a number from 0 to 65535")?,
-            "bornTimestamp" | "bornTime" => set(&mut self.born_timestamp, name, value, "a number of ms since 1970")?,
+            "queue" => set(&mut self.queue, name, value, "an integer from 0 to 65535")?,
+            "bornTimestamp" | "bornTime" => {
+                set(&mut self.born_timestamp, name, value, "a whole number of ms since 1970")?
+            }
             "flag" => set(&mut self.flag, name, value, INTEGER)?,
             "sysFlag" => set(&mut self.sys_flag, name, value, INTEGER)?,
             "body" => set(&mut self.body, name, value, TEXT)?,

@@ -163,7 +163,7 @@ fn a_bad_line_is_reported_by_number_before_anything_is_sent() {
         ("{}", "one of body and bodyBase64"),
         (r#"{"bodyBase64":"*"}"#, "bodyBase64"),
         (r#"{"body":"b","properties":{"a":"\u0001"}}"#, "the property \"a\""),
-        (r#"{"body":"b","queue":-1}"#, "queue is -1; expected a number from 0 to 65535"),
+        (r#"{"body":"b","queue":-1}"#, "queue is -1; expected an integer from 0 to 65535"),
         (r#"[{"body":"b"}]"#, "a JSON array, but each line must be one JSON object; convert the file with jq"),
         (r#"{"body":"b","tag":"paid"}"#, "the field 'tag' is unknown"),
         (r#"{"body":"b","body":"c"}"#, "body is given twice"),

@@ -78,7 +78,7 @@ fn a_search_by_key_scans_what_the_index_does_not_list() {
 #[test]
 fn a_search_by_key_scans_the_messages_that_are_only_in_the_tier() {
     let (server, mut client) = tiering::start("find-key", "");
-    await_route(&server, "T");
+    create(&server, &mut client, "T", 1);
     tiering::send(&mut client, "T", 0..20);
     tiering::expire_log(&server);
     tiering::send(&mut client, "T", 20..40);
