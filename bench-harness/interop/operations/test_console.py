@@ -4,9 +4,9 @@ import json
 import re
 import time
 
-from pages import MARKUP, picture, row, tile, visit
-from playwright.sync_api import expect
-from support import WORK, admin, create, fetch, mqadmin, produce, run, text, until
+from pages import MARKUP, dialog, picture, press, row, tile, visit
+from playwright.sync_api import Browser, expect
+from support import PATIENCE_S, WORK, admin, create, fetch, mqadmin, produce, run, text, until
 
 
 def test_a_message_is_found_by_key_and_its_markup_stays_text(page, java):
@@ -122,3 +122,20 @@ def test_every_other_page_shows_its_figures(page):
     assert sum(rate for _, rate in json.loads(fetch("api/topic?name=Clicks"))["result"]["brokers"][0]["history"][2]) > 0
     visit(page, "topic?name=Absent")
     expect(page.locator("#problems")).to_have_text("topic Absent does not exist")
+
+
+def test_a_typed_date_is_read_in_the_zone_that_the_browser_had_then(browser: Browser) -> None:
+    create("Zoned", 1)
+    admin("updateSubGroup", "-g", "zoned")
+    produce("Zoned", 1)
+    run("consume", "-t", "Zoned", "-g", "zoned")
+    year = time.gmtime().tm_year - 1
+    with browser.new_context(timezone_id="Europe/Berlin") as context:
+        for month in ("01", "07"):
+            page = context.new_page()
+            page.set_default_timeout(PATIENCE_S * 1000)
+            visit(page, "group?name=zoned")
+            press(page, "Reset offsets")
+            dialog(page).get_by_label("To this time").fill(f"{year}{month}151916")
+            press(dialog(page), "Preview")
+            expect(dialog(page)).to_contain_text(f"Reset Zoned to {year}-{month}-15 19:16:00?")
