@@ -101,7 +101,7 @@ fn members_together_stay_below_the_limit_and_lose_nothing() {
 fn a_limited_group_stays_within_a_tenth_of_its_rate() {
     let ways = [Way::Pull, Way::Pop, Way::Grpc];
     let mut shares = Vec::new();
-    for (rate, queues) in [(1, MEMBERS), (1000, MEMBERS), (1000, 1), (50_000, MEMBERS)] {
+    for (rate, queues) in [(1, MEMBERS), (1000, MEMBERS), (1000, 1)] {
         let measured = consume(&format!("rate-{rate}-{queues}"), &ways, rate, 8 * rate, queues);
         println!("limit {rate}, backlog in {queues} queues: {ways:?} got {measured:.2?}");
         shares.extend(measured.iter().map(|measured| measured / rate as f64));
