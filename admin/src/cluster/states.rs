@@ -112,7 +112,11 @@ impl Cluster {
         let [pop_v1, pop_v2] = [false, true].map(|is_v2| names::pop_retry_topic(group, &message.topic, is_v2));
         let (holder, mut copies) = ([(broker.clone(), 0)], Vec::new());
         for topic in [&retry, &pop_v1, &pop_v2, &dead] {
-            copies.extend(self.find_by_key(&holder, topic, (Index::Id, &id), (0, i64::MAX), 32)?);
+            match self.find_by_key(&holder, topic, (Index::Id, &id), (0, i64::MAX), 32) {
+                // Until this topic exists, the broker takes its name for the retry topic of another group.
+                Err(failure) if *topic == pop_v1 && failure.code == Some(response::NO_PERMISSION) => {}
+                found => copies.extend(found?),
+            }
         }
         copies.retain(|copy| {
             copy.position > message.position && copy.property(prop::ORIGIN_GROUP).is_none_or(|of| of == group)

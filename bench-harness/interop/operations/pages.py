@@ -22,7 +22,7 @@ def tile(page, name):
 
 
 def row(page, name):
-    return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+    return page.locator("tr:not(.details)").filter(has=page.get_by_role("link", name=name, exact=True))
 
 
 def press(scope, name):

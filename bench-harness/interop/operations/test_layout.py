@@ -127,6 +127,7 @@ def test_a_user_sees_one_topic_and_group_and_nothing_of_the_last_session(page: P
     answer_login("root")
     expect(row(page, "foreign-topic").first).to_be_visible()
     press(page, "Log out root")
+    page.wait_for_url(console)
     answer_login("team")
     expect(tile(page, "Lag")).to_have_text("2")
     expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Cluster", "Topics", "Groups", "Messages", "Waiting", "Dead letters"])
