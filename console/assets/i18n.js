@@ -34,7 +34,9 @@ const VAGUE_CHARS = 6;
 /** @type {Fields} */
 const JOINTS = { "; ": "；", ": ": "：", ". ": "。", ", ": "，" };
 /** The most pieces of one text that are tried, because a text from a client can be split in very many ways. */
-const PIECES_MAX = 2000;
+const PIECES_MAX = 1000;
+/** A text with more joints of one kind is a list of names or values, and is not split at them. */
+const JOINTS_MAX = 12;
 
 /**
  * Returns what stands between the fixed parts of a pattern, or null if the text does not match.
@@ -87,7 +89,8 @@ function bestReading(text, known) {
     const values = valuesIn(text, parts);
     if (values) consider(chinese, values, parts.join("").length);
   }
-  for (const { 0: joint, index } of text.matchAll(/[;:.,] /g)) {
+  const joints = [/; /g, /[:.] /g, /, /g].map((kind) => [...text.matchAll(kind)]);
+  for (const { 0: joint, index } of joints.filter((found) => found.length <= JOINTS_MAX).flat()) {
     const rest = text.slice(index + joint.length);
     consider(`{}${JOINTS[joint]}{}`, [text.slice(0, index), rest], 0);
     if (joint === ". ") consider("{}{}", [text.slice(0, index + 1), rest], 0);

@@ -241,14 +241,14 @@ export const FINDINGS = {
   "The user is not exist": "用户不存在",
   "There are {} users, the limit": "用户数已达上限 {}",
   "The super user can only be {} by super user": "只有超级用户能对超级用户执行此操作（{}）",
+  "The acl is not exist. To delete several resources, separate them with commas.":
+    "该 ACL 不存在。要删除多个资源，请用英文逗号分隔。",
   "The acl is not exist.": "权限策略不存在。",
   "check signature failed. User:{} is not found, or has another password.":
     "签名校验失败。用户 {=0} 不存在，或密码不符。",
   "User:{} is disabled.": "用户 {=0} 已被禁用。",
   "user '{}': {}": "用户“{=0}”：{1}",
   "a user has no username": "有用户缺少用户名",
-  "The acl is not exist. To delete several resources, separate them with commas.":
-    "该 ACL 不存在。要删除多个资源，请用英文逗号分隔。",
   "password can not be blank": "密码不能为空",
   "{} has more than {} bytes, or a control character": "{} 超过 {} 字节，或包含控制字符",
   "{} is '{}', not {} or {}": "{0} 为“{=1}”，而不是 {2} 或 {3}",
