@@ -17,7 +17,10 @@ SOURCES = {
     "zh-broker.js": [
         "broker/src/access/judge.rs",
         "broker/src/config/group/*.rs",
+        "broker/src/config/group_keys.rs",
+        "broker/src/config/rates.rs",
         "broker/src/config/risks.rs",
+        "broker/src/config/values.rs",
         "broker/src/control/members/conflicts.rs",
         "broker/src/handlers/configuration.rs",
         "broker/src/handlers/stats/expiring.rs",

@@ -41,7 +41,7 @@ function editSetting(address, broker, row) {
   /** @type {import("./editors.js").Inputs} */
   const inputs = {
     value: [
-      row.values ? t("Value ({})", fromBroker(plain(row.values))) : t("Value"),
+      row.values ? t("Value ({})", plain(fromBroker(row.values))) : t("Value"),
       el("input", { value: row.value }),
     ],
     scope: [t("Apply to"), select(Object.entries(scopes))],

@@ -1,7 +1,7 @@
 // A table that can be sorted, and filled again without losing its order.
 import { count, isNumeric } from "./format.js";
 import { t } from "./i18n.js";
-import { button, el, note } from "./parts.js";
+import { actions, button, el, note } from "./parts.js";
 
 const ROWS_SHOWN = 200;
 
@@ -15,6 +15,7 @@ export function table(columns, empty, rows, detailsOf) {
   const node = el("div", { className: "scroll" });
   /** @type {Row[]} */
   let all = [];
+  let limit = ROWS_SHOWN;
   let [orderKey, orderSign, shown] = ["", 0, ""];
 
   /** @param {Column} column */
@@ -50,13 +51,21 @@ export function table(columns, empty, rows, detailsOf) {
       : [line];
   }
 
+  function showMore() {
+    limit += ROWS_SHOWN;
+    draw();
+  }
+
   function draw() {
     /** @param {Row} row */
     const by = (row) => row[orderKey] ?? -1;
     const sorted = all.toSorted((a, b) => orderSign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
-    const body = sorted.slice(0, ROWS_SHOWN).flatMap(linesOf);
+    const body = sorted.slice(0, limit).flatMap(linesOf);
     const whole = el("table", {}, el("thead", {}, el("tr", {}, columns.map(heading))), el("tbody", {}, body));
-    const rest = all.length > ROWS_SHOWN ? note(t("The first {} of {}.", ROWS_SHOWN, count(all.length))) : "";
+    const rest =
+      all.length > limit
+        ? actions(note(t("The first {} of {}.", count(limit), count(all.length))), button(t("Show more"), showMore))
+        : "";
     node.replaceChildren(all.length ? whole : note(empty), rest);
   }
 

@@ -174,12 +174,12 @@ def test_differing_broker_groups_are_named_and_a_missing_one_stops_deletions(pag
 
 def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: Application) -> None:
     create("Facts", 1)
-    admin("updateTopic", "-t", "Facts", "--merge", "-a", "+message.type=MIXED")
+    admin("updateTopic", "-t", "Facts", "--merge", "-a", "+message.type=FIFO")
     text("produce", "-t", "Facts", stdin=(b"x" * 10_240 + b"\n") * 300)
     java.send("Facts", "key", "from Java")
     until("the messages", lambda: admin("topicStatus", "-t", "Facts")[0]["maxOffset"] == 301)
     visit(page, "topic?name=Facts")
-    expect(page.locator("#storage td")).to_have_text(["broker-a", "MIXED", "about 3 MiB", re.compile("^3 days"), "no tier"])
+    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", "about 3 MiB", re.compile("^3 days"), "no tier"])
     until("the producer's heartbeat", lambda: run("producerConnection", "-g", "shop", "-t", "Facts").returncode == 0)
     press(page, "Find producers")
     expect(line(page, "#producers", "1")).to_contain_text(re.compile("shop.*JAVA"))
@@ -190,6 +190,8 @@ def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: A
 def test_a_setting_is_found_and_changed_and_secrets_stay_hidden(page: Page, secured: Secured) -> None:
     secured.enter(page, "root", "overview")
     page.get_by_role("link", name="Settings").click()
+    press(page, "Show more")
+    expect(line(page, "#settings", "writerCpu")).to_be_visible()
     for key, words in [("listenPort", "with a restart"), ("storePathRootDir", "only in the file"), ("initAuthenticationUser", "******")]:
         page.get_by_label("Search the settings").fill(key.lower())
         expect(line(page, "#settings", key)).to_contain_text(words)
@@ -265,6 +267,7 @@ def test_a_user_without_rights_on_the_cluster_sees_none_of_its_pages(page: Page,
     press(page, "Delete")
     expect(dialog(page)).to_contain_text("could not be counted")
     press(dialog(page), "Cancel")
+    assert "no permission" in call(page, "producers", {"name": "TBW102"})
     for place, title in [("users", "Users and policies"), (f"broker?address={secured.address}", "Broker settings"), ("controllers", "Controllers"), ("tier", "Tiered storage")]:
         visit(page, place, secured.console)
         expect(page.locator("h1")).to_have_text(title)
@@ -290,8 +293,6 @@ def test_a_viewer_can_change_nothing(page: Page, secured: Secured) -> None:
         submit(page, "Delete", {"Type the name": name})
         expect_refusal(page, "no permission")
         press(dialog(page), "Cancel")
-    press(page, "Find producers")
-    expect(page.locator("#producers")).to_contain_text(NO_RIGHT)
     for name, fields in [
         ("save-user", {"name": "viewer", "userType": "Super"}),
         ("save-policy", {"subject": "User:viewer", "resources": "*", "actions": "All", "decision": "Allow"}),
