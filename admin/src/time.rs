@@ -45,13 +45,15 @@ pub(crate) enum TimeError {
     #[error("expected {FORMS}")]
     Malformed,
     #[error(
-        "this number has no unit; write {0}s or {0}m for a time ago, a date as 2026-01-31, 0 for the start, or now"
+        "this number has no unit; write 0 for the start, {0}s or {0}m for a time ago, a date as 2026-01-31, or now"
     )]
     NoUnit(u64),
     #[error("this could be a date or seconds since 1970; write {0}00 for the date, or {0}000 for ms since 1970")]
     DateOrSeconds(i64),
-    #[error("this has too many digits for seconds (10) or ms (13) since 1970, or for a date as 20260131080000")]
-    TooPrecise,
+    #[error(
+        "this has the wrong number of digits for seconds (10) or ms (13) since 1970, or for a date as 20260131080000"
+    )]
+    DigitCount,
     #[error("a change of the clocks skips or repeats this local time; add the offset, as in 2026-10-25T02:30:00+02:00")]
     ClockChange,
     #[error(transparent)]
@@ -98,9 +100,12 @@ fn of_number(number: i64, zone: &Zone) -> Result<i64, TimeError> {
         14 => as_date(),
         ..10 => Err(TimeError::NoUnit(number.unsigned_abs())),
         10 if is_this_century && date.is_some() && number * 1000 > now_ms() => Err(TimeError::DateOrSeconds(number)),
+        // A present-day time with a digit too many or too few would lie decades away.
+        11 | 12 if digits.starts_with(['1', '2']) => Err(TimeError::DigitCount),
+        13 if is_this_century && date.is_some() && number > now_ms() => Err(TimeError::DigitCount),
         10 | 11 => Ok(number * 1000),
         // These are microseconds, nanoseconds or a date with ms. Numbers such as `Long.MAX_VALUE` mean "no limit".
-        15.. if digits.starts_with(['1', '2']) => Err(TimeError::TooPrecise),
+        15.. if digits.starts_with(['1', '2']) => Err(TimeError::DigitCount),
         _ => Ok(number),
     }
 }

@@ -272,6 +272,26 @@ export const FINDINGS = {
   "the permission '{}' is not PUB, SUB, PUB|SUB or DENY": "权限“{=0}”不是 PUB、SUB、PUB|SUB 或 DENY",
   "more than {} white addresses": "白名单地址超过 {} 个",
   "'{}' is not an address pattern": "“{=0}”不是地址模式",
+  "Group:%DLQ%* would apply to every group. For dead letters, write Topic:%DLQ%*.":
+    "Group:%DLQ%* 会作用于所有消费组。死信请写 Topic:%DLQ%*。",
+  "This replaces the earlier {} of {} on {}.": "这将替换 {=2} 上原有的 {=0} 条目（{=1}）。",
+  "{} is stored as {}, and applies to the group itself.": "{=0} 保存为 {=1}，作用于消费组本身。",
+  "To stop changes to the settings of {}, deny Create as well as Update.":
+    "要禁止修改 {=0} 的配置，除 Update 外还须拒绝 Create。",
+  "it is several resources in one; separate them with commas": "它包含多个资源；请用英文逗号分隔",
+  "no name contains {}": "名称不可能包含 {}",
+  "no topic has a name of more than {} bytes": "主题名称不会超过 {} 字节",
+  "no client has the address {}; write IPv4 ranges as 10.0.0.0/8, or give no address to match all":
+    "没有客户端使用地址 {}；IPv4 网段请写成 10.0.0.0/8，匹配全部则留空",
+  "no request is checked against a namespace; write Topic:NAMESPACE%* and Group:NAMESPACE%*":
+    "请求不按命名空间鉴权；请写 Topic:NAMESPACE%* 和 Group:NAMESPACE%*",
+  "retry topics are checked against their group; write Group:NAME": "重试主题按其消费组鉴权；请写 Group:NAME",
+  "lite topics are checked against their parent; write Topic:PARENT": "轻量主题按其父主题鉴权；请写 Topic:PARENT",
+  "policies do not restrict a super user; make the user Normal first": "策略不限制超级用户；请先将其改为 Normal",
+  "the actions on such a resource are {}": "此类资源的操作为 {}",
+  "this cluster is named {}": "本集群的名称是 {}",
+  "User:{}: {}": "用户 {=0}：{1}",
+  "{} is '{}'; expected a whole number without a unit": "{=0} 的值是“{=1}”；应为不带单位的整数",
   "The entry for '{}' can never match: {}.": "“{=0}”的条目永远无法匹配：{1}。",
   "aclEnable and migrateAuthFromV1Enabled need aclFilePath or ROCKETMQ_HOME":
     "aclEnable 和 migrateAuthFromV1Enabled 需要 aclFilePath 或 ROCKETMQ_HOME",

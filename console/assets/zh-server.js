@@ -173,12 +173,14 @@ export const REMARKS = {
   "{} days": "{} 天",
   "now; a time ago, as 90m or 2d; a local time, as 2026-01-31, '2026-01-31 08:00:00' or 20260131080000; RFC 3339; or seconds or ms since 1970":
     "now；多久以前，如 90m 或 2d；本地时间，如 2026-01-31、'2026-01-31 08:00:00' 或 20260131080000；RFC 3339；或自 1970 年起的秒数或毫秒数",
-  "this number has no unit; write {}s or {}m for a time ago, a date as 2026-01-31, 0 for the start, or now":
-    "该数字没有单位；多久以前请写 {}s 或 {}m，日期请写成 2026-01-31，最早请写 0，当前请写 now",
+  "from is later than to, so nothing can match; a duration counts back from now":
+    "开始时间晚于结束时间，不会有任何匹配；时长表示多久以前",
+  "this number has no unit; write 0 for the start, {}s or {}m for a time ago, a date as 2026-01-31, or now":
+    "该数字没有单位；最早请写 0，多久以前请写 {}s 或 {}m，日期请写成 2026-01-31，当前请写 now",
   "this could be a date or seconds since 1970; write {}00 for the date, or {}000 for ms since 1970":
     "这既可能是日期，也可能是自 1970 年起的秒数；日期请写 {}00，毫秒数请写 {}000",
-  "this has too many digits for seconds (10) or ms (13) since 1970, or for a date as 20260131080000":
-    "位数过多，不是自 1970 年起的秒数（10 位）或毫秒数（13 位），也不是 20260131080000 这样的日期",
+  "this has the wrong number of digits for seconds (10) or ms (13) since 1970, or for a date as 20260131080000":
+    "位数不对，不是自 1970 年起的秒数（10 位）或毫秒数（13 位），也不是 20260131080000 这样的日期",
   "a change of the clocks skips or repeats this local time; add the offset, as in 2026-10-25T02:30:00+02:00":
     "该本地时间因时钟调整而被跳过或重复；请加上时区偏移，如 2026-10-25T02:30:00+02:00",
   "{} ago": "{}前",

@@ -49,10 +49,13 @@ impl Form<'_> {
 
     pub fn filter(&self) -> Outcome<Filter> {
         let text = |name| self.get(name).map(str::to_owned);
+        // A cursor already starts there. A relative time would move on with each call, and skip messages.
+        let from_ms = self.time("from")?.filter(|_| self.get("cursor").is_none());
+        let to_ms = self.time("to")?;
+        filter::check_range(from_ms, to_ms)?;
         Ok(Filter {
-            // A cursor already starts there. A relative time would move on with each call, and skip messages.
-            from_ms: self.time("from")?.filter(|_| self.get("cursor").is_none()),
-            to_ms: self.time("to")?,
+            from_ms,
+            to_ms,
             body: text("body"),
             charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,
             sql: self.get("sql").map(filter::sql).transpose()?,

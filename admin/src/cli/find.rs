@@ -85,9 +85,14 @@ pub(super) struct FilterArgs {
 
 impl FilterArgs {
     pub fn get(&self) -> Result<Filter> {
+        let (from_ms, to_ms) = (self.from.get()?, self.to.get()?);
+        filter::check_range(from_ms, to_ms)?;
+        if from_ms.is_some() && from_ms == to_ms {
+            eprintln!("warning: --from and --to are the same instant; a date without a time means 00:00");
+        }
         Ok(Filter {
-            from_ms: self.from.get()?,
-            to_ms: self.to.get()?,
+            from_ms,
+            to_ms,
             body: self.body.clone(),
             charset: self.charset.get()?,
             sql: self.sql.as_deref().map(filter::sql).transpose()?,

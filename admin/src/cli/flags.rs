@@ -1,5 +1,5 @@
 //! Parsers for the values of flags.
-use super::error::{InvalidValue, Result};
+use super::error::{Error, InvalidValue, Result};
 use crate::cluster::filter;
 use crate::time;
 use clap::builder::{StringValueParser, TypedValueParser};
@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
+use uringmq_proto::names;
 use uringmq_proto::typed::{self, Unit};
 
 /// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
@@ -92,6 +93,14 @@ where
 
 pub(super) fn list() -> Parser<Vec<String>> {
     Parser::explaining(|text| typed::list(text).map(|items| items.into_iter().map(str::to_owned).collect()))
+}
+
+/// Refuses a list in place of one name, because brokers confirm the deletion of any name that they do not know.
+pub(super) fn check_single(name: &str) -> Result<()> {
+    if typed::items(name).count() > 1 && !names::is_light_queue(name) {
+        return Err(Error::Usage("this takes one name, not a list; run it once for each"));
+    }
+    Ok(())
 }
 
 pub(super) fn boolean() -> Parser<bool> {

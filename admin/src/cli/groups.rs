@@ -1,6 +1,6 @@
 //! Subcommands for groups, their progress and their clients.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each};
 use crate::cluster::deletion::topics_of_group;
@@ -148,6 +148,7 @@ pub(super) struct DeleteSubGroupArgs {
 }
 
 fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
+    check_single(&args.group_name)?;
     let (group, masters) = (args.group_name.as_str(), args.targets.masters(cluster)?);
     let with_offsets = args.remove_offset.get_or(false)?;
     if args.targets.broker_addr.is_none() {

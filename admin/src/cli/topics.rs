@@ -1,6 +1,6 @@
 //! Subcommands for topics.
 use super::error::Result;
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
+use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use crate::cluster::rows::{merged_subscriptions, merged_topics};
@@ -322,6 +322,7 @@ pub(super) struct DeleteTopicArgs {
 }
 
 fn delete(cluster: &Cluster, args: &DeleteTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
+    check_single(&args.topic)?;
     let cluster_name = &cluster_or_only(cluster, &args.cluster_name)?;
     let masters = masters_of(cluster, cluster_name)?;
     warn_unless(cluster, brokers_with(cluster, &args.topic, Some(cluster_name)));

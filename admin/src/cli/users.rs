@@ -21,7 +21,7 @@ pub(super) enum Command {
     GetUser(UserArgs),
     /// List the users
     ListUser(ListUserArgs),
-    /// Add entries to a user's policy
+    /// Add entries to a user's policy, replacing those for the same resources
     CreateAcl(PutAclArgs),
     /// Replace entries of a user's policy
     UpdateAcl(PutAclArgs),

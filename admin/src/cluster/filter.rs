@@ -30,6 +30,13 @@ pub(crate) fn charset(name: &str) -> Option<&'static Encoding> {
     Encoding::for_label_no_replacement(name.as_bytes())
 }
 
+pub(crate) fn check_range(from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<()> {
+    if from_ms.zip(to_ms).is_some_and(|(from_ms, to_ms)| from_ms > to_ms) {
+        return Err("from is later than to, so nothing can match; a duration counts back from now".into());
+    }
+    Ok(())
+}
+
 pub(crate) fn sql(text: &str) -> Outcome<Expression> {
     Ok(Expression::parse(text).map_err(|error| format!("the SQL92 expression is invalid: {error}"))?)
 }

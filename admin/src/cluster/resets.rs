@@ -20,6 +20,9 @@ pub(crate) const END_OF_QUEUE: i64 = -1;
 pub(crate) const ALL_QUEUES: i32 = -1;
 pub(crate) const OFFSET_BY_TIME: i64 = -1;
 
+/// Late in the year 9999. Later times have no date to show.
+const SHOWN_MS_MAX: i64 = 253_402_214_400_000;
+
 /// How long the members get to take a reset. The broker notifies those that do not pull after 2 s.
 const TAKE_MAX: Duration = Duration::from_secs(4);
 const TAKE_POLL: Duration = Duration::from_millis(250);
@@ -94,7 +97,7 @@ impl Cluster {
         if header.offset < 0 && header.timestamp_ms > now_ms() + 60_000 {
             self.warn(format!(
                 "{} lies in the future, so the whole backlog is skipped",
-                time::show(header.timestamp_ms)
+                time::show(header.timestamp_ms.min(SHOWN_MS_MAX))
             ));
         }
         let mut rows = Vec::new();

@@ -44,6 +44,8 @@ pub enum AttributeError {
     Aliases { topic: String, why: &'static str },
     #[error("{key} is '{value}'; {why}")]
     NotDuration { key: &'static str, value: String, why: InputError },
+    #[error("{key} is '{value}'; expected a whole number without a unit")]
+    NotNumber { key: &'static str, value: String },
 }
 
 /// The allowed values of an attribute.
@@ -296,6 +298,9 @@ fn stored_form(rule: &Rule, value: &str) -> Result<String, AttributeError> {
             Ok(number) => Ok(number.to_string()),
             Err(why) => Err(AttributeError::NotDuration { key: rule.key, value: value.to_owned(), why }),
         },
+        Kind::Long(..) if value.parse::<i128>().is_err() => {
+            Err(AttributeError::NotNumber { key: rule.key, value: value.to_owned() })
+        }
         _ => Ok(value.to_owned()),
     }
 }

@@ -3,7 +3,7 @@
 use super::policy::{Policy, Resource};
 use super::table::{Table, USERS_MAX, User, policy_index, subject_name};
 use super::wire::{AclInfo, COPY_FIELD, INEFFECTIVE_FIELD, UserInfo};
-use super::{echo, ineffective};
+use super::{echo, ineffective, surprises};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::HashSet;
@@ -103,15 +103,20 @@ pub(super) fn change(
 
 fn put_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<Response, Response> {
     let acl: AclInfo = body(cmd, "an ACL")?;
-    let mut user = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?.clone();
+    let old = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?;
+    let mut user = old.clone();
     if acl.policies.iter().flatten().all(|policy| policy.entries.as_ref().is_none_or(Vec::is_empty)) {
         return Err(refused("The policies is empty."));
     }
     user.merge(&acl).map_err(refused)?;
     let is_copy = cmd.get(COPY_FIELD).is_some();
     let mut response = Response::ok();
-    if let Some(warning) = ineffective::check_request(&user, &acl, context.cluster, is_copy).map_err(refused)? {
-        warn!(user = ?user.name(), ?warning, "a new policy entry has no effect");
+    let mut warnings =
+        Vec::from_iter(ineffective::check_request(&user, &acl, context.cluster, is_copy).map_err(refused)?);
+    warnings.extend(surprises::of_change(old, &user, &acl).map_err(refused)?);
+    if !warnings.is_empty() {
+        let warning = warnings.join(" ");
+        warn!(user = ?user.name(), ?warning, "a policy change may not do what was meant");
         response.remark = Some(warning.into());
     }
     table.put(user);

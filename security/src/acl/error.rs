@@ -79,6 +79,8 @@ pub enum RuleError {
 
     #[error("The entry for '{}' can never match: {why}.", echo(.resource))]
     NeverMatches { resource: String, why: String },
+    #[error("Group:%DLQ%* would apply to every group. For dead letters, write Topic:%DLQ%*.")]
+    AllGroups,
 }
 
 /// Why the table of users cannot be loaded, changed or saved.

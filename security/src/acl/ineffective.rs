@@ -7,7 +7,7 @@ use tracing::warn;
 use uringmq_proto::names::{self, NameError};
 use uringmq_proto::typed;
 
-const LISTED_MAX: usize = 20;
+pub(super) const LISTED_MAX: usize = 20;
 
 /// Why an entry can never match.
 #[derive(Debug, thiserror::Error)]

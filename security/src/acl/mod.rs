@@ -7,6 +7,7 @@ mod keeper;
 mod plain;
 mod policy;
 mod stored;
+mod surprises;
 mod table;
 mod white;
 pub mod wire;

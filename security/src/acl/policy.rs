@@ -218,6 +218,13 @@ impl Policy {
             .find(|entry| entry.actions.meets(actions) && entry.sources.admits(peer))
     }
 
+    /// Whether an entry has the resource, the decision, the sources and at least the actions of `other`.
+    pub(super) fn covers(&self, other: &Entry) -> bool {
+        let first = self.entries.partition_point(|entry| entry.rank() < other.rank());
+        let mut alike = self.entries[first..].iter().take_while(|entry| entry.rank() == other.rank());
+        alike.any(|entry| entry.sources == other.sources && !other.actions.meets(entry.actions.complement()))
+    }
+
     /// Whether this policy differs from `old` only by added Allow entries, and so revokes nothing.
     pub(super) fn extends(&self, old: &Policy) -> bool {
         let mut kept = old.entries.iter().peekable();

@@ -38,11 +38,14 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
     add_backlog(&mut client);
     let reset = |flags: &str| format!("resetOffsetByTime -g g -t T -s {flags}");
     for (flags, why) in [
-        ("-3600", "no unit; write 3600s"),
-        ("3600", "no unit; write 3600s"),
+        ("-3600", "no unit; write 0 for the start, 3600s"),
+        ("3600", "no unit; write 0 for the start, 3600s"),
         ("30M", "write 30m or 30months"),
         ("2096123119", "write 209612311900 for the date"),
-        ("1790000000000000", "too many digits"),
+        ("1790000000000000", "number of digits"),
+        ("2096123108000", "number of digits"),
+        ("17988200000", "number of digits"),
+        ("179882000000", "number of digits"),
         ("202613311916", "expected now"),
         ("26-01-31", "expected now"),
         (&format!("0 -b {} -q 0 -o 99 --dry-run", server.broker), "from 0 to 10"),
@@ -50,6 +53,8 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
         assert_has(&refusal(&server, &reset(flags)), why);
     }
     assert_has(&refusal(&server, "resetOffsetByTime -g nope -t T -s 1h --dry-run"), "group nope does not exist");
+    assert_has(&refusal(&server, "export -t T --from 1h --to 2h"), "from is later than to");
+    assert_has(&notes(&server, "export -t T --from 2026-01-01 --to 2026-01-01"), "the same instant");
     for (time, understood) in [
         ("202612311916", "would move group g on topic T to 2026-12-31 19:16:00 +08:00"),
         ("2026-12-31#19:16:00:000", "to 2026-12-31 19:16:00 +08:00"),
@@ -116,6 +121,9 @@ fn a_deletion_counts_what_it_loses() {
     }
     client.ok(200, &[], br#"{"groupName":"h"}"#);
     client.commit("h", "T", 0, 9);
+    for line in ["deleteTopic -t T,U", "deleteSubGroup -g g;h"] {
+        assert_has(&refusal(&server, line), "one name, not a list");
+    }
     assert_has(&notes(&server, "deleteSubGroup -g g -r true"), "unconsumed messages: 11, retries: 2, dead letters: 3");
     client.sent("T", 0, &props(&[("DELAY", "18")]), b"later");
     assert_has(&notes(&server, "deleteTopic -t T"), "stored messages: 15, waiting: 1, unconsumed by h: 6\n");
@@ -148,6 +156,7 @@ fn attributes_take_durations_and_store_plain_numbers() {
     let stored = || admin(server.namesrv, "getTopicConfig -t T")[0]["config"]["attributes"].clone();
     client.create_topic_with("T", "1", "+reserve.time=365d,+dedup.window=5m");
     assert_eq!(stored(), json!({"dedup.window": "300", "reserve.time": "8760"}));
+    assert_has(&refusal(&server, "updateSubGroup -g g --attributes +consume.rate=500/s"), "without a unit");
     for (change, why) in [
         ("reserve.time=30M", "reserve.time is '30M'; M could mean minutes or months"),
         ("reserve.time=30m", "not a whole number of hours"),
@@ -196,6 +205,23 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
     assert_eq!(sends(), [16, 16]);
     notes(&server, &format!("deleteAcl -r Topic:C,Topic:D {flags}"));
     assert_eq!(sends(), [0, 0]);
+}
+
+#[test]
+fn a_policy_change_names_its_unexpected_effects() {
+    let (_server, mut root) = secured("typed-surprises", "");
+    add_user(&mut root, "app", &["Topic:U Pub Deny"]);
+    for (entry, code, remark) in [
+        ("Topic:U Sub Deny", 0, "replaces the earlier Deny of Pub on Topic:U"),
+        ("Group:U Update Deny", 0, "deny Create as well"),
+        ("Group:%DLQ%U Get", 0, "Deny of Update on Group:U. Group:%DLQ%U is stored as Group:U"),
+        ("Group:%DLQ%* Sub", 16, "write Topic:%DLQ%*"),
+    ] {
+        let response = root.call(3006, &[], &acl("app", &[entry]));
+        assert_eq!(response.code, code, "{entry}");
+        assert_has(&response.remark.unwrap(), remark);
+    }
+    assert_eq!(root.ok(3006, &[], &acl("app", &["Topic:U All Deny"])).remark, None);
 }
 
 #[test]
