@@ -13,6 +13,7 @@ mod flags;
 mod groups;
 mod help;
 mod input;
+mod interrupt;
 mod messages;
 mod offsets;
 mod options;

@@ -2,6 +2,7 @@
 use super::error::{Error, Result};
 use super::find::{FilterArgs, PageArgs};
 use super::flags::{OptionalFlag, Parsed, within};
+use super::interrupt::Interrupt;
 use super::output::Output;
 use super::render::visible;
 use super::{progress, transfer};
@@ -134,13 +135,17 @@ fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()
         true
     })?;
     let bar = progress::bar("redriving", redrive.scan.left());
+    let interrupt = Interrupt::catch();
     redrive.run(|redrive| {
         bar.set_position(redrive.scan.scanned);
-        true
+        !interrupt.is_requested()
     })?;
     drop(bar);
     let mut result = json!(redrive.tally);
     (result["notRead"], result["dryRun"]) = (redrive.scan.left().into(), args.dry_run.into());
     out.finish(result)?;
+    if interrupt.is_requested() && redrive.scan.left() > 0 {
+        return Err(Error::Usage("interrupted; run the command again to continue"));
+    }
     if redrive.tally.failed > 0 { Err(Error::NotRedriven(redrive.tally.failed)) } else { Ok(()) }
 }

@@ -2,16 +2,18 @@
 use super::error::{Error, Result};
 use super::find::FilterArgs;
 use super::flags::{OptionalFlag, Parsed, Parser, within};
+use super::interrupt::Interrupt;
 use super::output::{self, Output};
 use super::{input, progress};
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
 use crate::cluster::ranges::Ranges;
 use crate::cluster::scan::{Order, Scan};
-use crate::cluster::transfer::{Importer, Stopped, parse_line};
+use crate::cluster::transfer::{Importer, Stopped, oversize, parse_line};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -154,17 +156,27 @@ impl ImportArgs {
     fn each_line(&self, input: impl Read, mut each: impl FnMut(u64, Vec<Message>) -> Result<()>) -> Result<()> {
         let first = self.from_line.get_or(1)?;
         let skipped = self.skip_lines.get()?.unwrap_or_default();
+        let mut last = 0;
         input::each_numbered_line(BufReader::with_capacity(READ_BYTES, input), &mut |number, line| {
+            last = number;
             if number < first || skipped.contains(number) || line.trim_ascii().is_empty() {
                 return Ok(());
             }
             let messages = parse_line(line, self.topic.as_deref(), self.ignore_unknown);
             each(number, messages.map_err(|why| Error::BadLine { number, why })?)
-        })
+        })?;
+        // An import that is interrupted after its last line resumes at the next one.
+        if first > last + 1 {
+            return Err(Error::BadLine { number: first, why: format!("--from-line is beyond the last line, {last}") });
+        }
+        Ok(())
     }
 
     /// Returns the error that says how to resume.
     fn error_of(&self, mut stopped: Stopped, sent: u64) -> Error {
+        if stopped.why.contains("MESSAGE_ILLEGAL") {
+            stopped.why += "; correct the line, or add it to --skip-lines";
+        }
         if sent == 0 {
             return Error::BadLine { number: stopped.line, why: stopped.why };
         }
@@ -179,7 +191,12 @@ impl ImportArgs {
 fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> {
     let mut total = 0;
     if args.dry_run || (!args.is_stdin() && args.file.is_file()) {
-        args.each_line(args.open()?, |_, messages| {
+        let mut limits = HashMap::new();
+        args.each_line(args.open()?, |number, messages| {
+            if let Some((bytes, limit)) = messages.iter().find_map(|message| oversize(cluster, message, &mut limits)) {
+                let why = format!("the body has {bytes} bytes, limit {limit} (maxMessageSize)");
+                return Err(Error::BadLine { number, why });
+            }
             total += messages.len() as u64;
             Ok(())
         })?;
@@ -187,6 +204,7 @@ fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> 
     if args.dry_run {
         return out.finish(json!({"imported": total, "dryRun": true}));
     }
+    let input = args.open()?;
     let bar = progress::bar("importing", total);
     let importer = RefCell::new(Importer::new(cluster));
     let failure = RefCell::new(None);
@@ -194,9 +212,14 @@ fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> 
         failure.replace(Some(stopped));
         io::Error::other("the import has stopped")
     };
+    let interrupt = Interrupt::catch();
+    let go_on = || if interrupt.is_requested() { Err(io::Error::other("interrupted")) } else { Ok(()) };
+    let mut next_line = args.from_line.get_or(1)?;
     // A read from a pipe can take any time, and the messages that have arrived must not wait for it.
-    let input = BeforeRead { input: args.open()?, before: || importer.borrow_mut().flush().map_err(stop_reading) };
-    let read = args.each_line(input, |number, messages| {
+    let before = || importer.borrow_mut().flush().map_err(stop_reading).and_then(|()| go_on());
+    let read = args.each_line(BeforeRead { input, before }, |number, messages| {
+        go_on().map_err(Error::Input)?;
+        next_line = number + 1;
         bar.set_position(importer.borrow().sent);
         importer.borrow_mut().push(number, messages).map_err(stop_reading).map_err(Error::Input)
     });
@@ -206,6 +229,9 @@ fn import(cluster: &Cluster, args: &ImportArgs, out: &Output<'_>) -> Result<()> 
     match (stopped, read) {
         (Some(stopped), _) => Err(args.error_of(stopped, importer.sent)),
         (None, Err(Error::BadLine { number, why })) => Err(args.error_of(Stopped::at(number, why), importer.sent)),
+        (None, Err(Error::Input(cause))) => {
+            Err(args.error_of(Stopped::at(next_line, cause.to_string()), importer.sent))
+        }
         (None, read) => read.and_then(|()| out.finish(json!({"imported": importer.sent, "dryRun": false}))),
     }
 }

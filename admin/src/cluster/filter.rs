@@ -3,7 +3,7 @@ use super::Outcome;
 use super::messages::Message;
 use encoding_rs::Encoding;
 use uringmq_filter::Expression;
-use uringmq_proto::message::prop;
+use uringmq_proto::message::{parse_offset_id, prop};
 use uringmq_proto::names;
 
 #[derive(Default)]
@@ -47,7 +47,9 @@ pub(super) fn has_tag(message: &Message, tags: &str) -> bool {
 
 impl Message {
     pub(super) fn has_key(&self, key: &str) -> bool {
-        self.id() == key || self.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
+        self.id() == key
+            || parse_offset_id(key) == Some((self.store_host, self.position))
+            || self.property(prop::KEYS).is_some_and(|keys| keys.split(' ').any(|word| word == key))
     }
 
     /// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt

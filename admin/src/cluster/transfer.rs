@@ -75,6 +75,26 @@ pub(crate) fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool
     }
 }
 
+/// Returns the size of the body and the limit, if no broker of the topic would accept it. `limits` caches each topic's
+/// limit, which is `None` if it cannot be read; the send then decides.
+pub(crate) fn oversize(
+    cluster: &Cluster,
+    message: &Message,
+    limits: &mut HashMap<String, Option<usize>>,
+) -> Option<(usize, usize)> {
+    let bytes = Some(message.stored_body.len()).filter(|bytes| *bytes > SMALL_BYTES)?;
+    let look_up = || -> Option<usize> {
+        let mut largest = 0;
+        for (broker, _) in cluster.holders(&message.topic, None).ok()? {
+            let config = cluster.broker_config(&broker.address).ok()?;
+            largest = config.get("maxMessageSize")?.parse::<usize>().ok()?.max(largest);
+        }
+        Some(largest)
+    };
+    let limit = (*limits.entry(message.topic.clone()).or_insert_with(look_up))?;
+    (bytes > limit).then_some((bytes, limit))
+}
+
 /// Why and where an import has stopped.
 pub(crate) struct Stopped {
     pub line: u64,
@@ -91,11 +111,11 @@ impl Stopped {
         Stopped { line, why, resume_at: line, done: Ranges::default() }
     }
 
-    /// Lists the lines after `resume_at` that need no sending, as in `7,9-12`.
+    /// Lists the lines from `resume_at` on that need no sending, as in `7,9-12`.
     pub fn later_lines(&self) -> Option<String> {
         let show =
             |(from, to): (u64, u64)| if to == from + 1 { from.to_string() } else { format!("{from}-{}", to - 1) };
-        let later = Vec::from_iter(self.done.iter().filter(|(from, _)| *from > self.resume_at).map(show));
+        let later = Vec::from_iter(self.done.iter().filter(|(from, _)| *from >= self.resume_at).map(show));
         (!later.is_empty()).then(|| later.join(","))
     }
 }

@@ -6,6 +6,8 @@ mod scans;
 
 use super::*;
 use crate::common::Message;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::collections::HashSet;
 
 fn stored(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
@@ -29,4 +31,15 @@ fn command_at(namesrv: std::net::SocketAddr, line: &str) -> Command {
     let mut command = uringmq();
     command.arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]);
     command
+}
+
+/// Sends SIGTERM to a command whose standard error is piped, and returns that text.
+fn terminate(mut child: std::process::Child) -> String {
+    kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).unwrap();
+    // A signal that comes just before a read does not end that read, but an empty line does.
+    let mut input = child.stdin.take();
+    _ = input.as_mut().map(|input| std::io::Write::write_all(input, b"\n"));
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    text(&output.stderr)
 }

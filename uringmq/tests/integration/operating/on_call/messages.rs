@@ -176,6 +176,9 @@ fn a_bad_line_is_reported_by_number_before_anything_is_sent() {
     }
     assert!(refusal(&server, "import in").contains("line 1: it has no topic"));
     write(&json!({"body": "b".repeat(3000)}).to_string());
+    assert!(refusal(&server, "import in -t T").contains("line 3: the body has 3000 bytes, limit 2048"));
+    assert!(refusal(&server, "import in -t T --from-line 9").contains("beyond the last line, 3"));
+    write(r#"{"body":"b","properties":{"INNER_NUM":"2"}}"#);
     assert!(refusal(&server, "import in -t T").contains("imported before it: 1; resume with --from-line 3"));
     write(r#"{"body":"b"}"#);
     stdout(&server, &["import", "in", "-t", "T", "--from-line", "3"]);

@@ -152,3 +152,16 @@ fn copies_that_would_leave_their_queue_are_refused_with_their_whole_request() {
     assert_eq!(send(("TAGS", "a")), response::SUCCESS);
     assert_eq!(client.bounds("T", 0).1, 2);
 }
+
+#[test]
+fn a_terminated_import_says_where_to_resume() {
+    let (server, mut client) = start_with_topic("import-terminated", "");
+    let mut first =
+        command_at(server.namesrv, "import -").stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    first.stdin.as_mut().unwrap().write_all(text_of(&lines()[..60]).as_bytes()).unwrap();
+    assert!(eventually(|| client.bounds("To", 2).1 == 20));
+    let said = terminate(first);
+    assert_eq!(resume_flags(&said), "--from-line 61");
+    admin(server.namesrv, &(write(&server.dir, &lines()) + " --from-line 61"));
+    assert_eq!(imported(&mut client), expected());
+}

@@ -81,3 +81,15 @@ fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
     assert_eq!(numbers(&mut client, "Wide", uringmq_proto::sharding::queue_of(key, 4) as i32)[9..], [20]);
     assert_eq!(numbers(&mut client, "Wide", 0)[9..], [21]);
 }
+
+#[test]
+fn a_terminated_redrive_marks_what_it_has_sent() {
+    let (server, mut client) = start("redrive-terminated", "");
+    add_letters(&server, &mut client, 0..500);
+    let mut slow = command_at(server.namesrv, "dlq redrive -g g --rate 5");
+    let first = slow.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    assert!(eventually(|| client.bounds("%RETRY%g", 0).1 > 0));
+    assert!(terminate(first).contains("run the command again"));
+    admin(server.namesrv, "dlq redrive -g g");
+    assert_eq!(retries(&mut client), Vec::from_iter(0..500));
+}

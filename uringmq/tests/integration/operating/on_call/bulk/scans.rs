@@ -39,6 +39,8 @@ fn a_search_by_key_reads_only_its_matches_and_survives_a_time_without_the_index(
     let (mut server, mut client) = start("find-key", "");
     tiering::send(&mut client, "T", 0..30);
     assert_eq!(["k3", "id7", "none"].map(|key| find(&server, "T", key)), [(3, 3), (1, 1), (0, 0)]);
+    let newest = admin(server.namesrv, "find -t T -l 1");
+    assert_eq!(find(&server, "T", column(&newest["messages"], "offsetId")[0]), (1, 1));
     let cursor = admin(server.namesrv, "find -t T -k k3 -l 1")["cursor"].clone();
     let rest = admin(server.namesrv, &format!("find -t T -k k3 --cursor {}", cursor.as_str().unwrap()));
     assert_eq!(column(&rest["messages"], "body"), ["13", "3"]);
