@@ -1,5 +1,5 @@
 // A part of a page that has a call of its own, and says so if it could not be read.
-import { api } from "./api.js";
+import { api, showProblems } from "./api.js";
 import { time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
 import { Forbidden } from "./login.js";
@@ -34,12 +34,14 @@ export function panel(call, fields, draw) {
 }
 
 /**
- * Names the servers that confirmed a change, with their remarks.
+ * Names the servers that confirmed a change, and shows their remarks as warnings.
  * @param {Row[]} done
  */
 export function savedOn(done) {
-  const servers = done.map(({ address, remark }) => (remark ? `${address} (${fromBroker(remark)})` : address));
-  return t("Saved on {}.", servers.join(", "));
+  const remarks = done.filter((server) => server.remark).map(({ address, remark }) => `${address}: ${remark}`);
+  showProblems("remarks", remarks);
+  if (remarks.length) scrollTo(0, 0);
+  return t("Saved on {}.", done.map((server) => server.address).join(", "));
 }
 
 /** @type {(label: string, onclick: () => unknown) => HTMLElement} */

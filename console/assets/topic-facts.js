@@ -75,7 +75,7 @@ const PRODUCERS = [
 ];
 
 /**
- * The search waits for a click, because it reads messages, which count as delivered.
+ * The search waits for a click, because it reads whole messages, perhaps from the tier.
  * @param {string} name
  */
 export function producersCard(name) {

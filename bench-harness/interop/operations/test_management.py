@@ -99,6 +99,7 @@ def test_users_and_policies_are_managed_and_no_password_is_shown(page: Page, sec
     submit(page, "Save", {"Resources": "topic:Ledger", "Actions": "Get"})
     expect(page.get_by_role("dialog", name="Replace these policies?")).to_contain_text("Deny")
     press(dialog(page), "Replace")
+    expect(page.locator("#problems")).to_contain_text("Topic:Ledger")
     expect(line(page, "#policies", "Topic:Ledger")).to_contain_text("Allow")
     press(line(page, "#policies", "Group:audit*"), "Delete")
     press(dialog(page), "Delete")
