@@ -131,7 +131,14 @@ fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> 
         set(&mut config.notify_consumer_ids_changed_enable, notifies);
     };
     let edit = Edit { name: &args.group_name, apply, attributes: args.attributes.as_deref(), merges: args.merge };
-    change_each(&args.targets.masters(cluster)?, |address| Ok(cluster.edit_group(address, &edit)?))
+    change_each(&args.targets.masters(cluster)?, |address| {
+        let is_new = args.merge && matches!(cluster.group_config(address, edit.name), Ok(None));
+        let remark = cluster.edit_group(address, &edit)?;
+        if is_new {
+            cluster.warn(format!("{address}: group {} did not exist, and was created", edit.name));
+        }
+        Ok(remark)
+    })
 }
 
 #[derive(Args)]

@@ -4,12 +4,12 @@ use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
 use super::targets::server_at;
 use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
-use crate::cluster::{Broker, Cluster, number, unless};
+use crate::cluster::{Broker, Cluster, Failure, number, unless};
 use crate::time::{self, Zone};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::headers::admin::ResetConsumerOffset;
+use uringmq_proto::headers::admin::{CloneGroupOffset, ResetConsumerOffset};
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -177,10 +177,30 @@ fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Res
                 let ext = [("consumerGroup", group.into()), ("topic", topic.into()), ("queueId", queue.into()), field];
                 cluster.ok(&broker.address, code, &ext, b"")
             };
-            let source = call(request::QUERY_CONSUMER_OFFSET, &args.src_group, ("setZeroIfNotFound", false.into()));
-            let Some(source) = unless(response::QUERY_NOT_FOUND, source)? else { continue };
-            let offset = number(&source, "offset")?;
+            let committed = |group: &str| {
+                let found = call(request::QUERY_CONSUMER_OFFSET, group, ("setZeroIfNotFound", false.into()));
+                unless(response::QUERY_NOT_FOUND, found)?.map(|found| number(&found, "offset")).transpose()
+            };
+            let Some(offset) = committed(&args.src_group)? else { continue };
             call(request::UPDATE_CONSUMER_OFFSET, &args.dest_group, ("commitOffset", offset.into()))?;
+            // A broker ignores commits while a reset is pending. Its own clone cancels that reset, but needs more rights.
+            let stored = unless(response::NO_PERMISSION, committed(&args.dest_group))?.flatten();
+            if let Some(kept) = stored.filter(|now| *now != offset) {
+                let header = CloneGroupOffset {
+                    src_group: &args.src_group,
+                    dest_group: &args.dest_group,
+                    topic: Some(topic),
+                    offline: true,
+                };
+                cluster.ok(&broker.address, request::CLONE_GROUP_OFFSET, &header.ext(), b"")?;
+                if committed(&args.dest_group)? == Some(kept) {
+                    let text = format!(
+                        "queue {queue} on {} stays at offset {kept}: a pending reset or a running consumer overrides the clone",
+                        broker.name
+                    );
+                    return Err(Failure::from(text).into());
+                }
+            }
             effect.add_move(positions.get(&queue).copied(), Some(offset));
             rows.push(NewOffset { broker: broker.name.clone(), queue, offset });
         }

@@ -263,7 +263,11 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
     let done = change_each(&masters, |address| {
+        let is_new = args.merge && matches!(cluster.topic_config(address, edit.name), Ok(None));
         let (remark, config) = cluster.edit_topic(address, &edit)?;
+        if is_new {
+            cluster.warn(format!("{address}: topic {} did not exist, and was created", edit.name));
+        }
         ordered.borrow_mut().extend(config.order.then(|| (address.to_owned(), config.write_queue_nums)));
         Ok(remark)
     })?;

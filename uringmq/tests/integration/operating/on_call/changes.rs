@@ -88,3 +88,18 @@ fn a_topics_settings_are_shown_with_its_attributes() {
     assert_eq!((&config["readQueueNums"], &config["attributes"]["reserve.time"]), (&json!(3), &json!("8760")));
     assert!(refusal(&server, "getTopicConfig -t Unknown").contains("Unknown"));
 }
+
+#[test]
+fn a_clone_replaces_a_pending_reset_and_a_merge_reports_a_new_group() {
+    let (server, mut client) = start("clone-reset", "");
+    client.send_many("T", 0, "", 10);
+    for group in ["saved", "g"] {
+        let said = text(&try_admin(server.namesrv, &format!("updateSubGroup -g {group} --merge")).stderr);
+        assert!(said.contains(&format!("group {group} did not exist, and was created")), "{said}");
+        assert_eq!(client.commit(group, "T", 0, 3).code, 0);
+    }
+    admin(server.namesrv, "skipAccumulatedMessage -g g -t T");
+    assert_eq!(client.committed("g", "T", 0), Some(10));
+    admin(server.namesrv, "cloneGroupOffset -s saved -d g -t T");
+    assert_eq!(client.pop(&crate::common::Pop::of("T", "g")).messages.len(), 7);
+}
