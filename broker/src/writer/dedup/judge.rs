@@ -1,14 +1,17 @@
 //! Finds the entry that a record makes in the table, and the items of a send that may be resends.
 use super::index::Entry;
 use super::stamp::{self, Identity, Name, Stamp};
-use super::table::{RECALLS, Table};
+use super::table::{RECALLS, Table, Window};
 use crate::metadata::snapshot::TopicTable;
 use crate::shard::appends::AppendGroup;
 use hashbrown::HashMap;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Record};
+use uringmq_proto::types::TopicId;
 
+/// In a record, the body's CRC follows the size and the magic number.
+const BODY_CRC_AT: usize = 8;
 /// The content of an entry whose record has no stamp. Such a record is never a resend.
 const UNSTAMPED: u32 = 0;
 /// A property that remoting consumers add to the messages that they pull.
@@ -23,28 +26,51 @@ pub(super) enum Suspect {
     Item(usize),
 }
 
-/// The records of the group's `n`th run.
-pub(super) fn records(group: &AppendGroup, n: usize) -> impl Iterator<Item = Record<'_>> {
+fn encoded_records(group: &AppendGroup, n: usize) -> impl Iterator<Item = &[u8]> {
     let run = &group.runs[n];
     let mut rest = &group.bytes[run.at as usize..];
-    (0..run.record_count).map(move |_| {
-        let record = record::parse_encoded(rest);
-        rest = &rest[record.bytes..];
-        record
+    let lens = &group.lens[run.first_record as usize..][..run.record_count as usize];
+    lens.iter().map(move |bytes| rest.split_off(..*bytes as usize).expect("the group has the run's bytes"))
+}
+
+/// The records of the group's `n`th run.
+pub(super) fn records(group: &AppendGroup, n: usize) -> impl Iterator<Item = Record<'_>> {
+    encoded_records(group, n).map(record::parse_encoded)
+}
+
+/// The entries of those records. A stamped message that goes straight to its topic is not parsed.
+pub(super) fn entries(
+    table: &Table,
+    topics: &TopicTable,
+    group: &AppendGroup,
+    n: usize,
+) -> impl Iterator<Item = Option<Entry>> {
+    let topic = group.runs[n].key.topic;
+    let window = table.windows.get(&topic).filter(|window| window.length_ms > 0 && !holds_waiting(&window.topic));
+    encoded_records(group, n).map(move |bytes| {
+        let Some((window, stamp)) = window.zip(Stamp::at_end(bytes)) else {
+            return entry_of(table, topics, &record::parse_encoded(bytes));
+        };
+        let body_crc = u32::from_be_bytes(*bytes[BODY_CRC_AT..].first_chunk()?);
+        entry_in(window, topic, (stamp.name, content(stamp, body_crc)))
     })
+}
+
+fn holds_waiting(topic: &str) -> bool {
+    matches!(topic, names::WHEEL_TIMER_TOPIC | names::SCHEDULE_TOPIC)
 }
 
 /// The topic to which a record was sent. Half messages are judged at their commit, so they keep their system topic.
 pub(super) fn real_topic<'a>(record: &Record<'a>) -> &'a str {
-    let waits = matches!(record.topic, names::WHEEL_TIMER_TOPIC | names::SCHEDULE_TOPIC);
+    let waits = holds_waiting(record.topic);
     waits.then(|| message::property(record.properties, prop::REAL_TOPIC)).flatten().unwrap_or(record.topic)
 }
 
 /// Returns a new record's entry, without its offset and time. A message without a stamp is the latest of its name too.
 /// It is a copy that a client sent, or had no room for a stamp.
-pub(super) fn entry_of(table: &Table, topics: &TopicTable, record: &Record<'_>) -> Option<Entry> {
+fn entry_of(table: &Table, topics: &TopicTable, record: &Record<'_>) -> Option<Entry> {
     entry_with(table, topics, record, || match Stamp::find(record.properties) {
-        Some(stamp) => Some((stamp.name, content(stamp, record))),
+        Some(stamp) => Some((stamp.name, content(stamp, record.body_crc))),
         None => Some((name_of(record)?, UNSTAMPED)),
     })
 }
@@ -64,7 +90,7 @@ pub(crate) fn entry_of_stored(
         }
         let name = name_of(record)?;
         let own = value.and_then(Stamp::parse).filter(|stamp| stamp.name == name && !has_waited());
-        Some((name, own.map_or(UNSTAMPED, |stamp| content(stamp, record))))
+        Some((name, own.map_or(UNSTAMPED, |stamp| content(stamp, record.body_crc))))
     })
 }
 
@@ -88,7 +114,10 @@ fn entry_with(
     }
     let topic = topics.get(real_topic(record))?.id;
     let window = table.windows.get(&topic).filter(|window| window.length_ms > 0)?;
-    let (name, content) = identify()?;
+    entry_in(window, topic, identify()?)
+}
+
+fn entry_in(window: &Window, topic: TopicId, (name, content): (Name, u32)) -> Option<Entry> {
     (window.by_id || name.is_key()).then_some(Entry { topic, name, content, ..Entry::default() })
 }
 
@@ -102,8 +131,8 @@ fn name_of(record: &Record<'_>) -> Option<Name> {
     Some(Identity::of(record.properties).stamp(real_topic(record), record.born_host.ip(), record.flag)?.name)
 }
 
-fn content(stamp: Stamp, record: &Record<'_>) -> u32 {
-    (stamp.details as u32 ^ record.body_crc).max(UNSTAMPED + 1)
+fn content(stamp: Stamp, body_crc: u32) -> u32 {
+    (stamp.details as u32 ^ body_crc).max(UNSTAMPED + 1)
 }
 
 /// The low bits of the slot time of a timer or a recall.

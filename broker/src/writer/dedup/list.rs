@@ -53,21 +53,23 @@ impl<'a> List<'a> {
         while let Some(length) = number(&mut body, 1) {
             let topic = std::str::from_utf8(body.split_off(..length as usize)?).ok()?;
             let since = number(&mut body, 8)?;
-            let entries = (0..number(&mut body, 4)?).map(|_| entry(&mut body)).collect::<Option<_>>()?;
+            let count = number(&mut body, 4)? as usize;
+            let entries = body.split_off(..count * LISTED_BYTES)?.as_chunks().0.iter().map(entry).collect();
             sections.push(Section { topic, since, entries });
         }
         Some(List { range, sections })
     }
 }
 
-fn entry(body: &mut &[u8]) -> Option<Entry> {
-    Some(Entry {
+fn entry(bytes: &[u8; LISTED_BYTES]) -> Entry {
+    let (words, content) = bytes.as_chunks();
+    Entry {
         topic: TopicId::default(),
-        name: Name(number(body, 8)?),
-        phy: number(body, 8)?,
-        stored_ms: number(body, 8)? as i64,
-        content: number(body, 4)? as u32,
-    })
+        name: Name(u64::from_be_bytes(words[0])),
+        phy: u64::from_be_bytes(words[1]),
+        stored_ms: i64::from_be_bytes(words[2]),
+        content: u32::from_be_bytes(content.as_chunks().0[0]),
+    }
 }
 
 fn number(body: &mut &[u8], bytes: usize) -> Option<u64> {

@@ -17,7 +17,6 @@ use super::Writer;
 use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt};
 use crate::shard::mesh::Msg;
-use judge::entry_of;
 use resend::Resend;
 use smallvec::SmallVec;
 use stamp::{Name, Stamp};
@@ -72,7 +71,7 @@ impl Dedup {
         if table.windows.is_empty() {
             return false; // Commits and recalls of all topics come here.
         }
-        entries.extend(judge::records(group, n).map(|record| entry_of(&table, &shard.topics.borrow(), &record)));
+        entries.extend(judge::entries(&table, &shard.topics.borrow(), group, n));
         let Some(&Entry { topic, .. }) = entries.iter().flatten().next() else { return false };
         if let Some(parked) = &mut *self.parked.borrow_mut() {
             parked.push(group.excerpt(n, |_| true));
@@ -82,7 +81,7 @@ impl Dedup {
             table.prefetch(entries.iter().flatten().map(|entry| entry.name));
         } else if n.is_multiple_of(PREFETCHED_RUNS) {
             let runs = group.runs[n..].iter().take(PREFETCHED_RUNS);
-            let stamps = runs.filter_map(|run| Stamp::guess(group.bytes.get(..(run.at + run.bytes) as usize)?));
+            let stamps = runs.filter_map(|run| Stamp::at_end(group.bytes.get(..(run.at + run.bytes) as usize)?));
             let names: SmallVec<[Name; PREFETCHED_RUNS]> = stamps.map(|stamp| stamp.name).collect();
             table.prefetch(names.into_iter());
         }

@@ -1,7 +1,7 @@
 //! What makes two messages the same. The connection's shard hashes a message's properties into its `DEDUP_STAMP`. Stamps
 //! are stored, so the hashes must not change between releases.
 use std::net::{IpAddr, SocketAddr};
-use uringmq_proto::message::{self, prop};
+use uringmq_proto::message::{self, NAME_END, VALUE_END, prop};
 use uringmq_proto::record::Record;
 
 /// The bytes that a stamp adds to a record's properties.
@@ -53,9 +53,12 @@ impl Stamp {
         Self::of_letters(value.as_bytes().try_into().ok()?)
     }
 
-    /// Guesses an encoded record's stamp without parsing it. The stamp is usually the last property.
-    pub fn guess(record: &[u8]) -> Option<Self> {
-        Self::of_letters(record.split_last()?.1.last_chunk()?)
+    /// Returns an encoded record's stamp if that is its last property, as it usually is. Earlier fields cannot pass for
+    /// one, because the length of such short properties has a zero byte.
+    pub fn at_end(record: &[u8]) -> Option<Self> {
+        let (before, letters) = record.strip_suffix(&[VALUE_END as u8])?.split_last_chunk()?;
+        let others = before.strip_suffix(&[NAME_END as u8])?.strip_suffix(prop::DEDUP_STAMP.as_bytes())?;
+        Self::of_letters(letters).filter(|_| others.ends_with(&[VALUE_END as u8]))
     }
 
     fn of_letters(letters: &[u8; LETTERS]) -> Option<Self> {

@@ -48,7 +48,10 @@ fn a_stamp_is_read_back_and_no_other_text_is_taken_for_one() {
     stamp("UNIQ_KEY=A").push(&mut text);
     assert_eq!(text.len(), STAMP_BYTES);
     assert_eq!(Stamp::find(&text), Some(stamp("UNIQ_KEY=A")));
-    assert_eq!(Stamp::guess(text.as_bytes()), Some(stamp("UNIQ_KEY=A")));
+    assert_eq!(Stamp::at_end(format!("A\u{1}b\u{2}{text}").as_bytes()), Some(stamp("UNIQ_KEY=A")));
+    for properties in [format!("\u{2}MY_{text}"), format!("\u{2}A\u{1}{text}"), format!("\u{2}{text}A\u{1}b\u{2}")] {
+        assert_eq!(Stamp::at_end(properties.as_bytes()), None, "{properties:?}");
+    }
     for other in ["copy".to_owned(), "a".repeat(31) + "q", "é".repeat(16), "a".repeat(33)] {
         assert_eq!(Stamp::parse(&other), None, "{other}");
     }
