@@ -279,7 +279,8 @@ async fn serve(
             joined = rejoin::wait(&config, own) => joined.map_err(NodeStartError::Disk)?,
         }
     }
-    drop(lock);
+    // Closing the file is not enough: a child process that is being started shares its lock until `exec`.
+    lock.unlock().map_err(raft::journal::io_error("unlock", &config.own_dir())).map_err(NodeStartError::Disk)?;
     let server = Arc::new(Controller {
         node: Node::start(&config).await?,
         live: Mutex::default(),
