@@ -86,6 +86,12 @@ pub(crate) fn parse_in(text: &str, zone: &Zone) -> Result<i64, TimeError> {
     Ok(ms.max(0))
 }
 
+/// Reads a number that [`parse`] refuses for lack of a unit as ms since 1970. Scripts bound a search that way.
+pub(crate) fn of_small_number(text: &str) -> Option<i64> {
+    let Err(TimeError::NoUnit(_)) = parse(text) else { return None };
+    text.trim().parse::<u32>().ok().map(i64::from)
+}
+
 fn of_number(number: i64, zone: &Zone) -> Result<i64, TimeError> {
     let digits = number.to_string();
     let is_this_century = digits.starts_with("20");

@@ -34,6 +34,10 @@ impl Form<'_> {
     }
 
     pub fn time(&self, name: &str) -> Outcome<Option<i64>> {
+        // The page always sends its zone, so a request without one comes from a script.
+        if let Some(ms) = self.get(name).filter(|_| self.get("zone").is_none()).and_then(time::of_small_number) {
+            return Ok(Some(ms));
+        }
         let zone = self.zone()?;
         self.typed(name, |text| time::parse_in(text, &zone))
     }

@@ -109,7 +109,14 @@ pub(super) fn boolean() -> Parser<bool> {
 
 /// Parses a time into milliseconds since the epoch.
 pub(super) fn time_ms() -> Parser<i64> {
-    Parser::explaining(time::parse)
+    Parser::explaining(parse_bound)
+}
+
+/// Parses the time at which reading starts or ends.
+pub(super) fn parse_bound(text: &str) -> Result<i64, time::TimeError> {
+    let Some(ms) = time::of_small_number(text) else { return time::parse(text) };
+    eprintln!("warning: {0} has no unit, and means {1}; write {0}s for a time ago", text.trim(), time::describe(ms));
+    Ok(ms)
 }
 
 pub(super) fn charset() -> Parser<&'static Encoding> {

@@ -1,6 +1,6 @@
 //! The subcommands that mqadmin lacks: `produce`, `consume`, `lag` and `top`.
 use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, seconds, within};
+use super::flags::{OptionalFlag, Parsed, Parser, parse_bound, seconds, within};
 use super::output::{self, Output};
 use super::render::visible;
 use super::top::{self, TopArgs};
@@ -8,7 +8,6 @@ use super::{groups, input};
 use crate::cluster::reader::{Reader, Start};
 use crate::cluster::sending::{SendResult, Sender, encode_properties};
 use crate::cluster::{Cluster, rows, unless};
-use crate::time;
 use clap::{Args, Subcommand};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -155,7 +154,7 @@ fn start_position() -> Parser<Start> {
     Parser::explaining(|text| match text.trim().to_ascii_lowercase().as_str() {
         "first" => Ok(Start::First),
         "now" => Ok(Start::End),
-        _ => time::parse(text).map(Start::Time).map_err(|why| format!("{why}; first also works")),
+        _ => parse_bound(text).map(Start::Time).map_err(|why| format!("{why}; first also works")),
     })
 }
 

@@ -40,8 +40,8 @@ impl Cause {
     fn is_tolerable(&self, allows: bool) -> bool {
         match self {
             Cause::List | Cause::Character(_) | Cause::Length(_) | Cause::Source(_) => false,
-            Cause::Namespace | Cause::RetryTopic | Cause::LiteTopic | Cause::SuperUser => allows,
-            Cause::Actions(_) | Cause::OtherCluster(_) => true,
+            Cause::Namespace | Cause::RetryTopic | Cause::LiteTopic => allows,
+            Cause::Actions(_) | Cause::OtherCluster(_) | Cause::SuperUser => true,
         }
     }
 
@@ -115,7 +115,8 @@ pub(super) fn check_request(
             if !is_copy && !cause.is_tolerable(entry.allows()) {
                 return Err(cause.error(&entry.resource));
             }
-            if !entry.allows() {
+            // A super user's Deny may prepare the change to a normal user.
+            if !entry.allows() && !matches!(cause, Cause::SuperUser) {
                 ineffective_deny = Some(cause.error(&entry.resource));
             }
             errors.push(cause.error(&entry.resource));

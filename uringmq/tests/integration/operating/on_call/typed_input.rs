@@ -55,6 +55,9 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
     assert_has(&refusal(&server, "resetOffsetByTime -g nope -t T -s 1h --dry-run"), "group nope does not exist");
     assert_has(&refusal(&server, "export -t T --from 1h --to 2h"), "from is later than to");
     assert_has(&notes(&server, "export -t T --from 2026-01-01 --to 2026-01-01"), "the same instant");
+    assert_has(&notes(&server, "export -t T --from 1000"), "1000 has no unit, and means 1970-01-01 08:00:01");
+    assert_eq!(Http::of(&server).get("/api/search?topic=T&from=1000").0, 200);
+    assert_has(&Http::of(&server).get("/api/search?topic=T&from=1000&zone=0").1, "no unit");
     for (time, understood) in [
         ("202612311916", "would move group g on topic T to 2026-12-31 19:16:00 +08:00"),
         ("2026-12-31#19:16:00:000", "to 2026-12-31 19:16:00 +08:00"),
@@ -184,7 +187,6 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
         ("app", "Topic:C Pub Deny 0.0.0.0", "no client has the address"),
         ("app", "Topic:C Pub Deny ::ffff:10.0.0.0/104", "no client has the address"),
         ("app;User:root", "Topic:C Pub Deny", "is not exist"),
-        ("root", "Topic:C Pub Deny", "super user"),
     ] {
         for code in [3006, 3007] {
             let response = root.call(code, &[], &acl(user, &[entry]));
@@ -195,6 +197,7 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
     for entries in [&["Topic:E Pub Deny", "Group:g Pub Deny"][..], &["Group:g Pub"], &["Topic:%RETRY%g Sub"]] {
         assert_has(&root.ok(3006, &[], &acl("app", entries)).remark.unwrap(), "g' can never match");
     }
+    assert_has(&root.ok(3006, &[], &acl("root", &["Topic:C Pub Deny"])).remark.unwrap(), "super user");
 
     let sends = || ["C", "D"].map(|topic| login(server.broker, "app").send(topic, 0, "", b"x").code);
     let flags = format!("-s User:app {}", as_user(&server, "root"));
