@@ -135,6 +135,7 @@ def test_a_typed_date_is_read_in_the_zone_that_the_browser_had_then(browser: Bro
             page = context.new_page()
             page.set_default_timeout(PATIENCE_S * 1000)
             visit(page, "group?name=zoned")
+            expect(row(page, "Zoned").first).to_be_visible()
             press(page, "Reset offsets")
             dialog(page).get_by_label("To this time").fill(f"{year}{month}151916")
             press(dialog(page), "Preview")

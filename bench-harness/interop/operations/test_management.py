@@ -10,7 +10,7 @@ import pytest
 from pages import MARKUP, assert_no_markup, dialog, log_in, picture, press, status, tile, visit
 from playwright.sync_api import Locator, Page, expect
 from servers import Servers, free_port
-from support import Application, admin, create, produce, run, text, until
+from support import BROKER, Application, admin, create, produce, run, text, until
 
 NO_RIGHT = "You have no right to see this."
 
@@ -179,8 +179,9 @@ def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: A
     text("produce", "-t", "Facts", stdin=(b"x" * 10_240 + b"\n") * 300)
     java.send("Facts", "key", "from Java")
     until("the messages", lambda: admin("topicStatus", "-t", "Facts")[0]["maxOffset"] == 301)
+    admin("updateBrokerConfig", "-b", BROKER, "-k", "fileReservedTime", "-v", 96)
     visit(page, "topic?name=Facts")
-    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", "about 3 MiB", re.compile("^3 days"), "no tier"])
+    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", "about 3 MiB", re.compile("^4 days"), "no tier"])
     until("the producer's heartbeat", lambda: run("producerConnection", "-g", "shop", "-t", "Facts").returncode == 0)
     press(page, "Find producers")
     expect(line(page, "#producers", "1")).to_contain_text(re.compile("shop.*JAVA"))

@@ -82,6 +82,8 @@ abstract class Interop {
     /** Creates the topic and waits until the NameServer tells of it. */
     DefaultMQProducer producerFor(String topic, int queues) throws Exception {
         DefaultMQProducer producer = clients.producer(name + "p");
+        // Creating a topic has a timeout of its own, 6 s by default.
+        producer.getDefaultMQProducerImpl().getMqClientFactory().getMQAdminImpl().setTimeoutMillis(60_000);
         ClientLine.createTopic(producer, topic, queues);
         awaitRoute(producer, topic, queues);
         return producer;
