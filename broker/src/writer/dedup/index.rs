@@ -146,7 +146,7 @@ impl Index {
     /// Returns the slot before the name's in its bucket, and the name's.
     fn find(&self, topic: TopicId, name: Name) -> (Slot, Slot) {
         let mut before = NONE;
-        let bucket = self.buckets[self.bucket(name)];
+        let bucket = self.buckets.get(self.bucket(name)).copied().unwrap_or(NONE);
         let mut slot = if bucket & filter_bit(name) == 0 { NONE } else { bucket & SLOT_MAX };
         while self.entry(slot).is_some_and(|entry| entry.name != name || entry.topic != topic) {
             before = slot;

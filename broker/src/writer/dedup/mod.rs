@@ -85,6 +85,12 @@ impl Dedup {
             let names: SmallVec<[Name; PREFETCHED_RUNS]> = stamps.map(|stamp| stamp.name).collect();
             table.prefetch(names.into_iter());
         }
+        // Most sends are one message with a new name.
+        if let [Some(only)] = entries[..]
+            && table.latest(only.topic, only.name, || shard.steady_ms()).is_none()
+        {
+            return false;
+        }
         let suspects = judge::suspects(&table, &entries, || judge::records(group, n).collect(), || shard.steady_ms());
         if suspects.is_empty() {
             return false;

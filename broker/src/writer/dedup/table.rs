@@ -121,8 +121,8 @@ impl Table {
 
     /// `now_ms` is called only if the name is known.
     pub fn latest(&self, topic: TopicId, name: Name, now_ms: impl FnOnce() -> i64) -> Option<Entry> {
-        let window = self.windows.get(&topic)?;
-        self.index.get(topic, name).filter(|entry| window.includes(entry.phy, entry.stored_ms, now_ms()))
+        let entry = self.index.get(topic, name)?;
+        self.windows.get(&topic)?.includes(entry.phy, entry.stored_ms, now_ms()).then_some(entry)
     }
 
     /// Adds the entry of a record that has just been placed. Its topic must have a window.
@@ -148,12 +148,13 @@ impl Table {
 
     /// Adds an entry that is older than all others of its topic, unless it is obsolete or has no room.
     pub fn restore(&mut self, entry: Entry, now_ms: i64) {
-        let wants = |window: &Window| window.lost_ms.is_none() && window.includes(entry.phy, entry.stored_ms, now_ms);
-        if !self.windows.get(&entry.topic).is_some_and(wants) || self.index.get(entry.topic, entry.name).is_some() {
+        let Some((position, _, window)) = self.windows.get_full(&entry.topic) else { return };
+        let is_wanted = window.lost_ms.is_none() && window.includes(entry.phy, entry.stored_ms, now_ms);
+        if !is_wanted || self.index.get(entry.topic, entry.name).is_some() {
             return;
         }
         self.make_room();
-        let window = &mut self.windows[&entry.topic];
+        let window = &mut self.windows[position];
         window.has_ids |= !entry.name.is_key();
         if window.lost_ms.is_none() {
             self.index.push_oldest(&mut window.entries, Entry { stored_ms: entry.stored_ms.min(now_ms), ..entry });
