@@ -30,7 +30,8 @@ pub struct StopHandle {
     signals: Arc<Signals>,
     /// Whether the receiver has work that the requester should wait for.
     pub(crate) is_busy: Arc<AtomicBool>,
-    wake_tx: flume::Sender<()>,
+    /// Holds the only sender of `wake_rx`. Dropping it wakes all waiters; a token that they pass on can be missed.
+    wake_tx: flume::Receiver<flume::Sender<()>>,
     wake_rx: flume::Receiver<()>,
 }
 
@@ -52,7 +53,9 @@ impl Default for StopHandle {
 
 impl StopHandle {
     pub fn new() -> Self {
-        let (wake_tx, wake_rx) = flume::unbounded();
+        let (sender, wake_rx) = flume::unbounded();
+        let (holder, wake_tx) = flume::bounded(1);
+        holder.try_send(sender).expect("the channel is empty");
         let (requested, again, signals, is_busy) = Default::default();
         StopHandle { requested, again, signals, is_busy, wake_tx, wake_rx }
     }
@@ -61,7 +64,7 @@ impl StopHandle {
     pub fn request(&self) -> bool {
         let first = !self.requested.swap(true, Ordering::SeqCst);
         if first {
-            self.wake_tx.send(()).expect("this handle holds a receiver");
+            drop(self.wake_tx.try_recv());
         }
         first
     }
@@ -70,7 +73,7 @@ impl StopHandle {
     pub fn request_restart(&self) {
         if !self.requested.swap(true, Ordering::SeqCst) {
             self.again.store(true, Ordering::SeqCst);
-            self.wake_tx.send(()).expect("this handle holds a receiver");
+            drop(self.wake_tx.try_recv());
         }
     }
 
@@ -99,9 +102,7 @@ impl StopHandle {
     /// Resolves once a shutdown has been requested. Works on any executor, with any number of waiters.
     pub async fn wait(&self) {
         if !self.requested() {
-            self.wake_rx.recv_async().await.expect("this handle holds a sender");
-            // Only one token is sent, so each waiter passes it on to the next.
-            self.wake_tx.send(()).expect("this handle holds a receiver");
+            let _ = self.wake_rx.recv_async().await;
         }
     }
 }

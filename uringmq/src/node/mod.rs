@@ -38,6 +38,7 @@ use waiting::{Setback, Step, fail, until};
 
 /// How long a start waits for the processes of a killed node to end.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
+const SERVERS_STOP_MAX: Duration = Duration::from_secs(20);
 
 pub fn main(mut args: NodeArgs) -> i32 {
     let outcome = args.normalize().map_err(Setback::Fail).and_then(|()| match broker::own_assignment() {
@@ -110,9 +111,21 @@ fn run(args: &NodeArgs) -> Step<i32> {
         .serve()
     });
     servers_stop.request();
-    let statuses = servers.into_iter().map(|server| server.join().expect("a panic ends the process"));
-    let status = statuses.fold(0, i32::max);
+    let deadline = Instant::now() + SERVERS_STOP_MAX;
+    let status = servers.into_iter().map(|server| exit_status(server, deadline)).fold(0, i32::max);
     outcome.map(|()| status)
+}
+
+/// Waits for a server's thread. The broker has stopped by now, and these servers survive an exit at any point.
+fn exit_status(server: JoinHandle<i32>, deadline: Instant) -> i32 {
+    while !server.is_finished() {
+        if Instant::now() >= deadline {
+            tracing::warn!(server = server.thread().name(), "timed out waiting for a server to stop; exiting anyway");
+            return 0;
+        }
+        thread::sleep(waiting::POLL_MIN);
+    }
+    server.join().expect("a panic ends the process")
 }
 
 /// Resolves this node's own address. The name of a new pod may be unknown for a while, or still have the old pod's IP.
@@ -296,5 +309,17 @@ impl Node {
             text += &format!("console      {scheme}://{}/\n", endpoint(host, self.config.monitor.http_port));
         }
         text + &format!("uringmq ready: node {host} of {}\n", self.group.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_hangs_does_not_hold_up_the_exit() {
+        let (_keeps_waiting, never) = mpsc::channel();
+        assert_eq!(exit_status(thread::spawn(move || never.recv().unwrap_or(1)), Instant::now()), 0);
+        assert_eq!(exit_status(thread::spawn(|| 1), Instant::now() + Duration::from_secs(600)), 1);
     }
 }
