@@ -111,7 +111,7 @@ fn a_handle_cannot_copy_another_topics_message_into_the_dead_letters() {
     let (topic, group) = (Resource::named("t"), Resource::named("g"));
     let forged = ForwardMessageToDeadLetterQueueRequest { topic, group, receipt_handle, ..Default::default() };
     let status = alice.status("ForwardMessageToDeadLetterQueue", &forged);
-    assert!(status.code() == Code::Unauthorized && status.message.contains("Topic:secret"), "{status:?}");
+    assert!(status.code() == Code::Unauthorized && status.message.contains("Topic:(hidden)"), "{status:?}");
 }
 
 #[test]
