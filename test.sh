@@ -303,6 +303,14 @@ SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 # The Rust tests that lean most on sockets, files and task order: for the short run on epoll.
 BACKEND_TESTS=(differential:: log_on_real_disk:: kill::async_flush kill::sync_flush failover::kills_of_masters)
 
+# The Rust tests that take the most CPU time. `unit` has them, and `unit-quick` does not.
+SLOW_TESTS=(
+  node::a_group_leaves_a_host_out_twice node::a_joined_group_has_the_users node::doctor_names_a_group
+  compaction::a_new_consumer_gets_the_newest_of_100_000 healing::a_hundred_damaged_places
+  internal_ports::a_secured_group_fails_over lagging::a_drain_reads lagging::a_few_queues limits::the_benchmark_runs_every_case
+  inner_batch::lost_and_damaged_queue_files history::a_master_that_has_lost_a_segment
+)
+
 run_stage() {
   case $1 in
     epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: TEST_SUBDIR=epoll run_stage "${1#epoll:}" ;;
@@ -316,6 +324,7 @@ run_stage() {
     lint) stage lint lint ;;
     tree) stage tree tree ;;
     unit) stage unit unit ;;
+    unit-quick) stage unit-quick unit "${SLOW_TESTS[@]/#/--skip=}" ;;
     unit-short) stage unit-short unit "${BACKEND_TESTS[@]}" ;;
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
@@ -377,6 +386,7 @@ run_stage() {
     availability) stage availability bench-harness/interop/run-availability ;;
     stored-once) stage stored-once stored_once ;;
     nodes) stage nodes bench-harness/interop/run-nodes ;;
+    s3-short) stage s3-short bench-harness/interop/run-tiering requests --skip replay::many_queues ;;
     s3) stage s3 bench-harness/interop/run-tiering requests ;;
     tiering) stage tiering bench-harness/interop/run-tiering faults ;;
     differential) stage differential bench-harness/interop/run-differential ;;
@@ -399,7 +409,7 @@ run_stage() {
 # One by one: the compiler takes every core, and the Java example has the default of 3 s for its first send.
 FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 # Each list has its longest stages first.
-QUICK=(unit interop-short operations security-short grpc-short examples-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3 campaign-short)
+QUICK=(unit-quick operations interop-short security-short grpc-short examples-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3-short campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync model-resends)
@@ -439,7 +449,7 @@ case ${1:-} in
   --captured) captured "$2" "$3"; exit ;;
   '')
     for name in "${FIRST[@]}"; do run_stage "$name"; done
-    side_by_side 3 "${QUICK[@]}"
+    side_by_side 2 "${QUICK[@]}"
     ;;
   long)
     shift

@@ -8,7 +8,7 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
 needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
-    tools | build | release | campaign* | deny | unit | unit-short | model* | million-timers | large-tables | small-files) ;;
+    tools | build | release | campaign* | deny | unit* | consume-rate | model* | million-timers | large-tables | small-files) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git ;;
@@ -27,7 +27,7 @@ needs_of() {
     readme*) echo "$clients ip namespaces" ;;
     availability) echo "$clients ip mkfs.ext4" ;;
     tutorial) echo ip namespaces ;;
-    s3) echo python3 ip namespaces minio ;;
+    s3*) echo python3 ip namespaces minio ;;
     tiering) echo "$clients ip namespaces minio" ;;
     install) echo "$clients git" ;;
     interop | interop-short | interop-3 | security* | examples* | stored-once) echo "$clients go" ;;

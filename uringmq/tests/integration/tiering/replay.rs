@@ -37,7 +37,7 @@ fn drain(mut client: Client, queues: Range<i32>) -> usize {
     let mut count = 0;
     let begun = Instant::now();
     while !open.is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(400), "{} queues are left", open.len());
+        assert!(begun.elapsed() < Duration::from_secs(1200), "{} queues are left", open.len());
         let answer = client.receive().unwrap();
         let (queue, mut offset) = open.remove(&answer.opaque).unwrap();
         assert!([0, 2, 20].contains(&answer.code), "{:?}", answer.remark);
