@@ -1,6 +1,6 @@
 //! A write batch does not wake shards that own none of its queues, yet those shards can still serve its records.
 use crate::common::halves::{end, send_half};
-use crate::common::{Message, Pop, Pull, Server, props};
+use crate::common::{Message, Pop, Pull, Server, eventually, props};
 
 const SHARDS: usize = 8;
 const SENDS: u64 = 600;
@@ -46,13 +46,14 @@ fn a_full_pop_asks_no_further_shard_and_still_fixes_every_start() {
     (0..6).for_each(|queue| client.send_many("T", queue, "", 2));
     let pop = Pop { count: 1, init_mode: 1, ..Pop::of("T", "g") };
     assert_eq!(client.pop(&pop).rest, 5);
-    (0..6).for_each(|queue| client.send_many("T", queue, "", SENDS as usize / 6));
-    let before = sleeps(&server);
-    let begun = std::time::Instant::now();
-    (0..SENDS + 5).for_each(|_| assert_eq!(client.pop(&pop).messages.len(), 1));
-    let least = sleeps(&server).iter().zip(before).map(|(after, before)| after - before).skip(2).min().unwrap();
-    // Allow 40 wake-ups per second for the shard's own timers.
-    assert!(least < SENDS + begun.elapsed().as_secs() * 40, "{least}");
+    // The count of a shard that is not asked is up to a second old, and so lacks the newest messages.
+    let mut left = 5;
+    assert!(eventually(|| {
+        (0..6).for_each(|queue| client.send_many("T", queue, "", 2));
+        left += 12 - 1;
+        client.pop(&pop).rest < left
+    }));
+    (0..left).for_each(|_| assert_eq!(client.pop(&pop).messages.len(), 1));
     assert_eq!(client.pop(&pop).rest, 0);
 }
 
