@@ -70,6 +70,10 @@ async fn retentions(shard: Rc<Shard>, topics: Vec<Arc<str>>) -> Vec<Retention> {
     let mut all = Vec::with_capacity(topics.len());
     for (index, topic) in topics.iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
+        // During its deletion, a topic has left the table before it has remains.
+        if retention::of(&shard, topic) == Retention::Unknown {
+            shard.get::<Control>().deletions.over().await;
+        }
         all.push(retention::of(&shard, topic));
     }
     all
