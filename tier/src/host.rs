@@ -118,6 +118,12 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// The deleted topics that belong in another kind of pack than the present topic of their name, because just one of
+    /// the two is a compaction topic.
+    fn unlike_predecessors(&self) -> BoxFuture<'_, Result<Vec<(Generation, Retention)>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Those of [`Host::deletions`] that deleted a topic which had opted out.
     fn deleted_opt_outs(&self) -> BoxFuture<'_, Result<Vec<Deletion>>> {
         Box::pin(std::future::ready(Ok(Vec::new())))

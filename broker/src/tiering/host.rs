@@ -99,7 +99,7 @@ async fn settled_generations(shard: Rc<Shard>) -> Arc<Generations> {
 
 /// After an undelete the tier keeps the topic for the rest of the grace period, so that every replica can fetch it, and
 /// for as long as this one may lack it.
-async fn deleted_compacted(shard: Rc<Shard>) -> Vec<(Arc<str>, Vec<Range<u64>>)> {
+async fn deleted_compacted(shard: Rc<Shard>) -> Vec<Generation> {
     let table = settled_generations(shard.clone()).await;
     let Some(tier) = shard.tier() else { return Vec::new() };
     let is_final = |name: &str, log: &[Range<u64>]| log.last().is_none_or(|part| tier.is_final(name, part.end));
@@ -110,6 +110,23 @@ async fn deleted_compacted(shard: Rc<Shard>) -> Vec<(Arc<str>, Vec<Range<u64>>)>
         let generation = (name.clone(), of.log.clone());
         if is_needed && retention::of(&shard, name) != Retention::Hours(0) && !all.contains(&generation) {
             all.push(generation);
+        }
+    }
+    all
+}
+
+/// A topic's name, and the parts of the commit log in which it existed.
+type Generation = (Arc<str>, Vec<Range<u64>>);
+
+async fn unlike_predecessors(shard: Rc<Shard>) -> Vec<(Generation, Retention)> {
+    let table = settled_generations(shard.clone()).await;
+    let mut all = Vec::new();
+    for (index, (name, remains)) in table.all_remains().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let own = retention::of_config(&shard, name, Some(&remains.config));
+        let differs = (own == Retention::ForRestore) != (retention::of(&shard, name) == Retention::ForRestore);
+        if differs && own != Retention::Hours(0) {
+            all.push(((name.clone(), remains.log.clone()), own));
         }
     }
     all
@@ -167,8 +184,12 @@ impl Host for ShardZero {
         self.run(settled_generations).map(|table| Ok(table?.erasures().collect())).boxed()
     }
 
-    fn deleted_compacted(&self) -> BoxFuture<'_, Result<Vec<(Arc<str>, Vec<Range<u64>>)>, TierError>> {
+    fn deleted_compacted(&self) -> BoxFuture<'_, Result<Vec<Generation>, TierError>> {
         self.run(deleted_compacted).boxed()
+    }
+
+    fn unlike_predecessors(&self) -> BoxFuture<'_, Result<Vec<(Generation, Retention)>, TierError>> {
+        self.run(unlike_predecessors).boxed()
     }
 
     fn report(&self, kind: &'static str, fault: Option<String>) {

@@ -20,7 +20,15 @@ pub(super) fn of(shard: &Shard, name: &str) -> Retention {
     let topic = shard.topic(name);
     // The last messages of a deleted topic are uploaded too, so that it can be brought back.
     let remains = shard.generations.borrow().remains_of(name).last().cloned();
-    match topic.as_ref().map(|topic| &topic.config).or(remains.as_ref().map(|remains| &remains.config)) {
+    of_config(
+        shard,
+        name,
+        topic.as_ref().map(|topic| &topic.config).or(remains.as_ref().map(|remains| &remains.config)),
+    )
+}
+
+pub(super) fn of_config(shard: &Shard, name: &str, config: Option<&TopicConfig>) -> Retention {
+    match config {
         _ if name == names::STATE_LOG_TOPIC => Retention::Hours(0),
         // This topic records which dead letters were resent. Its records must outlive those dead letters, whose topics
         // can have a long retention of their own.

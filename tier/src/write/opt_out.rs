@@ -124,6 +124,10 @@ impl Writer {
         buffer: LogBuffer,
         progress: &Progress,
     ) -> Result<(Scan, HashMap<Arc<str>, Retention>)> {
+        // A scan has one retention for each name, so it ends where the kind of pack changes.
+        let parts = self.host.unlike_predecessors().await?.into_iter().flat_map(|((_, log), _)| log);
+        let changes = parts.flat_map(|part| [part.start, part.end]).filter(|at| *at > range.start);
+        let range = range.start..changes.fold(range.end, u64::min);
         let scan =
             scan::scan((&self.replica.log, &*self.host), range, bytes, self.replica.indexes_keys, buffer).await?;
         let (topics, mut scan) = blocking(move || (all_topics(&scan), scan)).await?;
@@ -137,6 +141,11 @@ impl Writer {
         let mut retentions: HashMap<_, _> =
             topics.clone().into_iter().zip(self.host.retentions(topics).await?).map(resolve).collect();
         // Read after the retentions, so that a topic that is deleted in between is in one of the two.
+        for ((topic, log), own) in self.host.unlike_predecessors().await? {
+            if log.iter().any(|part| part.start < scan.log.end && scan.log.start < part.end) {
+                retentions.entry(topic).and_modify(|retention| *retention = own);
+            }
+        }
         let deleted = self.host.deleted_opt_outs().await?.into_iter().collect();
         let deletions: HashMap<_, _> = self.host.deletions().await?.into_iter().collect();
         for (topic, retention) in &mut retentions {

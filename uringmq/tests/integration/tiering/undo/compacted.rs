@@ -81,6 +81,26 @@ fn a_second_deletion_keeps_the_values_when_the_deletion_of_a_successor_becomes_f
 }
 
 #[test]
+fn the_last_messages_come_back_although_a_successor_has_another_cleanup_policy() {
+    for is_compacted in [true, false] {
+        let (server, mut client) =
+            start(&format!("undelete-unlike-{is_compacted}"), "tieredStoreGroupCommitTimeout=3600000");
+        for (compacts, body) in [(is_compacted, b"1"), (!is_compacted, b"2")] {
+            if compacts {
+                create(&mut client, "1");
+            } else {
+                client.create_topic("State", 1);
+            }
+            put(&mut client, 0, "a", body);
+            client.delete_topic("State");
+        }
+        let first = await_removals(&mut client, 2).iter().filter_map(|it| it["deletion"].as_u64()).min().unwrap();
+        succeeds(&server, &format!("tier undelete -t State --deletion {first}"));
+        assert_eq!(read(&mut client, 0), ["0 a=1"], "{is_compacted}");
+    }
+}
+
+#[test]
 fn a_slave_fetches_the_values_from_the_tier_when_its_master_is_gone() {
     let mut pair = pair("undelete-compacted");
     pair.master.start();
