@@ -58,9 +58,13 @@ pub(crate) async fn orphans(cache: Arc<Cache>, state: Arc<State>, settled: Namer
 /// Deletes abandoned temporary files of a `file://` tier. `object_store` writes `NAME#N` and then renames it. A crash
 /// in between leaves that file behind, and the crate's listings omit it.
 fn delete_staging_files(dir: &Path) -> std::io::Result<()> {
-    for folder in std::fs::read_dir(dir)? {
-        for file in std::fs::read_dir(folder?.path()).into_iter().flatten().flatten() {
-            let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
+    let folders = std::fs::read_dir(dir)?.collect::<std::io::Result<Vec<_>>>()?;
+    // This host's clock may be ahead of the file system's, and would make a file that is being written look old.
+    let newest = folders.iter().filter_map(|folder| folder.metadata().ok()?.modified().ok()).max();
+    let now = newest.min(Some(std::time::SystemTime::now()));
+    for folder in folders {
+        for file in std::fs::read_dir(folder.path()).into_iter().flatten().flatten() {
+            let age = || now?.duration_since(file.metadata().ok()?.modified().ok()?).ok();
             if file.file_name().to_string_lossy().contains('#') && age().is_some_and(|age| age > STAGING_AGE) {
                 std::fs::remove_file(file.path())?;
             }

@@ -84,7 +84,7 @@ fn a_second_deletion_keeps_the_values_when_the_deletion_of_a_successor_becomes_f
 fn the_last_messages_come_back_although_a_successor_has_another_cleanup_policy() {
     for is_compacted in [true, false] {
         let (server, mut client) =
-            start(&format!("undelete-unlike-{is_compacted}"), "tieredStoreGroupCommitTimeout=3600000");
+            start(&format!("undelete-unlike-{is_compacted}"), "tieredStoreGroupCommitTimeout=30000");
         for (compacts, body) in [(is_compacted, b"1"), (!is_compacted, b"2")] {
             if compacts {
                 create(&mut client, "1");
