@@ -116,22 +116,19 @@ fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> 
     acknowledged
 }
 
-/// The flags of every descriptor of the process that is open on the segment which holds the end of the log.
-fn active_segment_flags(server: &Server, end: u64) -> Vec<i32> {
+/// The flags of every descriptor through which the process can write to the segment that holds the end of the log.
+/// Readers may use the page cache, and may close their descriptors at any time.
+fn writers_flags(server: &Server, end: u64) -> Vec<i32> {
     let name = format!("{:020}", end / SEGMENT_BYTES * SEGMENT_BYTES);
     let process = Path::new("/proc").join(server.pid().to_string());
-    let open = std::fs::read_dir(process.join("fd")).expect("its descriptors").filter_map(|fd| {
-        let fd = fd.expect("a descriptor");
-        std::fs::read_link(fd.path())
-            .is_ok_and(|to| to.ends_with(Path::new("commitlog").join(&name)))
-            .then(|| fd.file_name())
-    });
-    open.map(|fd| {
-        let info = std::fs::read_to_string(process.join("fdinfo").join(fd)).expect("fdinfo");
-        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).expect("flags").trim().to_owned();
-        i32::from_str_radix(&flags, 8).expect("octal")
-    })
-    .collect()
+    let flags_of = |fd: std::fs::DirEntry| {
+        std::fs::read_link(fd.path()).ok().filter(|to| to.ends_with(Path::new("commitlog").join(&name)))?;
+        let info = std::fs::read_to_string(process.join("fdinfo").join(fd.file_name())).ok()?;
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).expect("flags");
+        Some(i32::from_str_radix(flags.trim(), 8).expect("octal"))
+    };
+    let open = std::fs::read_dir(process.join("fd")).expect("its descriptors").flatten();
+    open.filter_map(flags_of).filter(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY).collect()
 }
 
 fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
@@ -149,8 +146,8 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
     });
     let end = acknowledged.iter().map(|(at, _)| *at).max().expect("some");
     assert!(end > SEGMENT_BYTES, "the log rolled: {end}");
-    let flags = active_segment_flags(&server, end);
-    assert!(flags.iter().any(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY), "one writes to it: {flags:?}");
+    let flags = writers_flags(&server, end);
+    assert!(!flags.is_empty(), "one writes to it");
     assert!(flags.iter().all(|flags| flags & libc::O_DIRECT != 0), "{flags:?}");
 
     assert!(server.stop().success());
