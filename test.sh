@@ -166,7 +166,7 @@ interop() { bench-harness/interop/run --target ours "$@"; }
 stores() { bench-harness/interop/run-stores "$@"; }
 
 # Kills the broker and its clients at random; all that was acknowledged is consumed.
-storm() { bench-harness/interop/run-storm --seconds "${1:-45}"; }
+storm() { bench-harness/interop/run-storm --seconds "$1"; }
 
 # DROPS lost responses for each client, and KILLS kills of a master that stays down.
 stored_once() {
@@ -312,6 +312,9 @@ SLOW_TESTS=(
 )
 
 run_stage() {
+  local number=
+  if [[ $1 =~ -([1-9][0-9]*)$ ]]; then number=${BASH_REMATCH[1]}; fi
+  local numbered=${number:+-$number}
   case $1 in
     epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: TEST_SUBDIR=epoll run_stage "${1#epoll:}" ;;
     tools)
@@ -328,11 +331,11 @@ run_stage() {
     unit-short) stage unit-short unit "${BACKEND_TESTS[@]}" ;;
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
-    campaign-30) MINUTES=30 stage campaign-30 campaign no_crash ;;
+    "campaign$numbered") MINUTES=$number stage "$1" campaign no_crash ;;
     model) stage model model 6 --seed 1 --sequences 24 ;;
     model-resends) stage model-resends model 6 --seed 1 --sequences 24 --resends ;;
     model-short) stage model-short model 6 --seed 1 --sequences 6 ;;
-    model-30) stage model-30 model 32 --seconds 1800 ${SEED:+--seed "$SEED"} ;;
+    "model$numbered") stage "$1" model 32 --seconds $((number * 60)) ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
     release) stage release cargo build --release --quiet ;;
     clients) stage clients clients ;;
@@ -360,21 +363,16 @@ run_stage() {
     deb) stage deb as_root env URINGMQ_BIN="$(server_binary)" scripts/check-deb ;;
     two-masters) stage two-masters two_masters ;;
     controller) stage controller controller ;;
-    storm) stage storm storm ;;
-    storm-10) stage storm-10 storm 600 ;;
+    "storm$numbered") stage "$1" storm $((number ? number * 60 : 45)) ;;
     interop-short) stage interop-short interop_short ;;
     java-short) stage java-short interop --only java5 --tests SendTest,PushTest ;;
     interop) stage interop interop --shards 2 ;;
     interop-1) stage interop-1 interop --shards 1 --split --only java5 --tests "$SHORT" ;;
     interop-3) stage interop-3 interop_3 ;;
-    kill) stage kill kill_loop ASYNC_FLUSH 4 ;;
-    kill-sync) stage kill-sync kill_loop SYNC_FLUSH 4 ;;
-    kill-20) stage kill-20 kill_loop ASYNC_FLUSH 20 ;;
-    kill-sync-20) stage kill-sync-20 kill_loop SYNC_FLUSH 20 ;;
-    kill-50) stage kill-50 kill_loop ASYNC_FLUSH 50 ;;
-    kill-memory-200) stage kill-memory-200 kill_loop ASYNC_FLUSH 200 memory ;;
-    chaos) stage chaos kill_loop ASYNC_FLUSH 8 chaos ;;
-    chaos-200) stage chaos-200 kill_loop ASYNC_FLUSH 200 chaos ;;
+    "kill$numbered") stage "$1" kill_loop ASYNC_FLUSH "${number:-4}" ;;
+    "kill-sync$numbered") stage "$1" kill_loop SYNC_FLUSH "${number:-4}" ;;
+    "kill-memory$numbered") stage "$1" kill_loop ASYNC_FLUSH "${number:-4}" memory ;;
+    "chaos$numbered") stage "$1" kill_loop ASYNC_FLUSH "${number:-8}" chaos ;;
     cluster) stage cluster cluster a 240 "$FAILOVERS,replace-controller,pause,partition" ;;
     cluster-clock) stage cluster-clock cluster b 85 clock,replace-controller,kill,pause,clock,replace-broker,partition ;;
     cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
@@ -382,7 +380,7 @@ run_stage() {
     cluster-flaws) stage cluster-flaws cluster_flaws ;;
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
     cluster-upgrade) stage cluster-upgrade cluster_upgrade 79e0e642 e ;;
-    cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade 42f71ec f ;;
+    cluster-upgrade-older | cluster-upgrade-42f71ec) stage "$1" cluster_upgrade 42f71ec f ;;
     availability) stage availability bench-harness/interop/run-availability ;;
     stored-once) stage stored-once stored_once ;;
     nodes) stage nodes bench-harness/interop/run-nodes ;;
@@ -412,11 +410,11 @@ FIRST=(tools format tree clients lint build clippy api readme readme-confined)
 QUICK=(unit-quick operations interop-short security-short grpc-short examples-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3-short campaign-short)
 # RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 chaos kill kill-sync model-resends)
+FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-42f71ec cluster-power)
+CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-older cluster-power)
 
 LONG_PARTS=(rust clusters full epoll soaks alone)
 
