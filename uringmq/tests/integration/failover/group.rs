@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache, ReplicasInfo};
+use uringmq_proto::codes::request::VIEW_MESSAGE_BY_ID;
+use uringmq_proto::codes::response::SYSTEM_BUSY;
 use uringmq_proto::fastjson;
 
 pub const NAME: &str = "group";
@@ -179,6 +181,15 @@ impl Group {
             let text = String::from_utf8_lossy(&answer.body).into_owned();
             text.contains("\"master\":true").then_some(client)
         })
+    }
+
+    /// Waits until the elected broker has taken over; it refuses lookups until then. Before that, the SyncStateSet is
+    /// the inherited one, and may have members that the master is about to remove.
+    pub fn await_take_over(&self) {
+        let fields = [("topic", "any"), ("offset", "0")];
+        until("the master's take-over", || {
+            (self.client_of_master().call(VIEW_MESSAGE_BY_ID, &fields, b"").code != SYSTEM_BUSY).then_some(())
+        });
     }
 
     /// A broker's epochs as `(epoch, start offset, end offset)`, according to `GET_BROKER_EPOCH_CACHE`.

@@ -307,6 +307,7 @@ fn an_operator_elects_another_master_without_a_process_restart() {
         group.controller().ok(1002, &fields, b"");
         let (new, now) = group.master();
         assert!(new == 1 - old && now > epoch, "round {round}: {new} in epoch {now}");
+        group.await_take_over();
         group.in_sync(&[1, 2]);
         let (last, _) = group.master();
         assert_eq!((last, group.master().1), (new, now), "one election, and it holds");

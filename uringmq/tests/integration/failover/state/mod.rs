@@ -40,6 +40,7 @@ fn established(name: &str, more: &str, of_slave: &str) -> (Group, Client) {
 }
 
 fn await_running_in_sync(group: &Group) {
+    group.await_take_over();
     let running = (1..).zip(&group.brokers).filter(|(_, broker)| broker.runs());
     group.in_sync(&Vec::from_iter(running.map(|(id, _)| id)));
 }
