@@ -108,9 +108,9 @@ impl Controllers {
 #[test]
 fn all_controllers_are_replaced_and_stale_configurations_do_not_undo_it() {
     let mut all = Controllers::three("members-replaced", "controllerSnapshotEntries=5");
+    (0..20).for_each(|n| apply_id(&mut all.client_of_leader(&[0, 1, 2]), &format!("group-{n}"), 1, "h:1"));
     let first = all.leader(&[0, 1, 2]);
     let (dead, last) = ((first + 1) % 3, (first + 2) % 3);
-    (0..20).for_each(|n| apply_id(&mut all.client_of_leader(&[first]), &format!("group-{n}"), 1, "h:1"));
 
     all.kill(dead);
     let listed = all.admin(last, "getControllerMembers").unwrap();

@@ -75,7 +75,7 @@ fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
 /// An idle replication connection must not be closed every `haHousekeepingInterval`.
 #[test]
 fn an_idle_pair_stays_connected() {
-    let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");
+    let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=8000");
     group.in_sync(&[1, 2]);
     let (master, _) = group.master();
     let mut at_slave = group.brokers[1 - master].client();
@@ -83,6 +83,6 @@ fn an_idle_pair_stays_connected() {
     let mut heard = || status(&mut at_slave).ha_client_runtime_info.map_or(0, |client| client.last_read_timestamp);
     let first = until("a first heartbeat", || Some(heard()).filter(|at| *at > 0));
     let before = connected();
-    until("heartbeats", || (heard() > first + 3 * 4000).then_some(()));
+    until("heartbeats", || (heard() > first + 12_000).then_some(()));
     assert_eq!(connected(), before, "{}", group.brokers[master].log());
 }

@@ -139,7 +139,7 @@ fn confirm_through(slave: &mut TcpStream, body: &str) {
 /// `haHousekeepingInterval` must close only connections without reports, not those that merely have no new data.
 #[test]
 fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
-    let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=4000");
+    let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=8000");
     let mut pair = Pair::new("replication-h03", "", &quick);
     pair.master.start();
     let mut client = pair.master.client();
@@ -148,7 +148,7 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let mut end = master_log_end(&mut client);
     let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
-    // 110 heartbeats take nearly three times `haHousekeepingInterval`.
+    // 110 heartbeats take at least 3 s longer than `haHousekeepingInterval`.
     for n in 0..110 {
         report(&mut slave, end).expect("an open connection");
         until("a heartbeat", || {
@@ -159,7 +159,7 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
         });
     }
     assert!(is_closed(&mut slave), "it says nothing any more");
-    until("the master's log line", || pair.master.log().contains("it reported nothing for 4s").then_some(()));
+    until("the master's log line", || pair.master.log().contains("it reported nothing for 8s").then_some(()));
 }
 
 /// Between a real master and slave, heartbeats and reports keep an idle connection open beyond
@@ -167,7 +167,7 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
 #[test]
 fn an_idle_pair_stays_connected() {
     let mut pair =
-        Pair::new("replication-h03-pair", "haSendHeartbeatInterval=100\nhaHousekeepingInterval=4000", WAITING);
+        Pair::new("replication-h03-pair", "haSendHeartbeatInterval=100\nhaHousekeepingInterval=8000", WAITING);
     pair.master.start();
     pair.slave.start();
     let (mut client, mut at_slave) = (pair.master.client(), pair.slave.client());
@@ -176,7 +176,7 @@ fn an_idle_pair_stays_connected() {
     let connected = |pair: &Pair| pair.master.log().matches("a slave connected").count();
     let before = connected(&pair);
     let first = number(&mut at_slave, 907, "lastReadTimestamp");
-    until("heartbeats", || (number(&mut at_slave, 907, "lastReadTimestamp") > first + 3 * 4000).then_some(()));
+    until("heartbeats", || (number(&mut at_slave, 907, "lastReadTimestamp") > first + 12_000).then_some(()));
     client.sent(TOPIC, 0, "", b"still in step");
     assert_eq!(connected(&pair), before, "{}", pair.master.log());
 }

@@ -16,7 +16,7 @@ pub fn accepting() -> TcpListener {
 /// Whether any data arrives on the connection within 60 s.
 pub fn receives_data(conn: &mut TcpStream) -> bool {
     conn.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-    conn.read(&mut [0; 16]).is_ok_and(|bytes| bytes > 0)
+    conn.read_exact(&mut [0]).is_ok()
 }
 
 /// A listener, and the connections that keep its backlog full.
