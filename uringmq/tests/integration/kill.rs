@@ -14,7 +14,12 @@ fn kill(name: &str, flush: &str, rounds: u32, before: &str) -> Output {
 /// machine, it is repeated with a longer load.
 fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     let is_conclusive = |output: &Output| {
-        !output.status.success() || (summed(output, "offsets_judged") > 0 && summed(output, "acknowledged") > 30)
+        // `chaos` leaves out the damage of a round that ends before the first acknowledgement.
+        let lacks_damage =
+            |line: &str| what[0] == "chaos" && line.contains("\"round\":") && !line.contains("\"damage\":");
+        let is_complete = !String::from_utf8_lossy(&output.stdout).lines().any(lacks_damage);
+        !output.status.success()
+            || (is_complete && summed(output, "offsets_judged") > 0 && summed(output, "acknowledged") > 30)
     };
     let mut runs = [300, 2000, 10_000].into_iter().map(|load_ms| bench_for(load_ms, what, name, flush, rounds, before));
     runs.find(is_conclusive).expect("hardly any load")

@@ -81,6 +81,8 @@ struct Run {
     last: Option<OwnedCommand>,
     /// Topic and group, if the last command was an unordered pop.
     popped: Option<(String, String)>,
+    /// Whether `topic` waits for the route. The broker's own wait for the registration ends after a second.
+    awaits_routes: bool,
     out: String,
 }
 
@@ -94,6 +96,7 @@ pub fn run(case: &Case, servers: Servers) -> String {
         kept: HashMap::new(),
         last: None,
         popped: None,
+        awaits_routes: case.area == "namesrv",
         out: String::new(),
     };
     for command in &case.commands {
@@ -199,6 +202,10 @@ impl Run {
         ];
         fields.extend(attributes.map(|text| ("attributes", text)));
         self.client().ok(17, &fields, b"");
+        if self.awaits_routes {
+            let mut namesrv = Client::connect(self.servers.namesrv);
+            assert!(eventually(|| namesrv.call(105, &[("topic", name)], b"").code == 0), "{name} has no route");
+        }
     }
 
     fn send(&mut self, line: &str, topic: &str, queue: &str, body: &str, more: &[&str]) {

@@ -7,7 +7,7 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
     let (server, grpc) = serve("grpc-settings", "maxMessageSize=5000", &["t"]);
     // This client has called `ReceiveMessage`, so the gateway knows its type although it sent no settings.
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
-    server.client().ok(203, &[("consumerGroup", "g")], b"");
+    assert!(eventually(|| server.client().call(203, &[("consumerGroup", "g")], b"").code == 0));
     let grpc = Grpc::connect(&server);
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()).code(), Code::UnrecognizedClientType);
     let policy = json!({"type": "CUSTOMIZED", "customizedRetryPolicy": {"next": [100, 2500]}});
@@ -28,6 +28,7 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
     assert_eq!((assigned("o"), assigned("g")), (vec![0, 1], vec![-1]));
 
     let members = || server.client().call(203, &[("consumerGroup", "o")], b"");
+    assert!(eventually(|| members().code == 0));
     let member = &serde_json::from_slice::<Value>(&members().body).unwrap()["connectionSet"][0];
     assert!(
         member["language"] == "RUST" && member["clientAddr"].as_str().unwrap().starts_with("127.0.0.1:"),

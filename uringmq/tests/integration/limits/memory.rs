@@ -128,8 +128,9 @@ fn frames_that_together_exceed_the_memory_all_arrive() {
 #[test]
 fn without_a_shortage_a_stalled_connection_lasts_until_the_idle_time() {
     let server = Server::start("limits-idle", "serverChannelMaxIdleTimeSeconds=2");
-    // Each connection is opened just before its use, so that it is not closed as idle first.
-    server.client().sent("Large", 0, "", &vec![5; 3 * MIB]);
+    // Each connection is opened just before its use, so that it is not closed as idle first. The send is retried,
+    // because its connection is also idle while the broker waits for the disk.
+    assert!(eventually(|| server.client().try_send("Large", 0, &vec![5; 3 * MIB]).is_some_and(|sent| sent.code == 0)));
     let mut reader = server.client();
     (0..4).for_each(|_| _ = reader.ask_pull(&Pull::at("Large", 0, 0)));
     let mut writer = server.client();
@@ -214,6 +215,7 @@ fn the_connection_that_holds_the_most_pulls_is_refused_first() {
 fn connections_beyond_the_limit_are_closed() {
     let server = Server::start("limits-connections", "maxConnections=4");
     // The broker's connection to the NameServer in the same process counts toward the limit.
+    assert!(eventually(|| server.log().contains(" registered")), "{}", server.log());
     let mut clients = [(); 4].map(|()| server.client());
     let served = clients.each_mut().map(|client| (client.ask(26, 0, &[], b""), client.receive().is_some()).1);
     assert_eq!(served, [true, true, true, false]);

@@ -92,6 +92,7 @@ fn a_recall_reaches_only_its_own_topic() {
     let (server, mut root) = secured("security-reach-recall", "recallMessageEnable=true\nbrokerName=b");
     add_user(&mut root, "app", &MINE);
     root.create_topic("mine", 1);
+    root.create_topic("theirs", 1);
     let mut app = login(server.broker, "app");
     let due = (crate::common::now_ms() + 3000).to_string();
     let timer = props(&[("UNIQ_KEY", "key"), ("TIMER_DELIVER_MS", &due)]);

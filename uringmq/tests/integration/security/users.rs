@@ -155,6 +155,7 @@ fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
     (0..3).for_each(|_| drop(root(pair.master.addr).sent("T", 0, "", b"x")));
     let mut slave = root(pair.slave.addr);
     assert!(eventually(|| slave.bounds("T", 0).1 == 3), "{}", pair.slave.log());
+    assert!(eventually(|| slave.call(351, &[("topic", "T")], b"").code == 0), "{}", pair.slave.log());
     pair.master.kill();
     slave.ok(352, &[("group", "g")], b"");
     assert_eq!(slave.commit("g", "T", 0, 2).code, 0);

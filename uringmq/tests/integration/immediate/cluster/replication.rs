@@ -67,7 +67,10 @@ fn producers_first(key: &Key) {
     client.sent(TOPIC, 0, "", b"x");
     pair.slave.start();
     wait_for_end(&mut pair.slave.client(), TOPIC, 0, 1);
-    (0..100).for_each(|_| drop(client.sent(TOPIC, 0, "", &[7; 300_000])));
+    // The first 16 MiB of a backlog never give way. The slave is paused, so that slow sends build a larger one too.
+    pair.slave.signal("STOP");
+    (0..150).for_each(|_| drop(client.sent(TOPIC, 0, "", &[7; 300_000])));
+    pair.slave.signal("CONT");
     let gives_way = |client: &mut Client| send(client).code == 0 && pair.master.log().contains("give way to producers");
     assert!(stays(|| !gives_way(&mut client)));
     key.set(&mut client, "true");

@@ -58,9 +58,12 @@ fn gaps(key: &Key) {
     let early = send(&mut client, "T", 0..5);
     fill(&mut client, SEGMENT_BYTES);
     await_upload(&mut client);
-    // With a file in place of the directory, every request fails.
+    // With a file in place of the directory, every request fails. The broker is paused for each swap, because an
+    // upload would recreate the missing directory.
     let (tier, aside) = (server.dir.join("tier"), server.dir.join("aside"));
+    server.signal("STOP");
     std::fs::rename(&tier, &aside).and_then(|()| std::fs::write(&tier, "")).unwrap();
+    server.signal("CONT");
     // A round that begins before the first failure stays in memory, and is uploaded later.
     fill(&mut client, 1);
     assert!(eventually(|| status(&mut client)["problem"].is_string()));
@@ -70,7 +73,9 @@ fn gaps(key: &Key) {
     key.set(&mut client, "true");
     assert!(eventually(|| client.send("Filler", 0, "", &[7; 100_000]).code == 0
         && log_range(&mut client).start > lost[4].phy_offset as u64));
+    server.signal("STOP");
     std::fs::remove_file(&tier).and_then(|()| std::fs::rename(&aside, &tier)).unwrap();
+    server.signal("CONT");
     assert!(eventually(|| status(&mut client)["gapBytes"].as_u64() > Some(0)));
     let late = send(&mut client, "T", 10..15);
     let replayed = client.pull_all("T", 0, 0, 10);
