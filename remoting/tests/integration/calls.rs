@@ -195,6 +195,7 @@ fn idle_connections_are_closed_and_busy_ones_are_not() {
         let mut one = [0];
         match std::io::Read::read(&mut idle.stream, &mut one) {
             Ok(got) => break assert_eq!(got, 0),
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
         }
         assert!(started.elapsed() < LONG, "never closed");
@@ -218,6 +219,7 @@ fn a_frame_that_arrives_too_slowly_closes_its_connection() {
         match std::io::Read::read(&mut slow.stream, &mut [0]) {
             Ok(got) => return assert_eq!(got, 0),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return,
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
         }
     }

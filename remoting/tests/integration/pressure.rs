@@ -1,6 +1,7 @@
 //! Back-pressure: the server stops reading from a connection that does not read its responses or has too much in
 //! flight.
 use crate::common::*;
+use socket2::SockRef;
 use std::io::Write;
 use std::time::Duration;
 use uringmq_remoting::Limits;
@@ -15,6 +16,7 @@ fn send_until_stalled(raw: &mut Client, code: i32, body: &[u8], most: i32) -> (i
         while sent < frame.len() {
             match raw.stream.write(&frame[sent..]) {
                 Ok(bytes) => sent += bytes,
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock, "{error}");
                     raw.stream.set_write_timeout(None).unwrap();
@@ -59,6 +61,8 @@ fn a_pause_holds_back_frames_already_read() {
     // All requests arrive in one read, and the first response alone exceeds `out_bytes_high`.
     let server = Server::start(1, Limits { out_bytes_high: 1 << 20, ..Limits::default() });
     let mut raw = server.connect();
+    // Without a fixed size, the kernel may grow this buffer until it holds four responses.
+    SockRef::from(&raw.stream).set_recv_buffer_size(1 << 20).unwrap();
     let requests: Vec<u8> = (0..40).flat_map(|n| request(BYTES, n, b"8000000")).collect();
     raw.write(&requests);
     server.wait_for(Event::Request(BYTES));

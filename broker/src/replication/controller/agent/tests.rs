@@ -44,9 +44,10 @@ fn next(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<OwnedCommand> {
             return Some(command);
         }
         let mut piece = [0; 4096];
-        match stream.read(&mut piece).ok()? {
-            0 => return None,
-            got => bytes.extend_from_slice(&piece[..got]),
+        match stream.read(&mut piece) {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            Ok(0) | Err(_) => return None,
+            Ok(got) => bytes.extend_from_slice(&piece[..got]),
         }
     }
 }
