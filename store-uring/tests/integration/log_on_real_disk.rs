@@ -3,9 +3,11 @@
 
 use crate::log_files::{SEGMENT_BYTES, config, key, record, scan};
 use futures_util::future::poll_immediate;
+use std::cell::Cell;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::Executor;
 use uringmq_runtime::{blocking, spawn_local, yield_if_needed};
@@ -14,6 +16,9 @@ use uringmq_store::commit_log::Appender;
 use uringmq_store::io::glommio::{GlommioIo, OpKind, OpLog};
 use uringmq_store::io::{Access, File, Io, Open, write_all};
 use uringmq_store::log_reader::LogReader;
+
+/// The longest wait for a concurrent removal to take effect.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A directory on the disk that holds the build (temporary directories are often in memory), removed at the end.
 struct Dir(PathBuf, #[expect(dead_code)] tempfile::TempDir);
@@ -185,19 +190,21 @@ fn a_read_during_segment_removal_fails_or_returns_the_right_bytes() {
                 keeper.remove_oldest(keeper.written()).await.unwrap();
             }
         });
-        let mut gone = 0;
-        for (at, bytes) in &placed {
+        let (gone, begun) = (Cell::new(0), Instant::now());
+        // A removal starts with a sync, which can outlast all other reads. So read the first record until it is gone.
+        let first = std::iter::repeat(&placed[0]).take_while(|_| gone.get() == 0 && begun.elapsed() < REMOVAL_TIMEOUT);
+        for (at, bytes) in first.chain(&placed) {
             // A new reader has to reopen the segment, racing with its deletion.
             let reader = LogReader::new(GlommioIo::new(), &config);
             let mut out = Vec::new();
             match reader.read_record(PhyOffset(*at), 4_000, limit, &mut out).await {
                 Ok(()) => assert_eq!(out, *bytes),
-                Err(StoreError::OutOfRange(_) | StoreError::Corrupt { .. }) => gone += 1,
+                Err(StoreError::OutOfRange(_) | StoreError::Corrupt { .. }) => gone.set(gone.get() + 1),
                 Err(e) => panic!("{e}"),
             }
         }
         removing.await;
-        assert!(gone > 0, "no read raced with the removal");
+        assert!(gone.get() > 0, "no read raced with the removal");
         assert_eq!(std::fs::read_dir(root.join("commitlog-next")).unwrap().count(), 0);
     });
 }
@@ -222,7 +229,9 @@ fn a_name_removed_while_it_is_opened_is_an_error() {
                 }
             }
         });
-        for _ in 0..400 {
+        let begun = Instant::now();
+        // The name is missing only briefly until the remover ends, so the first 400 opens may all find it.
+        while opened + missing < 400 || (missing == 0 && begun.elapsed() < REMOVAL_TIMEOUT) {
             match io.open(&path, how).await {
                 Ok(file) => {
                     assert!(file.read_at(0, 4096).await.unwrap().as_ref().iter().all(|byte| *byte == 1));
@@ -235,7 +244,7 @@ fn a_name_removed_while_it_is_opened_is_an_error() {
             }
         }
         remover.await;
-        assert!(opened + missing == 400 && missing > 0);
+        assert!(opened + missing >= 400 && missing > 0);
     });
 }
 
