@@ -22,6 +22,9 @@ fn run(through: &[String], line: &str) -> (Option<i32>, String) {
 }
 
 fn doctor(server: &Server) -> String {
+    // A start waits at most 1 s for the registration.
+    let cluster = || String::from_utf8(server.namesrv_client().ok(106, &[], b"").body).unwrap();
+    assert!(eventually(|| cluster().contains(&server.broker.to_string())));
     run(&with_backend("auto"), &format!("admin doctor -n {}", server.namesrv)).1
 }
 

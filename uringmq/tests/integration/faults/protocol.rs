@@ -1,6 +1,6 @@
 //! Tests how the broker and the NameServer handle malformed frames, headers and bodies.
 use super::fields::{BROKER, BodyFormat, Kind, NAMESRV, Request};
-use crate::common::{Client, Lease, Server, Shared, frame_of_parts, json_frame};
+use crate::common::{Client, Lease, Server, Shared, eventually, frame_of_parts, json_frame};
 use std::net::SocketAddr;
 use uringmq_proto::command::OwnedCommand;
 
@@ -18,6 +18,9 @@ fn make_topic(server: &Server) {
     let sent = client.sent("P", 0, "", b"something");
     // Other tests on the shared server may have sent more messages, so check only the code.
     assert_eq!(client.pull(&crate::common::Pull::at("P", 0, sent.queue_offset)).code, 0);
+    // A creation waits for the NameServer only for a limited time.
+    let mut namesrv = server.namesrv_client();
+    assert!(eventually(|| namesrv.call(105, &[("topic", "P")], b"").code == 0));
 }
 
 fn with_topic() -> Lease {

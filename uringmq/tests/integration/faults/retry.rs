@@ -1,4 +1,6 @@
 //! Tests consumer retries, dead letters and delay levels.
+use super::clock;
+use super::restart::wait_for_end;
 use crate::common::{Client, Message, Pull, Server, Shared, props, send_ext};
 use std::time::{Duration, Instant};
 
@@ -142,16 +144,21 @@ fn a_message_near_the_size_limit_blocks_no_delay_level() {
 /// `messageDelayLevel` sets the number of levels and their delays. A higher level is clamped to the last one.
 #[test]
 fn custom_delay_levels() {
-    let server = Server::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 9s 5s");
+    let (server, clock) = clock::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 9m 5m");
     let mut client = server.client();
     client.create_topic("Levels", 1);
-    for (level, body) in [("2", "nine seconds"), ("3", "five seconds"), ("18", "the last"), ("1", "soon")] {
+    for (level, body) in [("2", "nine minutes"), ("3", "five minutes"), ("18", "the last"), ("1", "soon")] {
         client.sent("Levels", 0, &props(&[("DELAY", level)]), body.as_bytes());
+    }
+    // Each step leaves the last seconds of a delay to real time, so that an early delivery shows.
+    for (seconds, count) in [(0, 1), (297, 3), (535, 4)] {
+        clock.elapse(seconds).expect("set");
+        wait_for_end(&mut client, "Levels", 0, count);
     }
     let all = client.pull_all("Levels", 0, 0, 4);
     let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
-    assert_eq!(bodies, [&b"soon"[..], b"five seconds", b"the last", b"nine seconds"]);
-    for (message, (level, delay_ms)) in all.iter().zip([("1", 1000), ("3", 5000), ("3", 5000), ("2", 9000)]) {
+    assert_eq!(bodies, [&b"soon"[..], b"five minutes", b"the last", b"nine minutes"]);
+    for (message, (level, delay_ms)) in all.iter().zip([("1", 1000), ("3", 300_000), ("3", 300_000), ("2", 540_000)]) {
         let queue = level.parse::<i32>().expect("a number") - 1;
         let max = client.bounds("SCHEDULE_TOPIC_XXXX", queue).1 as usize;
         let waited = client.pull_all("SCHEDULE_TOPIC_XXXX", queue, 0, max);

@@ -129,7 +129,7 @@ fn static_topics_survive_kill_9_on_four_shards() {
 /// one.
 #[test]
 fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
-    let mut pair = Pair::new("static-two", "flushConsumerOffsetInterval=100", "");
+    let mut pair = Pair::new("static-two", "flushConsumerOffsetInterval=100\nforwardTimeout=30000", "");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true", "");
     for (node, name) in [(&mut pair.master, "broker-a"), (&mut pair.slave, "broker-b")] {
         node.set("brokerName=pair", &format!("brokerName={name}"));
@@ -157,6 +157,8 @@ fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
     let old: Vec<String> = (0..5).map(|n| format!("old{n}")).collect();
     let new: Vec<String> = (100..103).map(|n| format!("new{n}")).collect();
     for round in 0..2 {
+        // A list of brokers that was fetched while the old one was down stays cached for 5 s.
+        assert!(eventually(|| !b.pull(&Pull::at(topic, 0, 0)).remark.contains("cannot find addr")));
         assert_eq!(pull(&mut b, topic, 0), (0, 5, old.clone()), "round {round}");
         assert_eq!(pull(&mut b, topic, 3), (0, 5, old[3..].to_vec()));
         assert_eq!(pull(&mut b, topic, 5), (OFFSET_MOVED, 100, vec![]));

@@ -2,6 +2,7 @@
 //! survive restarts and kill -9. An undeliverable message never blocks others.
 use super::clock;
 use crate::common::{Client, Message, Pull, Server, eventually, longest_accepted, now_ms, props, stays};
+use nix::fcntl::{RenameFlags, renameat2};
 use std::io::Read;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::recall;
@@ -332,7 +333,7 @@ fn pending_timers_survive_restarts_and_kills() {
         std::fs::remove_file(server.store().join("timerwheel")).expect("a wheel");
         server.start_stopped();
         let mut client = server.client();
-        assert_eq!(waiting(&mut client, "again"), 2);
+        await_pending_timers(&mut client, "again", 2);
         send(&mut client, "again", "new", &[("TIMER_DELAY_MS", "100")]);
         let delivered = wait_until(&mut client, "again", "new");
         let far = |message: &&Message| matches!(message.body.as_slice(), b"much-later" | b"rolls");
@@ -391,6 +392,8 @@ fn a_timer_of_a_deleted_topic_blocks_no_other_timer() {
     client.delete_topic("gone");
     client.ok(25, &[], b"timerStopDequeue=false"); // nothing is delivered before the topic is deleted
     assert_eq!(keys(&wait_for(&mut client, "here", 1)), ["sound"]);
+    // If both timers are in one batch, the skip is counted after the delivery.
+    assert!(eventually(|| statistic(&mut client, "timerSkipped") > 0));
     let info = client.ok(28, &[], b"").body;
     let info: serde_json::Value = serde_json::from_slice(&info).expect("a table");
     let statistic = |key: &str| info["table"][key].as_str().expect("text").to_owned();
@@ -569,8 +572,10 @@ fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
     let (file, aside) = (server.store().join("timerlog/00000000000000000000"), server.dir.join("aside"));
     assert!(eventually(|| file.exists()) && server.stop().success());
     server.start_stopped();
-    // A directory can be opened, but every read of it fails.
-    std::fs::rename(&file, &aside).and_then(|()| std::fs::create_dir(&file)).unwrap();
+    // A directory can be opened, but every read of it fails. The exchange is atomic, because the recount after a start
+    // would take a missing file for damage.
+    std::fs::create_dir(&aside).unwrap();
+    renameat2(None, &file, None, &aside, RenameFlags::RENAME_EXCHANGE).unwrap();
     clock.elapse(700).unwrap();
     assert!(eventually(|| server.log().contains("failed to read the timer log")));
     // The outage lasts for many retries, and ends only after a shutdown.
