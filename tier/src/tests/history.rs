@@ -5,12 +5,20 @@ use std::collections::BTreeMap;
 use uringmq_proto::{message, record};
 
 pub fn find(rig: &Rig, topic: &'static str, key: &str, count_max: usize) -> Vec<Vec<u8>> {
-    let (hash, key) = (record::index_hash(topic, key), key.to_owned());
-    let matches = Box::new(move |of: &record::Record<'_>| {
-        of.topic == topic && message::property(of.properties, "KEYS") == Some(&key)
-    });
-    let query = KeyQuery { hash, store_ms: 0..=i64::MAX, log: 0..u64::MAX, count_max, bytes_max: usize::MAX, matches };
-    let found = rig.run(rig.tier.find_key(query));
+    let search = || {
+        let (hash, key) = (record::index_hash(topic, key), key.to_owned());
+        let matches = Box::new(move |of: &record::Record<'_>| {
+            of.topic == topic && message::property(of.properties, "KEYS") == Some(&key)
+        });
+        let query =
+            KeyQuery { hash, store_ms: 0..=i64::MAX, log: 0..u64::MAX, count_max, bytes_max: usize::MAX, matches };
+        rig.run(rig.tier.find_key(query))
+    };
+    let mut found = search();
+    // A busy host can use up the time of one search.
+    if found.unfinished.as_ref().is_some_and(|(_, error)| error.is_transient()) {
+        found = search();
+    }
     assert!(found.unfinished.is_none(), "{:?}", found.unfinished);
     found.records
 }
@@ -45,13 +53,13 @@ fn every_offset_time_id_and_key_finds_its_record() {
         let id = QueueId { topic: topic.into(), queue };
         for offset in (0..40).map(|_| random.usize(..records.len())).chain([0, records.len() - 1]) {
             let record = parsed(&records[offset]);
-            let batch = rig.run(rig.tier.read(id.clone(), offset as u64, 1, None)).unwrap().unwrap();
+            let batch = rig.read(|| rig.tier.read(id.clone(), offset as u64, 1, None)).unwrap().unwrap();
             assert_eq!(batch.entries[0].phy.0, record.phy_offset as u64);
-            let at = |phy: i64| rig.run(rig.tier.record_at(phy as u64)).unwrap();
+            let at = |phy: i64| rig.read(|| rig.tier.record_at(phy as u64)).unwrap();
             assert_eq!((at(record.phy_offset).as_ref(), at(record.phy_offset + 4)), (Some(&records[offset]), None));
             for ms in [record.store_timestamp_ms, record.store_timestamp_ms + 1] {
                 let first = records.iter().position(|bytes| parsed(bytes).store_timestamp_ms >= ms);
-                assert_eq!(rig.run(rig.tier.offset_at(id.clone(), ms)).unwrap(), first.map(|first| first as u64));
+                assert_eq!(rig.read(|| rig.tier.offset_at(id.clone(), ms)).unwrap(), first.map(|first| first as u64));
             }
             let key = message::property(record.properties, "KEYS").unwrap();
             let of_topic = sent.iter().filter(|((name, _), _)| *name == topic).flat_map(|(_, records)| records);

@@ -57,9 +57,9 @@ fn assert_has(rig: &Rig, topic: &'static str, queue: u32, records: &[Vec<u8>]) {
     assert!(replayed == records);
     for bytes in records {
         let record = parsed(bytes);
-        assert!(reader.run(reader.tier.record_at(record.phy_offset as u64)).unwrap().as_ref() == Some(bytes));
-        let by_time = reader.tier.offset_at(QueueId { topic: topic.into(), queue }, record.store_timestamp_ms);
-        assert_eq!(reader.run(by_time).unwrap(), Some(record.queue_offset as u64));
+        assert!(reader.read(|| reader.tier.record_at(record.phy_offset as u64)).unwrap().as_ref() == Some(bytes));
+        let by_time = || reader.tier.offset_at(QueueId { topic: topic.into(), queue }, record.store_timestamp_ms);
+        assert_eq!(reader.read(by_time).unwrap(), Some(record.queue_offset as u64));
         assert!(find(&reader, topic, message::property(record.properties, "KEYS").unwrap(), 2) == [bytes.clone()]);
     }
 }

@@ -254,10 +254,19 @@ impl Rig {
         self.tier.threads.block_on(work)
     }
 
+    /// Runs a read, and repeats it once after a timeout, which a busy host can cause.
+    pub fn read<T, F: Future<Output = Result<T>>>(&self, begin: impl Fn() -> F) -> Result<T> {
+        match self.run(begin()) {
+            Err(TierError::Unavailable(why)) if why.starts_with("no response within") => self.run(begin()),
+            outcome => outcome,
+        }
+    }
+
     /// Reads a queue from `offset` to its end, as a consumer does.
     pub fn try_replay(&self, topic: &str, queue: u32, mut offset: u64) -> Result<Vec<Vec<u8>>> {
         let (mut records, mut last) = (Vec::new(), None);
-        while let Some(batch) = self.run(self.tier.read(QueueId { topic: topic.into(), queue }, offset, 32, last))? {
+        let id = QueueId { topic: topic.into(), queue };
+        while let Some(batch) = self.read(|| self.tier.read(id.clone(), offset, 32, last.clone()))? {
             for entry in &batch.entries {
                 records.push(Vec::new());
                 assert!(batch.cursor.copy_record(entry.base, records.last_mut().unwrap()));

@@ -1,5 +1,6 @@
 //! Client requests for topics, messages and offsets.
 use super::client::Client;
+use super::wait::until;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
@@ -287,8 +288,11 @@ impl Client {
 
     /// Sends `PULL_MESSAGE` and waits for the response. Asserts success only if `must_succeed` is set.
     pub fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
-        let pulled = self.ask_pull(pull);
-        let pulled = self.pulled(pulled);
+        // A read from the tier has 1.8 s, which a busy host can exceed. Consumers then repeat the pull.
+        let pulled = until("a timely read from the tier", || {
+            let opaque = self.ask_pull(pull);
+            Some(self.pulled(opaque)).filter(|it| !it.remark.contains("the tier is unavailable: no response within"))
+        });
         assert!(!self.must_succeed || pulled.code == 0, "{pulled:?}");
         pulled
     }

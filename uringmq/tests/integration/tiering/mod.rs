@@ -145,6 +145,11 @@ pub fn lose_and_restore(server: &mut Server) -> String {
 }
 
 pub fn admin(server: &Server, line: &str) -> (bool, String) {
+    // A start waits at most a second for the registration.
+    until("the broker's registration", || {
+        let brokers = server.namesrv_client().ok(106, &[], b"").body;
+        String::from_utf8_lossy(&brokers).contains(&format!(":{}", server.broker.port())).then_some(())
+    });
     let output =
         uringmq().arg("admin").args(line.split(' ')).args(["-n", &server.namesrv.to_string()]).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

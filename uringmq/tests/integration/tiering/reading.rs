@@ -207,6 +207,12 @@ fn messages_that_the_tier_has_do_not_count_as_lost_and_a_scrape_does_not_read_th
     send(&mut client, "T", 0..50);
     client.commit("g", "T", 0, 10);
     expire_log(&server);
+    // The writer's heartbeat fetches a commit that is in progress, so the count begins after the last one.
+    await_snapshot(&mut client);
+    until("an idle writer", || {
+        let commit = status(&mut client)["commit"].clone();
+        stays(|| status(&mut client)["commit"] == commit).then_some(())
+    });
     let (http, gets) = (Http::of(&server), status(&mut client)["traffic"]["gets"].clone());
     assert!(eventually(|| http.metric("rocketmq_consumer_lag_messages", &[("topic", "T")]) == Some(40.0)));
     assert!(stays(|| status(&mut client)["traffic"]["gets"] == gets));
