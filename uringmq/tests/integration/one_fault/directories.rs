@@ -97,7 +97,8 @@ fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
     assert!(eventually(|| group.servers[0].log().contains("learning the group again")), "{}", group.servers[0].log());
     group.brokers[0].start();
     group.in_sync(&[1, 2]);
-    assert_eq!(group.client_of_master().bounds("T", 0), (0, 5));
+    let bounds = || group.client_of_master().bounds("T", 0);
+    assert!(eventually(|| bounds() == (0, 5)), "{:?}", bounds());
 }
 
 #[test]

@@ -37,9 +37,15 @@ fn send(group: &Group, body: &str) {
     });
 }
 
-fn assert_serves_without_loss(group: &Group) {
+/// Sends a last message, and returns all bodies once consumers see it.
+fn send_and_read(group: &Group) -> Vec<String> {
     send(group, "after");
-    let mut stored = bodies(&mut group.client_of_master(), TOPIC);
+    let read = || bodies(&mut group.client_of_master(), TOPIC);
+    until("the last message", || Some(read()).filter(|all| all.iter().any(|body| body == "after")))
+}
+
+fn assert_serves_without_loss(group: &Group) {
+    let mut stored = send_and_read(group);
     stored.dedup(); // a failed send may have been stored
     assert_eq!(stored, ["before", "after"]);
     group.no_panic();
@@ -97,8 +103,7 @@ fn a_winner_that_has_lost_its_log_tail_since_the_election_declines() {
     group.start_controller();
     group.brokers[1].start();
     assert_ne!(group.master().0, 1);
-    send(&group, "after");
-    assert_eq!(bodies(&mut group.client_of_master(), TOPIC)[..3], ["before", "acknowledged", "after"]);
+    assert_eq!(send_and_read(&group)[..3], ["before", "acknowledged", "after"]);
     group.in_sync(&[1, 2, 3]);
     group.same_logs();
 }

@@ -6,7 +6,7 @@ mod groups;
 use crate::common::copy_dir;
 use crate::common::findings::await_finding;
 use crate::common::state::bodies;
-use crate::common::{Node, until};
+use crate::common::{Node, eventually, until};
 use crate::failover::group::Group;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -38,8 +38,11 @@ fn send(group: &Group, body: &str) {
     group.client_of_master().sent(TOPIC, 0, "", body.as_bytes());
 }
 
+/// Consumers see a message only once the SyncStateSet has it, which can be after its acknowledgement.
 fn assert_serves(group: &Group, expected: &[&str]) {
-    assert_eq!(bodies(&mut group.client_of_master(), TOPIC), expected);
+    let served = || bodies(&mut group.client_of_master(), TOPIC);
+    assert!(eventually(|| served().len() >= expected.len()), "{:?}", served());
+    assert_eq!(served(), expected);
 }
 
 fn await_master_other_than(group: &Group, index: usize) {

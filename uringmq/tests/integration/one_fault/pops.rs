@@ -13,11 +13,14 @@ fn a_pop_that_the_members_have_not_confirmed_is_released_instead_of_delivered() 
     );
     group.in_sync(&[1, 2]);
     let mut master = group.client_of_master();
+    // The master learns of its second member after the controller.
+    until("two members", || (master.send("Ready", 0, "", b"x").code == 0).then_some(()));
     master.create_topic("T", 1);
     let pop = Pop { invisible_ms: 4000, ..Pop::of("T", "g") };
     master.sent("T", 0, "", b"first");
     master.pop_all(&Pop { invisible_ms: 600_000, ..pop }, 1);
     master.sent("T", 0, "", b"second");
+    master.pull_all("T", 0, 1, 1);
     master.ok(25, &[], b"slaveTimeout=500");
     group.brokers[1].signal("STOP");
     let withheld = master.pop(&pop);

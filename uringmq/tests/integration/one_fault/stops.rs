@@ -38,7 +38,8 @@ fn a_master_with_default_settings_leaves_no_successor_that_lacks_its_messages() 
         assert!(returns_in_time || stays(|| group.try_master().is_none_or(|(elected, _)| elected == master)));
         group.brokers[master].start();
         group.in_sync(&[1, 2]);
-        assert_eq!(group.client_of_master().bounds(TOPIC, 0), (0, round * MESSAGES));
+        let bounds = || group.client_of_master().bounds(TOPIC, 0);
+        assert!(eventually(|| bounds() == (0, round * MESSAGES)), "{:?}", bounds());
     }
 }
 

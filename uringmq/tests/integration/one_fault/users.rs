@@ -40,7 +40,11 @@ fn the_slave_of_a_pair_relays_changes_and_refuses_them_without_its_master() {
 fn a_demoted_master_relays_changes() {
     let group = Group::start("relayed-users-group", 2, &format!("{ALL_ACK}\n{ACL}"));
     group.in_sync(&[1, 2]);
+    let starts = || group.brokers[0].log().matches("broker is accepting requests").count();
+    let before = starts();
     group.elect(1);
+    until("the restart as a slave", || (starts() > before).then_some(()));
+    group.client_of_master();
     group.in_sync(&[1, 2]);
     change_users_at(group.brokers[0].addr, group.brokers[1].addr);
 }
