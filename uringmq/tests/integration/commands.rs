@@ -197,6 +197,8 @@ fn every_load_of_the_bench_runs() {
     let server = dir.start(uringmq().args(["broker", "-c", &dir.file("broker.conf", &conf)]));
     let hlog = dir.0.join("run.hlog");
     let timed = format!("--warmup 0.1 --secs 0.3 --json --broker 127.0.0.1:{port}");
+    // A closed loop counts only the responses within its period, so one stall could leave a short period empty.
+    let counted = format!("--count 160 --secs 60 --json --broker 127.0.0.1:{port}");
     for load in [
         "send --topic Closed --conns 2 --inflight 4 --stages",
         "send --topic Open --conns 2 --rate 300",
@@ -210,7 +212,8 @@ fn every_load_of_the_bench_runs() {
         "send --topic Idle --idle 50 --conns 2 --rate 200",
         &format!("send --topic Logged --rate 300 --hlog {}", hlog.display()),
     ] {
-        let lines = run_bench(&format!("{load} {timed}"));
+        let length = if load.contains("--rate") { &timed } else { &counted };
+        let lines = run_bench(&format!("{load} {length}"));
         let round = lines.iter().find(|line| !line["round"].is_null()).expect("a round");
         assert!(round["errors"] == 0 && round["msgs"].as_u64() > Some(0), "{load}: {round}");
     }
@@ -281,8 +284,9 @@ fn the_bench_marks_a_round_in_which_it_was_stopped() {
 fn a_bench_sweep_reports_every_combination() {
     let dir = Dir::new("bench-sweep");
     let (stores, page) = (dir.0.join("stores"), dir.0.join("sweep.html"));
+    // Without a warm-up, the closed loop's first response counts, even if a stall follows it.
     let lines = run_bench(&format!(
-        "sweep --set shards=1,2 --set spinBeforeParkUs=0 --conf mappedFileSizeCommitLog=8388608 --rounds 1 --secs 0.2 --warmup 0.1 \
+        "sweep --set shards=1,2 --set spinBeforeParkUs=0 --conf mappedFileSizeCommitLog=8388608 --rounds 1 --secs 1 --warmup 0 \
          --conns 2 --inflight 4 --rate 200 --json --dir {} --html {}",
         stores.display(),
         page.display()
