@@ -119,6 +119,7 @@ fn a_full_disk_of_one_member_costs_no_message() {
     set(&group.brokers[1], NOT_FULL);
     until("space", || finding(group.brokers[1].addr, "diskFull").is_empty().then_some(()));
     group.elect(1);
+    group.await_take_over();
     assert_serves(&mut group.client_of_master(), COUNT);
 
     group.in_sync(&[1, 2, 3]);
@@ -253,6 +254,7 @@ fn a_master_that_has_lost_a_segment_heals_and_leads_again() {
         await_whole(&group.brokers[0], 2);
         group.in_sync(&[1, 2, 3]);
         group.elect(0);
+        group.await_take_over();
         assert_serves(&mut group.client_of_master(), COUNT);
         group.in_sync(&[1, 2, 3]);
     }

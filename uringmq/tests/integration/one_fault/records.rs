@@ -91,7 +91,7 @@ fn damage_reaches_no_new_replica_and_two_equal_copies_do_not_outvote_the_good_on
     let good = Vec::from_iter(messages.iter().map(|message| stored(&group.brokers[0], message)));
     // The change of role empties the caches.
     group.elect(1);
-    group.client_of_master();
+    group.await_take_over();
     group.in_sync(&[1, 2]);
     edit(&group.brokers[1], &messages[30], |record| record[QUEUE_OFFSET] ^= 64);
     group.add();

@@ -23,6 +23,7 @@ fn await_exit(broker: &mut Node) {
 fn a_master_with_default_settings_leaves_no_successor_that_lacks_its_messages() {
     let mut group = Group::start("stop-defaults", 2, "haMaxTimeSlaveNotCatchup=600000\nhaHousekeepingInterval=600000");
     for (round, returns_in_time) in [(1, true), (2, false)] {
+        group.await_take_over();
         group.in_sync(&[1, 2]);
         let (mut client, (master, _)) = (group.client_of_master(), group.master());
         client.create_topic(TOPIC, 1);

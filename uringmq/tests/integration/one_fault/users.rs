@@ -44,7 +44,6 @@ fn a_demoted_master_relays_changes() {
     let before = starts();
     group.elect(1);
     until("the restart as a slave", || (starts() > before).then_some(()));
-    group.client_of_master();
     group.in_sync(&[1, 2]);
     change_users_at(group.brokers[0].addr, group.brokers[1].addr);
 }

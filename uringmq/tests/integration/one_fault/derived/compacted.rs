@@ -62,6 +62,7 @@ fn a_replica_fetches_a_damaged_or_missing_compacted_file_in_either_role() {
         group.brokers[slave].start();
         group.in_sync(&[1, 2]);
         group.elect(slave);
+        group.await_take_over();
         assert!(eventually(|| group.master().0 == slave));
         assert_eq!(bodies(&mut group.client_of_master(), "State"), numbers(50));
         assert_eq!(finding(group.brokers[slave].addr, "compactedLosses"), "");

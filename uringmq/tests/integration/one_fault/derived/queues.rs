@@ -38,6 +38,7 @@ fn an_elected_slave_serves_all_despite_a_zeroed_queue_and_a_rebuild_over_damaged
     group.brokers[1].start();
     group.in_sync(&[1, 2]);
     group.elect(1);
+    group.await_take_over();
     assert!(eventually(|| group.master().0 == 1));
     let mut client = group.client_of_master();
     for topic in ["Zeroed", "Rebuilt"] {
