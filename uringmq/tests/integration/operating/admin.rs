@@ -1,7 +1,8 @@
 //! Tests `uringmq admin` against running servers, and other commands and flags that operators use.
 use super::{admin, try_admin};
-use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, uringmq};
+use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, until, uringmq};
 use crate::failover::group::{Group, NAME};
+use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
@@ -71,7 +72,10 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
         &dir.join("log"),
     );
     let mut notice = [0; 64];
-    let length = systemd.recv(&mut notice).unwrap();
+    let length = until("the notice", || match systemd.recv(&mut notice) {
+        Err(error) if error.kind() == ErrorKind::Interrupted => None,
+        received => Some(received.unwrap()),
+    });
     assert_eq!(notice[..length].trim_ascii(), b"READY=1");
     let namesrv = format!("127.0.0.1:{namesrv}").parse().unwrap();
     assert_eq!(admin(namesrv, "clusterList")[0]["address"], format!("127.0.0.1:{broker}"));
