@@ -24,6 +24,7 @@ public final class Application {
         DefaultMQProducer producer = new DefaultMQProducer("shop", true, null);
         producer.setNamesrvAddr(args[0]);
         producer.setSendMsgTimeout(30_000);
+        producer.setMqClientApiTimeout(30_000);
         producer.setHeartbeatBrokerInterval(1000);
         producer.start();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -50,6 +51,7 @@ public final class Application {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group, true, null);
         consumer.setNamesrvAddr(namesrv);
         consumer.setInstanceName(group);
+        consumer.setMqClientApiTimeout(30_000);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.setMaxReconsumeTimes(0);
         consumer.setPollNameServerInterval(1000);

@@ -29,6 +29,12 @@ def press(scope, name):
     scope.get_by_role("button", name=name, exact=True).click()
 
 
+def follow(link):
+    """For a link in a table that refreshes. A redraw between the press and the release of the mouse would lose the click."""
+    expect(link).to_be_visible()
+    link.evaluate("(it) => it.click()")
+
+
 def dialog(page):
     return page.locator("dialog[open]").last
 
@@ -43,6 +49,7 @@ def log_in(page, password=None, user="admin"):
     dialog(page).get_by_label("Password").fill(password or (WORK / "store/config/consolePassword").read_text().strip())
     press(dialog(page), "Log in")
     expect(page.locator("#account")).to_have_text(f"Log out {user}")
+    expect(page.locator("dialog")).to_have_count(0)  # The page is drawn again when the dialog goes.
 
 
 def assert_no_markup(page):

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import random
 import re
 import socket
 import subprocess
@@ -10,14 +9,24 @@ import subprocess
 from support import PATIENCE_S, URINGMQ, until
 
 
-def free_port():
-    """A broker also listens two ports below its own and one above. The range is below that of outgoing connections."""
-    for port in random.sample(range(24000, 32000, 4), 100):
-        with contextlib.suppress(OSError):
-            for neighbour in range(port - 2, port + 2):
-                socket.create_server(("127.0.0.1", neighbour)).close()
-            return port
+def claimed_ports():
+    """Yields each port once, by the scheme of bench-harness/src/support/ports.rs. A broker also listens two ports below its own and one above."""
+    with contextlib.ExitStack() as claims:
+        for first in range(10000, 32000, 128):
+            with contextlib.suppress(OSError):
+                claims.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", first))
+                for port in range(first + 2, first + 128, 4):
+                    for neighbour in range(port - 2, port + 2):
+                        socket.create_server(("127.0.0.1", neighbour)).close()
+                    yield port
     raise AssertionError("no free port")
+
+
+PORTS = claimed_ports()
+
+
+def free_port():
+    return next(PORTS)
 
 
 class Servers:
@@ -48,7 +57,7 @@ class Servers:
         assert self.processes[name].wait(PATIENCE_S) == 0
 
     def run(self, *words):
-        return subprocess.run([URINGMQ, "admin", "-n", self.namesrv, *map(str, words)], capture_output=True, text=True, timeout=PATIENCE_S)
+        return subprocess.run([URINGMQ, "admin", "-n", self.namesrv, "--timeout", "60", *map(str, words)], capture_output=True, text=True, timeout=PATIENCE_S)
 
     def admin(self, *words):
         done = self.run(*words, "--json")

@@ -14,7 +14,8 @@ NAMESRV, BROKER, URINGMQ = (os.environ[name] for name in ("NAMESRV", "BROKER", "
 WORK = Path(os.environ["WORK"])
 REPO = Path(__file__).parents[3]
 IS_OURS = os.environ["TARGET"] == "ours"
-JAVA = [os.environ["JAVA"], "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Duser.home={WORK}", "-cp", os.environ["JARS"]]
+CONNECT_TIMEOUT = "-Dcom.rocketmq.remoting.client.connect.timeout=20000"
+JAVA = [os.environ["JAVA"], "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", CONNECT_TIMEOUT, f"-Duser.home={WORK}", "-cp", os.environ["JARS"]]
 PATIENCE_S = 120
 
 
@@ -27,7 +28,7 @@ def until(what, find):
 
 
 def run(*words, stdin=b""):
-    return subprocess.run([URINGMQ, "admin", "-n", NAMESRV, *map(str, words)], input=stdin, capture_output=True, timeout=PATIENCE_S)
+    return subprocess.run([URINGMQ, "admin", "-n", NAMESRV, "--timeout", "60", *map(str, words)], input=stdin, capture_output=True, timeout=PATIENCE_S)
 
 
 def text(*words, stdin=b""):

@@ -4,7 +4,7 @@ import json
 import re
 import time
 
-from pages import MARKUP, dialog, picture, press, row, tile, visit
+from pages import MARKUP, dialog, follow, picture, press, row, tile, visit
 from playwright.sync_api import Browser, expect
 from support import PATIENCE_S, WORK, admin, create, fetch, mqadmin, produce, run, text, until
 
@@ -34,7 +34,7 @@ def test_a_lag_grows_and_shrinks(page, java):
     produce("Payments", 1)
     text("consume", "-t", "Payments", "-g", "billing")
     visit(page, "groups")
-    page.get_by_role("link", name="billing").click()
+    follow(page.get_by_role("link", name="billing"))
     expect(tile(page, "Lag")).to_have_text("0")
     for step in (1, 2, 3):
         produce("Payments", 400, "-q", step)
@@ -59,7 +59,7 @@ def test_a_dead_letter_is_resent_after_a_login(page, java):
     visit(page, "dead-letters")
     expect(row(page, "shipping")).to_be_visible()
     picture(page, "dead-letters")
-    page.get_by_role("link", name="shipping").click()
+    follow(page.get_by_role("link", name="shipping"))
     page.get_by_role("button", name="Resend", exact=True).click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("A change needs a login.")
@@ -98,7 +98,8 @@ def test_metrics_mqadmin_admin_and_the_console_agree_with_a_known_load(page):
     assert [sample(f"rocketmq_{name}") for name in ("messages_in_total", "messages_out_total", "consumer_lag_messages")] == list(counts.values())
     [lag] = admin("lag", "-t", "Known")
     assert (lag["lag"], lag["outTotal"]) == (counts["lag"], counts["out"]) and is_rate_of(counts["out"], lag["outRate"])
-    [line] = [line.split() for line in mqadmin("statsAll", "-t", "Known").splitlines() if line.startswith("Known")]
+    # mqadmin prints no row if its first request misses a fixed timeout of 5 s.
+    [line] = until("mqadmin's row", lambda: [line.split() for line in mqadmin("statsAll", "-t", "Known").splitlines() if line.startswith("Known")])
     assert [line[1], *map(int, (line[5], line[6], line[2]))] == ["auditors", *counts.values()]
     assert is_rate_of(counts["in"], line[3]) and is_rate_of(counts["out"], line[4]), line
     visit(page, "topics")

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from pages import dialog, picture, press, row, tile, visit
+from pages import dialog, follow, picture, press, row, tile, visit
 from playwright.sync_api import Page, expect
 from servers import Servers
 from support import admin, create, produce, stream, text, until
@@ -82,7 +82,7 @@ def test_dead_letters_count_those_still_pending(page: Page) -> None:
     text("dlq", "redrive", "-g", "refunds", "--tag", "fixed")
     expect(row(page, "refunds").get_by_role("cell")).to_have_text(["refunds", "2", "5", "0"])
     visit(page, "groups")
-    row(page, "refunds").get_by_role("link", name="2", exact=True).click()
+    follow(row(page, "refunds").get_by_role("link", name="2", exact=True))
     expect(tile(page, "Not redriven")).to_have_text("2")
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from pages import MARKUP, assert_no_markup, dialog, log_in, picture, press, status, tile, visit
+from pages import MARKUP, assert_no_markup, dialog, follow, log_in, picture, press, status, tile, visit
 from playwright.sync_api import Locator, Page, expect
 from servers import Servers, free_port
 from support import BROKER, Application, admin, create, produce, run, text, until
@@ -191,7 +191,7 @@ def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: A
 
 def test_a_setting_is_found_and_changed_and_secrets_stay_hidden(page: Page, secured: Secured) -> None:
     secured.enter(page, "root", "overview")
-    page.get_by_role("link", name="Settings").click()
+    follow(page.get_by_role("link", name="Settings"))
     press(page, "Show more")
     expect(line(page, "#settings", "writerCpu")).to_be_visible()
     for key, words in [("listenPort", "with a restart"), ("storePathRootDir", "only in the file"), ("initAuthenticationUser", "******")]:

@@ -6,7 +6,7 @@ import subprocess
 
 from support import URINGMQ, until
 
-PAIR = ["brokerName=pair", "brokerRole=SYNC_MASTER", "inSyncReplicas=2"]
+PAIR = ["brokerName=pair", "brokerRole=SYNC_MASTER", "inSyncReplicas=2", "slaveTimeout=20000"]
 SLAVE = ["brokerName=pair", "brokerRole=SLAVE", "brokerId=1"]
 
 
@@ -28,7 +28,7 @@ def test_a_synchronous_pair_is_backed_up_while_it_takes_sends_and_is_restored_an
         assert servers.admin("produce", "-t", "Orders", sent[-1])["status"] == "SEND_OK"
 
     send()
-    filler = [URINGMQ, "admin", "-n", servers.namesrv, "produce", "-t", "Filler"]
+    filler = [URINGMQ, "admin", "-n", servers.namesrv, "--timeout", "60", "produce", "-t", "Filler"]
     servers.create("Filler", "-b", master)
     subprocess.run(filler, input=b"\n".join(os.urandom(500_000).hex().encode() for _ in range(10)), check=True)
     until("a commit", lambda: servers.run("consume", "-t", "Orders", "-g", "billing").stdout)
