@@ -15,7 +15,7 @@ import java.util.concurrent.TimeUnit;
 final class Broker {
     enum Make { APACHE, OURS }
 
-    private static final int READY_SECONDS = Integer.getInteger("stores.readySeconds", 120);
+    private static final int READY_SECONDS = Integer.getInteger("stores.readySeconds", 360);
     private static final int STOP_SECONDS = 90;
     private static final Set<Process> RUNNING = ConcurrentHashMap.newKeySet();
 

@@ -131,7 +131,12 @@ public final class Pairs {
                 return "7";
             });
             must("the slave has it", this::same);
-            must("state of replication", this::status);
+            must("state of replication", () -> {
+                // The master appends to its state log at any time, and the slave's acknowledgement follows.
+                String[] state = new String[1];
+                Checks.await("a slave in step", 90, () -> (state[0] = status()) != null);
+                return state[0];
+            });
             slave.kill();
             slave = start(pair.slave, false);
             must("after the slave's death", () -> send(producer, "second"));

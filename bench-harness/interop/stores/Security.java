@@ -491,7 +491,7 @@ public final class Security {
     private SecuritySession jvm(String name, List<String> options, String classPath, String main) throws IOException {
         List<String> command = new ArrayList<>(List.of(programs.java(), "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
             "-Duser.home=" + work.resolve(name), "-Dlogback.configurationFile=" + work.resolve(name).resolve("conf/logback_tools.xml"),
-            "-Drocketmq.client.rebalance.waitInterval=500", "-cp", classPath));
+            "-Drocketmq.client.rebalance.waitInterval=500", "-Dcom.rocketmq.remoting.client.connect.timeout=20000", "-cp", classPath));
         command.addAll(options);
         command.add(main);
         return session(name, command);
@@ -552,7 +552,16 @@ public final class Security {
         }
 
         void createTopic(String topic) throws Exception {
-            change("updateTopic -r 1 -w 1 -t " + topic + " -b " + server.broker);
+            String command = "updateTopic -r 1 -w 1 -t " + topic + " -b " + server.broker;
+            try {
+                change(command);
+            } catch (AssertionError e) {
+                // This is often a JVM's first request. With a TLS handshake, that can miss mqadmin's fixed timeout of 5 s.
+                if (!e.getMessage().contains("RemotingTimeoutException")) {
+                    throw e;
+                }
+                change(command);
+            }
             Checks.await("the route of " + topic, 30, () -> !matches(run("topicRoute -t " + topic), "broker-a").isEmpty());
         }
 

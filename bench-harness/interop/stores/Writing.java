@@ -50,7 +50,7 @@ final class Writing {
     static final int SOON = 1;
     static final int NEXT_LEG = 2;
     static final int LONG = 3;
-    static final long NEXT_LEG_MILLIS = 10_000;
+    static final long NEXT_LEG_MILLIS = 25_000;
     private static final int PATIENCE_SECONDS = 60;
 
     private final Ledger ledger;

@@ -49,7 +49,8 @@ func main() {
 
 func send(c call) (string, error) {
 	p, err := rocketmq.NewProducer(producer.WithNameServer(c.nameServer), producer.WithCredentials(c.credentials),
-		producer.WithGroupName("producers"), producer.WithInstanceName(c.instance), producer.WithRetry(0))
+		producer.WithGroupName("producers"), producer.WithInstanceName(c.instance), producer.WithRetry(0),
+		producer.WithSendMsgTimeout(20*time.Second))
 	if err != nil {
 		return "", err
 	}

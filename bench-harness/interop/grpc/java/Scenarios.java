@@ -123,7 +123,7 @@ final class Scenarios {
 
     private static void delay(String name) throws Exception {
         try (SimpleConsumer consumer = simpleConsumer(name); Producer producer = producer(name)) {
-            long due = (System.currentTimeMillis() / 1000 + 8) * 1000;
+            long due = (System.currentTimeMillis() / 1000 + 18) * 1000;
             SendReceipt receipt = producer.send(message(name, "late").setDeliveryTimestamp(due).build());
             MessageView got = receive(consumer, 1).get(0);
             long early = due - System.currentTimeMillis();

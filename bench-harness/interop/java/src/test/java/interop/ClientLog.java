@@ -88,6 +88,11 @@ final class ClientLog {
         return LINES.stream().filter(l -> !l.warning && l.text.contains(group) && l.text.contains("notification")).count();
     }
 
+    /** Whether a request of the test {@code name} to lock or unlock queues has timed out. */
+    static boolean lockTimedOut(String name) {
+        return LINES.stream().anyMatch(l -> l.text.contains(name) && l.text.contains("lockBatchMQ exception") && l.text.contains("RemotingTimeoutException"));
+    }
+
     /** Fails if since {@code since} (nanoTime) a line was logged that concerns the test {@code name} and is not {@code expected}. */
     static void assertQuiet(String name, long since, Pattern expected) {
         assertNone(since, l -> l.text.contains(name) || name.equals(l.test) && !l.text.contains(Interop.PREFIX) && ALARMING.matcher(l.text).find(), expected);

@@ -13,10 +13,19 @@ import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 /** Push consumers with an orderly listener: they hold queue locks at the broker. */
 class OrderlyTest extends Interop {
+    /** The client has a fixed timeout of 1 s for locks. After a miss it closes the connection and asks again. */
+    @AfterEach
+    void allowForALateLock() {
+        if (ClientLog.lockTimedOut(name)) {
+            expectWarnings(ClientLog.OF_STOPPING);
+        }
+    }
+
     private DefaultMQPushConsumer start(MessageListenerOrderly listener) throws Exception {
         DefaultMQPushConsumer consumer = clients.push(group);
         consumer.setAwaitTerminationMillisWhenShutdown(20_000); // shutdown must persist the offsets of listeners that are just returning

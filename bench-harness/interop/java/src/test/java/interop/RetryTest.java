@@ -57,6 +57,7 @@ class RetryTest extends Interop {
         SendResult sent = sendOk(producer, message(topic, "TagA", "bad"));
         sendOk(producer, message(topic, "TagA", "good"));
         Await.until("redelivery", () -> seen.textsStarting("bad").size() >= 2, seen::texts);
+        seen.awaitAll(List.of("good"));
 
         List<MessageExt> bad = seen.all().stream().filter(m -> text(m).equals("bad")).toList();
         assertEquals(2, bad.size());
