@@ -22,6 +22,7 @@ fn a_drain_lasts_over_a_failover_and_a_restart_until_it_is_undone() {
     client.sent("T", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"timer");
     client.sent("T", 0, &props(&[("DELAY", "18")]), b"delayed");
     let assert_state = |group: &Group, code, perm: i32| {
+        group.await_take_over();
         assert_eq!(group.client_of_master().send("T", 0, "", b"x").code, code);
         let fields = [("topic", "T"), ("acceptStandardJsonOnly", "true")];
         let route =

@@ -138,6 +138,7 @@ fn planned_changes_of_master_hide_no_message() {
         } else {
             group.elect(1 - master);
         }
+        group.await_take_over();
         group.in_sync(&[1, 2]);
     });
 }
@@ -168,6 +169,7 @@ fn a_push_consumer_keeps_its_message_when_the_broker_of_its_gateway_changes_its_
     holder.receive_all(&ask_renewed("g", "t"), 1);
     group.elect(1);
     assert!(eventually(|| gateway.log().matches("gRPC port is open").count() > 1));
+    group.await_take_over();
     group.in_sync(&[1, 2]);
     let other = Grpc::connect(gateway);
     assert_eq!(other.try_receive(&ask("g", "t")).1, []);
