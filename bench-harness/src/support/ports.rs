@@ -72,6 +72,8 @@ pub fn free_port() -> io::Result<u16> {
 mod tests {
     use super::*;
     use std::collections::HashSet;
+    use std::time::Duration;
+    use uringmq_remoting::listener::bind_within;
 
     #[test]
     fn a_free_port_is_outside_the_ephemeral_range() {
@@ -81,7 +83,8 @@ mod tests {
             let port = free_port().unwrap();
             assert!(port >= FIRST);
             assert!(bounds[0] <= 2 * FIRST || !(bounds[0]..=bounds[1]).contains(&port), "{port}");
-            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+            // A process that another test is starting holds a copy of the probe's socket until its `exec`.
+            bind_within((Ipv4Addr::LOCALHOST, port).into(), Duration::from_secs(20)).unwrap();
         }
     }
 
