@@ -15,13 +15,10 @@ import time
 import urllib.request
 from pathlib import Path
 
+from ports import free_port
+
 QUEUES = 4
 SECONDS = 3
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
 
 
 def commit_offsets(broker: str, topics: int) -> None:

@@ -7,42 +7,8 @@ BROKER_NAME=broker-a
 TARGET_PIDS=()
 READY_SECONDS=${READY_SECONDS:-60}
 
-# Prints a NameServer port and a broker port. The broker's neighbours are free too: Apache binds port-2 and port+1 beside it. Neither is
-# one that the kernel gives to outgoing connections: a client that knocks while a broker is down could be given its very port.
-# A child holds the claim on their range until the calling script ends; bench-harness/src/support/ports.rs describes the scheme.
-free_ports() {
-  python3 - "$$" <<'PY'
-import os
-import socket
-import sys
-import time
-
-with open("/proc/sys/net/ipv4/ip_local_port_range") as f:
-    end = int(f.read().split()[0])
-if end <= 20000:
-    end = 65535
-
-for first in range(10000, end - 128, 128):
-    claim = socket.socket(type=socket.SOCK_DGRAM)
-    try:
-        claim.bind(("127.0.0.1", first))
-        for port in range(first, first + 8):
-            socket.create_server(("127.0.0.1", port)).close()
-    except OSError:
-        claim.close()
-        continue
-    if os.fork() == 0:
-        os.closerange(0, claim.fileno()) # the caller waits for the end of its pipes, so only the claim stays open
-        os.closerange(claim.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
-        while os.path.exists(f"/proc/{sys.argv[1]}"):
-            time.sleep(1)
-    else:
-        print(first + 2, first + 6)
-    break
-else:
-    sys.exit(f"no free range of ports from 10000 to {end}")
-PY
-}
+# Prints two ports with free neighbours, which stay reserved until the calling script ends.
+free_ports() { python3 "$REPO/scripts/ports.py" "$$"; }
 
 # write_conf FILE STORE NAMESRV_PORT BROKER_PORT: an Apache broker.conf with the lines of MORE_CONF; our own keys are added for our target only.
 write_conf() {

@@ -1,32 +1,11 @@
 """Servers of one test's own, for settings and faults that would disturb the shared broker."""
 
-import contextlib
 import json
 import re
-import socket
 import subprocess
 
+from ports import free_port
 from support import PATIENCE_S, URINGMQ, until
-
-
-def claimed_ports():
-    """Yields each port once, by the scheme of bench-harness/src/support/ports.rs. A broker also listens two ports below its own and one above."""
-    with contextlib.ExitStack() as claims:
-        for first in range(10000, 32000, 128):
-            with contextlib.suppress(OSError):
-                claims.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", first))
-                for port in range(first + 2, first + 128, 4):
-                    for neighbour in range(port - 2, port + 2):
-                        socket.create_server(("127.0.0.1", neighbour)).close()
-                    yield port
-    raise AssertionError("no free port")
-
-
-PORTS = claimed_ports()
-
-
-def free_port():
-    return next(PORTS)
 
 
 class Servers:
