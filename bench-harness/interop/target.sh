@@ -1,4 +1,4 @@
-# Starts and stops the broker that the interop suites judge. Sourced by `run`; knows nothing of the suites.
+# Starts and stops the broker that the interop suites judge. Sourced by kit.sh; knows nothing of the suites.
 #
 # Sets NAMESRV and BROKER (host:port) and BROKER_NAME, CLUSTER. Every wait is bounded; processes are ended by their pid alone.
 
@@ -136,18 +136,15 @@ start_ours() {
 }
 
 start_apache() {
-  local lib java=${JAVA_HOME:+$JAVA_HOME/bin/}java
+  local lib
   lib=$(apache_lib) || return 1
   mkdir -p "$1/home"
   printf 'listenPort=%s\n' "$2" >"$1/namesrv.conf"
-  local jvm=(--add-opens=java.base/java.lang=ALL-UNNAMED --add-opens=java.base/java.util=ALL-UNNAMED
-    --add-opens=java.base/java.nio=ALL-UNNAMED --add-opens=java.base/sun.nio.ch=ALL-UNNAMED
-    --add-exports=java.base/jdk.internal.ref=ALL-UNNAMED
-    -Drocketmq.home.dir="$1/home" -Duser.home="$1/home" -cp "$lib/*")
+  local serve=("$HERE/apache/serve" "$1/home" -cp "$lib/*")
   export ROCKETMQ_HOME=$1/home
-  launch "$1/namesrv.log" 'boot success' "$java" -Xms256m -Xmx256m "${jvm[@]}" \
+  launch "$1/namesrv.log" 'boot success' "${serve[@]}" -Xms256m -Xmx256m \
     org.apache.rocketmq.namesrv.NamesrvStartup -c "$1/namesrv.conf" || return 1
-  launch "$1/broker.log" 'boot success' "$java" -Xm{s,x}"${APACHE_HEAP:-1g}" -XX:MaxDirectMemorySize=2g "${jvm[@]}" \
+  launch "$1/broker.log" 'boot success' "${serve[@]}" -Xm{s,x}"${APACHE_HEAP:-1g}" -XX:MaxDirectMemorySize=2g \
     org.apache.rocketmq.broker.BrokerStartup -c "$1/broker.conf"
 }
 

@@ -5,9 +5,8 @@ FILE_SIZES=(mappedFileSizeConsumeQueue=200000 maxHashSlotNum=10000 maxIndexNum=4
 
 # apache_command DIR LIB CLASS ARGUMENT...: this directory is on the class path for its logging configuration.
 apache_command() {
-  printf '%s\n' env ROCKETMQ_HOME="$1" "${JVM[@]}" -XX:MaxDirectMemorySize=1g \
-    --add-opens=java.base/{java.lang,java.util,java.nio,sun.nio.ch}=ALL-UNNAMED --add-exports=java.base/jdk.internal.ref=ALL-UNNAMED \
-    -Duser.home="$1" -cp "$HERE/availability:$2/*" "org.apache.rocketmq.$3" "${@:4}"
+  printf '%s\n' "$HERE/apache/serve" "$1" "${JVM[@]:1}" -XX:MaxDirectMemorySize=1g \
+    -cp "$HERE/availability:$2/*" "org.apache.rocketmq.$3" "${@:4}"
 }
 
 # configure ROLE DIR LINE...: appends the lines to the configuration, in which the last value of a key applies.
@@ -73,7 +72,7 @@ configure_resends() {
   printf '%s\n' env HOME="$dir" "$dir/lines" >"$dir/go"
   for line in java-4:apache_lib_4 java-5:apache_lib; do
     lib=$("${line#*:}") || return
-    printf '%s\n' "${JVM[@]}" -Duser.home="$dir" -cp "$WORK/classes:$HERE/availability:$lib/*" availability.LineClient >"$dir/${line%:*}"
+    printf '%s\n' "${JVM[@]}" -Duser.home="$dir" -cp "$HERE/availability:$WORK/classes:$lib/*" availability.LineClient >"$dir/${line%:*}"
   done
   read -r namesrv port < <(free_ports) || return
   TARGET=apache configure namesrv "$WORK/apache-namesrv" "listenPort=$namesrv" scanAvailableNameSrv=false || return

@@ -14,7 +14,7 @@ maven_lib() {
 # start_apache_proxy DIR JVM_OPTION...: the options are the proxy's. Sets NAMESRV, BROKER and GRPC (host:port), and PROXY_PID.
 # The proxy has no setting for the address of its two ports, so they listen on all addresses.
 start_apache_proxy() {
-  local dir=$1 lib java=${JAVA_HOME:+$JAVA_HOME/bin/}java namesrv_port broker_port grpc_port remoting_port
+  local dir=$1 lib namesrv_port broker_port grpc_port remoting_port
   lib=$(maven_lib apache-proxy-lib "$HERE/grpc/proxy-pom.xml") || return 1
   read -r namesrv_port broker_port <<<"$(free_ports)"
   read -r grpc_port remoting_port <<<"$(free_ports)"
@@ -33,16 +33,12 @@ start_apache_proxy() {
   "grpcShutdownTimeSeconds": 1
 }
 JSON
-  local jvm=(--add-opens=java.base/java.lang=ALL-UNNAMED --add-opens=java.base/java.util=ALL-UNNAMED
-    --add-opens=java.base/java.nio=ALL-UNNAMED --add-opens=java.base/sun.nio.ch=ALL-UNNAMED
-    --add-exports=java.base/jdk.internal.ref=ALL-UNNAMED
-    -Drocketmq.home.dir="$dir/home" -Duser.home="$dir/home")
   export ROCKETMQ_HOME=$dir/home
   local namesrv_lib
   namesrv_lib=$(apache_lib) || return 1
-  launch "$dir/namesrv.log" 'boot success' "$java" -Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC "${jvm[@]}" -cp "$namesrv_lib/*" \
+  launch "$dir/namesrv.log" 'boot success' "$HERE/apache/serve" "$dir/home" -Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$namesrv_lib/*" \
     org.apache.rocketmq.namesrv.NamesrvStartup -c "$dir/namesrv.conf" || return 1
-  launch "$dir/proxy.log" 'startup successfully' "$java" -XX:MaxDirectMemorySize=2g "${@:2}" "${jvm[@]}" -cp "$lib/*" \
+  launch "$dir/proxy.log" 'startup successfully' "$HERE/apache/serve" "$dir/home" -XX:MaxDirectMemorySize=2g "${@:2}" -cp "$lib/*" \
     org.apache.rocketmq.proxy.ProxyStartup -pm local -n "$NAMESRV" -bc "$dir/broker.conf" -pc "$dir/proxy.json" || return 1
   # shellcheck disable=SC2034 # for the caller
   PROXY_PID=${TARGET_PIDS[-1]}

@@ -83,7 +83,7 @@ class Application:
     """Application.java. `got` has the group, topic and id of each message that its consumers took."""
 
     def __init__(self):
-        self.process = subprocess.Popen([*JAVA, "-Drocketmq.client.rebalance.waitInterval=1000", "Application", NAMESRV], stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
+        self.process = subprocess.Popen([*JAVA, "-Drocketmq.client.rebalance.waitInterval=1000", "operations.Application", NAMESRV], stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
         self.got, self.results = [], queue.Queue()
         threading.Thread(target=self.read, daemon=True).start()
 

@@ -1,4 +1,4 @@
-// Command lines is the Go counterpart of ../../availability/LineClient.java, which describes the protocol.
+// Command lines is the Go counterpart of ../../java/src/drivers/availability/LineClient.java, which describes the protocol.
 package main
 
 import (

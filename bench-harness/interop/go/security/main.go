@@ -1,5 +1,5 @@
 // Command security is the Go client of ../../run-security. It implements the send, pull and retry commands of
-// ../../stores/SecurityClient.java, which describes the protocol.
+// ../../java/src/drivers/security/SecurityClient.java, which describes the protocol.
 package main
 
 import (
