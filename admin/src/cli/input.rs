@@ -50,7 +50,7 @@ pub(super) fn each_numbered_line(
         }
         let line = bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(&bytes);
         let body = line.strip_suffix(b"\n").map_or(line, |line| line.strip_suffix(b"\r").unwrap_or(line));
-        if line.contains(&b'\r') && !line.ends_with(b"\n") {
+        if !line.ends_with(b"\n") && line.contains(&b'\r') {
             eprintln!("warning: only a line feed ends a line; text with bare carriage returns is one message");
         }
         if !body.is_empty() {

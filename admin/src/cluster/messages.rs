@@ -109,7 +109,10 @@ impl Message {
                 properties: record.properties.to_owned(),
                 stored_body: record.body.to_vec(),
             };
-            all.extend(whole.items().unwrap_or_else(|| vec![whole]));
+            match whole.items() {
+                Some(items) => all.extend(items),
+                None => all.push(whole),
+            }
         }
         Ok(all)
     }

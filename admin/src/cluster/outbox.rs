@@ -101,7 +101,7 @@ impl<T> Lane<'_, T> {
             let code = request::SEND_MESSAGE_V2;
             return Batch { count: 1, code, header: self.sender.header(code, *flags, properties), body: body.into() };
         }
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(BATCH_BYTES_MAX);
         for Unsent { flags: (flag, sys_flag, born_ms), properties, body, .. } in self.unsent.range(..count) {
             push_copy(&mut items, *born_ms, *sys_flag, &BatchItem { flag: *flag, body, properties });
         }

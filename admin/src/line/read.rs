@@ -31,6 +31,7 @@ const SHORTHANDS: [(&str, &str); 3] = [("tags", prop::TAGS), ("keys", prop::KEYS
 const TEXT: &str = "text in double quotes";
 const INTEGER: &str = "a 32-bit integer";
 const SHOWN_CHARS: usize = 40;
+const USUAL_MEMBERS_MAX: usize = 20;
 
 /// A string that is copied only if it has escapes.
 #[derive(Deserialize)]
@@ -42,7 +43,7 @@ struct Members<'a>(Vec<(Text<'a>, &'a RawValue)>);
 
 impl<'a> Deserialize<'a> for Members<'a> {
     fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Members::default())
+        deserializer.deserialize_map(Members(Vec::with_capacity(USUAL_MEMBERS_MAX)))
     }
 }
 
@@ -173,7 +174,11 @@ impl<'a> ReadLine<'a> {
     }
 
     pub fn encoded_properties(&self) -> Result<String, String> {
-        let mut text = String::new();
+        let bytes = self.properties.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+        if bytes > PROPERTIES_BYTES_MAX {
+            return Err(format!("the properties have {bytes} bytes, limit {PROPERTIES_BYTES_MAX}"));
+        }
+        let mut text = String::with_capacity(bytes);
         for (name, value) in &self.properties {
             if [name, value]
                 .iter()
@@ -183,9 +188,6 @@ impl<'a> ReadLine<'a> {
             }
             push_property(&mut text, name, value);
         }
-        match text.len() {
-            ..=PROPERTIES_BYTES_MAX => Ok(text),
-            bytes => Err(format!("the properties have {bytes} bytes, limit {PROPERTIES_BYTES_MAX}")),
-        }
+        Ok(text)
     }
 }
