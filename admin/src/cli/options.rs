@@ -76,8 +76,13 @@ impl Connection {
         }
     }
 
-    pub fn with_absolute_paths(&self) -> Self {
-        let mut all = self.clone();
+    fn uses_tls(&self) -> bool {
+        self.tls || self.tls_ca.is_some() || self.tls_cert.is_some()
+    }
+
+    /// Returns these options with absolute paths, and with `tls` set if another option implies it.
+    pub fn to_profile(&self) -> Self {
+        let mut all = Connection { tls: self.uses_tls(), ..self.clone() };
         let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
             &mut all;
         for path in
@@ -107,7 +112,7 @@ impl Connection {
     }
 
     fn transport(&self) -> Result<Arc<Transport>> {
-        if !self.tls && self.tls_ca.is_none() && self.tls_cert.is_none() {
+        if !self.uses_tls() {
             return Ok(Arc::default());
         }
         let path = |file: &Option<String>| file.as_ref().map(PathBuf::from).unwrap_or_default();

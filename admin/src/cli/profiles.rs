@@ -63,7 +63,7 @@ impl Command {
         let (Self::Profile(action), mut all) = (self, load()?);
         match action {
             Action::List => return out.finish(all),
-            Action::Save { name } => _ = all.insert(name.clone(), given.with_absolute_paths()),
+            Action::Save { name } => _ = all.insert(name.clone(), given.to_profile()),
             Action::Delete { name } => _ = all.remove(name).ok_or_else(|| Error::UnknownProfile(name.clone()))?,
         }
         let path = path().ok_or(Error::Usage("neither HOME nor XDG_CONFIG_HOME is set"))?;

@@ -66,12 +66,16 @@ fn a_profile_saves_the_connection_and_help_has_sections() {
         let output = command.output().unwrap();
         text(&[output.stdout, output.stderr].concat())
     };
-    ["prod", "default"].into_iter().for_each(|name| drop(run(&format!("profile save {name} -n {}", server.namesrv))));
+    for name in ["prod", "default"] {
+        drop(run(&format!("profile save {name} -n {}", server.namesrv)));
+    }
     assert!(["clusterList --profile prod", "clusterList"].map(run).iter().all(|said| said.contains("broker-a")));
     assert!(
         !run("profile delete prod").contains("prod")
             && run("lag --profile prod").contains("profile prod does not exist")
     );
+    let saved: serde_json::Value = serde_json::from_str(&run("profile save secured --tls-ca ca.pem --json")).unwrap();
+    assert!(saved["secured"]["tls"] == true && saved["default"]["tls"] == false, "{saved}");
     let help = run("--help");
     assert!(
         help.contains("\nTopics:\n  topicList ") && help.contains("\n  secure ") && help.contains("--profile"),
