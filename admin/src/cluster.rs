@@ -393,9 +393,10 @@ impl Cluster {
         let wanted = leaders.filter(|broker| parent.is_some() || via.is_none_or(|cluster| cluster == broker.cluster));
         let mut holders = Vec::from_iter(wanted.map(|broker| (broker.clone(), queues(&broker))));
         holders.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-        match holders.is_empty() {
-            true => Err(format!("topic {topic} is on no broker of cluster {}", via.unwrap_or_default()).into()),
-            false => Ok(holders),
+        if holders.is_empty() {
+            Err(format!("topic {topic} is on no broker of cluster {}", via.unwrap_or_default()).into())
+        } else {
+            Ok(holders)
         }
     }
 }

@@ -187,9 +187,10 @@ impl CompareArgs {
 
     /// Describes a round in progress output. `attempt` counts from 0.
     fn round_name(&self, attempt: u32) -> String {
-        match attempt < self.rounds {
-            true => format!("round {} of {}", attempt + 1, self.rounds),
-            false => format!("round {} in place of a disturbed one", attempt + 1),
+        if attempt < self.rounds {
+            format!("round {} of {}", attempt + 1, self.rounds)
+        } else {
+            format!("round {} in place of a disturbed one", attempt + 1)
         }
     }
 
@@ -268,9 +269,10 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
     }
     let names = targets.iter().map(|target| target.side.name()).chain(suite.fio.is_some().then_some(loads::FIO));
     report(&args, &suite.measured, &names.collect::<Vec<_>>())?;
-    match suite.failures.is_empty() {
-        true => Ok(()),
-        false => Err(BenchError::Process(format!("some measurements failed: {}", suite.failures.join("; ")))),
+    if suite.failures.is_empty() {
+        Ok(())
+    } else {
+        Err(BenchError::Process(format!("some measurements failed: {}", suite.failures.join("; "))))
     }
 }
 
@@ -282,9 +284,10 @@ fn report(args: &CompareArgs, measured: &Measured, names: &[&'static str]) -> Re
         Schedule::Protocols => protocols::markdown,
     };
     let markdown = markdown(args, measured, names);
-    match args.json {
-        true => table::print_json(args, measured, names),
-        false => println!("{markdown}"),
+    if args.json {
+        table::print_json(args, measured, names);
+    } else {
+        println!("{markdown}");
     }
     let write =
         |path: &Path, text| std::fs::write(path, text).map_err(BenchError::io(format!("writing {}", path.display())));
@@ -571,7 +574,9 @@ impl Bench<'_> {
     fn transactions(&mut self) -> Result<(), BenchError> {
         let what = ["send", "--topic", "transactions", "--conns", "8", "--inflight", "32", "--transactional"];
         let sent = self.bench(&what)?;
-        loads::TRANSACTIONS.into_iter().for_each(|row| self.record_of(row, &sent));
+        for row in loads::TRANSACTIONS {
+            self.record_of(row, &sent);
+        }
         Ok(())
     }
 

@@ -340,17 +340,19 @@ impl BrokerConfig {
     /// The number of copies, including the master's, that an acknowledgement waits for when `in_sync` replicas are in
     /// sync.
     pub fn copies(&self, in_sync: u32) -> u32 {
-        match self.auto_in_sync_replicas && self.slave_acting_master && !self.controller_mode {
-            true => self.in_sync_replicas.min(in_sync).max(self.min_in_sync_replicas),
-            false => self.in_sync_replicas,
+        if self.auto_in_sync_replicas && self.slave_acting_master && !self.controller_mode {
+            self.in_sync_replicas.min(in_sync).max(self.min_in_sync_replicas)
+        } else {
+            self.in_sync_replicas
         }
     }
 
     /// Whether writes must be refused because only `in_sync` replicas are in sync.
     pub fn too_few(&self, in_sync: u32) -> bool {
-        match self.controller_mode {
-            true => in_sync < self.min_in_sync_replicas,
-            false => self.slave_acting_master && self.awaits_slaves(in_sync) && in_sync < self.copies(in_sync),
+        if self.controller_mode {
+            in_sync < self.min_in_sync_replicas
+        } else {
+            self.slave_acting_master && self.awaits_slaves(in_sync) && in_sync < self.copies(in_sync)
         }
     }
 

@@ -54,14 +54,18 @@ pub(crate) async fn metrics(port: Arc<Port>) -> Reply {
             Err(why) => return verdict(Some(why)),
         }
     }
-    all.iter_mut().for_each(|server_status| port.checks.add_to(server_status, &port.settings.monitor.watch));
+    for server_status in &mut all {
+        port.checks.add_to(server_status, &port.settings.monitor.watch);
+    }
     let encode = move || {
         let complete = |ServerStatus { mut metrics, survey, unready, transport, .. }| {
             for (key, seconds) in transport.certificate_expiries() {
                 metrics.add(names::CERTIFICATE_EXPIRY, &[key], seconds as f64);
             }
             metrics.set(names::READY, unready.is_none().into());
-            survey.into_iter().for_each(|survey| metrics.add_report(&survey.into_report(&Scope::All)));
+            if let Some(survey) = survey {
+                metrics.add_report(&survey.into_report(&Scope::All));
+            }
             metrics
         };
         let monitor = &port.settings.monitor;

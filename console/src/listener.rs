@@ -53,12 +53,11 @@ pub(crate) async fn accept(socket: std::net::TcpListener, port: Arc<Port>) {
 async fn serve(socket: TcpStream, ip: IpAddr, port: Arc<Port>) -> io::Result<()> {
     let mut incoming = Incoming::new(socket)?;
     let peer = Peer { ip, has_tls: timeout(HEAD_MAX, incoming.starts_with_tls()).await?? };
-    let tls = match peer.has_tls {
-        true => {
-            let seen = health::query_status(&port.settings.servers[0], false).await.map_err(io::Error::other)?;
-            Some(seen.transport.server_tls(Purpose::Remoting).ok_or_else(|| io::Error::other("TLS is disabled"))?)
-        }
-        false => None,
+    let tls = if peer.has_tls {
+        let seen = health::query_status(&port.settings.servers[0], false).await.map_err(io::Error::other)?;
+        Some(seen.transport.server_tls(Purpose::Remoting).ok_or_else(|| io::Error::other("TLS is disabled"))?)
+    } else {
+        None
     };
     let stream = timeout(HEAD_MAX, incoming.into_stream(tls)).await?.inspect_err(|error| {
         if error.kind() == io::ErrorKind::InvalidData {

@@ -51,9 +51,10 @@ fn with_master(response: Response, group: &Group) -> Response {
 /// missing from their configuration.
 fn with_members(response: Response, server: &Controller) -> Response {
     let members = server.node.members();
-    match members.have_changed && !server.node.peers.is_empty() {
-        true => response.with(CONTROLLER_MEMBERS, Vec::from_iter(members.all.iter().map(|(_, at)| at)).join(";")),
-        false => response,
+    if members.have_changed && !server.node.peers.is_empty() {
+        response.with(CONTROLLER_MEMBERS, Vec::from_iter(members.all.iter().map(|(_, at)| at)).join(";"))
+    } else {
+        response
     }
 }
 
@@ -220,10 +221,7 @@ pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Hand
         Some(address) => address.to_owned(),
         None => call.local.to_string(),
     };
-    let peers = match node.peers.is_empty() {
-        true => format!("n{}:{};", node.number, call.local),
-        false => members.to_listing(),
-    };
+    let peers = if node.peers.is_empty() { format!("n{}:{};", node.number, call.local) } else { members.to_listing() };
     let leader = node.leader();
     let mut response = Response::ok().with("group", node.group.clone());
     if let Some(leader) = leader {

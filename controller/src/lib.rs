@@ -265,7 +265,9 @@ async fn serve(
     let front = Arc::new(Front::new(config.clone()));
     let mut tasks = JoinSet::new();
     let mut open = Some(|tasks: &mut JoinSet<()>| {
-        listeners.into_iter().for_each(|listener| drop(tasks.spawn(server::accept(front.clone(), listener))));
+        for listener in listeners {
+            drop(tasks.spawn(server::accept(front.clone(), listener)));
+        }
         tasks.spawn(watch::answer(front.clone()));
         front.config.monitor.watch.start();
         ready(addr);

@@ -235,11 +235,10 @@ async fn check_majority(server: &Controller, target: &BTreeSet<u64>) -> Result<(
     let mut missing = unresponsive(server, &server.node.members().all).await;
     missing.retain(|number, _| target.contains(number));
     let (responding, voters) = (target.len() - missing.len(), target.len());
-    match responding > voters / 2 {
-        true => Ok(()),
-        false => {
-            Err(Refused::NoMajority { responding, voters, missing: Vec::from_iter(missing.into_values()).join(", ") })
-        }
+    if responding > voters / 2 {
+        Ok(())
+    } else {
+        Err(Refused::NoMajority { responding, voters, missing: Vec::from_iter(missing.into_values()).join(", ") })
     }
 }
 

@@ -124,13 +124,14 @@ impl Node {
                     let _ = raft.shutdown().await; // startup fails anyway, so ignore errors
                     return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });
                 }
-                match is_voter {
-                    true => warn!(
+                if is_voter {
+                    warn!(
                         "controllerDLegerPeers names {configured}, but the members are {stored}; `uringmq admin` changes them"
-                    ),
-                    false => warn!(
+                    );
+                } else {
+                    warn!(
                         "n{number} takes no part unless `uringmq admin addController` adds it; the members are {stored}"
-                    ),
+                    );
                 }
             }
         } else {

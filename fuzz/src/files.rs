@@ -88,7 +88,9 @@ fn properties_file(input: &[u8]) {
     let edited = properties::edit(&text, std::slice::from_ref(&added)).expect("it was parsed");
     let mut after = pairs(&edited).expect("an edited file is readable");
     assert!(after.contains(&added), "{edited:?}");
-    [&mut read, &mut after].into_iter().for_each(|pairs| pairs.retain(|(key, _)| *key != added.0));
+    for pairs in [&mut read, &mut after] {
+        pairs.retain(|(key, _)| *key != added.0);
+    }
     assert_eq!(read, after, "{edited:?}");
     let written = properties::write(&mut read);
     assert_eq!(pairs(&written), Ok(read));

@@ -19,7 +19,9 @@ pub fn seeds() -> Seeds {
         _ => panic!("a golden is a whole frame"),
     };
     let mut epochs = Epochs::default();
-    [(1, 0), (3, 4096)].into_iter().for_each(|(epoch, start)| epochs.begin(epoch, start));
+    for (epoch, start) in [(1, 0), (3, 4096)] {
+        epochs.begin(epoch, start);
+    }
     let replication = [
         ha_switch::Handshake { from_last_file: true, learner: false, broker_id: 2 }.encode().to_vec(),
         ha_switch::Reply { end: 8192, master_epoch: 3, epochs }.encode(),

@@ -29,7 +29,9 @@ pub fn check(input: &[u8]) {
     }
     let items: Vec<_> = message::batch_items(input).map_while(Result::ok).collect();
     let mut batch = Vec::new();
-    items.iter().for_each(|item| message::push_batch_item(&mut batch, item));
+    for item in &items {
+        message::push_batch_item(&mut batch, item);
+    }
     assert_eq!(message::batch_items(&batch).map(Result::unwrap).collect::<Vec<_>>(), items);
     text(&String::from_utf8_lossy(input));
 }

@@ -94,9 +94,10 @@ impl ConfigValue for LogLevel {
                 && level.parse::<LevelFilter>().is_ok()
         };
         let directives = text.replace(' ', "");
-        match text.is_empty() || (text.split(',').all(is_directive) && directives.parse::<Targets>().is_ok()) {
-            true => Ok(LogLevel(directives)),
-            false => Err("is not a list of error, warn, info, debug, trace or module=level".to_owned()),
+        if text.is_empty() || (text.split(',').all(is_directive) && directives.parse::<Targets>().is_ok()) {
+            Ok(LogLevel(directives))
+        } else {
+            Err("is not a list of error, warn, info, debug, trace or module=level".to_owned())
         }
     }
 

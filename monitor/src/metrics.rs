@@ -213,7 +213,9 @@ mod tests {
     #[test]
     fn labels_are_escaped_and_series_beyond_the_limit_are_counted() {
         let mut metrics = Metrics::of_node("", "broker", "b");
-        ["a\"\n\\", "b", "c"].iter().for_each(|topic| metrics.add(names::COMMITS, &[topic], 7.0));
+        for topic in &["a\"\n\\", "b", "c"] {
+            metrics.add(names::COMMITS, &[topic], 7.0);
+        }
         let text = encode(vec![metrics], &[("zone".to_owned(), "east".to_owned())], 1);
         let samples = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
         let node = r#"zone="east",node_type="broker",node_id="b""#;
@@ -224,7 +226,9 @@ mod tests {
     #[test]
     fn a_bound_belongs_to_its_bucket() {
         let (mut buckets, mut metrics) = (Buckets::REQUESTS, Metrics::default());
-        [1000, 1001, 9_000_000].into_iter().for_each(|micros| buckets.record(micros, 2));
+        for micros in [1000, 1001, 9_000_000] {
+            buckets.record(micros, 2);
+        }
         metrics.add_histogram(names::MESSAGE_SIZE, &[], &buckets, 1000.0);
         let text = encode(vec![metrics], &[], 9);
         for line in [r#"{le="1"} 2"#, r#"{le="3"} 4"#, r#"{le="3000"} 4"#, r#"{le="+Inf"} 6"#, "_sum 18004.002"] {

@@ -153,9 +153,10 @@ fn registration_body(header: &RegisterBroker<'_>, req: &Request<'_>) -> Result<R
         let topics = body::parse_request(bytes)?;
         return Ok(RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() });
     }
-    Ok(match header.compressed {
-        true => RegisterBrokerBody::decode_compressed(bytes, version)?,
-        false => RegisterBrokerBody::decode_plain(bytes)?,
+    Ok(if header.compressed {
+        RegisterBrokerBody::decode_compressed(bytes, version)?
+    } else {
+        RegisterBrokerBody::decode_plain(bytes)?
     })
 }
 

@@ -67,9 +67,10 @@ pub enum StartError {
 /// Formats `StartError::Bind`. That variant also carries TLS configuration errors, which are shown unchanged because
 /// they name their own keys.
 fn bind_failure(addr: &SocketAddr, source: &io::Error) -> String {
-    match source.get_ref().is_some_and(|cause| cause.is::<TlsError>()) {
-        true => source.to_string(),
-        false => format!("cannot listen on {addr} (listenPort, or namesrvOutsidePort): {source}"),
+    if source.get_ref().is_some_and(|cause| cause.is::<TlsError>()) {
+        source.to_string()
+    } else {
+        format!("cannot listen on {addr} (listenPort, or namesrvOutsidePort): {source}")
     }
 }
 

@@ -368,7 +368,9 @@ impl RouteTable {
         let min_before = broker.broker_addrs.keys().next().copied();
         let held = broker.broker_addrs.iter().find(|(_, addr)| **addr == key.addr).map(|(id, _)| *id);
         broker.broker_addrs.retain(|_, addr| *addr != key.addr);
-        held.into_iter().for_each(|id| self.missing.add(key, name, id));
+        if let Some(id) = held {
+            self.missing.add(key, name, id);
+        }
         if broker.broker_addrs.is_empty() {
             self.forget(name);
             return None;

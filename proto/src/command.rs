@@ -68,7 +68,9 @@ pub struct Head<'a> {
 /// replaced by a `SYSTEM_ERROR` response. A larger frame is allowed if its first message alone needs it.
 pub fn write_frame(out: &mut Vec<u8>, head: &Head<'_>, body: &[&[u8]]) {
     if write_head(out, head, body) {
-        body.iter().for_each(|part| out.extend_from_slice(part));
+        for part in body {
+            out.extend_from_slice(part);
+        }
     }
 }
 

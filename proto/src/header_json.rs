@@ -508,9 +508,10 @@ impl ExtWriter<'_> {
     #[inline(always)]
     fn key(&mut self, key: &str) {
         let out = &mut *self.out;
-        match std::mem::replace(&mut self.open, true) {
-            true => out.push(b','),
-            false => out.extend_from_slice(b",\"extFields\":{"),
+        if std::mem::replace(&mut self.open, true) {
+            out.push(b',');
+        } else {
+            out.extend_from_slice(b",\"extFields\":{");
         }
         if key.bytes().any(needs_escape) {
             push_text(out, key)

@@ -517,7 +517,9 @@ mod tests {
 
     fn batch(items: &[BatchItem<'_>]) -> Vec<u8> {
         let mut out = Vec::new();
-        items.iter().for_each(|item| push_batch_item(&mut out, item));
+        for item in items {
+            push_batch_item(&mut out, item);
+        }
         out
     }
 

@@ -148,10 +148,8 @@ pub fn is_light_queue(name: &str) -> bool {
 
 /// Splits a key of the form `topic@group`. The names of light queues and light groups may hold `@` themselves.
 pub fn split_topic_group(key: &str) -> Option<(&str, &str)> {
-    let at = match key.starts_with(LMQ_PREFIX) {
-        true => key.find(AT_LIGHT_GROUP).or_else(|| key.rfind('@')),
-        false => key.find('@'),
-    }?;
+    let at =
+        if key.starts_with(LMQ_PREFIX) { key.find(AT_LIGHT_GROUP).or_else(|| key.rfind('@')) } else { key.find('@') }?;
     Some((&key[..at], &key[at + 1..]))
 }
 

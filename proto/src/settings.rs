@@ -271,7 +271,9 @@ pub trait Settings: Listed {
         all.extend(Self::ACCEPTED_BY_CORES.iter().map(|(key, size)| ((*key).to_owned(), size(cpus).to_string())));
         all.extend(self.others().clone());
         all.extend(self.rows().into_iter().map(|(key, text)| (key.to_owned(), text)));
-        all.iter_mut().for_each(|(key, value)| security::hide(key, value));
+        for (key, value) in &mut all {
+            security::hide(key, value);
+        }
         all
     }
 

@@ -34,7 +34,9 @@ pub async fn connect<S: Service>(
         handshake.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())).map_err(failed)?;
     }
     let conn = connection::open(stream, conns, &limits, transport).map_err(failed)?;
-    tls.into_iter().for_each(|session| conn.set_tls(session));
+    if let Some(session) = tls {
+        conn.set_tls(session);
+    }
     spawn_local(connection::drive(conn.clone(), conns.clone(), service, Start::With(Vec::new()))).detach();
     Ok(conn)
 }

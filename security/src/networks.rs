@@ -46,9 +46,8 @@ impl Networks {
     }
 
     pub fn texts(&self) -> Vec<String> {
-        let text = |net: &IpNet| match net.prefix_len() == net.max_prefix_len() {
-            true => net.addr().to_string(),
-            false => net.to_string(),
+        let text = |net: &IpNet| {
+            if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
         };
         self.0.iter().map(text).collect()
     }

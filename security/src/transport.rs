@@ -148,9 +148,10 @@ impl Transport {
 
     /// Fails if `nodeAddresses` is set and does not contain `peer`.
     pub fn check_address(&self, peer: IpAddr) -> Result<(), NodeError> {
-        match self.config.node_addresses.admits(peer) {
-            true => Ok(()),
-            false => Err(NodeError::UnlistedAddress(peer.to_canonical())),
+        if self.config.node_addresses.admits(peer) {
+            Ok(())
+        } else {
+            Err(NodeError::UnlistedAddress(peer.to_canonical()))
         }
     }
 
@@ -158,10 +159,7 @@ impl Transport {
     pub fn check_node(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), NodeError> {
         self.check_address(peer)?;
         let signed = |user: &Credentials| cmd.ext.get(ACCESS_KEY) == Some(user.name()) && user.signed(cmd);
-        match !self.config.authentication || self.users.iter().any(signed) {
-            true => Ok(()),
-            false => Err(NodeError::NotSigned),
-        }
+        if !self.config.authentication || self.users.iter().any(signed) { Ok(()) } else { Err(NodeError::NotSigned) }
     }
 
     /// Whether any host can act as a cluster node: on the HA port for `Replication`, or towards a NameServer or

@@ -49,7 +49,9 @@ pub async fn flush_queues<I: Io>(
     let due = queues.iter().filter(|queue| queue.dirty() && queue.unflushed() >= entries);
     let flushed = together::all(due.map(|queue| flush_one(queue, &held, files_max))).await;
     let share = RECENT_ENTRIES_MAX / queues.iter().filter(|queue| queue.has_recent()).count().max(1);
-    queues.iter().for_each(|queue| queue.keep_recent(share));
+    for queue in queues {
+        queue.keep_recent(share);
+    }
     flushed
 }
 
@@ -64,10 +66,7 @@ async fn flush_one<I: Io>(queue: &ConsumeQueue<I>, held: &Cell<usize>, files_max
     let before = queue.holds_files();
     let flushed = queue.flush().await;
     if !before && queue.holds_files() {
-        match held.get() < files_max {
-            true => held.set(held.get() + 1),
-            false => queue.close_idle(),
-        }
+        if held.get() < files_max { held.set(held.get() + 1) } else { queue.close_idle() }
     }
     flushed
 }

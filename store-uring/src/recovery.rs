@@ -255,7 +255,9 @@ impl<'a, I: Io> Recovery<'a, I> {
             let kind = (form, self.config.file_bytes_of(form));
             all.extend(queue_scan::scan(&self.io, &self.config.root, kind, trust, &mut notes).await?);
         }
-        notes.into_iter().for_each(|note| self.report.note(note));
+        for note in notes {
+            self.report.note(note);
+        }
         for mut found in all {
             if found.form != self.form_of(&found.topic, found.form == QueueType::Batch) {
                 self.drop_foreign(found).await?;
@@ -350,7 +352,9 @@ impl<'a, I: Io> Recovery<'a, I> {
             return Ok(from);
         }
         let (index, IndexDamage { replay_from, notes }) = Index::open_checked(self.io.clone(), self.config).await?;
-        notes.into_iter().for_each(|note| self.report.note(note));
+        for note in notes {
+            self.report.note(note);
+        }
         self.index = Some(index);
         self.index_from = start.at;
         let replay_from = replay_from.into_iter().chain(self.index_lacks_from).min();

@@ -89,10 +89,8 @@ async fn open_at<I: Io>(
     let lost = |unit: &Unit| unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0;
     // Timer log units before the checkpoint are already in the saved wheel, and need no scan unless their messages were
     // lost. They are in commit log order, so checking the last one is enough.
-    let covered = match wheel.is_missing() {
-        true => None,
-        false => log.found_before(flushed).await?.filter(|(_, unit)| !lost(unit)),
-    };
+    let covered =
+        if wheel.is_missing() { None } else { log.found_before(flushed).await?.filter(|(_, unit)| !lost(unit)) };
     let (mut last, mut walked) = (covered, 0);
     let mut keep = |at: u64, unit: &Unit| {
         walked += 1;

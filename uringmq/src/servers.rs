@@ -64,7 +64,9 @@ fn announce(text: &str) {
 }
 
 pub fn warn_of(warnings: &[String]) {
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
 }
 
 pub fn broker(args: BrokerArgs) -> i32 {

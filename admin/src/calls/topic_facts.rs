@@ -26,7 +26,9 @@ pub(super) fn storage(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     if rows.is_empty() {
         return Err(failures.pop().unwrap_or_else(|| format!("topic {topic} does not exist").into()));
     }
-    failures.into_iter().for_each(|failure| cluster.warn_of_unseen(failure.text));
+    for failure in failures {
+        cluster.warn_of_unseen(failure.text);
+    }
     Ok(rows.into())
 }
 

@@ -51,7 +51,9 @@ pub(super) fn list(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     if brokers.is_empty() {
         return Err(failures.pop().unwrap_or_else(|| format!("no master was found for {name}").into()));
     }
-    failures.into_iter().for_each(|failure| cluster.warn_of_unseen(failure.text));
+    for failure in failures {
+        cluster.warn_of_unseen(failure.text);
+    }
     Ok(json!({
         "cluster": name,
         "brokers": brokers,

@@ -196,7 +196,9 @@ pub(super) type IsRedriven<'a> = &'a dyn Fn(&Message) -> Option<bool>;
 
 fn to_json(message: &Message, filter: &Filter, is_redriven: IsRedriven<'_>) -> Value {
     let mut view = json!(message.view_in(filter.charset, usize::MAX));
-    is_redriven(message).into_iter().for_each(|redriven| view["redriven"] = redriven.into());
+    if let Some(redriven) = is_redriven(message) {
+        view["redriven"] = redriven.into();
+    }
     view
 }
 

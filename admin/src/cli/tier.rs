@@ -136,7 +136,9 @@ fn tiered(cluster: &Cluster, name: Option<&str>) -> Result<Vec<(Broker, TierStat
     if all.is_empty() {
         return Err(failure.map_or(Error::NoTier, Error::Request));
     }
-    failure.into_iter().for_each(|failure| cluster.warn(failure.text));
+    if let Some(failure) = failure {
+        cluster.warn(failure.text);
+    }
     Ok(all)
 }
 

@@ -92,7 +92,9 @@ pub(super) fn export(
     let mut each_line = |write: &mut dyn FnMut(&[u8]) -> Result<()>, shows_progress: bool| {
         let (bar, mut count) = (shows_progress.then(|| progress::bar("exporting", scan.left())), 0u64);
         while let Some(message) = scan.next()? {
-            bar.iter().for_each(|bar| bar.set_position(scan.scanned));
+            if let Some(bar) = &bar {
+                bar.set_position(scan.scanned);
+            }
             if is_wanted(&message) {
                 write(message.to_line().as_bytes())?;
                 count += 1;

@@ -37,9 +37,9 @@ mod tests {
     #[test]
     fn ranges_that_touch_or_overlap_become_one() {
         let mut offsets = Ranges::default();
-        [(10, 12), (0, 2), (20, 21), (2, 3), (11, 15), (5, 10)]
-            .into_iter()
-            .for_each(|(from, to)| offsets.add(from, to));
+        for (from, to) in [(10, 12), (0, 2), (20, 21), (2, 3), (11, 15), (5, 10)] {
+            offsets.add(from, to);
+        }
         assert_eq!(offsets.0, BTreeMap::from([(0, 3), (5, 15), (20, 21)]));
         assert_eq!([2, 3, 14, 15].map(|offset| offsets.contains(offset)), [true, false, true, false]);
         assert_eq!([0, 6, 21].map(|first| offsets.count_from(first)), [14, 10, 0]);

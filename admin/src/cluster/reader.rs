@@ -69,12 +69,13 @@ impl<'a> Reader<'a> {
             queue_id: queue,
             set_zero_if_not_found: Some(false),
         };
-        let committed = match self.resumes {
-            true => unless(
+        let committed = if self.resumes {
+            unless(
                 response::QUERY_NOT_FOUND,
                 self.cluster.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b""),
-            )?,
-            false => None,
+            )?
+        } else {
+            None
         };
         let next = match (committed, start) {
             (Some(answer), _) => number(&answer, "offset")?,

@@ -73,7 +73,9 @@ impl Cluster {
     pub(crate) fn reports_of(&self, topic: Option<&str>) -> Outcome<(Scope, Vec<Report>)> {
         let scope = topic.map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
         let (reports, conflicts) = self.reports_with_conflicts(&scope)?;
-        conflicts.iter().for_each(|conflict| self.warn(format!("group {}: {}", conflict.group, conflict.text)));
+        for conflict in &conflicts {
+            self.warn(format!("group {}: {}", conflict.group, conflict.text));
+        }
         match topic.filter(|_| reports.iter().all(|report| report.topics.is_empty())) {
             Some(topic) => Err(format!("topic {topic} does not exist").into()),
             None => Ok((scope, reports)),
@@ -103,7 +105,9 @@ impl Cluster {
         if let Some(failure) = failures.pop_if(|_| reports.is_empty()) {
             return Err(failure);
         }
-        failures.into_iter().for_each(|failure| self.warn_of_unseen(failure.text));
+        for failure in failures {
+            self.warn_of_unseen(failure.text);
+        }
         if is_restricted {
             if *scope == Scope::All && reports.iter().all(|it| it.topics.is_empty() && it.groups.is_empty()) {
                 let text = "this user has no permission to see any topic or group; it needs Sub or Get on one";

@@ -145,7 +145,9 @@ impl Cluster {
         }
         if !is_dry_run {
             let deadline = Instant::now() + TAKE_MAX;
-            holders.iter().for_each(|(broker, _)| self.await_members(broker, header.group, deadline));
+            for (broker, _) in holders {
+                self.await_members(broker, header.group, deadline);
+            }
         }
         Ok(Reset { queues: rows, effect })
     }
@@ -202,7 +204,9 @@ impl Cluster {
             };
             untaken.retain(|conflict| conflict.kind == Kind::UntakenReset);
             if untaken.is_empty() || Instant::now() >= deadline {
-                untaken.iter().for_each(|it| self.warn(format!("{} {}", it.text, findings::remedy(it.kind))));
+                for it in &untaken {
+                    self.warn(format!("{} {}", it.text, findings::remedy(it.kind)));
+                }
                 return;
             }
             std::thread::sleep(TAKE_POLL);

@@ -79,7 +79,9 @@ pub(crate) struct TopicLoad {
 
 pub(crate) fn topics(reports: &[Report]) -> Vec<TopicRow> {
     let mut readers: BTreeMap<&str, Subscription> = BTreeMap::new();
-    merged_subscriptions(reports).iter().for_each(|((_, topic), row)| absorb(readers.entry(topic).or_default(), row));
+    for ((_, topic), row) in &merged_subscriptions(reports) {
+        absorb(readers.entry(topic).or_default(), row);
+    }
     let row = |(name, topic): (&str, Topic)| {
         let read = readers.remove(name).unwrap_or_default();
         let load = TopicLoad {
@@ -114,7 +116,9 @@ pub(crate) struct GroupRow {
 
 pub(crate) fn groups(reports: &[Report]) -> Vec<GroupRow> {
     let (mut sums, topics) = (BTreeMap::<&str, Subscription>::new(), merged_topics(reports));
-    merged_subscriptions(reports).iter().for_each(|((group, _), row)| absorb(sums.entry(group).or_default(), row));
+    for ((group, _), row) in &merged_subscriptions(reports) {
+        absorb(sums.entry(group).or_default(), row);
+    }
     let row = |(name, group): (&str, &Group)| {
         let sum = sums.remove(name).unwrap_or_default();
         GroupRow {

@@ -126,7 +126,9 @@ fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_,
         Ok(())
     })?;
     printer.damaged += damaged.len() as u64;
-    damaged.iter().for_each(|path| eprintln!("uringmq store: {} does not match its checksums", path.display()));
+    for path in &damaged {
+        eprintln!("uringmq store: {} does not match its checksums", path.display());
+    }
     Ok(())
 }
 
@@ -173,9 +175,10 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
             all.join(", ")
         )));
     }
-    let store = match dledger.is_empty() {
-        true => args.place.lock_to_read(read_config)?,
-        false => args.place.lock_any_to_read(read_config)?,
+    let store = if dledger.is_empty() {
+        args.place.lock_to_read(read_config)?
+    } else {
+        args.place.lock_any_to_read(read_config)?
     };
     // If the path is a replica's directory, the lock file is in the enclosing store.
     let _store_lock = match dledger.first().and_then(|dir| dir.parent()?.parent()) {

@@ -212,10 +212,12 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueTyp
     if let (Some(file), Ok(text)) = (&mut file, fs::read(&path)) {
         journal::apply(&text, file).map_err(|why| ToolError::Unusable(format!("{}: {why}", path.display())))?;
     }
-    let form = |topic: &TopicConfig| match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH)
-    {
-        true => QueueType::Batch,
-        false => QueueType::Plain,
+    let form = |topic: &TopicConfig| {
+        if topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
+            QueueType::Batch
+        } else {
+            QueueType::Plain
+        }
     };
     Ok(file.map(|file| file.topic_config_table.iter().map(|(name, topic)| (name.clone(), form(topic))).collect()))
 }

@@ -187,9 +187,10 @@ impl StoreLocation {
         for warning in known_dirs::verify_blocking(&self.root, &dirs)? {
             eprintln!("uringmq store: {warning}");
         }
-        match dirs.all().iter().any(|dir| dir.is_dir()) {
-            true => Ok(()),
-            false => Err(ToolError::Unusable(format!("{root}: no store found: directory {dirs} is missing"))),
+        if dirs.all().iter().any(|dir| dir.is_dir()) {
+            Ok(())
+        } else {
+            Err(ToolError::Unusable(format!("{root}: no store found: directory {dirs} is missing")))
         }
     }
 

@@ -49,12 +49,13 @@ impl Report {
 
     /// Records a fault. If it is `repairable` without loss by the next broker startup, it is only a remark.
     pub(crate) fn found(&mut self, repairable: bool, fault: Fault) {
-        match repairable {
-            true => self.remark(format!(
+        if repairable {
+            self.remark(format!(
                 "{} byte {}: {}; the next broker start will repair this",
                 fault.file, fault.at, fault.what
-            )),
-            false => self.fault(fault),
+            ));
+        } else {
+            self.fault(fault);
         }
     }
 

@@ -403,7 +403,9 @@ async fn verify_offsets(
     let wrong = faults.len() as u64;
     let mut ledger = ledger.borrow_mut();
     ledger.totals.offsets_wrong += wrong;
-    faults.into_iter().for_each(|fault| ledger.fault(fault));
+    for fault in faults {
+        ledger.fault(fault);
+    }
     Ok(wrong)
 }
 

@@ -114,9 +114,8 @@ fn rounds(
         for Running { target, server, .. } in running {
             if suite.measured.is_due(&loads::timed_rows(load), target.side.name(), attempt) {
                 eprintln!("{load}, {}: {}", target.args.round_name(attempt), target.side.name());
-                suite.with(target, &[], |bench| match server.has_ended() {
-                    true => Err(server.failure("exited")),
-                    false => round(bench, server.pid()),
+                suite.with(target, &[], |bench| {
+                    if server.has_ended() { Err(server.failure("exited")) } else { round(bench, server.pid()) }
                 });
             }
         }

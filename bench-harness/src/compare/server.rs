@@ -17,9 +17,10 @@ const START_MAX: Duration = Duration::from_secs(600); // The Apache broker start
 
 /// Removes a directory, if it exists.
 pub(super) fn remove(dir: &Path) -> Result<(), BenchError> {
-    match dir.exists() {
-        true => std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display()))),
-        false => Ok(()),
+    if dir.exists() {
+        std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))
+    } else {
+        Ok(())
     }
 }
 
@@ -59,9 +60,12 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
         }
         Ok(None)
     })?;
-    let what = || match server.has_ended() {
-        true => "exited before responding".to_owned(),
-        false => format!("did not respond within {} s", START_MAX.as_secs()),
+    let what = || {
+        if server.has_ended() {
+            "exited before responding".to_owned()
+        } else {
+            format!("did not respond within {} s", START_MAX.as_secs())
+        }
     };
     outcome.ok_or_else(|| server.failure(&what()))
 }

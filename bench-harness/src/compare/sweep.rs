@@ -151,9 +151,10 @@ pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
         let page = page(&args, &points);
         std::fs::write(path, page).map_err(BenchError::io(format!("writing {}", path.display())))?;
     }
-    match args.json {
-        true => points.iter().for_each(print_json),
-        false => print!("{}", table(&args, &points)),
+    if args.json {
+        points.iter().for_each(print_json);
+    } else {
+        print!("{}", table(&args, &points));
     }
     Ok(())
 }

@@ -241,10 +241,8 @@ fn ratio(metric: Metric, theirs: f64, mine: f64) -> String {
 }
 
 fn reached(metric: Metric, mine: f64, wanted: f64) -> String {
-    match if metric.more_is_better() { mine >= wanted } else { mine <= wanted } {
-        true => "yes".to_owned(),
-        false => format!("no: {} {}", number(wanted), metric.unit()),
-    }
+    let is_met = if metric.more_is_better() { mine >= wanted } else { mine <= wanted };
+    if is_met { "yes".to_owned() } else { format!("no: {} {}", number(wanted), metric.unit()) }
 }
 
 /// Formats a number, with fewer decimals the larger it is.
@@ -359,7 +357,9 @@ mod tests {
         let mut measured = Measured::new(args("").rounds());
         let row = loads::DRAIN;
         for (side, values) in [("apache", [100.0, 300.0, 200.0]), ("uringmq", [400.0, 800.0, 500.0])] {
-            values.into_iter().for_each(|value| measured.record(row, side, value, Some(Noise::of_steal(0.0))));
+            for value in values {
+                measured.record(row, side, value, Some(Noise::of_steal(0.0)));
+            }
         }
         assert_eq!(measured.values(row, "uringmq").unwrap(), [400.0, 500.0, 800.0]);
         assert!(measured.values(row, "null").is_none());

@@ -57,19 +57,20 @@ impl Session {
     pub(super) async fn open(address: SocketAddr, topic: &str, is_consumer: bool) -> Result<Self, BenchError> {
         let (client, group) = (dial(address).await?, Resource::named(GROUP).filter(|_| is_consumer));
         let entry = SubscriptionEntry { topic: Resource::named(topic), expression: everything() };
-        let (kind, pub_sub) = match is_consumer {
-            true => (
+        let (kind, pub_sub) = if is_consumer {
+            (
                 ClientType::PushConsumer,
                 PubSub::Subscription(Subscription {
                     group: group.clone(),
                     subscriptions: vec![entry],
                     ..Default::default()
                 }),
-            ),
-            false => (
+            )
+        } else {
+            (
                 ClientType::Producer,
                 PubSub::Publishing(Publishing { topics: Vec::from_iter(entry.topic), ..Default::default() }),
-            ),
+            )
         };
         let settings = Settings { client_type: Some(kind.into()), pub_sub: Some(pub_sub), ..Settings::default() };
         let mut untimed = client.clone();

@@ -168,10 +168,7 @@ impl Caller {
     /// Sends one message. Returns its queue offset, or `None` if the response code is not `SUCCESS`.
     pub(crate) async fn send_for_offset(&self, message: &Outgoing<'_>) -> Result<Option<i64>, BenchError> {
         let answer = self.send(message).await?;
-        match answer.code == response::SUCCESS {
-            true => number("sending", &answer, "queueOffset").map(Some),
-            false => Ok(None),
-        }
+        if answer.code == response::SUCCESS { number("sending", &answer, "queueOffset").map(Some) } else { Ok(None) }
     }
 
     pub(crate) async fn min_offset(&self, topic: &str, queue: u32) -> Result<i64, BenchError> {

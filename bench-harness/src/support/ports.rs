@@ -2,8 +2,8 @@
 //!
 //! Probing a port is not enough: it looks free until its server starts, and again whenever a test kills that server. So
 //! a process first claims a range of [`RANGE_PORTS`] ports by binding the first one for UDP, and hands out each port of
-//! its ranges once. The kernel releases the claim when the process exits. `interop/target.sh` and
-//! `interop/stores/Stores.java` claim ranges in the same way.
+//! its ranges once. The kernel releases the claim when the process exits. `scripts/ports.py` claims ranges in the same
+//! way.
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Mutex;

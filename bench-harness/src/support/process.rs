@@ -135,9 +135,10 @@ impl Server {
         }
         let status = self.child.wait().map_err(BenchError::io("reading the server's exit status"))?;
         // A server that is still starting has no signal handler yet.
-        match status.success() || status.signal() == Some(libc::SIGTERM) {
-            true => Ok(()),
-            false => Err(self.failure(&format!("failed during its shutdown ({status})"))),
+        if status.success() || status.signal() == Some(libc::SIGTERM) {
+            Ok(())
+        } else {
+            Err(self.failure(&format!("failed during its shutdown ({status})")))
         }
     }
 

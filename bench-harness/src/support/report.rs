@@ -261,7 +261,9 @@ impl Report {
         if stages.is_empty() {
             println!("  this broker does not report stage latencies");
         }
-        stages.iter().for_each(|(name, summary)| println!("  {name:<9} {summary}"));
+        for (name, summary) in stages {
+            println!("  {name:<9} {summary}");
+        }
     }
 
     /// Prints the median and spread if there was more than one round, and finishes the latency log.

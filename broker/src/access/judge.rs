@@ -145,9 +145,10 @@ impl Judge<'_> {
 
     /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
     pub fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
-        match is_internal_topic(topic) {
-            true => self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics."),
-            false => self.topic_of(group, topic, actions),
+        if is_internal_topic(topic) {
+            self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics.")
+        } else {
+            self.topic_of(group, topic, actions)
         }
     }
 

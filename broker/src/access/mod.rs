@@ -117,9 +117,10 @@ impl Access {
     }
 
     fn refusal(&self, why: String) -> BrokerError {
-        match self.keeper.is_plain() {
-            true => BrokerError::refused(response::SYSTEM_ERROR, format!("{PLAIN_PREFIX}{why}")),
-            false => BrokerError::refused(response::NO_PERMISSION, why),
+        if self.keeper.is_plain() {
+            BrokerError::refused(response::SYSTEM_ERROR, format!("{PLAIN_PREFIX}{why}"))
+        } else {
+            BrokerError::refused(response::NO_PERMISSION, why)
         }
     }
 

@@ -60,9 +60,10 @@ pub struct HostPort {
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -184,10 +185,7 @@ impl ConfigValue for DelayLevels {
             count.parse::<u32>().map(|count| u64::from(count) * unit_ms).map_err(|_| bad())
         };
         let ms = text.split_ascii_whitespace().map(level).collect::<Result<Vec<_>, _>>()?;
-        match ms.is_empty() {
-            true => Err("has no level".to_owned()),
-            false => Ok(DelayLevels { ms, text: text.to_owned() }),
-        }
+        if ms.is_empty() { Err("has no level".to_owned()) } else { Ok(DelayLevels { ms, text: text.to_owned() }) }
     }
     fn show(&self) -> String {
         self.text.clone()

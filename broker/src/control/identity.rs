@@ -105,9 +105,10 @@ impl OwnGroup {
 
     pub fn check(&self, theirs: &GroupIdentity) -> Result<(), IdentifyError> {
         let own = GroupIdentity { id: self.ids.known(), ..self.identity() };
-        match own.has_names_of(theirs) && !own.contradicts(theirs.id) {
-            true => Ok(()),
-            false => Err(IdentifyError::Foreign { theirs: theirs.to_string(), own: own.to_string() }),
+        if own.has_names_of(theirs) && !own.contradicts(theirs.id) {
+            Ok(())
+        } else {
+            Err(IdentifyError::Foreign { theirs: theirs.to_string(), own: own.to_string() })
         }
     }
 

@@ -145,7 +145,9 @@ pub(crate) async fn purge(
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
     control.log_queue.push(StateEvent::TopicsDeleted(topics.to_vec(), begins));
     // Log each topic's current state after the deletion, because a heartbeat may already have recreated a retry topic.
-    topics.iter().for_each(|name| control.topics.borrow_mut().unlogged.add(|| name.clone()));
+    for name in topics {
+        control.topics.borrow_mut().unlogged.add(|| name.clone());
+    }
     control.log_queue.flush().await;
 }
 
@@ -164,7 +166,9 @@ async fn end_generations(
         return;
     }
     let end = move |table: &mut Generations| {
-        ended.into_iter().for_each(|(topic, next)| table.end_topic(topic, next));
+        for (topic, next) in ended {
+            table.end_topic(topic, next);
+        }
         also(table);
     };
     generations::change(shard, end).await;

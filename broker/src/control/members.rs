@@ -179,7 +179,9 @@ pub fn members_left(shard: &Shard, left: &[Left], asked: bool) {
     }
     let names = Vec::from_iter(BTreeSet::from_iter(left.iter().map(|left| left.group.clone())));
     control.publish_groups(shard, &names);
-    names.iter().for_each(|name| notify_members(shard, name, asked));
+    for name in &names {
+        notify_members(shard, name, asked);
+    }
 }
 
 /// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
@@ -229,9 +231,10 @@ fn scan(shard: &Rc<Shard>, now_ms: i64) {
                 conn.close("client heartbeat timed out");
             }
         };
-        match conn.shard == shard.id {
-            true => close(shard.clone()),
-            false => shard.mesh.push(conn.shard, Msg::Run(Box::new(close))),
+        if conn.shard == shard.id {
+            close(shard.clone());
+        } else {
+            shard.mesh.push(conn.shard, Msg::Run(Box::new(close)));
         }
     }
 }

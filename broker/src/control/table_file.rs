@@ -65,9 +65,10 @@ async fn load_or<T, E: Display>(
 ) -> Result<Option<T>, StoreError> {
     let path = path(&config.store_root, file);
     let parse = |text: &[u8]| parse(text).map_err(|error| error.to_string());
-    match stamps::is_editable(file) {
-        true => json_table::load_or(io, &path, broken, parse).await,
-        false => json_table::load_private(io, &path, broken, parse).await,
+    if stamps::is_editable(file) {
+        json_table::load_or(io, &path, broken, parse).await
+    } else {
+        json_table::load_private(io, &path, broken, parse).await
     }
 }
 

@@ -282,10 +282,7 @@ pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'
         return Err("record belongs to a different topic");
     }
     let name = message::property(record.properties, prop::REAL_TOPIC).ok_or("REAL_TOPIC is missing")?;
-    match names::is_send_forbidden(name) {
-        true => Err("REAL_TOPIC does not accept messages"),
-        false => Ok(name),
-    }
+    if names::is_send_forbidden(name) { Err("REAL_TOPIC does not accept messages") } else { Ok(name) }
 }
 
 /// Submits one message to the writer immediately, and waits until it is stored.

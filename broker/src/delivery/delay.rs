@@ -210,9 +210,10 @@ pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Resul
         // On a slave, the offset is not raised to `min`: the master may still have undelivered entries from before the
         // start of the slave's queue. The offset is capped at `max`, because it would otherwise skip the entries that
         // are appended after a log truncation.
-        let offset = match shard.is_slave() {
-            true => found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max),
-            false => clamp(found, min, max),
+        let offset = if shard.is_slave() {
+            found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max)
+        } else {
+            clamp(found, min, max)
         };
         if let Some(found) = found
             && i64::try_from(offset) != Ok(found)
@@ -417,9 +418,10 @@ impl Level {
             batch.iter().map(|entry| Delivered::of(&self.shard).was_finished(entry.phy)).collect();
         let mut retry_ms = *RETRY_MS.start();
         loop {
-            let failed = match self.shard.is_slave() {
-                true => self.try_escape(batch, &mut done).await,
-                false => self.try_deliver(first, batch, &mut done).await,
+            let failed = if self.shard.is_slave() {
+                self.try_escape(batch, &mut done).await
+            } else {
+                self.try_deliver(first, batch, &mut done).await
             };
             let finished = done.iter().take_while(|done| **done).count() as u64;
             if first + finished > self.shard.get::<Delay>().offset(self.number) {
@@ -629,7 +631,9 @@ mod tests {
     fn records_without_a_valid_destination_are_undeliverable() {
         let text = |pairs: &[(&str, &str)]| {
             let mut text = String::new();
-            pairs.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
+            for (name, value) in pairs {
+                message::push_property(&mut text, name, value);
+            }
             text
         };
         let schedule = names::SCHEDULE_TOPIC;

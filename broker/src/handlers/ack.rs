@@ -151,9 +151,10 @@ impl AckTarget {
             return Err(BrokerError::refused(code::NO_MESSAGE, remark));
         }
         let handle = self.handle.map_err(bad_handle)?;
-        match self.is_strict && handle.is_expired(owner, offset) {
-            true => Err(BrokerError::refused(code::NO_MESSAGE, "receipt handle is expired")),
-            false => Ok(handle),
+        if self.is_strict && handle.is_expired(owner, offset) {
+            Err(BrokerError::refused(code::NO_MESSAGE, "receipt handle is expired"))
+        } else {
+            Ok(handle)
         }
     }
 }

@@ -28,9 +28,10 @@ pub fn body<T: DeserializeOwned>(req: &Request<'_>) -> Result<T, BrokerError> {
 
 /// Fails if `text`, the value of the JSON body field `member`, is blank.
 pub fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
-    match text.trim().is_empty() {
-        true => Err(BrokerError::refused(code::SYSTEM_ERROR, format!("the request body's {member} is blank"))),
-        false => Ok(()),
+    if text.trim().is_empty() {
+        Err(BrokerError::refused(code::SYSTEM_ERROR, format!("the request body's {member} is blank")))
+    } else {
+        Ok(())
     }
 }
 
@@ -191,9 +192,10 @@ pub fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answe
         let remark = format!("The broker does not support consumer to filter message by {kind}");
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
     }
-    let compiled = match kind == EXPRESSION_SQL92 {
-        true => shard.filters.get(&sub.sub_string).map_err(|e| e.to_string()),
-        false => Err(format!("the expression type {kind} is unknown")),
+    let compiled = if kind == EXPRESSION_SQL92 {
+        shard.filters.get(&sub.sub_string).map_err(|e| e.to_string())
+    } else {
+        Err(format!("the expression type {kind} is unknown"))
     };
     compiled.map_err(|remark| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, remark))?;
     Ok(Response::ok().into())

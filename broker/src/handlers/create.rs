@@ -63,11 +63,10 @@ pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
         request::CONSUMER_SEND_MSG_BACK => {
             let h = ConsumerSendMsgBack::decode(req.cmd)?;
             let config = group(shard, h.group)?;
-            match config.retry_queue_nums > 0 {
-                true => {
-                    topic_for_retries(shard, req, &names::retry_topic(h.group), config.retry_queue_nums, h.unit_mode)
-                }
-                false => Ok(Answer::Retry),
+            if config.retry_queue_nums > 0 {
+                topic_for_retries(shard, req, &names::retry_topic(h.group), config.retry_queue_nums, h.unit_mode)
+            } else {
+                Ok(Answer::Retry)
             }
         }
         _ => {

@@ -59,9 +59,10 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
     let (mut to_delete, mut shared) = (vec![Arc::<str>::from(name)], Vec::new());
     for group in consumers.iter().filter(|_| shard.config().clear_retry_topic_with_topic) {
         for retry in pop_retry_topics(shard, name, group) {
-            match is_shared(shard, &retry.name, group) {
-                true => shared.push((retry, group)),
-                false => to_delete.push(retry.name.clone()),
+            if is_shared(shard, &retry.name, group) {
+                shared.push((retry, group));
+            } else {
+                to_delete.push(retry.name.clone());
             }
         }
     }
@@ -155,9 +156,15 @@ async fn remove_topics(
         let change = control.topics_deleted(shard);
         let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
         let remember = move |table: &mut Generations| {
-            former_consumers.into_iter().for_each(|(topic, group)| table.add_former_consumer(topic, group));
-            opted_out.into_iter().for_each(|name| table.keep_opt_out(name));
-            remains.into_iter().for_each(|remains| table.add_remains(remains));
+            for (topic, group) in former_consumers {
+                table.add_former_consumer(topic, group);
+            }
+            for name in opted_out {
+                table.keep_opt_out(name);
+            }
+            for remains in remains {
+                table.add_remains(remains);
+            }
         };
         let purged = making::purge(shard, deleting, &gone, Some(change), |_| None, remember).await;
         remains::remove_final(shard).await;
@@ -209,7 +216,9 @@ async fn skip(
     let (name, next_ms) = (group.clone(), generations::next(shard).ms);
     let before_ms = if time_ms < 0 { next_ms } else { shard.clock.steady_of_date(time_ms).min(next_ms) };
     let void = move |table: &mut Generations| {
-        voided.iter().for_each(|topic| table.record_skip(topic.name.clone(), name.clone(), before_ms));
+        for topic in &voided {
+            table.record_skip(topic.name.clone(), name.clone(), before_ms);
+        }
     };
     generations::change(shard, void).await;
     for retry in retries {
@@ -247,7 +256,9 @@ pub(super) async fn settle_reset(
     topics.retain(|topic| generations::is_tracked(topic));
     let before_ms = generations::next(shard).ms;
     let record = move |table: &mut Generations| {
-        topics.into_iter().for_each(|topic| table.record_move(topic, group.clone(), before_ms));
+        for topic in topics {
+            table.record_move(topic, group.clone(), before_ms);
+        }
     };
     generations::change(shard, record).await;
     Ok(persist::save_offsets(shard).await?)

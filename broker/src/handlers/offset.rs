@@ -178,9 +178,10 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
     let topics = shard.topics.borrow();
     let count =
         topics.by_id(key.topic).map_or(0, |topic| topic.config.read_queue_nums.max(topic.config.write_queue_nums));
-    match i64::from(key.queue) < count.into() || bounds(shard, key).1 > 0 {
-        true => Ok(()),
-        false => ranges::check("queueId", key.queue, 0..=i64::from(count) - 1),
+    if i64::from(key.queue) < count.into() || bounds(shard, key).1 > 0 {
+        Ok(())
+    } else {
+        ranges::check("queueId", key.queue, 0..=i64::from(count) - 1)
     }
 }
 

@@ -254,10 +254,10 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
         let response = match park::available(&shard, &job).await {
             Some(false) if job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
-                match park::enter(&shard, Rc::new(Waiter::Notify(job))) {
-                    true => return,
-                    false => return shard.respond(origin, notified(false, true)),
+                if !park::enter(&shard, Rc::new(Waiter::Notify(job))) {
+                    shard.respond(origin, notified(false, true));
                 }
+                return;
             }
             found => notified(found == Some(true), false),
         };

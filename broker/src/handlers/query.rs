@@ -48,9 +48,10 @@ pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
     // recognized by a recent protocol version without the `topic` field, which recent clients send.
     let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
-    let found = match is_replica && h.offset >= shard.marks.min().0 as i64 {
-        true => read_for(shard, &req.sender(), h.offset).await?,
-        false => look_up(shard, &req.sender(), h.offset).await?,
+    let found = if is_replica && h.offset >= shard.marks.min().0 as i64 {
+        read_for(shard, &req.sender(), h.offset).await?
+    } else {
+        look_up(shard, &req.sender(), h.offset).await?
     };
     match found {
         Some(bytes) => {
@@ -173,12 +174,11 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     add_tiered(shard, &h, kind, (begins, most), &mut found).await?;
     let body = found.concat();
     // As in the Apache broker, an empty result reports 0 for the index's last update.
-    let (answer, last_ms, last_phy) = match body.is_empty() {
-        true => {
-            let remark = "can not find message, maybe time range not correct";
-            (Response::err(code::QUERY_NOT_FOUND, remark), 0, PhyOffset(0))
-        }
-        false => (Response::ok().body(body), last_ms, last_phy),
+    let (answer, last_ms, last_phy) = if body.is_empty() {
+        let remark = "can not find message, maybe time range not correct";
+        (Response::err(code::QUERY_NOT_FOUND, remark), 0, PhyOffset(0))
+    } else {
+        (Response::ok().body(body), last_ms, last_phy)
     };
     Ok(answer.with("indexLastUpdateTimestamp", last_ms).with("indexLastUpdatePhyoffset", last_phy.0))
 }

@@ -60,7 +60,9 @@ pub(super) async fn remove_final(shard: &Rc<Shard>) {
     }
     let log_end = generations::next(shard).phy;
     let edit = move |table: &mut Generations| {
-        over.iter().for_each(|(name, at)| table.remove_remains(name, *at, log_end));
+        for (name, at) in &over {
+            table.remove_remains(name, *at, log_end);
+        }
     };
     generations::change(shard, edit).await;
 }

@@ -37,9 +37,10 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     let h = ConsumerSendMsgBack::decode(req.cmd)?;
     let group = shard.groups.borrow().get(h.group).cloned();
     let Some(group) = group else {
-        return match req.retried {
-            true => Err(BrokerError::NoGroup(h.group.to_owned())),
-            false => create::ask_control(shard, req),
+        return if req.retried {
+            Err(BrokerError::NoGroup(h.group.to_owned()))
+        } else {
+            create::ask_control(shard, req)
         };
     };
     let config = shard.config();
@@ -52,9 +53,10 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     }
     let name = names::retry_topic(h.group);
     let Some(topic) = shard.topic(&name) else {
-        return match req.retried {
-            true => Err(BrokerError::refused(code::SYSTEM_ERROR, format!("topic[{name}] not exist"))),
-            false => create::ask_control(shard, req),
+        return if req.retried {
+            Err(BrokerError::refused(code::SYSTEM_ERROR, format!("topic[{name}] not exist")))
+        } else {
+            create::ask_control(shard, req)
         };
     };
     if topic.config.perm & perm::WRITE == 0 {

@@ -104,9 +104,10 @@ async fn store_deletion(
     let config = shard.config();
     let now_ms = now.wall_ms;
     // With authorization on, always include the topic: a bare key could recall a message of any topic.
-    let delete_key = match config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
-        true => format!("{}+{}", recall.topic, recall.uniq_key),
-        false => recall.uniq_key.clone(),
+    let delete_key = if config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
+        format!("{}+{}", recall.topic, recall.uniq_key)
+    } else {
+        recall.uniq_key.clone()
     };
     let mut text = String::new();
     for (name, value) in [

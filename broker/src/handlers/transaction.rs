@@ -278,7 +278,9 @@ mod tests {
 
     fn outcome(properties: &[(&str, &str)], group: &str, named: HalfMessageRef, now_ms: i64) -> (i32, String) {
         let mut text = String::new();
-        properties.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
+        for (name, value) in properties {
+            message::push_property(&mut text, name, value);
+        }
         let mut bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
         record::patch(&mut bytes, 5, 700, 1);
         let half = transaction::half_in(&bytes).expect("a half");

@@ -191,9 +191,10 @@ impl LiteRules {
 
 /// Returns the topic's consume queue format, from its `queue.type` attribute.
 pub fn form_of(topic: &TopicConfig) -> QueueType {
-    match topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
-        true => QueueType::Batch,
-        false => QueueType::Plain,
+    if topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
+        QueueType::Batch
+    } else {
+        QueueType::Plain
     }
 }
 

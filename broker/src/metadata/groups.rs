@@ -316,7 +316,9 @@ impl Groups {
         if differs {
             self.delete(name, now_ms);
             self.configs.extend(config.map(|config| (name.clone(), config)));
-            unreadable.iter().for_each(|topic| _ = self.set_readable(name, topic, false, now_ms));
+            for topic in unreadable {
+                _ = self.set_readable(name, topic, false, now_ms);
+            }
             self.changed(name, now_ms);
         }
         self.unlogged.remove(name);

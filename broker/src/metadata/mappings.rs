@@ -258,9 +258,10 @@ fn check_queue(queue: i32, items: &[LogicQueueMappingItem], total: i32) -> Resul
         return Err(MappingError::Generation);
     }
     let most = |item: &LogicQueueMappingItem| item.end().unwrap_or(item.logic_offset).max(item.logic_offset);
-    match items.windows(2).all(|pair| most(&pair[0]) < most(&pair[1]) && pair[0].end().is_some()) {
-        true => Ok(()),
-        false => Err(MappingError::Offsets { queue }),
+    if items.windows(2).all(|pair| most(&pair[0]) < most(&pair[1]) && pair[0].end().is_some()) {
+        Ok(())
+    } else {
+        Err(MappingError::Offsets { queue })
     }
 }
 

@@ -120,15 +120,16 @@ pub(crate) fn normal_form(filter: &Subscription) -> String {
 /// does not compile. Retry topics get no tag filter, which could drop messages that the group has already accepted from
 /// their original topic.
 pub(super) fn filter_of(data: &SubscriptionData, old: Option<Sql>) -> Subscription {
-    let sql = match data.expression_type == EXPRESSION_SQL92 {
-        true => match Expression::parse(&data.sub_string) {
+    let sql = if data.expression_type == EXPRESSION_SQL92 {
+        match Expression::parse(&data.sub_string) {
             Ok(expression) => Some(Sql { expression: Arc::new(expression), version: data.sub_version }),
             Err(e) => {
                 warn!(topic = data.topic, expression = data.sub_string, error = %e, "failed to compile subscription expression");
                 old
             }
-        },
-        false => None,
+        }
+    } else {
+        None
     };
     let tag = data.is_tag();
     let everything = !tag

@@ -156,7 +156,9 @@ impl Topics {
             topics.insert(config);
             made = true;
         }
-        stored.into_values().for_each(|config| topics.insert(config));
+        for config in stored.into_values() {
+            topics.insert(config);
+        }
         match version {
             Some(version) if made => topics.version = version.next(version.state_version, now_ms),
             Some(version) => topics.version = version,
@@ -400,12 +402,17 @@ impl Topics {
     /// Removes the named topics and returns them. Unknown names are skipped, and the ids are never reused.
     pub fn delete<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
         let light = self.light;
-        let take = |name: &str| match light && names::is_light_queue(name) {
-            true => self.unlisted.remove(name),
-            false => self.listed.remove(name).or_else(|| self.unlisted.remove(name)),
+        let take = |name: &str| {
+            if light && names::is_light_queue(name) {
+                self.unlisted.remove(name)
+            } else {
+                self.listed.remove(name).or_else(|| self.unlisted.remove(name))
+            }
         };
         let gone: Vec<Arc<Topic>> = names.into_iter().filter_map(take).collect();
-        gone.iter().for_each(|topic| self.set(topic.id, None));
+        for topic in &gone {
+            self.set(topic.id, None);
+        }
         let listed = gone.iter().filter(|topic| !(light && names::is_light_queue(&topic.name)));
         self.unsaved.extend(listed.map(|topic| topic.name.clone()));
         // Light queues are not saved or registered, so deleting them leaves the data version unchanged.
@@ -439,7 +446,9 @@ impl Topics {
             .into_iter()
             .partition(|(name, _)| names::is_light_queue(name) || &**name == names::STATE_LOG_TOPIC);
         self.unlisted = kept;
-        gone.values().for_each(|topic| self.set(topic.id, None));
+        for topic in gone.values() {
+            self.set(topic.id, None);
+        }
         gone.into_keys().collect()
     }
 

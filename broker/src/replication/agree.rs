@@ -119,9 +119,10 @@ impl<'a> MasterLogClient<'a> {
 }
 
 async fn connect(shard: &Shard, conns: &Rc<Conns>, to: &Master, checks_group: bool) -> Result<Rc<Conn>, SyncError> {
-    match checks_group {
-        true => calls::connect(shard, conns, &to.broker).await,
-        false => calls::connect_unchecked(shard, conns, &to.broker, Rc::new(NoService)).await,
+    if checks_group {
+        calls::connect(shard, conns, &to.broker).await
+    } else {
+        calls::connect_unchecked(shard, conns, &to.broker, Rc::new(NoService)).await
     }
 }
 

@@ -53,14 +53,13 @@ impl Backlog {
         let next = PhyOffset(at.0 + stretch.bytes().len() as u64);
         // Do not read ahead near the end of the log: the tail cache may have those bytes when they are needed.
         if next.0 + READ_BYTES as u64 <= written.0 {
-            match self.must_pause(shard, at, written) {
-                true => {
-                    if !std::mem::replace(&mut self.has_throttled, true) {
-                        tracing::info!("reads for a lagging slave give way to producers (haProducersFirst)");
-                    }
-                    sleep(ProducerPriority::pause(begun.elapsed())).await;
+            if self.must_pause(shard, at, written) {
+                if !std::mem::replace(&mut self.has_throttled, true) {
+                    tracing::info!("reads for a lagging slave give way to producers (haProducersFirst)");
                 }
-                false => self.ahead = Some(self.start(next, written)),
+                sleep(ProducerPriority::pause(begun.elapsed())).await;
+            } else {
+                self.ahead = Some(self.start(next, written));
             }
         }
         Ok(stretch)

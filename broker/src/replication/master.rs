@@ -101,10 +101,7 @@ async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Res
     let place = pending.borrow().iter().position(|other| *other == host);
     pending.borrow_mut().swap_remove(place.expect("added above"));
     let link = secured.map_err(AdmitError::Handshake)?;
-    match replication(shard).slaves.borrow().len() < SLAVES_MAX {
-        true => Ok(link),
-        false => Err(AdmitError::TooManySlaves),
-    }
+    if replication(shard).slaves.borrow().len() < SLAVES_MAX { Ok(link) } else { Err(AdmitError::TooManySlaves) }
 }
 
 fn replication(shard: &Shard) -> &Replication {
@@ -203,9 +200,10 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect
         }
         slave.acked.set(newest);
         if slave.next.get().is_none() {
-            let start = match replication(shard).switch.is_some() && !slave.from_last_file.get() && newest == 0 {
-                true => shard.marks.min().0,
-                false => start_of(newest, written, shard.config().segment_bytes),
+            let start = if replication(shard).switch.is_some() && !slave.from_last_file.get() && newest == 0 {
+                shard.marks.min().0
+            } else {
+                start_of(newest, written, shard.config().segment_bytes)
             };
             info!(peer = %slave.link.peer, asked = newest, start, written, "replicating to slave");
             slave.brought.set(newest);

@@ -51,9 +51,10 @@ pub(super) async fn check(shard: &Rc<Shard>, address: &str, theirs: &GroupIdenti
 }
 
 fn promotion(shard: &Shard) -> &'static str {
-    match shard.config().controller_mode {
-        true => "let the controllers elect a replica of this group",
-        false => "start this group's master, or restart this slave with brokerId=0 and the master's brokerRole",
+    if shard.config().controller_mode {
+        "let the controllers elect a replica of this group"
+    } else {
+        "start this group's master, or restart this slave with brokerId=0 and the master's brokerRole"
     }
 }
 

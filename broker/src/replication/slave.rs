@@ -127,9 +127,10 @@ pub async fn follow(shard: Rc<Shard>) {
                 (last_master, changed) = (master.clone(), Instant::now());
             }
             // Log repeats of the same error only at debug level.
-            match ended == last_error {
-                true => debug!(master, error = ended, "not replicating from master"),
-                false => warn!(master, error = ended, "not replicating from master; retrying"),
+            if ended == last_error {
+                debug!(master, error = ended, "not replicating from master");
+            } else {
+                warn!(master, error = ended, "not replicating from master; retrying");
             }
             last_error = ended;
         }

@@ -129,9 +129,10 @@ impl ControllerModeState {
             of_it.map(|slave| slave.confirmed(shard)).max()
         };
         // The members of another epoch's SyncStateSet cannot confirm this master's writes.
-        let lowest = match view.epoch == self.replicas.first.epoch {
-            true => in_sync::lowest(joining.counted(&view.set, self.replicas.id).into_iter().map(of)),
-            false => None,
+        let lowest = if view.epoch == self.replicas.first.epoch {
+            in_sync::lowest(joining.counted(&view.set, self.replicas.id).into_iter().map(of))
+        } else {
+            None
         };
         in_sync::next_confirm_offset(before, lowest, shown)
     }

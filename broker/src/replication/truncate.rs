@@ -216,9 +216,10 @@ impl LocalLog {
         let mut segment = last;
         while segment < self.own.max {
             let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
-            self.walk(segment, end, |at, bytes| match at == last {
-                true => divergence.at = at + u64::from(bytes),
-                false => {
+            self.walk(segment, end, |at, bytes| {
+                if at == last {
+                    divergence.at = at + u64::from(bytes);
+                } else {
                     divergence.records += 1;
                     divergence.first.get_or_insert(at);
                 }
@@ -239,9 +240,11 @@ impl LocalLog {
             let begin = segment;
             while segment < self.own.max {
                 let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
-                self.walk(segment, end, |at, bytes| match at + u64::from(bytes) <= point {
-                    true => (divergence.last, divergence.at) = (at, at + u64::from(bytes)),
-                    false => {
+                self.walk(segment, end, |at, bytes| {
+                    if at + u64::from(bytes) <= point {
+                        divergence.last = at;
+                        divergence.at = at + u64::from(bytes);
+                    } else {
                         divergence.records += 1;
                         divergence.first.get_or_insert(at);
                     }
@@ -282,10 +285,7 @@ impl LocalLog {
         let (mut known, mut lacking) = (0, records.len());
         while known < lacking {
             let middle = known + (lacking - known) / 2;
-            match self.common(master, records[middle]).await? {
-                true => known = middle + 1,
-                false => lacking = middle,
-            }
+            if self.common(master, records[middle]).await? { known = middle + 1 } else { lacking = middle }
         }
         Ok(known.checked_sub(1).map(|index| records[index]))
     }

@@ -55,9 +55,10 @@ async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mu
 
 async fn vacate(shard: Rc<Shard>, expiring: ExpiringSegment) -> Vacated {
     let mut copied_bytes = 0;
-    let outcome = match shard.is_slave() || shard.config().broker_id != 0 {
-        true => follow_master(&shard, expiring.end).await,
-        false => carry_all(&shard, expiring, &mut copied_bytes).await,
+    let outcome = if shard.is_slave() || shard.config().broker_id != 0 {
+        follow_master(&shard, expiring.end).await
+    } else {
+        carry_all(&shard, expiring, &mut copied_bytes).await
     };
     if let Err(why) = outcome {
         if !expiring.may_drop || shard.stopping.is_closed() {

@@ -117,9 +117,10 @@ impl ShardEvents for Events {
 
     fn rested(&self, shard: &Shard, now_ms: i64) {
         let in_flight = &shard.get::<Pop>().in_flight;
-        match shard.config.borrow().pop_limits_in_flight {
-            true => in_flight.tidy(&shard.topics.borrow(), now_ms),
-            false => in_flight.clear(),
+        if shard.config.borrow().pop_limits_in_flight {
+            in_flight.tidy(&shard.topics.borrow(), now_ms);
+        } else {
+            in_flight.clear();
         }
     }
 }

@@ -179,12 +179,13 @@ fn try_run(
     if tier.as_ref().is_some_and(|tier| !tier.has_manifest()) {
         return Ok(HeartbeatSockets::default());
     }
-    let replicas = match config.controller_mode {
-        false => None,
-        true => match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop, &findings)? {
+    let replicas = if !config.controller_mode {
+        None
+    } else {
+        match take_role(&mut config, &opened, bound.addr.port(), cpus[0], &stop, &findings)? {
             Some(taken) => Some(taken),
             None => return Ok(HeartbeatSockets::default()),
-        },
+        }
     };
     drop(reserve);
     if let Some(tier) = tier.as_ref().filter(|_| config.role != BrokerRole::Slave) {

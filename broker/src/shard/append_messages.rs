@@ -109,7 +109,9 @@ impl AppendGroup {
         }
         let mut records = self.records.split_off(first_record as usize);
         let hash_from = records[0].hash_from;
-        records.iter_mut().for_each(|record| record.hash_from -= hash_from);
+        for record in &mut records {
+            record.hash_from -= hash_from;
+        }
         AppendGroup {
             from: self.from,
             bytes: if at == 0 { std::mem::take(&mut self.bytes) } else { self.bytes.split_off(at as usize) },

@@ -60,7 +60,9 @@ impl Committed {
         }
         let owners = Vec::from_iter(self.entries.iter().map(|entry| usize::from(placement::owner(entry.key, shards))));
         let (mut next, mut sum) = (vec![0; shards.into()], 0);
-        owners.iter().for_each(|owner| next[*owner] += 1);
+        for owner in &owners {
+            next[*owner] += 1;
+        }
         let (to_last, others) = next.split_at_mut(owners[owners.len() - 1] + 1);
         others.iter_mut().chain(to_last).for_each(|count| sum += std::mem::replace(count, sum));
         for (entry, owner) in self.entries.clone().into_iter().zip(owners) {

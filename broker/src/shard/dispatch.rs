@@ -474,6 +474,8 @@ mod tests {
     #[should_panic(expected = "moved back from 20 to 19")]
     fn cursor_may_stay_or_grow_but_not_move_back() {
         let cursor = Cursor::new(PhyOffset(10), 0);
-        [10, 20, 19].into_iter().for_each(|to| cursor.advance(to));
+        for to in [10, 20, 19] {
+            cursor.advance(to);
+        }
     }
 }

@@ -170,7 +170,9 @@ mod tests {
 
     fn with(properties: &[(&str, &str)]) -> Vec<u8> {
         let mut text = String::new();
-        properties.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
+        for (name, value) in properties {
+            message::push_property(&mut text, name, value);
+        }
         testing::record("T", &text)
     }
 

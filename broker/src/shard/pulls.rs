@@ -59,9 +59,10 @@ struct Caps {
 
 impl Caps {
     fn of(config: &crate::config::BrokerConfig, is_hot: bool) -> Self {
-        match is_hot {
-            true => Caps { count: config.pull_count_max_hot as usize, bytes: config.pull_bytes_max_hot },
-            false => Caps { count: config.pull_count_max_cold as usize, bytes: config.pull_bytes_max_cold },
+        if is_hot {
+            Caps { count: config.pull_count_max_hot as usize, bytes: config.pull_bytes_max_hot }
+        } else {
+            Caps { count: config.pull_count_max_cold as usize, bytes: config.pull_bytes_max_cold }
         }
     }
 }
@@ -222,10 +223,8 @@ impl Shard {
             return None;
         }
         let excluded = self.excluded_hot(ask, &queue, &entries)?;
-        let matches = |index, entry: &Entry| match excluded.has(index) {
-            true => Some(false),
-            false => self.matches_hot(ask, entry),
-        };
+        let matches =
+            |index, entry: &Entry| if excluded.has(index) { Some(false) } else { self.matches_hot(ask, entry) };
         let scan = self.choose(ask, from, &entries, matches)?;
         self.count_excluded(&excluded, &entries, scan.next);
         Some(scan)

@@ -66,7 +66,9 @@ impl Shard {
         }
         // A recreated topic starts at offset 0. Respond to pulls held on the deleted topic, so that consumers drop
         // their stale offsets.
-        gone.iter().for_each(|queue| self.release_held(queue));
+        for queue in &gone {
+            self.release_held(queue);
+        }
         for change in changes {
             if let Some(topic) = change.topic.as_ref().filter(|_| change.visible) {
                 self.offsets.drop_unknown(&topic.name);

@@ -67,7 +67,9 @@ pub(crate) fn open(
     let Some(settings) = config.tier_settings(memory_bytes) else { return check_place(None).map(|()| None) };
     let mut cores = CpuSet::new();
     // Errors are ignored: a core that does not exist is left out, and a thread that cannot be pinned runs on any core.
-    cpus.iter().for_each(|cpu| _ = cores.set(*cpu));
+    for cpu in cpus {
+        _ = cores.set(*cpu);
+    }
     let tier = Tier::open(&settings, move || _ = sched_setaffinity(Pid::from_raw(0), &cores))?;
     check_place(Some(tier.place()))?;
     super::keys::follow_file(&tier, &settings, config);
@@ -105,9 +107,10 @@ pub(crate) fn open(
 /// Refuses to start a master with an empty commit log while the tier has messages. It would number its messages from 0
 /// again, which would hide those in the tier.
 pub(crate) fn check_master(tier: &Tier, config: &BrokerConfig, log_end: u64) -> Result<(), TierStartError> {
-    match log_end == 0 && tier.committed_end() > 0 {
-        true => Err(TierStartError::EmptyMaster(config.store_root.clone())),
-        false => Ok(()),
+    if log_end == 0 && tier.committed_end() > 0 {
+        Err(TierStartError::EmptyMaster(config.store_root.clone()))
+    } else {
+        Ok(())
     }
 }
 

@@ -125,7 +125,9 @@ mod tests {
         let announce = |batches| {
             for _ in 0..batches {
                 let (is_short, charge) = (is_memory_short(&sends), hints.charge(&sends, &hint));
-                [1, 2].into_iter().for_each(|to| wake(&writer, is_short, to, &hint, charge.as_ref()));
+                for to in [1, 2] {
+                    wake(&writer, is_short, to, &hint, charge.as_ref());
+                }
                 assert!(writer.unread(1) > 0, "a shard that keeps up gets every hint");
                 block_on(running.receive(drop));
             }

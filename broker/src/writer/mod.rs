@@ -428,7 +428,9 @@ fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
     }
     let lights = &mut group.lights[late.first_light as usize..][..late.light_count as usize];
     if !lights.is_empty() {
-        lights.iter_mut().for_each(|(key, at)| *at = log.next(*key));
+        for (key, at) in lights.iter_mut() {
+            *at = log.next(*key);
+        }
         let numbers: Vec<String> = lights.iter().map(|(_, at)| at.0.to_string()).collect();
         message::push_property(&mut text, prop::INNER_MULTI_QUEUE_OFFSET, &numbers.join(","));
     }

@@ -240,7 +240,9 @@ impl Pipeline {
             refused.push(flight.waiting);
         }
         self.log.give_up(e).await;
-        refused.iter_mut().for_each(|waiting| waiting.fail(&self.shard, e, |_| true));
+        for waiting in &mut refused {
+            waiting.fail(&self.shard, e, |_| true);
+        }
     }
 
     /// Handles a successful write: publishes the batch or, under `SYNC_FLUSH`, queues it for a sync unless it is

@@ -40,9 +40,10 @@ pub fn bound(shard: &Shard) -> u64 {
     if !config.confirms() {
         return u64::MAX;
     }
-    match shard.is_slave() {
-        true => shard.marks.confirmed.load(Ordering::Acquire),
-        false => shard.marks.replicated.load(Ordering::Acquire),
+    if shard.is_slave() {
+        shard.marks.confirmed.load(Ordering::Acquire)
+    } else {
+        shard.marks.replicated.load(Ordering::Acquire)
     }
 }
 

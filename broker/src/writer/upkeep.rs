@@ -189,16 +189,17 @@ fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, e
     let (used, free, marks) = (space.used_percent(), space.free_bytes, &shard.marks);
     let was_full = marks.disk_full.swap(full as u64, Ordering::Relaxed) != 0;
     if full != was_full {
-        match full {
-            true => warn!(
+        if full {
+            warn!(
                 dirs = %shard.config().commit_log_dir.display(),
                 used,
                 free,
                 limit = policy.full_percent,
                 limit_free = policy.full_free_bytes,
                 "disk nearly full: writes are refused until disk usage drops"
-            ),
-            false => info!(used, free, "disk usage dropped: writes are accepted again"),
+            );
+        } else {
+            info!(used, free, "disk usage dropped: writes are accepted again");
         }
     }
     let is_spent = full && free < (space.total_bytes / 100 * UNUSED_PERCENT).min(UNUSED_BYTES_MAX);
@@ -208,9 +209,10 @@ fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, e
     }
     let was_early = marks.disk_early.swap(early as u64, Ordering::Relaxed) != 0;
     if early != was_early && !shard.config().disk_early_topics.0.is_empty() {
-        match early {
-            true => warn!(used, limit = policy.early_percent, "disk filling up: diskRefuseEarlyTopics are refused"),
-            false => info!(used, "disk usage dropped: diskRefuseEarlyTopics are accepted again"),
+        if early {
+            warn!(used, limit = policy.early_percent, "disk filling up: diskRefuseEarlyTopics are refused");
+        } else {
+            info!(used, "disk usage dropped: diskRefuseEarlyTopics are accepted again");
         }
     }
 }

@@ -134,7 +134,9 @@ impl Journal {
     /// Blocking.
     pub fn rewrite(&mut self, records: &[Record]) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
-        records.iter().for_each(|record| frame(&mut bytes, record));
+        for record in records {
+            frame(&mut bytes, record);
+        }
         self.check_usable()?;
         self.broken = true;
         self.file = replace(&self.path, &bytes)?;

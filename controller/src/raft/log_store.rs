@@ -51,7 +51,9 @@ impl Memory {
 
     fn of(records: &[Record]) -> Memory {
         let mut memory = Memory::default();
-        records.iter().for_each(|record| memory.apply(record));
+        for record in records {
+            memory.apply(record);
+        }
         memory
     }
 

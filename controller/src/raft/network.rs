@@ -54,9 +54,10 @@ pub struct ToPeer<'c> {
 impl ToPeer<'_> {
     /// Refuses a message that is not for controller `number` of `group`.
     pub(crate) fn check(&self, group: &str, number: u64) -> Result<(), ControllerError> {
-        match self.group == group && self.to == number as i64 {
-            true => Ok(()),
-            false => Err(ControllerError::Astray { group: self.group.to_owned(), to: self.to }),
+        if self.group == group && self.to == number as i64 {
+            Ok(())
+        } else {
+            Err(ControllerError::Astray { group: self.group.to_owned(), to: self.to })
         }
     }
 }

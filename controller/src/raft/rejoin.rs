@@ -141,9 +141,12 @@ pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskErr
                 // A node asks for consent before it starts its controller.
                 needs_consent =
                     members.get_joint_config().iter().any(is_lost) && !config.is_of_node && !consent.exists();
-                let is_enough = |voters: &BTreeSet<u64>| match is_voter(&members) {
-                    true => voters.is_subset(&heard),
-                    false => voters.intersection(&heard).count() > voters.len() / 2,
+                let is_enough = |voters: &BTreeSet<u64>| {
+                    if is_voter(&members) {
+                        voters.is_subset(&heard)
+                    } else {
+                        voters.intersection(&heard).count() > voters.len() / 2
+                    }
                 };
                 if !needs_consent && members.get_joint_config().iter().all(is_enough) {
                     let _ = fs::remove_file(&consent); // It usually does not exist.
@@ -176,10 +179,13 @@ fn newest(all: Vec<History>, number: u64) -> History {
     let votes = all.iter().filter_map(|history| log_store::vote_and_last(&history.records).0);
     let vote = votes.max_by_key(|vote| (vote.leader_id, vote.committed));
     let mut copy = all.into_iter().max_by_key(History::last).expect("includes this controller's history");
-    copy.records.extend(vote.map(|vote| match vote.leader_id.node_id == number {
-        // Start a new term: this controller must not resume a leadership whose sent entries it has forgotten.
-        true => Record::Vote(Vote::new(vote.leader_id.term + 1, number)),
-        false => Record::Vote(vote),
+    copy.records.extend(vote.map(|vote| {
+        if vote.leader_id.node_id == number {
+            // Start a new term: this controller must not resume a leadership whose sent entries it has forgotten.
+            Record::Vote(Vote::new(vote.leader_id.term + 1, number))
+        } else {
+            Record::Vote(vote)
+        }
     }));
     copy
 }

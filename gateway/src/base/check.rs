@@ -28,28 +28,29 @@ fn name_of(resource: &Option<Resource>) -> &str {
 pub fn topic(resource: &Option<Resource>) -> Outcome<&str> {
     let name = name_of(resource);
     names::check_topic(name).map_err(|error| Fault::new(Code::IllegalTopic, error.to_string()))?;
-    match names::is_system_topic(name) {
-        true => refuse(Code::IllegalTopic, format!("cannot access the system topic {name}")),
-        false => Ok(name),
+    if names::is_system_topic(name) {
+        refuse(Code::IllegalTopic, format!("cannot access the system topic {name}"))
+    } else {
+        Ok(name)
     }
 }
 
 pub fn group(resource: &Option<Resource>) -> Outcome<&str> {
     let name = name_of(resource);
     names::check_group(name).map_err(|error| Fault::new(Code::IllegalConsumerGroup, error.to_string()))?;
-    match name.starts_with(names::SYSTEM_GROUP_PREFIX) {
-        true => refuse(Code::IllegalConsumerGroup, format!("cannot use the system consumer group {name}")),
-        false => Ok(name),
+    if name.starts_with(names::SYSTEM_GROUP_PREFIX) {
+        refuse(Code::IllegalConsumerGroup, format!("cannot use the system consumer group {name}"))
+    } else {
+        Ok(name)
     }
 }
 
 pub fn lite_topic(name: &str) -> Outcome<&str> {
     let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-    match is_legal && (1..=LITE_TOPIC_BYTES_MAX).contains(&name.len()) {
-        true => Ok(name),
-        false => {
-            refuse(Code::IllegalLiteTopic, format!("lite_topic must be 1 to {LITE_TOPIC_BYTES_MAX} of a-zA-Z0-9_-"))
-        }
+    if is_legal && (1..=LITE_TOPIC_BYTES_MAX).contains(&name.len()) {
+        Ok(name)
+    } else {
+        refuse(Code::IllegalLiteTopic, format!("lite_topic must be 1 to {LITE_TOPIC_BYTES_MAX} of a-zA-Z0-9_-"))
     }
 }
 

@@ -20,9 +20,10 @@ const QUOTA_SLACK: usize = 300;
 /// never deliver them. Other brokers' settings are not known here.
 pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
     let settings = &call.cluster.settings;
-    match !settings.broker.has_light_queues() && route.groups.iter().any(|group| group.name == settings.broker_name) {
-        true => refuse(Code::Unsupported, "lite topics need enableLmq=true and enableMultiDispatch=true"),
-        false => Ok(()),
+    if !settings.broker.has_light_queues() && route.groups.iter().any(|group| group.name == settings.broker_name) {
+        refuse(Code::Unsupported, "lite topics need enableLmq=true and enableMultiDispatch=true")
+    } else {
+        Ok(())
     }
 }
 

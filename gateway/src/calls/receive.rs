@@ -151,9 +151,10 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     let (queue, settings) = (request.message_queue.clone().unwrap_or_default(), &call.cluster.settings);
     let (topic, group_name) = (check::topic(&queue.topic)?, check::group(&request.group)?);
     call.caller.may_consume(group_name, topic)?;
-    let invisible_ms = match request.auto_renew {
-        true => settings.renewed_invisible_ms,
-        false => check::invisible_ms(&request.invisible_duration, settings.invisible_min_ms)?,
+    let invisible_ms = if request.auto_renew {
+        settings.renewed_invisible_ms
+    } else {
+        check::invisible_ms(&request.invisible_duration, settings.invisible_min_ms)?
     };
     let (filter, attempt_id) = (check::subscription(topic, &request.filter_expression)?, request.attempt_id.as_deref());
     if request.batch_size <= 0 {
@@ -260,9 +261,8 @@ async fn retain_deliverable(
     };
     let (kept, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|popped| matches(popped) && !popped.has_exhausted(attempts_max));
-    let settle = async |popped: &Popped| match matches(popped) {
-        true => popped.handle.dead_letter(client).await,
-        false => popped.handle.acknowledge(client).await,
+    let settle = async |popped: &Popped| {
+        if matches(popped) { popped.handle.dead_letter(client).await } else { popped.handle.acknowledge(client).await }
     };
     for fault in
         join_all(others.iter().map(|popped| Box::pin(settle(popped)))).await.into_iter().filter_map(Result::err)

@@ -26,13 +26,12 @@ pub struct Caller {
 impl Caller {
     pub fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &AclStore) -> Outcome<Self> {
         let text = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-        let user = match users.authenticates() {
-            true => {
-                authenticate(users, &peer, text(header::AUTHORIZATION), text(header::DATE_TIME)).map_err(|why| {
-                    users.why_incomplete().map_or_else(|| Fault::new(Code::Unauthorized, why), Fault::internal)
-                })?
-            }
-            false => None,
+        let user = if users.authenticates() {
+            authenticate(users, &peer, text(header::AUTHORIZATION), text(header::DATE_TIME)).map_err(|why| {
+                users.why_incomplete().map_or_else(|| Fault::new(Code::Unauthorized, why), Fault::internal)
+            })?
+        } else {
+            None
         };
         let client_id = text(header::CLIENT_ID).unwrap_or_default().trim();
         if !(1..=CLIENT_ID_BYTES_MAX).contains(&client_id.len()) {

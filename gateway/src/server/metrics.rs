@@ -40,7 +40,9 @@ impl GatewayMetrics {
             for (method, (times, codes)) in lock(&stripe.0).iter() {
                 let sum = all.entry(*method).or_insert((Buckets::REQUESTS, BTreeMap::new()));
                 sum.0.add(times);
-                codes.iter().for_each(|(code, count)| *sum.1.entry(*code).or_default() += count);
+                for (code, count) in codes {
+                    *sum.1.entry(*code).or_default() += count;
+                }
             }
         }
         all
@@ -63,16 +65,18 @@ fn add_metrics(gateway: &Gateway, out: &mut Metrics) {
     out.set(m::GRPC_CONNECTIONS, gateway.metrics.connections.load(Relaxed) as f64);
     for (method, (times, codes)) in &gateway.metrics.all_calls() {
         out.add_histogram(m::RPC_LATENCY, &[method, "grpc"], times, 1e3);
-        codes
-            .iter()
-            .for_each(|(code, count)| out.add(m::GRPC_CALLS, &[method, &(*code as i32).to_string()], *count as f64));
+        for (code, count) in codes {
+            out.add(m::GRPC_CALLS, &[method, &(*code as i32).to_string()], *count as f64);
+        }
     }
     let (mut kinds, mut renewed) = (BTreeMap::<ClientType, u64>::new(), 0);
     for client in gateway.clients.all() {
         *kinds.entry(client.role().map_or(ClientType::Unspecified, |role| role.kind)).or_default() += 1;
         renewed += client.renewals.count();
     }
-    kinds.into_iter().for_each(|(kind, count)| out.add(m::GRPC_CLIENTS, &[&format!("{kind:?}")], count as f64));
+    for (kind, count) in kinds {
+        out.add(m::GRPC_CLIENTS, &[&format!("{kind:?}")], count as f64);
+    }
     out.set(m::GRPC_RENEWED, renewed as f64);
     let budgets = &gateway.cluster.budgets;
     for (pool, budget) in [("request", &budgets.requests), ("response", &budgets.responses), ("held", &budgets.held)] {

@@ -57,7 +57,9 @@ impl Metrics {
                 (m::READY_MESSAGES, sum(|row| row.lag.map(|lag| lag - row.in_flight))),
                 (m::LAG_AGE, rows.iter().filter_map(|row| row.age_ms).max().map(|age| age as u64)),
             ] {
-                value.into_iter().for_each(|value| self.push(metric, labels.clone(), Value::Number(value as f64)));
+                if let Some(value) = value {
+                    self.push(metric, labels.clone(), Value::Number(value as f64));
+                }
             }
         }
         for row in &report.subscriptions {

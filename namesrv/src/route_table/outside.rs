@@ -68,7 +68,9 @@ impl HasAddresses for BrokerMemberGroup {
 
 impl HasAddresses for Vec<MissingBroker> {
     fn use_outside(&mut self, table: &RouteTable) {
-        self.iter_mut().for_each(|broker| table.replace_address(&broker.cluster, &mut broker.address));
+        for broker in self.iter_mut() {
+            table.replace_address(&broker.cluster, &mut broker.address);
+        }
     }
 }
 

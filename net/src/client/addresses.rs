@@ -11,9 +11,10 @@ impl Addresses {
     /// Fails if the resolver found no address.
     pub fn new(resolved: impl IntoIterator<Item = SocketAddr>) -> io::Result<Self> {
         let addresses = Vec::from_iter(resolved);
-        match addresses.is_empty() {
-            true => Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address")),
-            false => Ok(Addresses(addresses)),
+        if addresses.is_empty() {
+            Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "the name has no address"))
+        } else {
+            Ok(Addresses(addresses))
         }
     }
 

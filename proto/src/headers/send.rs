@@ -113,9 +113,10 @@ impl SendMessage<'_> {
     /// The topic and the properties as `decode` finds them, without reading the other fields.
     #[inline]
     pub fn topic_and_properties<'c>(cmd: &'c Command<'_>) -> Result<(&'c str, &'c str), HeaderError> {
-        let (topic, shown, properties) = match has_letters(cmd.code) {
-            true => (cmd.ext.get(LETTERS[1]), LETTERS_SHOWN[1], cmd.ext.get(LETTERS[8])),
-            false => (cmd.ext.get(LONG[1]), LONG[1], cmd.ext.get(LONG[8])),
+        let (topic, shown, properties) = if has_letters(cmd.code) {
+            (cmd.ext.get(LETTERS[1]), LETTERS_SHOWN[1], cmd.ext.get(LETTERS[8]))
+        } else {
+            (cmd.ext.get(LONG[1]), LONG[1], cmd.ext.get(LONG[8]))
         };
         Ok((Field::read(shown, topic)?, properties.unwrap_or_default()))
     }

@@ -67,7 +67,9 @@ fn misfits(seal: &Seal) -> usize {
 #[inline]
 fn continued(crc: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(crc);
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize()
 }
 

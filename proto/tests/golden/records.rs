@@ -42,6 +42,8 @@ fn a_batch_from_the_java_producer_round_trips() {
     let seen: Vec<_> = items.iter().map(|i| (i.flag, i.body, property(i.properties, prop::KEYS))).collect();
     assert_eq!(seen, [(-1, &b""[..], Some("key0")), (0, b"body1", Some("key1")), (1, b"body2body2", Some("key2"))]);
     let mut again = Vec::new();
-    items.iter().for_each(|item| push_batch_item(&mut again, item));
+    for item in &items {
+        push_batch_item(&mut again, item);
+    }
     assert_eq!(again, bytes);
 }

@@ -74,9 +74,10 @@ impl<'a, S: Service> Reader<'a, S> {
         while self.conn.is_open() && self.conn.must_pause() {
             self.conn.input().resume();
             let too_long = async {
-                match self.service.refuses_when_congested() {
-                    true => _ = Timer::new(HELD_PAUSE_MAX).await,
-                    false => std::future::pending().await,
+                if self.service.refuses_when_congested() {
+                    Timer::new(HELD_PAUSE_MAX).await;
+                } else {
+                    std::future::pending::<()>().await;
                 }
                 self.conn.set_congested();
             };

@@ -127,9 +127,10 @@ fn check_change(old: &User, context: &RequestContext<'_>) -> Result<(), Response
     if old.is_super && !context.may_change_supers {
         return Err(refused("The super user can only be update by super user"));
     }
-    match context.inner == Some(old.name()) {
-        true => Err(refused("This user is set by innerClientAuthenticationCredentials; change it there")),
-        false => Ok(()),
+    if context.inner == Some(old.name()) {
+        Err(refused("This user is set by innerClientAuthenticationCredentials; change it there"))
+    } else {
+        Ok(())
     }
 }
 

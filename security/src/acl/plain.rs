@@ -144,9 +144,10 @@ impl AclPaths {
         let mut more = Vec::new();
         self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;
         more.sort();
-        let main = match self.main.exists() || more.is_empty() {
-            true => read(self.main.clone())?,
-            false => (self.main.clone(), String::new()),
+        let main = if self.main.exists() || more.is_empty() {
+            read(self.main.clone())?
+        } else {
+            (self.main.clone(), String::new())
         };
         [Ok(main)].into_iter().chain(more.into_iter().map(read)).collect()
     }

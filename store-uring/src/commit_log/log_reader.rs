@@ -275,10 +275,7 @@ impl<I: Io> LogReader<I> {
     pub async fn read_records(&self, at: PhyOffset, bytes: usize, limit: PhyOffset) -> Result<Vec<u8>, StoreError> {
         let read = self.read_range(at, bytes, limit).await?;
         let first = read.first_chunk().map_or(0, |size| u32::from_be_bytes(*size)) as usize;
-        match first > bytes && record::is_incomplete(&read) {
-            true => self.read_range(at, first, limit).await,
-            false => Ok(read),
-        }
+        if first > bytes && record::is_incomplete(&read) { self.read_range(at, first, limit).await } else { Ok(read) }
     }
 
     /// Returns the end offset of an aligned read of `bytes` (a multiple of 4 KiB) that includes `at`, capped at the end
@@ -301,18 +298,20 @@ impl<I: Io> LogReader<I> {
         let read = file.read_at(from - segment, (align_up(to.0) - from) as usize).await;
         let buf = read.map_err(|e| store_error("read", from, e))?;
         let range = (at.0 - from) as usize..(to.0 - from) as usize;
-        match buf.as_ref().len() < range.end {
-            true => Err(self.short_read_error(at.0)),
-            false => Ok(Stretch { buf: Rc::new(buf), range }),
+        if buf.as_ref().len() < range.end {
+            Err(self.short_read_error(at.0))
+        } else {
+            Ok(Stretch { buf: Rc::new(buf), range })
         }
     }
 
     /// Returns the error for a short read. It is not corruption if the segment has expired, because deletion truncates
     /// a file that may still be open.
     fn short_read_error(&self, at: u64) -> StoreError {
-        match self.min.get() > at {
-            true => StoreError::OutOfRange(PhyOffset(at)),
-            false => StoreError::Corrupt { at: PhyOffset(at), what: "the segment file ends before this offset" },
+        if self.min.get() > at {
+            StoreError::OutOfRange(PhyOffset(at))
+        } else {
+            StoreError::Corrupt { at: PhyOffset(at), what: "the segment file ends before this offset" }
         }
     }
 

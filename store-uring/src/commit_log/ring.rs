@@ -98,9 +98,10 @@ impl Ring {
             let in_one_segment = base.checked_div(segment_bytes).is_some_and(|first| first == end / segment_bytes);
             base <= written && in_one_segment && end - ring.kept_from() <= ring.capacity()
         };
-        match !ring.has_unwritten() || is_sound() {
-            true => Ok(ring),
-            false => Err(format!("has impossible offsets {base}, {written} and {end}")),
+        if !ring.has_unwritten() || is_sound() {
+            Ok(ring)
+        } else {
+            Err(format!("has impossible offsets {base}, {written} and {end}"))
         }
     }
 

@@ -107,12 +107,13 @@ impl<I: Io> CompactionStore<I> {
         let mut runs: Vec<Rc<Run>> = Vec::new();
         let mut spare: Vec<String> = names.into_iter().filter(|name| name.ends_with(run::UNFINISHED)).collect();
         for span in spans {
-            match runs.last().is_some_and(|last| span.to <= last.span.to) {
-                true => spare.push(span.name()),
-                false => runs.push(Rc::new(match Run::open(&self.io, &self.dir, span).await {
+            if runs.last().is_some_and(|last| span.to <= last.span.to) {
+                spare.push(span.name());
+            } else {
+                runs.push(Rc::new(match Run::open(&self.io, &self.dir, span).await {
                     Err(e) if run::is_damage(&e) => Run::unreadable(span),
                     opened => opened?,
-                })),
+                }));
             }
         }
         for name in spare {

@@ -169,10 +169,7 @@ impl<F: File> State<F> {
             let (mut low, mut high) = (0, chunk.count);
             while holds && low < high {
                 let middle = low + (high - low) / 2;
-                match at(middle)?.end() <= offset {
-                    true => low = middle + 1,
-                    false => high = middle,
-                }
+                if at(middle)?.end() <= offset { low = middle + 1 } else { high = middle }
             }
             holds.then_some(chunk.from + low)
         })
@@ -572,7 +569,9 @@ impl<I: Io> ConsumeQueue<I> {
                     of.restore_unsynced(taken);
                 }
                 let mut s = q.state.borrow_mut();
-                files.into_iter().for_each(|start| s.mark_unsynced(start));
+                for start in files {
+                    s.mark_unsynced(start);
+                }
                 s.names_unsynced |= names;
                 s.dir_made |= made;
                 s.failed = true;

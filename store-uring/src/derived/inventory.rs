@@ -99,8 +99,12 @@ fn path(root: &Path) -> PathBuf {
 pub fn encode(log_min: PhyOffset, covered: PhyOffset, index: &[FileSum], queues: &[Rows]) -> Vec<u8> {
     let mut all = Rows(MAGIC.to_vec());
     all.add(&[log_min.0, covered.0, index.len() as u64]);
-    index.iter().for_each(|file| all.add_index_file(file));
-    queues.iter().for_each(|rows| all.0.extend_from_slice(&rows.0));
+    for file in index {
+        all.add_index_file(file);
+    }
+    for rows in queues {
+        all.0.extend_from_slice(&rows.0);
+    }
     all.0.extend(crc32fast::hash(&all.0).to_be_bytes());
     all.0
 }

@@ -118,7 +118,9 @@ mod tests {
     fn write_buffers_are_aligned_and_a_few_are_reused() {
         let mut buffers = Vec::from_iter((0..SPARE_MAX + 1).map(|_| Pages::unzeroed(5000)));
         assert!(buffers.iter().all(|it| it.as_ref() == [0; 5000] && it.as_ref().as_ptr().addr() % ALIGN == 0));
-        buffers.iter_mut().for_each(|buffer| buffer.as_mut().fill(7));
+        for buffer in &mut buffers {
+            buffer.as_mut().fill(7);
+        }
         drop(buffers);
         let again = Vec::from_iter((0..SPARE_MAX + 1).map(|_| Pages::unzeroed(5000)));
         assert_eq!(again.iter().filter(|buffer| buffer.as_ref()[0] == 7).count(), SPARE_MAX);

@@ -82,7 +82,9 @@ impl<I: Io> Recovery<'_, I> {
                 q.forget_entries("oldest entries are missing");
             }
         }
-        notes.into_iter().for_each(|note| self.report.note(note));
+        for note in notes {
+            self.report.note(note);
+        }
         Ok(from)
     }
 

@@ -141,7 +141,9 @@ pub async fn open_after<I: Io>(
         several_dirs::check_end(&io, config, &segments, &mut verified).await?;
         notes.splice(..0, verified.notes);
     }
-    notes.into_iter().for_each(|note| report.note(note));
+    for note in notes {
+        report.note(note);
+    }
     if let Some(order) = ordered {
         if stopped_clean {
             checkpoint::mark_running(&io, &config.root).await?;

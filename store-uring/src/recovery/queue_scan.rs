@@ -307,10 +307,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         if self.form == QueueType::Plain {
             return Ok(Bounds::plain(QueueOffset(first), QueueOffset(end)));
         }
-        let max = match end > self.first() {
-            true => self.entry(end - 1).await?.map_or(0, |e| e.end()),
-            false => 0,
-        };
+        let max = if end > self.first() { self.entry(end - 1).await?.map_or(0, |e| e.end()) } else { 0 };
         let min = if first < end { self.entry(first).await?.map_or(max, |e| e.base) } else { max };
         Ok(Bounds { min: QueueOffset(min.min(max)), max: QueueOffset(max), first, end })
     }

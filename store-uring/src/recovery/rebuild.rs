@@ -255,7 +255,9 @@ impl<I: Io> Recovery<'_, I> {
         for (n, piece) in dirty.chunks(QUEUES_PER_FLUSH).enumerate() {
             let open: Vec<_> = piece.iter().filter_map(|i| self.queues[*i].open.as_ref()).collect();
             derived::flush_queues(&open, 1, open.len()).await?;
-            open.iter().for_each(|queue| queue.close_idle());
+            for queue in &open {
+                queue.close_idle();
+            }
             if self.progress_due().is_some() {
                 tracing::info!(
                     written = n * QUEUES_PER_FLUSH + piece.len(),

@@ -55,6 +55,8 @@ pub(crate) async fn lower<I: Io>(io: &I, root: &Path, deleted: &mut Deleted, end
     if deleted.values().all(|at| *at <= end) {
         return Ok(());
     }
-    deleted.values_mut().for_each(|at| *at = (*at).min(end));
+    for at in deleted.values_mut() {
+        *at = (*at).min(end);
+    }
     write(io, root, deleted).await
 }

@@ -40,7 +40,9 @@ impl Journaled for TopicConfigSerializeWrapper {
         &mut self.data_version
     }
     fn replace(&mut self, names: &[String], part: Self) {
-        names.iter().for_each(|name| drop(self.topic_config_table.remove(name)));
+        for name in names {
+            drop(self.topic_config_table.remove(name));
+        }
         self.topic_config_table.extend(part.topic_config_table);
     }
 }
@@ -117,7 +119,9 @@ pub fn apply<T: Journaled>(text: &[u8], table: &mut T) -> Result<Replayed, Strin
         return Ok(Replayed::Outdated);
     }
     let changes = patches.iter().map(|patch| patch.names.len()).sum();
-    patches.into_iter().for_each(|patch| table.replace(&patch.names, patch.table));
+    for patch in patches {
+        table.replace(&patch.names, patch.table);
+    }
     *table.version() = versions.last().copied().unwrap_or(own);
     Ok(Replayed::Applied { changes, damaged })
 }

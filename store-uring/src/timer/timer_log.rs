@@ -443,10 +443,7 @@ impl<I: Io> TimerLog<I> {
     /// Returns the position of the unit preceding `at`, which may be in the previous file.
     pub fn before(&self, at: u64) -> Option<u64> {
         let start = self.start(at);
-        let before = match at == start {
-            true => self.units_end(start.checked_sub(self.file_bytes)?),
-            false => at,
-        };
+        let before = if at == start { self.units_end(start.checked_sub(self.file_bytes)?) } else { at };
         before.checked_sub(UNIT_BYTES as u64).filter(|at| *at >= self.first.get())
     }
 

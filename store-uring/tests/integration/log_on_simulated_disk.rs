@@ -78,10 +78,7 @@ async fn place_run<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut
         bytes.extend_from_slice(&record(queue, random.below(1000), size));
     }
     if !log.fits(bytes.len()) {
-        match random.below(2) == 0 {
-            true => write_pipelined(log, model, random).await,
-            false => write(log, model, random).await,
-        }
+        if random.below(2) == 0 { write_pipelined(log, model, random).await } else { write(log, model, random).await }
     }
     if !log.fits(bytes.len()) {
         write(log, model, random).await;
@@ -123,19 +120,17 @@ async fn write_pipelined<I: Io>(log: &mut Appender<I>, model: &mut Model, random
             place_bytes(log, model, 1, bytes, &[len]);
         }
     }
-    let mut outcome = match log.may_start() && log.in_flight() == 1 {
-        true => {
-            assert!(first_to.is_some(), "the unfinished block is in one write at a time");
-            let second = log.start(None, random.below(2) == 0);
-            match random.below(2) == 0 {
-                true => <[_; 2]>::from(join(first.run(), second.run()).await).into(),
-                false => {
-                    let (second, first) = join(second.run(), first.run()).await;
-                    vec![first, second]
-                }
-            }
+    let mut outcome = if log.may_start() && log.in_flight() == 1 {
+        assert!(first_to.is_some(), "the unfinished block is in one write at a time");
+        let second = log.start(None, random.below(2) == 0);
+        if random.below(2) == 0 {
+            <[_; 2]>::from(join(first.run(), second.run()).await).into()
+        } else {
+            let (second, first) = join(second.run(), first.run()).await;
+            vec![first, second]
         }
-        false => vec![first.run().await],
+    } else {
+        vec![first.run().await]
     };
     for outcome in outcome.drain(..) {
         let from = log.written();
@@ -163,9 +158,10 @@ async fn write<I: Io>(log: &mut Appender<I>, model: &mut Model, random: &mut Ran
             keeper.sync().await.unwrap();
         }
     };
-    let written = match keeper_first {
-        true => join(background, log.write(durable)).await.1,
-        false => join(log.write(durable), background).await.0,
+    let written = if keeper_first {
+        join(background, log.write(durable)).await.1
+    } else {
+        join(log.write(durable), background).await.0
     };
     let written = written.unwrap();
     model.written.append(&mut model.pending);

@@ -163,7 +163,9 @@ impl State {
             if self.open.len() == SPAN_PACKS_MAX {
                 return Err(Malformed("a span has too many packs"));
             }
-            topics.iter().for_each(|runs| self.add_runs(runs, pack.log_range().start));
+            for runs in topics {
+                self.add_runs(runs, pack.log_range().start);
+            }
             self.open.push(*pack);
         }
         (self.log_end, self.last_record) = (round.log_end, round.last_record.or(self.last_record));

@@ -83,7 +83,9 @@ impl State {
                 rewrites.opted_out.retain(|topic| rewrites.omitted.contains_key(topic));
             }
             Rewrite::Vanished(topics) => {
-                topics.iter().for_each(|topic| _ = rewrites.omitted.remove(topic));
+                for topic in topics {
+                    _ = rewrites.omitted.remove(topic);
+                }
                 rewrites.opted_out.retain(|topic| rewrites.omitted.contains_key(topic));
             }
             Rewrite::Filled(to) => {

@@ -66,7 +66,9 @@ fn every_offset_time_id_and_key_finds_its_record() {
             let mut wanted =
                 Vec::from_iter(of_topic.filter(|bytes| parsed(bytes).properties == record.properties).cloned());
             let mut found = find(&rig, topic, key, 64);
-            [&mut wanted, &mut found].into_iter().for_each(|records| records.sort());
+            for records in [&mut wanted, &mut found] {
+                records.sort();
+            }
             assert!(found == wanted, "{topic} {key}: {} of {}", found.len(), wanted.len());
         }
     }
@@ -177,11 +179,15 @@ fn a_damaged_record_is_repaired_or_left_out() {
     let mut records = rig.send("T", 7);
     let phy = |index: usize| parsed(&records[index]).phy_offset as u64;
     let (body, magic) = (90, 4);
-    [(1, body), (3, magic), (5, magic)].into_iter().for_each(|(index, at)| rig.broker.write(phy(index) + at, b"????"));
+    for (index, at) in [(1, body), (3, magic), (5, magic)] {
+        rig.broker.write(phy(index) + at, b"????");
+    }
     rig.broker.log().copies.insert(phy(5), records[5].clone());
     rig.lead(0);
     rig.await_upload();
-    [3, 1].into_iter().for_each(|index| drop(records.remove(index)));
+    for index in [3, 1] {
+        drop(records.remove(index));
+    }
     assert_eq!((rig.replay("T"), rig.status().skipped_records), (records, 2));
 }
 

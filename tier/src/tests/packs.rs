@@ -110,13 +110,17 @@ fn the_tier_ends_up_with_what_the_disk_has_after_any_opt_outs_deletions_losses_a
                 }
             }
         }
-        TOPICS.iter().for_each(|topic| keep(&rig, topic, 8760));
+        for topic in &TOPICS {
+            keep(&rig, topic, 8760);
+        }
         // An expiry that began before this round may still have had the former retentions.
         send(&rig, "Last", 0, 1);
         settle(&rig);
         verify(&rig);
         settle(&rig);
-        sent.iter().for_each(|((topic, queue), records)| assert_has(&rig, topic, *queue, records));
+        for ((topic, queue), records) in &sent {
+            assert_has(&rig, topic, *queue, records);
+        }
     };
     std::thread::scope(|scope| {
         for seed in 0..4 {

@@ -141,7 +141,9 @@ impl<'s> PackWriter<'s> {
         let queues = topics.iter().flat_map(|(queues, _)| queues.iter().copied());
         let mut all = Vec::from_iter(queues.flat_map(|(id, items)| items.iter().map(move |item| (id, item))));
         all.sort_unstable_by_key(|(_, item)| item.at);
-        all.into_iter().for_each(|(id, item)| self.add(id, item));
+        for (id, item) in all {
+            self.add(id, item);
+        }
         Vec::new()
     }
 

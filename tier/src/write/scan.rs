@@ -175,10 +175,7 @@ impl Scan {
         if d.queued {
             let index = self.index_of(d.topic, d.queue);
             let items = &mut self.queues[index].1;
-            match items.last().is_some_and(|last| item.offset < last.end()) {
-                true => self.skipped += 1,
-                false => items.push(item),
-            }
+            if items.last().is_some_and(|last| item.offset < last.end()) { self.skipped += 1 } else { items.push(item) }
         }
         record.bytes
     }

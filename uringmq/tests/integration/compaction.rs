@@ -87,9 +87,9 @@ pub fn read(client: &mut Client, queue: i32) -> Vec<String> {
 
 /// Sends five messages with three keys. [`NEWEST`] lists the newest message of each key.
 pub fn put_some(client: &mut Client) {
-    [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("a", "5")]
-        .iter()
-        .for_each(|(key, body)| put(client, 0, key, body));
+    for (key, body) in &[("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("a", "5")] {
+        put(client, 0, key, body);
+    }
 }
 
 pub const NEWEST: [&str; 3] = ["1 b=2", "3 c=4", "4 a=5"];
@@ -103,7 +103,9 @@ fn update(client: &mut Client, numbers: std::ops::Range<usize>) {
             let (queue, properties) = ((n % 4).to_string(), props(&[("KEYS", &format!("k{}", n % KEYS))]));
             client.ask(310, 0, &send_ext(TOPIC, &queue, &properties, "0"), n.to_string().as_bytes());
         }
-        portion.iter().for_each(|_| assert_eq!(client.receive().expect("a response").code, 0));
+        for _ in portion {
+            assert_eq!(client.receive().expect("a response").code, 0);
+        }
     }
 }
 

@@ -259,7 +259,9 @@ impl Queues {
 
     /// Checks that all consume queue files of the same kind (plain or batch) have the same size.
     fn compare_lengths(&mut self, report: &mut Report) {
-        QueueType::ALL.into_iter().for_each(|form| self.compare_lengths_of(form, report));
+        for form in QueueType::ALL {
+            self.compare_lengths_of(form, report);
+        }
     }
 
     fn compare_lengths_of(&mut self, form: QueueType, report: &mut Report) {

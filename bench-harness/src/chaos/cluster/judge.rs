@@ -83,9 +83,10 @@ pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
     let mut by_key = BTreeMap::<usize, Vec<&Operation>>::new();
     for operation in &all {
         by_key.entry(operation.key).or_default().push(operation);
-        match operation.is_acknowledged() {
-            true => *judge.findings.acknowledged.entry(operation.action).or_default() += 1,
-            false => judge.findings.indeterminate += 1,
+        if operation.is_acknowledged() {
+            *judge.findings.acknowledged.entry(operation.action).or_default() += 1;
+        } else {
+            judge.findings.indeterminate += 1;
         }
     }
     use Workload::*;
@@ -95,7 +96,9 @@ pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
         Pops | OrderedPops => pops::check,
         Resends => resends::check,
     };
-    by_key.values().for_each(|history| check(&mut judge, history));
+    for history in by_key.values() {
+        check(&mut judge, history);
+    }
     if workload == OrderedPops {
         pops::check_order(&mut judge, &all);
     }

@@ -191,9 +191,10 @@ impl Fault {
             Kind::Kill => (FaultAction::Kill, true),
             Kind::Pause => (FaultAction::Pause, long),
             Kind::Partition => {
-                let shapes: &[From] = match masters_only {
-                    true => &[From::Everybody, From::Nodes, From::Controllers],
-                    false => &[From::Everybody, From::Nodes, From::Controllers, From::Brokers],
+                let shapes: &[From] = if masters_only {
+                    &[From::Everybody, From::Nodes, From::Controllers]
+                } else {
+                    &[From::Everybody, From::Nodes, From::Controllers, From::Brokers]
                 };
                 let from = rng.pick(shapes);
                 (FaultAction::Cut { from, out: true, into: true }, from != From::Brokers)

@@ -342,13 +342,19 @@ impl Nodes {
 
     /// Kills the nodes at once, so that none has time to react to the death of another.
     pub(super) fn kill_together(&mut self, ids: &[NodeId]) {
-        ids.iter().for_each(|id| self.signal(*id, Signal::SIGKILL));
-        ids.iter().for_each(|id| self.kill(*id));
+        for id in ids {
+            self.signal(*id, Signal::SIGKILL);
+        }
+        for id in ids {
+            self.kill(*id);
+        }
     }
 
     /// Sends SIGSTOP to all given nodes at once, and waits until none of their threads runs.
     pub(super) fn freeze(&mut self, ids: &[NodeId]) {
-        ids.iter().for_each(|id| self.signal(*id, Signal::SIGSTOP));
+        for id in ids {
+            self.signal(*id, Signal::SIGSTOP);
+        }
         for id in ids {
             if let Some(server) = &self.node(*id).server {
                 let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
@@ -359,7 +365,9 @@ impl Nodes {
 
     /// Sends SIGTERM to all given nodes at once, and waits for them to exit.
     pub(super) fn stop(&mut self, ids: &[NodeId]) -> Result<(), BenchError> {
-        ids.iter().for_each(|id| self.signal(*id, Signal::SIGTERM));
+        for id in ids {
+            self.signal(*id, Signal::SIGTERM);
+        }
         for id in ids {
             if let Some(server) = self.node(*id).server.take() {
                 server.await_shutdown(STOP_MAX).map_err(|e| BenchError::Wrong(format!("{id}: {e}")))?;

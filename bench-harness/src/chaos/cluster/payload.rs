@@ -19,7 +19,9 @@ fn fields(id: u64) -> [(&'static str, String); 4] {
 
 pub(super) fn properties(id: u64) -> String {
     let mut text = String::new();
-    fields(id).iter().for_each(|(name, value)| push_property(&mut text, name, value));
+    for (name, value) in &fields(id) {
+        push_property(&mut text, name, value);
+    }
     push_property(&mut text, "WAIT", "true");
     text
 }

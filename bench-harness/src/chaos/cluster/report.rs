@@ -69,7 +69,9 @@ fn failovers(events: &[Event]) -> BTreeMap<&'static str, (u32, u32)> {
 pub(super) fn print_failovers(events: &[Event], seed: u64) {
     let counts = failovers(events);
     println!("seed {seed}: {} failovers", counts.values().map(|(_, failovers)| failovers).sum::<u32>());
-    counts.iter().for_each(|(kind, (faults, failovers))| println!("  {kind}: {faults} faults, {failovers} failovers"));
+    for (kind, (faults, failovers)) in &counts {
+        println!("  {kind}: {faults} faults, {failovers} failovers");
+    }
 }
 
 pub(super) fn print_state(workload: Workload, findings: &Findings) {
@@ -80,7 +82,9 @@ pub(super) fn print_state(workload: Workload, findings: &Findings) {
         excused.values().sum::<usize>(),
         violations.len()
     );
-    excused.iter().for_each(|(excuse, count)| println!("  excused: {count} {}", excuse.text()));
+    for (excuse, count) in excused {
+        println!("  excused: {count} {}", excuse.text());
+    }
     violations.iter().take(PRINTED_MAX).for_each(|text| println!("VIOLATION: {text}"));
 }
 

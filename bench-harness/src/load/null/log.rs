@@ -87,7 +87,9 @@ impl Log {
 
     pub(super) fn append(self: &Rc<Self>, conn: &Rc<Conn>, sent: super::Sent, parts: [&[u8]; 2]) {
         let bytes = parts.iter().map(|part| part.len()).sum();
-        parts.iter().for_each(|part| self.bytes.borrow_mut().extend_from_slice(part));
+        for part in &parts {
+            self.bytes.borrow_mut().extend_from_slice(part);
+        }
         conn.hold(bytes);
         self.waiters.borrow_mut().push(Waiter { conn: conn.clone(), sent, bytes });
         if self.is_due(self.writing.get()) {

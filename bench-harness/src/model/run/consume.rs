@@ -44,7 +44,9 @@ impl Run<'_> {
             self.audit(topic)?;
         }
         self.audit_dead_letters(id.group)?;
-        batch.iter().for_each(|delivery| self.trace(format_args!("  {id} receives {delivery}")));
+        for delivery in batch {
+            self.trace(format_args!("  {id} receives {delivery}"));
+        }
         let leases = self.model.update(id.group, |account, log| {
             account.subscribe(log, topic);
             account.received(log, &Received { topic, filter, batch, until_ms, responded_ms })
@@ -178,7 +180,9 @@ impl Run<'_> {
         }
         self.members_of(group).into_iter().for_each(|id| self.member(id).forget(topic));
         self.model.update(group, |account, log| {
-            positions.into_iter().for_each(|position| account.reset(log, topic, position));
+            for position in positions {
+                account.reset(log, topic, position);
+            }
             if to == ResetTo::End {
                 account.skip_retries(topic);
             }

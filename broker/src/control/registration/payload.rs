@@ -98,10 +98,7 @@ fn encode(mut wrapper: TopicConfigSerializeWrapper, form: Form) -> Vec<u8> {
     }
     wrapper.topic_queue_mapping_detail_map = Some(Default::default());
     let body = RegisterBrokerBody { filter_server_list: Some(Vec::new()), topic_config_serialize_wrapper: wrapper };
-    match form.compressed {
-        true => body.encode_compressed(command::VERSION),
-        false => body.encode_plain(),
-    }
+    if form.compressed { body.encode_compressed(command::VERSION) } else { body.encode_plain() }
 }
 
 #[cfg(test)]
@@ -162,9 +159,10 @@ mod tests {
         assert_eq!(part, Some(Part::Changed));
         for compressed in [false, true] {
             let bytes = encode(table.clone(), form(6, compressed));
-            let body = match compressed {
-                true => RegisterBrokerBody::decode_compressed(&bytes, command::VERSION).unwrap(),
-                false => RegisterBrokerBody::decode_plain(&bytes).unwrap(),
+            let body = if compressed {
+                RegisterBrokerBody::decode_compressed(&bytes, command::VERSION).unwrap()
+            } else {
+                RegisterBrokerBody::decode_plain(&bytes).unwrap()
             };
             let wrapper = body.topic_config_serialize_wrapper;
             assert_eq!(wrapper.topic_config_table.keys().collect::<Vec<_>>(), ["B"], "compressed: {compressed}");

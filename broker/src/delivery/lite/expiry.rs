@@ -120,9 +120,10 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
 async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
     let used = shard.run_on_all(move |s| std::future::ready(s.get::<Sends>().close(queues.clone(), now_ms))).await;
-    match used.len() == usize::from(shard.shards) {
-        true => Ok(used.into_iter().flatten().collect()),
-        false => Err(stopping().into()),
+    if used.len() == usize::from(shard.shards) {
+        Ok(used.into_iter().flatten().collect())
+    } else {
+        Err(stopping().into())
     }
 }
 

@@ -117,9 +117,10 @@ pub fn queue_name(parent: &str, lite: &str, (field, code): (&str, i32)) -> Resul
 /// Looks up a parent topic, and checks that its message type is `LITE`.
 pub(crate) fn find_parent(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
     let topic = shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
-    match attributes::is_lite(&topic.config) {
-        true => Ok(topic),
-        false => Err(invalid(format!("topic[{name}] is not a lite topic: message.type must be LITE"))),
+    if attributes::is_lite(&topic.config) {
+        Ok(topic)
+    } else {
+        Err(invalid(format!("topic[{name}] is not a lite topic: message.type must be LITE")))
     }
 }
 

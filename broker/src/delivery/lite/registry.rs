@@ -203,9 +203,10 @@ impl Registry {
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get(parent));
         for (group, members) in groups.into_iter().flatten() {
             let one = |id: &str| Subscriber { client_id: id.to_owned(), group: group.clone() };
-            match members.is_wildcard() {
-                true => all.push(one("*")),
-                false => all.extend(members.by_queue.get(queue).into_iter().flatten().map(|id| one(id))),
+            if members.is_wildcard() {
+                all.push(one("*"));
+            } else {
+                all.extend(members.by_queue.get(queue).into_iter().flatten().map(|id| one(id)));
             }
         }
         all
@@ -224,7 +225,9 @@ impl Registry {
         for members in self.0.values_mut().flat_map(HashMap::values_mut) {
             let silent = members.clients.iter().filter(|(_, client)| client.heard_ms < since_ms);
             let silent: Vec<Arc<str>> = silent.map(|(id, _)| id.clone()).collect();
-            silent.iter().for_each(|id| members.leave(id));
+            for id in &silent {
+                members.leave(id);
+            }
         }
         self.retain(|_, _| true);
     }

@@ -201,10 +201,7 @@ impl Job {
         }
         let retries = retries.iter().filter_map(|(topic, source)| Some((topic.as_ref()?, *source)));
         let retries = retries.flat_map(|(topic, source)| self.queues_of(topic, source, turn.pop, None));
-        match retry_first {
-            true => retries.chain(own).collect(),
-            false => own.chain(retries).collect(),
-        }
+        if retry_first { retries.chain(own).collect() } else { own.chain(retries).collect() }
     }
 
     /// Pops the messages that are there, without waiting for new ones.
@@ -496,7 +493,9 @@ async fn take_all(
             all.failed = taken.failed;
             break;
         }
-        visit.into_iter().for_each(|visit| rests.set(visit, taken.rest));
+        if let Some(visit) = visit {
+            rests.set(visit, taken.rest);
+        }
     }
     (all, progress)
 }

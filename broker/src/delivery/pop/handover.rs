@@ -72,9 +72,10 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
         let report = move |control: Rc<Shard>| {
             let mut groups = control.get::<Pop>().readers.groups.borrow_mut();
             let reads = groups.entry(group).or_default();
-            match is_pull {
-                true => reads.pulled = Some(now),
-                false => _ = reads.popped.insert(topic, now),
+            if is_pull {
+                reads.pulled = Some(now);
+            } else {
+                reads.popped.insert(topic, now);
             }
         };
         shard.mesh.push(0, Msg::Run(Box::new(report)));

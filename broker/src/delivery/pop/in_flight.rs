@@ -68,7 +68,9 @@ impl InFlight {
     /// Removes acknowledged messages.
     pub fn settle(&self, key: QueueKey, group: &Arc<str>, offsets: &[i64]) {
         if let Some(held) = self.held.borrow_mut().get_mut(&(key, group.clone())) {
-            offsets.iter().for_each(|offset| held.remove(*offset));
+            for offset in offsets {
+                held.remove(*offset);
+            }
         }
     }
 
@@ -77,10 +79,7 @@ impl InFlight {
         let mut all = self.held.borrow_mut();
         let held = all.get_mut(&(key, group.clone()))?;
         held.drop_visible(now_ms);
-        match held.until_ms.len() > limit {
-            true => held.by_time.first().map(|(until_ms, _)| *until_ms),
-            false => None,
-        }
+        if held.until_ms.len() > limit { held.by_time.first().map(|(until_ms, _)| *until_ms) } else { None }
     }
 
     /// Removes the messages that are visible again by `now_ms`, and the queues of deleted topics.

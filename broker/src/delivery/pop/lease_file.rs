@@ -187,7 +187,9 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
                 text.push(b',');
             };
             while let Some(page) = pages.next_page().await {
-                page.into_iter().for_each(|(_, lease)| write(lease));
+                for (_, lease) in page {
+                    write(lease);
+                }
             }
             leases.reviving().into_iter().for_each(write);
             (text, leases.complete_after_ms().max(complete_after_ms))

@@ -150,9 +150,10 @@ pub(crate) struct Unacked {
 /// Returns the group's acknowledgement state on a queue. Call on the queue's owner.
 pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked {
     let pop = shard.get::<Pop>();
-    let ahead = |offsets: Vec<i64>| match offsets.is_empty() || shard.offsets.reset_waits(key, group) {
-        true => 0,
-        false => {
+    let ahead = |offsets: Vec<i64>| {
+        if offsets.is_empty() || shard.offsets.reset_waits(key, group) {
+            0
+        } else {
             let committed = shard.offsets.get(key, group).unwrap_or(0);
             offsets.iter().filter(|offset| **offset >= committed).count() as u64
         }

@@ -100,10 +100,7 @@ impl Orders {
         let last = batches.entry((key, group.clone())).or_default();
         let counts = offsets.iter().map(|offset| (*offset, last.failures(*offset, attempt)));
         let counts: BTreeMap<i64, i32> = counts.filter(|(_, count)| *count > 0).collect();
-        let least = match counts.len() == offsets.len() {
-            true => counts.values().copied().min().unwrap_or(0),
-            false => 0,
-        };
+        let least = if counts.len() == offsets.len() { counts.values().copied().min().unwrap_or(0) } else { 0 };
         let mut next = OrderedBatch {
             attempt: AttemptId::new(attempt.unwrap_or_default()),
             pop_ms,
@@ -385,9 +382,9 @@ mod tests {
         assert_eq!((rows[0].0.as_str(), rows[0].1, rows[0].2.offsets.as_slice()), ("T@g", 3, [5, 1, 3].as_slice()));
         assert!(!before.dirty());
         let mut table = OrderInfoTable::default();
-        rows.into_iter().for_each(|(name, queue, info)| {
+        for (name, queue, info) in rows {
             table.table.entry(name).or_default().insert(queue as i32, info);
-        });
+        }
         let after = Orders::default();
         after.import(0, 1, &topics, &table);
         assert_eq!(*after.batches.borrow(), *before.batches.borrow());

@@ -413,7 +413,9 @@ pub fn wake_wait_lists(shard: &Shard, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
             if let Some(lists) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {
-                lists.iter().for_each(|list| list.woken.set());
+                for list in lists {
+                    list.woken.set();
+                }
             }
         }
         None => shard.get::<Pop>().parked.lists.borrow().values().for_each(|list| list.woken.set()),

@@ -107,9 +107,10 @@ pub(super) fn is_for(shard: &Shard, record: &Record<'_>, group: &str) -> bool {
 /// The name of the retry topic for the group's messages from `topic`. A retry topic is its own retry topic. If another
 /// group shares the usual name, the unambiguous V2 name is used.
 pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
-    let usual = match topic.starts_with(names::RETRY_PREFIX) {
-        true => topic.to_owned(),
-        false => names::pop_retry_topic(group, topic, shard.config.borrow().pop_retry_v2),
+    let usual = if topic.starts_with(names::RETRY_PREFIX) {
+        topic.to_owned()
+    } else {
+        names::pop_retry_topic(group, topic, shard.config.borrow().pop_retry_v2)
     };
     let is_shared = is_of_pull_group(shard, &usual) || popping_groups(shard, &usual).any(|other| other != group);
     match names::retried_topic(group, &usual) {

@@ -251,10 +251,7 @@ impl ReviveReader {
         if entry.tags_code == message::tags_code(Some(log::CARRIED_TAG)) {
             return Ok(());
         }
-        let bytes = match entry.is_hole() {
-            true => None,
-            false => self.shard.stored_record(entry.phy, entry.bytes).await?,
-        };
+        let bytes = if entry.is_hole() { None } else { self.shard.stored_record(entry.phy, entry.bytes).await? };
         let record = bytes.as_deref().and_then(|bytes| match record::parse(bytes, false) {
             Ok(Found::Record(record)) => Some((Entry::read(record.properties, record.body)?, record)),
             _ => None,

@@ -65,16 +65,21 @@ struct Pending {
 /// Acknowledges the given message offsets of each handle, and waits until the acknowledgements are stored.
 pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
     let (pop, mut pending) = (owner.get::<Pop>(), Vec::with_capacity(acks.len()));
-    let mut outcome = acks.iter().try_for_each(|(handle, offsets)| match handle.is_ordered() {
-        true => offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset)),
-        false => gather_acks(owner, handle, offsets, &mut pending),
+    let mut outcome = acks.iter().try_for_each(|(handle, offsets)| {
+        if handle.is_ordered() {
+            offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset))
+        } else {
+            gather_acks(owner, handle, offsets, &mut pending)
+        }
     });
     owner.push_appends_together().await;
     for (gathered, Pending { key, grant, offsets, leases }) in pending {
         match gathered.stored().await {
             Ok(receipt) => outcome = outcome.and(check_receipt(owner, receipt)),
             Err(e) => {
-                leases.into_iter().for_each(|lease| pop.leases.put(key, lease));
+                for lease in leases {
+                    pop.leases.put(key, lease);
+                }
                 outcome = outcome.and(Err(e.into()));
                 continue;
             }

@@ -275,12 +275,11 @@ fn blocked(shard: &Shard, attempt: &Attempt, key: QueueKey) -> Option<i64> {
 /// visible again.
 pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let config = shard.config.borrow();
-    match config.pop_limits_in_flight {
-        true => {
-            let limit = usize::try_from(config.pop_in_flight_max).unwrap_or(0);
-            shard.get::<Pop>().in_flight.full_to_ms(key, group, limit, shard.steady_ms())
-        }
-        false => None,
+    if config.pop_limits_in_flight {
+        let limit = usize::try_from(config.pop_in_flight_max).unwrap_or(0);
+        shard.get::<Pop>().in_flight.full_to_ms(key, group, limit, shard.steady_ms())
+    } else {
+        None
     }
 }
 

@@ -39,7 +39,9 @@ impl Counts {
     /// Replaces all counts.
     fn set(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
         self.reset(now_ms);
-        counted.iter().for_each(|(topic, count)| self.add(topic, *count, now_ms));
+        for (topic, count) in counted {
+            self.add(topic, *count, now_ms);
+        }
     }
 
     /// Finds the topic with this Java string hash, among the topics in the table.

@@ -27,10 +27,11 @@ pub(super) async fn discard_if_damaged(shard: &Shard) -> Result<(), StoreError> 
     let Some(seal) = Seal::read(&shard.io, &path).await? else { return Ok(()) };
     let check = timer_check::read(&shard.io, &path).await?.unwrap_or_default();
     let logged = shard.get::<Timers>().sampler.inherited.get().map(|progress| progress.check());
-    let is_usable = match seal.covers(&check) {
-        true => files::verify(&shard.io, &files_of(&shard.config()), &check, &seal).await?,
+    let is_usable = if seal.covers(&check) {
+        files::verify(&shard.io, &files_of(&shard.config()), &check, &seal).await?
+    } else {
         // The state log has no progress after another broker has run on the store, which leaves such a seal.
-        false => logged.is_none(),
+        logged.is_none()
     };
     if is_usable {
         return Ok(());

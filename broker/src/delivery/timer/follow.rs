@@ -304,7 +304,9 @@ mod tests {
 
     fn times(topic: &str, pairs: &[(&str, &str)]) -> Result<(i64, i64), &'static str> {
         let mut text = String::new();
-        pairs.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
+        for (name, value) in pairs {
+            message::push_property(&mut text, name, value);
+        }
         let mut bytes = testing::record(topic, &text);
         record::patch(&mut bytes, 0, 0, 4250);
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };

@@ -364,9 +364,10 @@ pub async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<(), Sto
 
 /// On a slave, the master's last known timer progress, from memory or from `timercheck`.
 async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
-    match shard.get::<Timers>().copied.get() {
-        true => Ok(shard.get::<Timers>().saved.get()),
-        false => Ok(timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?.unwrap_or_default()),
+    if shard.get::<Timers>().copied.get() {
+        Ok(shard.get::<Timers>().saved.get())
+    } else {
+        Ok(timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?.unwrap_or_default())
     }
 }
 
@@ -509,7 +510,9 @@ fn sweep(shard: &Shard, more: bool) {
     let limit = [timers.writing_from_ms.get(), held].into_iter().flatten().fold(passed, i64::min);
     for (slot_ms, done) in timers.near.borrow_mut().sweep(limit) {
         wheel.remove(slot_ms);
-        done.iter().for_each(|(topic, done)| timers.counts.add(topic, -done, now_ms));
+        for (topic, done) in &done {
+            timers.counts.add(topic, -done, now_ms);
+        }
     }
     let reached = wheel.next_from(0).map_or(limit, |(slot_ms, _)| limit.min(slot_ms));
     timers.read_ms.set(reached);

@@ -135,9 +135,10 @@ impl<'a> TimerProperties<'a> {
     /// lost, so `TIMER_DELIVER_MS` is used. Falls back to the end of the slot, so that delivery is never early.
     pub fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
         let (first, last) = (out_ms.saturating_add(1), out_ms.saturating_add(precision_ms));
-        let asked = match rolled && self.is_relative() {
-            true => self.deliver_ms.and_then(|text| text.parse().ok()).filter(|ms| (first..=last).contains(ms)),
-            false => self.time(stored_ms),
+        let asked = if rolled && self.is_relative() {
+            self.deliver_ms.and_then(|text| text.parse().ok()).filter(|ms| (first..=last).contains(ms))
+        } else {
+            self.time(stored_ms)
         };
         asked.filter(|ms| *ms >= first).unwrap_or(last).min(last)
     }
@@ -221,9 +222,10 @@ pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerErr
         return Ok(());
     };
     let waiting = shard.get::<Timers>().waiting_at(steady_slot(out_ms, now.skew_ms, config.timer_precision_ms));
-    match is_congested(waiting, config.timer_congest_each_slot, fastrand::i64(0..1000)) {
-        true => Err(congested()),
-        false => Ok(()),
+    if is_congested(waiting, config.timer_congest_each_slot, fastrand::i64(0..1000)) {
+        Err(congested())
+    } else {
+        Ok(())
     }
 }
 
@@ -247,7 +249,9 @@ mod tests {
 
     fn decide(pairs: &[(&str, &str)]) -> Result<TimerDecision, i32> {
         let mut text = String::new();
-        pairs.iter().for_each(|(name, value)| message::push_property(&mut text, name, value));
+        for (name, value) in pairs {
+            message::push_property(&mut text, name, value);
+        }
         TimerProperties::of(&text)
             .decide(&BrokerConfig::default(), NOW)
             .map_err(|e| crate::base::responses::code_of(&e))

@@ -229,10 +229,7 @@ async fn take_due(
             Err(e) if all.body.is_empty() => return Err(e),
             Err(_) => break, // the queue is rescheduled, so a later pop reports the error
         }
-        match progress.is_scanning {
-            true => yield_to_io().await,
-            false => yield_if_needed().await,
-        }
+        if progress.is_scanning { yield_to_io().await } else { yield_if_needed().await }
     }
     if let Some(id) = attempt.attempt.as_ref().filter(|id| !id.is_empty() && !all.targets.is_empty()) {
         let queues = all.targets.iter().map(|target| target.topic.name.clone()).collect();

@@ -156,12 +156,15 @@ fn register(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Q
         let mut registry = shard.get::<Lite>().registry.borrow_mut();
         let members = registry.members_or_new(&change.topic, &change.group);
         members.join(&id, conn, shard.steady_ms());
-        queues.iter().for_each(|queue| members.add(&id, queue));
+        for queue in queues {
+            members.add(&id, queue);
+        }
         members.set_wildcard(rules.wildcard)
     };
-    match wildcard_changed {
-        true => look_again(shard, &change.topic, &change.group, None),
-        false => shard.get::<Lite>().waiters.wake(&change.group, Some(&id)),
+    if wildcard_changed {
+        look_again(shard, &change.topic, &change.group, None);
+    } else {
+        shard.get::<Lite>().waiters.wake(&change.group, Some(&id));
     }
 }
 

@@ -156,9 +156,10 @@ impl<'s> ActingPeriod<'s> {
                 warn!(left, limit_bytes, "hand-over record is full; leaving the remaining work for the master");
                 agenda.jobs.clear();
             }
-            match self.round(&mut agenda).await {
-                true => yield_if_needed().await,
-                false => self.shard.sleep(POLL_INTERVAL).await,
+            if self.round(&mut agenda).await {
+                yield_if_needed().await;
+            } else {
+                self.shard.sleep(POLL_INTERVAL).await;
             }
             if saved.elapsed() >= SAVE_INTERVAL {
                 hand_over::save(self.shard).await;

@@ -24,9 +24,10 @@ pub async fn follow(shard: Rc<Shard>) {
             let config = shard.config.borrow();
             (config.cluster_name.clone(), config.broker_name.clone(), config.broker_id)
         };
-        let groups = match shard.master_is_there() {
-            true => Vec::new(),
-            false => shard.get::<Control>().registration.groups(&cluster, &name).await,
+        let groups = if shard.master_is_there() {
+            Vec::new()
+        } else {
+            shard.get::<Control>().registration.groups(&cluster, &name).await
         };
         set_acting(&shard, is_smallest(&groups, id));
         let period = Duration::from_millis(shard.config().member_group_period_ms.max(1));
@@ -55,7 +56,9 @@ mod tests {
 
     fn group(ids: &[i64]) -> BrokerMemberGroup {
         let mut group = BrokerMemberGroup::default();
-        ids.iter().for_each(|id| drop(group.broker_addrs.0.insert(*id, format!("h:{id}"))));
+        for id in ids {
+            drop(group.broker_addrs.0.insert(*id, format!("h:{id}")));
+        }
         group
     }
 

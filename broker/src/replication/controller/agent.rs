@@ -538,9 +538,10 @@ impl Agent {
         match answer.code {
             response::SUCCESS | response::CONTROLLER_MASTER_STILL_EXIST => {
                 let why = |e: &dyn std::fmt::Display| AskError::Answer { code, why: e.to_string() };
-                let elected: Elected = match answer.body.is_empty() {
-                    true => Elected::default(),
-                    false => fastjson::from_slice(&answer.body).map_err(|e| why(&e))?,
+                let elected: Elected = if answer.body.is_empty() {
+                    Elected::default()
+                } else {
+                    fastjson::from_slice(&answer.body).map_err(|e| why(&e))?
                 };
                 self.apply_view(&answer, code, elected.sync_state_set, None)
             }
@@ -555,14 +556,18 @@ impl Agent {
         let of = change.of;
         if let Err(e) = self.alter(change) {
             info!(error = %e, "failed to alter the SyncStateSet");
-            self.poll().map_err(|e| match in_sync::is_settled(self.unanswered, of) {
-                true => AlterError::NotMade(e.to_string()), // the change was refused or never sent
-                false => AlterError::Unknown(e.to_string()),
+            self.poll().map_err(|e| {
+                if in_sync::is_settled(self.unanswered, of) {
+                    AlterError::NotMade(e.to_string()) // the change was refused or never sent
+                } else {
+                    AlterError::Unknown(e.to_string())
+                }
             })?;
         }
-        match in_sync::is_settled(self.unanswered, self.view.stamp()) {
-            true => Ok(self.view.clone()),
-            false => Err(AlterError::Unknown(AskError::Unanswered.to_string())),
+        if in_sync::is_settled(self.unanswered, self.view.stamp()) {
+            Ok(self.view.clone())
+        } else {
+            Err(AlterError::Unknown(AskError::Unanswered.to_string()))
         }
     }
 

@@ -158,7 +158,9 @@ mod tests {
 
     fn damaged(places: &[usize]) -> Vec<u8> {
         let mut log = segment(b"body", Checksums::Seal);
-        places.iter().for_each(|at| log[*at] ^= 4);
+        for at in places {
+            log[*at] ^= 4;
+        }
         log
     }
 

@@ -90,7 +90,9 @@ pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
     }
     // Also drop the offsets that were loaded without a matching topic. They exist if, before a restart, the topic file
     // was saved after the deletion but the offset file was not.
-    topics.iter().for_each(|name| shard.offsets.drop_unknown(name));
+    for name in topics {
+        shard.offsets.drop_unknown(name);
+    }
     let ids = ids_of(shard, topics.iter().map(|name| &**name));
     let remove_rows = move |owner: Rc<Shard>| {
         owner.offsets.remove_topics(&ids);

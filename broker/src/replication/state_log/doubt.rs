@@ -28,12 +28,11 @@ pub(super) async fn report_if_lasting(shard: Rc<Shard>) {
 
 fn report_as(shard: &Shard, level: Level) {
     let Some(why) = StateLog::of(shard).position.borrow().doubt.clone() else { return };
-    let remedy = match shard.is_slave() {
-        true => "this slave waits for a snapshot from its master",
-        false => {
-            "this master's log cannot restore the tables; make another replica the master, restart once the log is \
-             repaired, or accept the tables by one start with replicateState=false"
-        }
+    let remedy = if shard.is_slave() {
+        "this slave waits for a snapshot from its master"
+    } else {
+        "this master's log cannot restore the tables; make another replica the master, restart once the log is \
+         repaired, or accept the tables by one start with replicateState=false"
     };
     shard.findings.set(FINDING, level, format!("{why}; {remedy}"));
 }

@@ -257,7 +257,9 @@ mod tests {
 
     fn records(names: &[&str]) -> Vec<(bool, Vec<u8>)> {
         let (mut lines, mut records) = (Lines::default(), Vec::new());
-        names.iter().for_each(|name| lines.push(&Entry::TopicsDeleted(vec![(*name).into()], 7)));
+        for name in names {
+            lines.push(&Entry::TopicsDeleted(vec![(*name).into()], 7));
+        }
         while !lines.is_empty() {
             let body = lines.next_body(200);
             assert!((1..=100).contains(&body.len()));

@@ -73,9 +73,10 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
         progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
         ..stored
     };
-    match is_corrected || starts_at_end || loaded.stamps.is_none() {
-        true => unless_full(position::reset(shard, resumed.clone()).await)?,
-        false => amend_unless_full(shard, |position| position.clone_from(&resumed)).await?,
+    if is_corrected || starts_at_end || loaded.stamps.is_none() {
+        unless_full(position::reset(shard, resumed.clone()).await)?;
+    } else {
+        amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
     }
     position::set_in_use(shard, true).await;
     confirm::set_replicated(shard, !resumed.is_alone).await;

@@ -129,7 +129,9 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         lines.push(&Entry::Settings(table));
     }
     control_rows::collect(control, &mut lines).await;
-    of_owners.into_iter().for_each(|part| lines.append(part));
+    for part in of_owners {
+        lines.append(part);
+    }
     let mut progress = None;
     if StateLog::of(shard).has_services.get() {
         progress = progress::collect(shard, last.progress.as_ref(), &mut lines).await;

@@ -67,7 +67,9 @@ pub(super) async fn apply<V: Send + 'static>(
     }
     let jobs = by_owner.into_iter().map(|(owner, rows)| {
         shard.run_on(owner, move |owner| async move {
-            rows.into_iter().for_each(|(key, group, value)| set(&owner, key, &group, value));
+            for (key, group, value) in rows {
+                set(&owner, key, &group, value);
+            }
         })
     });
     join_all(jobs).await;

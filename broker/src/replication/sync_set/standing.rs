@@ -30,9 +30,10 @@ impl Fitness {
     /// Whether this broker is paused most of the time, though never long enough for its heartbeats to time out.
     fn stutters(&self, now: Instant) -> bool {
         let gap = self.updated.replace(Some(now)).map_or(Duration::ZERO, |before| now - before);
-        let paused = match gap > PAUSE_MIN {
-            true => self.paused.get() + gap.min(PAUSE_MAX),
-            false => self.paused.get().saturating_sub(gap),
+        let paused = if gap > PAUSE_MIN {
+            self.paused.get() + gap.min(PAUSE_MAX)
+        } else {
+            self.paused.get().saturating_sub(gap)
         };
         self.paused.set(paused.min(2 * PAUSED_MAX));
         paused > PAUSED_MAX
@@ -44,11 +45,10 @@ pub(super) fn publish(shard: &Shard) {
     let (switch, now) = (switch(shard), Instant::now());
     let (replicas, fitness) = (&switch.replicas, &switch.fitness);
     let stutters = fitness.stutters(now);
-    match stutters {
-        true => {
-            shard.findings.set(STUTTER, Level::Warning, "this broker keeps pausing; check its CPU limit and its host")
-        }
-        false => shard.findings.clear(STUTTER),
+    if stutters {
+        shard.findings.set(STUTTER, Level::Warning, "this broker keeps pausing; check its CPU limit and its host");
+    } else {
+        shard.findings.clear(STUTTER);
     }
     let is_disk_full = shard.marks.disk_full.load(Ordering::Relaxed) != 0;
     let mut standing = Standing::default();

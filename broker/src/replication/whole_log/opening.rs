@@ -157,7 +157,9 @@ impl<'a> Opening<'a> {
             return Err(StoreError::Refused { path: self.config.store_root.clone(), what });
         }
         slaves.sort_by_key(|slave| std::cmp::Reverse(slave.status.end));
-        slaves.iter().for_each(|slave| self.extent.expire(slave.status.expired));
+        for slave in &slaves {
+            self.extent.expire(slave.status.expired);
+        }
         for start in self.holes.clone() {
             if self.fetch(&slaves, start).await {
                 self.holes.remove(&start);
@@ -207,9 +209,10 @@ impl<'a> Opening<'a> {
     /// Whether this log is written up to the end of a slave's. A record ends with its topic and properties, never with zeros
     /// alone.
     async fn reaches(&self, end: u64) -> Result<bool, StoreError> {
-        match end == self.files.start_of(end) {
-            true => self.files.is_closed(end - self.config.segment_bytes).await,
-            false => self.files.has_data_at(end.saturating_sub(BLANK_BYTES_MIN as u64)).await,
+        if end == self.files.start_of(end) {
+            self.files.is_closed(end - self.config.segment_bytes).await
+        } else {
+            self.files.has_data_at(end.saturating_sub(BLANK_BYTES_MIN as u64)).await
         }
     }
 

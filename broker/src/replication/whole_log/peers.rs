@@ -108,7 +108,9 @@ pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
 
     let state = WholeLog::of(shard);
     let mut extent = state.extent.borrow_mut();
-    peers.iter().for_each(|peer| extent.expire(peer.status.expired));
+    for peer in &peers {
+        extent.expire(peer.status.expired);
+    }
     // A replica that is no longer listed may only be restarting.
     let silent = addresses.len().max(extent.peers.len()) - peers.len();
     state.silent_since.update(|since| (silent > 0).then(|| since.unwrap_or_else(Instant::now)));

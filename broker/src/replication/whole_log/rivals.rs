@@ -13,9 +13,10 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Says why no broker may lead by its own settings beside these replicas.
 pub(super) fn objection(peers: &[Peer]) -> Option<String> {
     let rival = peers.iter().find(|peer| peer.status.is_master || peer.status.has_controller)?;
-    let why = match rival.status.has_controller {
-        true => "takes its role from the controllers; set enableControllerMode=true here too",
-        false => "is a master too; give the outdated one brokerRole=SLAVE and a brokerId above 0",
+    let why = if rival.status.has_controller {
+        "takes its role from the controllers; set enableControllerMode=true here too"
+    } else {
+        "is a master too; give the outdated one brokerRole=SLAVE and a brokerId above 0"
     };
     Some(format!("the replica at {} {why}", rival.address))
 }

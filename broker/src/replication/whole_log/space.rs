@@ -43,9 +43,10 @@ impl Disks {
         if !self.are_full() {
             return shard.findings.clear(FINDING);
         }
-        let consequence = match shard.is_slave() {
-            true => "this slave keeps what its master has, and stops copying when no space is left",
-            false => "this master will hand over, delete unexpired segments or refuse sends",
+        let consequence = if shard.is_slave() {
+            "this slave keeps what its master has, and stops copying when no space is left"
+        } else {
+            "this master will hand over, delete unexpired segments or refuse sends"
         };
         let text = format!(
             "the disk of {} is over its limit: {consequence}; free space there, or lower fileReservedTime or \

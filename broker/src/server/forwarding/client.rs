@@ -106,9 +106,10 @@ impl Client {
             }
             frames.clear();
         }
-        match frames.len() + req.frame.len() <= REGISTRATION_BYTES_MAX && shard.memory.held.is_below(2) {
-            true => wrap(frames),
-            false => frames.clear(),
+        if frames.len() + req.frame.len() <= REGISTRATION_BYTES_MAX && shard.memory.held.is_below(2) {
+            wrap(frames);
+        } else {
+            frames.clear();
         }
         frames.shrink_to_fit();
         *charge = Some(shard.memory.held.pool().charge(frames.len()));

@@ -60,9 +60,10 @@ struct Exchange {
 
 impl Service for Exchange {
     fn on_request(&self, link: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
-        match cmd.is_oneway() {
-            true => self.client.conn.write(|out| out.extend_from_slice(frame)),
-            false => drop(spawn_local(ask_client(self.client.conn.clone(), link.clone(), cmd.into())).detach()),
+        if cmd.is_oneway() {
+            self.client.conn.write(|out| out.extend_from_slice(frame));
+        } else {
+            drop(spawn_local(ask_client(self.client.conn.clone(), link.clone(), cmd.into())).detach());
         }
     }
 
@@ -171,7 +172,9 @@ impl Link {
             let remark = "the master did not respond to this forwarded request, which may have taken effect";
             held.refuse(shard, response::SYSTEM_ERROR, remark);
         }
-        again.iter_mut().for_each(|poll| poll.since = std::time::Instant::now());
+        for poll in &mut again {
+            poll.since = std::time::Instant::now();
+        }
         again.append(&mut returned.borrow_mut());
         again.sort_by_key(|held| held.number);
         again.into_iter().rev().for_each(|held| client.queue.borrow_mut().push_front(held));

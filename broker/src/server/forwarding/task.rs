@@ -95,7 +95,9 @@ fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
     drop_abandoned(shard, client);
     let due = client.queue.borrow().iter().take_while(|held| ends_all || now >= held.since + HOLD_MAX).count();
     let due = Vec::from_iter(client.queue.borrow_mut().drain(..due));
-    due.into_iter().for_each(|held| state.serve_here(shard, client, held));
+    for held in due {
+        state.serve_here(shard, client, held);
+    }
     shard.push_appends();
     client.queue.borrow().front().map(|first| now.saturating_duration_since(first.since))
 }
@@ -108,7 +110,9 @@ fn drop_abandoned(shard: &Shard, client: &Client) {
     } else if client.conn.is_leaving() {
         let (pops, others) = client.queue.take().into_iter().partition(|held| rules::is_pop(held.code));
         client.queue.replace(others);
-        pops.into_iter().for_each(|pop| pop.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER));
+        for pop in pops {
+            pop.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
+        }
     }
 }
 

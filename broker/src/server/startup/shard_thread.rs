@@ -91,9 +91,10 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
     if id == placement::indexer(parts.shards) && !config.index_enabled {
         remove_index(&io, config).await?;
     }
-    let index = match id == placement::indexer(parts.shards) && config.index_enabled {
-        true => Some(open_index(&io, parts).await?),
-        false => None,
+    let index = if id == placement::indexer(parts.shards) && config.index_enabled {
+        Some(open_index(&io, parts).await?)
+    } else {
+        None
     };
     let control = match id {
         0 => Some(Control::load(&io, config, &opened.queues).await?),
@@ -217,9 +218,10 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     }
     match log {
         Some(log) => {
-            match config.uses_ring() {
-                true => spawn_local(writer::memory::run(shard.clone(), log)).detach(),
-                false => spawn_local(writer::run(shard.clone(), log, sync_flush)).detach(),
+            if config.uses_ring() {
+                spawn_local(writer::memory::run(shard.clone(), log)).detach()
+            } else {
+                spawn_local(writer::run(shard.clone(), log, sync_flush)).detach()
             };
             spawn_local(held::expire(shard.clone())).detach();
         }

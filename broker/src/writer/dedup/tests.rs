@@ -101,7 +101,9 @@ fn an_item_is_compared_with_the_latest_of_its_name_even_within_its_batch() {
 fn the_largest_topic_loses_its_oldest_entries_in_service_and_at_a_start() {
     let all = Vec::from_iter((0..1000).map(|at| entry((at > 0).into(), at, at)));
     let mut serving = table(100);
-    all.iter().for_each(|entry| serving.insert(*entry));
+    for entry in &all {
+        serving.insert(*entry);
+    }
     let mut loaded = table(100);
     all.iter().rev().for_each(|entry| loaded.restore(*entry, 1000));
     for table in [serving, loaded] {
@@ -138,7 +140,9 @@ fn a_lookup_finds_the_latest_record_or_a_reported_loss_through_evictions_and_fai
         let placed = end..end + random.u64(1..5);
         let new = |phy| Entry { stored_ms: now_ms, ..entry((random.u8(..8) == 0).into(), random.u64(..30), phy) };
         let placed = Vec::from_iter(placed.map(new));
-        placed.iter().for_each(|entry| table.insert(*entry));
+        for entry in &placed {
+            table.insert(*entry);
+        }
         if random.u8(..4) == 0 {
             table.roll_back(end);
         } else {

@@ -148,9 +148,10 @@ pub fn tick(client: &Arc<Client>) {
         let Some(current) = locked.as_ref().filter(|current| current.expires > now) else { return false };
         let left = current.expires - now;
         if left <= lead_time(client) && !current.is_given_up && !held.time_left().is_zero() {
-            due.push(match held.delivered_on.may_have_lost(held.delivered) {
-                true => (locked, left, Attempt::Spared),
-                false => (locked, invisible_time(client), Attempt::Counted),
+            due.push(if held.delivered_on.may_have_lost(held.delivered) {
+                (locked, left, Attempt::Spared)
+            } else {
+                (locked, invisible_time(client), Attempt::Counted)
             });
         }
         true

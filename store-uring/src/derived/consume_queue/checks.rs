@@ -228,9 +228,10 @@ impl<I: Io> ConsumeQueue<I> {
         let search = async |is_checked: bool| {
             let (mut low, mut high, mut probe) = (first, end, first);
             while low < high {
-                match is_before(probe, is_checked).await? {
-                    true => low = probe + 1,
-                    false => high = probe,
+                if is_before(probe, is_checked).await? {
+                    low = probe + 1;
+                } else {
+                    high = probe;
                 }
                 probe = low + (high - low) / 2;
             }

@@ -93,9 +93,10 @@ impl Unit {
             return Read::Cut;
         }
         let map = &bytes[HEAD_BYTES..length as usize];
-        match short(18) as usize == map.len() {
-            true => Read::Unit { tags_code: long(2), stored_ms: long(10), map },
-            false => Read::None,
+        if short(18) as usize == map.len() {
+            Read::Unit { tags_code: long(2), stored_ms: long(10), map }
+        } else {
+            Read::None
         }
     }
 }
@@ -274,10 +275,8 @@ impl<I: Io> Extension<I> {
         let to = (start + file_bytes).min(position + CHUNK_BYTES);
         // Do not cache bytes past the append position, since later writes would make them stale.
         let to = self.state.borrow().end.map_or(to, |end| to.min(end.max(position)));
-        let bytes = match to > position {
-            true => self.read_file(start, position - start, (to - position) as usize).await?,
-            false => None,
-        };
+        let bytes =
+            if to > position { self.read_file(start, position - start, (to - position) as usize).await? } else { None };
         let mut s = self.state.borrow_mut();
         if s.chunks.len() == CHUNKS {
             s.chunks.pop_front();

@@ -13,10 +13,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// deletes the files that hold only such entries.
     pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
         let low = self.partition(|entry| entry.phy < log_min).await?;
-        let first = match low < self.bounds().end {
-            true => self.entry(low).await?,
-            false => None,
-        };
+        let first = if low < self.bounds().end { self.entry(low).await? } else { None };
         // Raise the minimum before deleting files, so that no new read tries to open them.
         {
             let mut s = self.state.borrow_mut();

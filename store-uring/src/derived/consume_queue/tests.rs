@@ -279,8 +279,12 @@ fn many_queues_are_synced_with_one_operation() {
             let q = ConsumeQueue::new(after.clone(), dir(n), FILE_BYTES, QueueOffset(0), QueueOffset(n));
             assert_eq!(drain(&q), (0..n).map(entry).collect::<Vec<_>>());
         }
-        all.iter().for_each(|q| fill(q, q.max().0..q.max().0 + 1));
-        all.iter().for_each(|q| block_on(q.flush()).unwrap());
+        for q in &all {
+            fill(q, q.max().0..q.max().0 + 1);
+        }
+        for q in &all {
+            block_on(q.flush()).unwrap();
+        }
         io.set_faults(Faults { sync_error_at: Some(1), ..Faults::none() });
         assert!(block_on(ConsumeQueue::sync_many(&io, Path::new("/s"), &all)).is_err());
         assert!(matches!(block_on(all[7].sync()), Err(StoreError::Poisoned { .. })), "no later sync may succeed");

@@ -108,7 +108,9 @@ fn queries_stop_at_times_and_at_the_maximum() {
 fn a_query_returns_each_matching_record_once() {
     let index = open(&disk(1), &config(50, 1000));
     for (phy, keys) in [(10, &[1u32, 2, 1][..]), (20, &[1]), (30, &[2])] {
-        keys.iter().for_each(|key| index.put(*key, PhyOffset(phy), T0));
+        for key in keys {
+            index.put(*key, PhyOffset(phy), T0);
+        }
     }
     assert_eq!(all(&index, 1), [20, 10]);
     assert_eq!(all(&index, 2), [30, 10]);

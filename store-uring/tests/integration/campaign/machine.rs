@@ -196,10 +196,7 @@ impl Machine {
             }
         };
         let write = log.write(wait && at_once);
-        let written = match first {
-            true => join(background, write).await.1,
-            false => join(write, background).await.0,
-        };
+        let written = if first { join(background, write).await.1 } else { join(write, background).await.0 };
         if let Err(e) = written {
             return Err(self.refused(e, shape_seed, model));
         }
@@ -248,12 +245,11 @@ impl Machine {
         let mut outcome = Vec::new();
         if self.log.may_start() {
             let second = self.log.start(None, random.one_in(2));
-            match random.one_in(2) {
-                true => {
-                    let (second, first) = join(second.run(), first.run()).await;
-                    outcome.extend([first, second]);
-                }
-                false => outcome.extend(<[_; 2]>::from(join(first.run(), second.run()).await)),
+            if random.one_in(2) {
+                let (second, first) = join(second.run(), first.run()).await;
+                outcome.extend([first, second]);
+            } else {
+                outcome.extend(<[_; 2]>::from(join(first.run(), second.run()).await));
             }
         } else {
             outcome.push(first.run().await);
@@ -334,9 +330,10 @@ impl Machine {
         let inner = numbered && form_of(&id.0) == QueueType::Batch && count == 1 && shape.one_in(2);
         let messages = if inner { 1 + shape.below(5) as u16 } else { 0 };
         let serial = model.borrow().log.len() as u64 * 100 + n * 10;
-        let lights = match count == 1 && messages == 0 && numbered && names::may_dispatch(&id.0) {
-            true => self.lights_of(serial),
-            false => Vec::new(),
+        let lights = if count == 1 && messages == 0 && numbered && names::may_dispatch(&id.0) {
+            self.lights_of(serial)
+        } else {
+            Vec::new()
         };
         let mut run = Run { id, numbered, bytes: Vec::new(), lens: Vec::new(), keys: Vec::new(), messages, lights };
         let margin = if run.lights.is_empty() { 300 } else { 450 };
@@ -359,9 +356,10 @@ impl Machine {
     /// other random choices.
     fn lights_of(&self, serial: u64) -> Vec<QueueId> {
         let mut random = Random::new(serial);
-        match self.config.light_queues && random.one_in(2) {
-            true => random.pick(&LIGHTS).iter().map(|light| ((*light).to_owned(), 0)).collect(),
-            false => Vec::new(),
+        if self.config.light_queues && random.one_in(2) {
+            random.pick(&LIGHTS).iter().map(|light| ((*light).to_owned(), 0)).collect()
+        } else {
+            Vec::new()
         }
     }
 
@@ -484,12 +482,11 @@ impl Machine {
                     config.queue(io.clone(), form, &id.0, id.1, Bounds::empty(form, QueueOffset(0)), &[])
                 });
                 let (at, entry) = (QueueOffset(d.queue_offset), d.entry(queue.form()));
-                let appended = match queue.makes_units() && !light {
-                    true => {
-                        let (tags_code, stored_ms) = (d.tags_code, d.store_timestamp_ms);
-                        queue.append_with(at, entry, Unit { tags_code, stored_ms, map: map_of(d.phy).into() })
-                    }
-                    false => queue.append(at, entry),
+                let appended = if queue.makes_units() && !light {
+                    let (tags_code, stored_ms) = (d.tags_code, d.store_timestamp_ms);
+                    queue.append_with(at, entry, Unit { tags_code, stored_ms, map: map_of(d.phy).into() })
+                } else {
+                    queue.append(at, entry)
                 };
                 assert_eq!(appended, Appended::Done);
             };

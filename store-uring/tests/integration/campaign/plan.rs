@@ -74,10 +74,8 @@ impl Plan {
     /// keep their exact sequence from `random`.
     pub fn new(random: &mut Random, seed: u64) -> Self {
         let mut later = Random::new(seed ^ 0x5EED_01A7);
-        let (extended, light_queues) = match ONCE_FAILED.contains(&seed) {
-            true => (false, false),
-            false => (later.one_in(2), later.one_in(2)),
-        };
+        let (extended, light_queues) =
+            if ONCE_FAILED.contains(&seed) { (false, false) } else { (later.one_in(2), later.one_in(2)) };
         let extension_file_bytes = later.pick(&[100, 400]);
         let segment_bytes = random.pick(&[8192, 8192, 16_384, 32_768]);
         let config = StoreConfig {

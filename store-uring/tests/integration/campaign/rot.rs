@@ -20,9 +20,10 @@ impl Machine {
     pub fn corrupt_log(&self, random: &mut Random, model: &RefCell<Model>) {
         let model = &mut model.borrow_mut();
         let synced = PhyOffset(model.checkpointed);
-        match random.one_in(3) {
-            true => self.lose_block(random, model, synced),
-            false => self.flip_bit_of_record(random, model, synced),
+        if random.one_in(3) {
+            self.lose_block(random, model, synced);
+        } else {
+            self.flip_bit_of_record(random, model, synced);
         }
     }
 

@@ -122,10 +122,8 @@ impl CrashChecker {
         }
         if point.is_multiple_of(CRASH_RECOVERY_EVERY) {
             let power_cut = (point / CRASH_RECOVERY_EVERY).is_multiple_of(2);
-            let (left, required) = match power_cut {
-                true => (crashed.after_crash(), model.durable),
-                false => (crashed.after_kill(), model.written),
-            };
+            let (left, required) =
+                if power_cut { (crashed.after_crash(), model.durable) } else { (crashed.after_kill(), model.written) };
             self.crash_recovery(left, &model, required, power_cut, &what).await;
         }
     }

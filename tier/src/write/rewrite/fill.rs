@@ -81,7 +81,9 @@ impl Comparison {
             }
         }
         lacking.retain(|item| !is_stored(item));
-        lacking.iter().for_each(|item| sources.records.extend_from_slice(scan.record(item)));
+        for item in &lacking {
+            sources.records.extend_from_slice(scan.record(item));
+        }
         for (pack, all) in self.packs.iter().filter(|_| !lacking.is_empty()) {
             let has_queue = self.is_partial || items.iter().any(|item| all.binary_search(&phy(item)).is_ok());
             let is_affected = if pack.class == Class::RESTORE {

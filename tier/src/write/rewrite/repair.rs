@@ -104,7 +104,9 @@ impl Job {
                 }
             };
             if log_end <= span.log_end && packs.len() < SPAN_PACKS_MAX && !packs.iter().enumerate().any(overlaps) {
-                last.into_keys().for_each(|id| by_queue.entry(id).or_default().insert(packs.len()));
+                for id in last.into_keys() {
+                    by_queue.entry(id).or_default().insert(packs.len());
+                }
                 // The copy gets its own class and times.
                 packs.push(PackRef { object, log_end, class: Class::of_hours(1), first_ms: 0, last_ms: 0 });
             }

@@ -40,7 +40,9 @@ impl Client {
     /// Creates a consumer group that is bound to the parent topic `topic`. `more` holds additional group attributes.
     pub fn bind_group(&mut self, group: &str, topic: &str, more: &[(&str, &str)]) {
         let mut attributes = json!({"+lite.bind.topic": topic});
-        more.iter().for_each(|(key, value)| attributes[format!("+{key}")] = json!(value));
+        for (key, value) in more {
+            attributes[format!("+{key}")] = json!(value);
+        }
         let config = json!({"groupName": group, "consumeEnable": true, "attributes": attributes});
         self.ok(200, &[], config.to_string().as_bytes());
     }

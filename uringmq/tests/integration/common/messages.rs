@@ -278,11 +278,13 @@ impl Client {
     pub fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
         let mut ext = send_ext(topic, "", "", "0");
         let queue = queue.to_string();
-        ext.iter_mut().for_each(|(key, value)| match *key {
-            "e" => *value = &queue,
-            "m" => *value = "true",
-            _ => {}
-        });
+        for (key, value) in &mut ext {
+            match *key {
+                "e" => *value = &queue,
+                "m" => *value = "true",
+                _ => {}
+            };
+        }
         Sent::of(self.call(320, &ext, &batch_of(items)))
     }
 
@@ -422,13 +424,15 @@ impl Client {
     pub fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
         let (kind, text) = expression;
         let version = next_version();
-        let tags: Vec<String> = match kind == "TAG" && text != "*" {
-            true => text.split("||").map(|tag| format!("\"{}\"", tag.trim())).collect(),
-            false => Vec::new(),
+        let tags: Vec<String> = if kind == "TAG" && text != "*" {
+            text.split("||").map(|tag| format!("\"{}\"", tag.trim())).collect()
+        } else {
+            Vec::new()
         };
-        let codes: Vec<String> = match kind == "TAG" && text != "*" {
-            true => text.split("||").map(|tag| message::java_hash(tag.trim(), 0).to_string()).collect(),
-            false => Vec::new(),
+        let codes: Vec<String> = if kind == "TAG" && text != "*" {
+            text.split("||").map(|tag| message::java_hash(tag.trim(), 0).to_string()).collect()
+        } else {
+            Vec::new()
         };
         let subscription = |topic: &str, text: &str, kind: &str, tags: &str, codes: &str| {
             format!(

@@ -150,9 +150,10 @@ fn a_waiting_receive_gets_its_response_when_its_client_or_the_broker_ends() {
         let request = ReceiveMessageRequest { long_polling_timeout: None, ..ask(kind, kind) };
         let call = wait(grpc.0.start("ReceiveMessage", &request)).unwrap();
         assert!(eventually(|| server.client().polling(kind, kind, -1) == 1));
-        match stops_broker {
-            true => assert!(server.stop().success()),
-            false => terminate(&grpc),
+        if stops_broker {
+            assert!(server.stop().success());
+        } else {
+            terminate(&grpc);
         }
         assert_eq!(wait(read_delivery(call)).0.code(), Code::MessageNotFound);
     }

@@ -286,7 +286,9 @@ fn the_next_leader_completes_an_interrupted_change() {
     let record = json!({"Append": [{"log_id": id, "payload": {"Membership": joint}}]});
     journal.append(&serde_json::from_str(&record.to_string()).unwrap()).unwrap();
 
-    [leader, stays].into_iter().for_each(|n| all.start(n, &[0, 1, 2]));
+    for n in [leader, stays] {
+        all.start(n, &[0, 1, 2]);
+    }
     until("the end of the change", || !all.members(stays).contains(&goes));
     assert!(all.knows(&[leader, stays], "before"));
 }

@@ -72,9 +72,10 @@ fn has_one_id(client: &mut Client, group: &str) -> bool {
 /// Runs `uringmq admin` with `line` split at spaces. Returns its JSON output, or its standard error if it fails.
 pub fn admin(line: &str) -> Result<serde_json::Value, String> {
     let output = uringmq().arg("admin").args(line.split(' ')).arg("--json").output().expect("the binary");
-    match output.status.success() {
-        true => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

@@ -170,7 +170,9 @@ fn without_a_majority_nothing_is_decided() {
     let (leader, mut client) = three.leader();
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
-    others.iter().for_each(|n| three.all[*n].kill());
+    for n in &others {
+        three.all[*n].kill();
+    }
     let fields =
         [("clusterName", "c"), ("brokerName", GROUP), ("appliedBrokerId", "2"), ("registerCheckCode", "h:2;1")];
     let refused = three.client(leader).call(1013, &fields, b"");

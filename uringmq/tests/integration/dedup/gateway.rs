@@ -56,7 +56,9 @@ fn all_gateways_choose_the_same_group_until_it_stays_down() {
     let mut second = second_group(&server);
     with_topic(second.client());
     let gateways = [Grpc::connect(&server), Grpc::connect(&second)];
-    gateways.iter().for_each(|grpc| grpc.await_route(TOPIC, 4));
+    for grpc in &gateways {
+        grpc.await_route(TOPIC, 4);
+    }
     let names = Vec::from_iter((0..10).map(|number| number.to_string()));
     for name in &names {
         for grpc in gateways.iter().cycle().take(6) {

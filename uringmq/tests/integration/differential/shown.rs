@@ -101,9 +101,10 @@ fn record(message: &Message) -> String {
                 }
                 return format!("{name}:{}", masked(&fields.join(" ")));
             }
-            match ["UNIQ_KEY", "ORIGIN_MESSAGE_ID", "__transactionId__"].contains(&name) && value.len() >= 32 {
-                true => format!("{name}:ID"),
-                false => format!("{name}:{}", masked(value)),
+            if ["UNIQ_KEY", "ORIGIN_MESSAGE_ID", "__transactionId__"].contains(&name) && value.len() >= 32 {
+                format!("{name}:ID")
+            } else {
+                format!("{name}:{}", masked(value))
             }
         })
         .collect();
@@ -128,9 +129,12 @@ fn json(value: &Value) -> String {
             members.sort_by_key(|(name, _)| name.as_str());
             let shown: Vec<String> = members
                 .into_iter()
-                .map(|(name, value)| match COUNTERS.contains(&name.as_str()) {
-                    true => format!("{name}:COUNTED"),
-                    false => format!("{}:{}", masked(name), json(value)),
+                .map(|(name, value)| {
+                    if COUNTERS.contains(&name.as_str()) {
+                        format!("{name}:COUNTED")
+                    } else {
+                        format!("{}:{}", masked(name), json(value))
+                    }
                 })
                 .collect();
             format!("{{{}}}", shown.join(","))

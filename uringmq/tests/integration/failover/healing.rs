@@ -100,7 +100,9 @@ fn a_new_replica_joins_a_master_with_damage_that_nobody_has_read() {
     let (mut group, messages) = filled("healing-join", 2, 0);
     let (master, _) = group.master();
     for (id, places) in [(3, &[(5, BODY), (200, MAGIC)][..]), (4, &[(COUNT - 1, SIZE)])] {
-        places.iter().for_each(|(n, within)| damage(&group.brokers[master], &messages[*n], *within));
+        for (n, within) in places {
+            damage(&group.brokers[master], &messages[*n], *within);
+        }
         group.add();
         group.in_sync(&Vec::from_iter(1..=id));
         group.same_logs();
@@ -131,7 +133,9 @@ fn damage_that_is_found_at_startup_is_repaired() {
     let (mut group, messages) = filled("healing-start", 2, 0);
     let slave = 1 - group.master().0;
     group.brokers[slave].kill();
-    [10, COUNT - 5].into_iter().for_each(|n| damage(&group.brokers[slave], &messages[n], BODY));
+    for n in [10, COUNT - 5] {
+        damage(&group.brokers[slave], &messages[n], BODY);
+    }
     group.brokers[slave].start();
     group.in_sync(&[1, 2]);
     assert_all_served(&group, slave, &messages);

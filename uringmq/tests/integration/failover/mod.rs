@@ -132,7 +132,9 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     client.ok(25, &[], b"slaveTimeout=300");
     let (old, _) = group.master();
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
-    others.iter().for_each(|n| group.brokers[*n].kill());
+    for n in &others {
+        group.brokers[*n].kill();
+    }
     let mut unconfirmed = Vec::new();
     for n in 0..8 {
         let body = format!("only here {n}").into_bytes();
@@ -145,7 +147,9 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     }
     group.brokers[old].kill();
     let mut tail = log_records(&group.brokers[old]);
-    others.iter().for_each(|n| group.brokers[*n].launch());
+    for n in &others {
+        group.brokers[*n].launch();
+    }
     until("another master", || group.try_master().filter(|(new, _)| *new != old));
     let mut client = group.client_of_master();
     until("a message that is acknowledged", || (client.send(TOPIC, 0, "", b"after").code == 0).then_some(()));

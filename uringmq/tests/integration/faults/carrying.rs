@@ -198,7 +198,9 @@ fn waiting_messages_outlive_the_reserved_time() {
         client.ok(329, &[], b"");
         (log_range(&mut client).start > 0).then_some(())
     });
-    ["timer", "delay", "half"].into_iter().for_each(|kind| assert_metric(&server, CARRIED, kind, 1.0));
+    for kind in ["timer", "delay", "half"] {
+        assert_metric(&server, CARRIED, kind, 1.0);
+    }
     end(&mut client, "p", &half, COMMIT);
     assert_receives(&mut client, TOPIC, ["half"]);
     clock.elapse(40 * 3600).expect("set");
@@ -359,7 +361,9 @@ fn a_million_timers_survive_three_turnovers() {
 
 fn send_waiting_messages(client: &mut Client) {
     send_timers(client, 3, now_ms() + HOUR_MS);
-    ["a", "b"].into_iter().for_each(|key| send_delayed(client, key));
+    for key in ["a", "b"] {
+        send_delayed(client, key);
+    }
     send_half(client, TOPIC, 0, "p", "half", &[]);
     fill(client, 3 * MIB);
 }

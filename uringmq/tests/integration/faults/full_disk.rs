@@ -225,7 +225,9 @@ fn a_free_space_limit_refuses_sends_and_listed_topics_are_refused_earlier() {
     let Some((server, disk)) = on_small_disk("bytes", &settings) else { return };
     let mut client = server.client();
     client.must_succeed = true;
-    ["Full", "Early"].iter().for_each(|topic| client.create_topic(topic, 1));
+    for topic in &["Full", "Early"] {
+        client.create_topic(topic, 1);
+    }
     assert_eq!(client.sent("Early", 0, "", b"while there is room").code, 0);
     client.must_succeed = false;
     let ballast = disk.0.join("ballast");

@@ -86,9 +86,10 @@ fn survives(clean: bool, shards: usize) {
             fill(&mut client, queue, stored, 25);
             check(&mut client, queue, stored);
         }
-        match clean {
-            true => assert!(server.stop().success()),
-            false => server.kill(),
+        if clean {
+            assert!(server.stop().success());
+        } else {
+            server.kill();
         }
         server.start_stopped();
         client = server.client();
@@ -141,17 +142,16 @@ fn lost_and_damaged_queue_files_are_built_again() {
                 fill(&mut client, 0, &mut stored, 13);
                 client.send_many("Plain", 0, "", 30);
                 plain += 30;
-                match clean {
-                    true => assert!(server.stop().success()),
-                    false => {
-                        // Stop cleanly first, so that recovery takes the synced entries from the checkpoint instead of
-                        // scanning the log for them.
-                        assert!(server.stop().success());
-                        server.start_stopped();
-                        client = server.client();
-                        fill(&mut client, 0, &mut stored, 2);
-                        server.kill();
-                    }
+                if clean {
+                    assert!(server.stop().success());
+                } else {
+                    // Stop cleanly first, so that recovery takes the synced entries from the checkpoint instead of
+                    // scanning the log for them.
+                    assert!(server.stop().success());
+                    server.start_stopped();
+                    client = server.client();
+                    fill(&mut client, 0, &mut stored, 2);
+                    server.kill();
                 }
                 // Zero a queue's last file only after a clean stop, which records where the queue ended.
                 if clean || n != 4 {
@@ -203,9 +203,10 @@ fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
             assert!(stored.len() < 5000, "nothing is removed");
         }
         for clean in [true, false] {
-            match clean {
-                true => assert!(server.stop().success()),
-                false => server.kill(),
+            if clean {
+                assert!(server.stop().success());
+            } else {
+                server.kill();
             }
             server.start_stopped();
             client = server.client();

@@ -102,9 +102,10 @@ fn wait_for_save(server: &Server, client: &mut Client) {
 }
 
 fn restart(server: &mut Server, clean: bool) -> Client {
-    match clean {
-        true => assert!(server.stop().success()),
-        false => server.kill(),
+    if clean {
+        assert!(server.stop().success());
+    } else {
+        server.kill();
     }
     server.start_stopped();
     server.client()
@@ -267,7 +268,9 @@ fn a_send_that_races_with_the_expiry_is_not_lost() {
             clock.elapse(round * 660).expect("set");
             let mut client = server.client();
             let bodies = ["a", "b", "c", "d"].map(|lite| format!("{lite}{round}"));
-            bodies.iter().for_each(|body| _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes()));
+            for body in &bodies {
+                _ = client.sent("P", 0, &of_lite(&body[..1]), body.as_bytes());
+            }
             subscribe(&mut client, ME, LITES);
             consume(&mut client, &bodies.each_ref().map(String::as_str));
         }

@@ -58,19 +58,18 @@ fn survives(clean: bool, shards: usize) {
         let at = 10 + round;
         assert_eq!(client.commit("%LMQ%g", "%LMQ%a", 0, at).code, 0);
         assert_eq!(client.commit("%LMQ%g", "T", 1, at).code, 0);
-        match clean {
-            true => assert!(server.stop().success()),
-            false => {
-                let table = server.store().join("config/lmqConsumerOffset.json");
-                let begun = Instant::now();
-                let rows = [format!("\"%LMQ%a@%LMQ%g\":{at}"), format!("\"T@%LMQ%g\":{{1:{at}")];
-                let saved = |text: String| rows.iter().all(|row| text.contains(row));
-                while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
-                    assert!(begun.elapsed() < TIMEOUT, "{} has not {at}", table.display());
-                    crate::common::pause();
-                }
-                server.kill();
+        if clean {
+            assert!(server.stop().success());
+        } else {
+            let table = server.store().join("config/lmqConsumerOffset.json");
+            let begun = Instant::now();
+            let rows = [format!("\"%LMQ%a@%LMQ%g\":{at}"), format!("\"T@%LMQ%g\":{{1:{at}")];
+            let saved = |text: String| rows.iter().all(|row| text.contains(row));
+            while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
+                assert!(begun.elapsed() < TIMEOUT, "{} has not {at}", table.display());
+                crate::common::pause();
             }
+            server.kill();
         }
         server.start_stopped();
         client = server.client();
@@ -111,9 +110,10 @@ fn light_queues_are_built_again_from_the_log() {
                 bodies.push(format!("{clean}-{n}"));
                 client.sent("T", 0, &dispatch_to("%LMQ%a"), bodies.last().expect("just pushed").as_bytes());
             }
-            match clean {
-                true => assert!(server.stop().success()),
-                false => server.kill(),
+            if clean {
+                assert!(server.stop().success());
+            } else {
+                server.kill();
             }
             std::fs::remove_dir_all(server.store().join("consumequeue")).expect("the queues");
             server.start_stopped();

@@ -73,7 +73,9 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
         for queue in queues {
             client.ask(310, 0, &crate::common::send_ext("Wide", &queue.to_string(), "", "0"), b"x");
         }
-        queues.iter().for_each(|_| assert_eq!(client.receive().unwrap().code, 0));
+        for _ in queues {
+            assert_eq!(client.receive().unwrap().code, 0);
+        }
     }
     assert!(server.stop().success());
     server.start_stopped();

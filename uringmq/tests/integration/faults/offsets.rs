@@ -34,9 +34,10 @@ fn a_correction_offset_query_changes_no_offset() {
     }
     assert!(ask(&mut client, "g2").contains(":3"), "the smallest offset of the groups that count");
     for clean in [true, false] {
-        match clean {
-            true => assert!(server.stop().success()),
-            false => server.kill(),
+        if clean {
+            assert!(server.stop().success());
+        } else {
+            server.kill();
         }
         server.start_stopped();
         let mut client = server.client();

@@ -61,7 +61,9 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     assert_eq!(client.pop(&pop).code, 210, "all are invisible");
     let (acked, left): (Vec<Popped>, Vec<Popped>) =
         first.into_iter().partition(|popped| popped.message.queue_offset % 2 == 0);
-    acked.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &acked {
+        client.acked("g", popped);
+    }
     clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()));
@@ -315,9 +317,10 @@ fn the_longest_names_are_retried() {
 fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     let (mut server, clock) = start_with_clock(name, settings);
     let again = |server: &mut Server| {
-        match kill {
-            true => server.kill(),
-            false => assert!(server.stop().success()),
+        if kill {
+            server.kill();
+        } else {
+            assert!(server.stop().success());
         }
         server.start_stopped();
     };
@@ -332,13 +335,17 @@ fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     first.extend(client.pop_all(&pop, 60 - first.len()));
     assert_eq!((bodies(&first), first.len()), (sent, 60), "each once");
     let (acked, left): (Vec<Popped>, Vec<Popped>) = first.into_iter().partition(|popped| popped.offset % 3 != 0);
-    acked.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &acked {
+        client.acked("g", popped);
+    }
     again(&mut server);
     let mut client = server.client();
     clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()), "each once");
-    second.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &second {
+        client.acked("g", popped);
+    }
     again(&mut server);
     let mut client = server.client();
     clock.elapse(2 * INVISIBLE_S).expect("set");
@@ -410,7 +417,9 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let opaque = waiter.ask_pop(&Pop { attempt: "four", ..pop }.held());
     client.sent("ordered", 1, "", b"more");
     let rest = client.pop(&Pop { attempt: "three", count: 4, ..pop }).messages;
-    rest.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &rest {
+        client.acked("g", popped);
+    }
     assert_eq!(waiter.popped(opaque, "g").bodies(), ["more"]);
     server.check_healthy("ordered pops");
 }
@@ -467,7 +476,9 @@ fn threshold_limits_messages_in_flight(name: &str, settings: &str) {
     client.acked("g", &second[0]);
     let third = waiter.popped(opaque, "g").messages;
     assert_eq!(third.len(), 2, "an acknowledgement wakes the held pop");
-    [&second[1], &third[0], &third[1]].into_iter().for_each(|popped| client.acked("g", popped));
+    for popped in [&second[1], &third[0], &third[1]] {
+        client.acked("g", popped);
+    }
     // These messages are never acknowledged. Their expiry alone must lower the in-flight count and wake the held pop.
     let left = client.pop(&Pop { invisible_ms: 1500, ..pop }).messages;
     let opaque = waiter.ask_pop(&pop.held());
@@ -477,11 +488,15 @@ fn threshold_limits_messages_in_flight(name: &str, settings: &str) {
     server.start_stopped();
     let mut client = server.client();
     let mut seen: BTreeSet<String> = [first, second, third, fourth.clone()].concat().iter().map(Popped::body).collect();
-    fourth.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &fourth {
+        client.acked("g", popped);
+    }
     // Two messages remain that were never popped, and two that are redelivered.
     while seen.len() < sent.len() {
         let popped = client.pop(&pop.held()).messages;
-        popped.iter().for_each(|popped| client.acked("g", popped));
+        for popped in &popped {
+            client.acked("g", popped);
+        }
         seen.extend(popped.iter().map(Popped::body));
     }
     assert_eq!(seen, sent);

@@ -107,9 +107,10 @@ fn opaque_is_echoed_and_long_values_work() {
         for opaque in [i32::MIN, -1, 0, i32::MAX] {
             let mut client = server.client();
             let ext = [("topic", "P"), ("queueId", "0"), ("other", long.as_str())];
-            let frame = match binary {
-                true => crate::common::binary_frame(30, opaque, 0, &ext, b""),
-                false => json_frame(30, opaque, 0, &ext, b""),
+            let frame = if binary {
+                crate::common::binary_frame(30, opaque, 0, &ext, b"")
+            } else {
+                json_frame(30, opaque, 0, &ext, b"")
             };
             client.raw(&frame);
             let answer = client.receive().expect("an answer");
@@ -280,7 +281,9 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
             Kind::Int => &["abc", "9223372036854775807", "9223372036854775808", "1.5", " "],
             Kind::Long => &["abc", "9223372036854775808", "0x10", " "],
         };
-        unreadable.iter().for_each(|value| must_name(&with(name, Some(value)), value));
+        for value in unreadable {
+            must_name(&with(name, Some(value)), value);
+        }
         // In a binary header, an empty value counts as an absent field.
         let empty = with(name, Some(""));
         match (field.kind, binary) {

@@ -39,9 +39,10 @@ fn survives(clean: bool) {
     for row in ["0:41", "1:42", "2:43"] {
         wait_for_persist(&server, "consumerOffset.json", row);
     }
-    match clean {
-        true => assert!(server.stop().success()),
-        false => server.kill(),
+    if clean {
+        assert!(server.stop().success());
+    } else {
+        server.kill();
     }
     server.start_stopped();
 

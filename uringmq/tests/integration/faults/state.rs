@@ -115,7 +115,9 @@ fn a_damaged_table_is_loaded_from_its_backup() {
     ];
     for (what, damage) in damages {
         copy_all(&saved, &config);
-        TABLES.iter().for_each(|(name, needle)| damage(&config.join(name), needle));
+        for (name, needle) in &TABLES {
+            damage(&config.join(name), needle);
+        }
         server.start_stopped();
         check(&server, what);
         server.kill();
@@ -137,9 +139,10 @@ fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
         for flipped in [false, true] {
             copy_all(&saved, &config);
             for path in [config.join(name), config.join(format!("{name}.bak"))] {
-                match flipped && path.extension().is_none_or(|e| e != "bak") {
-                    true => flip(&path, find(&std::fs::read(&path).expect("a table"), needle)),
-                    false => std::fs::write(path, b"{").expect("written"),
+                if flipped && path.extension().is_none_or(|e| e != "bak") {
+                    flip(&path, find(&std::fs::read(&path).expect("a table"), needle));
+                } else {
+                    std::fs::write(path, b"{").expect("written");
                 }
             }
             let refusal = server.refusal();

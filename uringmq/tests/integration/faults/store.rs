@@ -156,9 +156,10 @@ fn damaged_queue_files_are_rebuilt() {
     let mut count = 250;
     for clean in [true, false] {
         for (what, damage) in &damages {
-            match clean {
-                true => assert!(server.stop().success()),
-                false => server.kill(),
+            if clean {
+                assert!(server.stop().success());
+            } else {
+                server.kill();
             }
             let files = queue_files(&server.store(), "Damaged");
             assert!(!files.is_empty());

@@ -348,7 +348,9 @@ fn commits_that_meet_a_shutdown_are_stored_once() {
         server.start_stopped();
         // These stand for the producer's responses to the checks.
         let mut client = server.client();
-        halves.iter().for_each(|half| end(&mut client, "p", half, COMMIT));
+        for half in &halves {
+            end(&mut client, "p", half, COMMIT);
+        }
         let mut stored = keys(&all(&mut client, topic, 0));
         stored.sort();
         assert_eq!(stored, Vec::from_iter(halves.into_iter().map(|half| half.key)));

@@ -28,7 +28,9 @@ fn a_raised_retry_limit_saves_a_message_from_the_dead_letters() {
 fn the_first_receive_after_a_pause_follows_the_groups_new_order() {
     let (server, grpc) = serve("grpc-now-ordered", "", &["t:FIFO"]);
     create_group(&server, json!({"groupName": "g", "consumeMessageOrderly": true}));
-    ["0", "1"].into_iter().for_each(|text| drop(grpc.send(&in_order(text))));
+    for text in ["0", "1"] {
+        drop(grpc.send(&in_order(text)));
+    }
     // Sleep instead of polling, because any call for the group would refresh the gateway's cached group configuration.
     std::thread::sleep(std::time::Duration::from_secs(6));
     let one = ReceiveMessageRequest { batch_size: 1, ..ask("g", "t") };

@@ -31,7 +31,9 @@ fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
         }
     }
     // With the NameServers down, the gateway's cached route keeps listing the dead broker.
-    names.iter_mut().for_each(|node| node.kill());
+    for node in &mut names {
+        node.kill();
+    }
     brokers[1].kill();
     assert!(eventually(|| grpc.try_receive(&of(&queues[2])).0.message.starts_with("cannot connect")));
     (0..8).for_each(|_| drop(grpc.send(&message("t", "x", |_| {}))));

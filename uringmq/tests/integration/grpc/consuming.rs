@@ -209,7 +209,9 @@ fn refusals_contain_the_texts_that_programs_match() {
 fn only_the_failed_message_of_an_ordered_batch_comes_again_and_is_a_dead_letter() {
     let (server, grpc) = serve("grpc-fifo-batch", "", &["t:FIFO"]);
     create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": 1}));
-    ["0", "1", "2"].into_iter().for_each(|text| drop(grpc.send(&in_order(text))));
+    for text in ["0", "1", "2"] {
+        drop(grpc.send(&in_order(text)));
+    }
     grpc.receive_all(&ask("g", "t"), 3);
     let batch = grpc.receive_all(&ask("o", "t"), 3);
     assert_eq!([grpc.ack("o", &batch[1]), grpc.ack("o", &batch[2])], [Code::Ok; 2]);
@@ -286,7 +288,9 @@ fn a_consumer_that_is_behind_the_log_receives_from_the_tier() {
     client.create_topic("t", 1);
     grpc.await_route("t", 1);
     assert!(grpc.receive(&ask("g", "t")).is_empty());
-    ["one", "two"].into_iter().for_each(|text| drop(grpc.send(&message("t", text, |_| {}))));
+    for text in ["one", "two"] {
+        drop(grpc.send(&message("t", text, |_| {})));
+    }
     crate::tiering::expire_log(&server);
     let received = grpc.receive_all(&ask("g", "t"), 2);
     assert_eq!(Vec::from_iter(received.iter().map(body)), ["one", "two"]);

@@ -138,7 +138,9 @@ fn unfinished_requests_are_refused_at_the_memory_limit_and_their_memory_is_freed
     let used = || Http::of(&server).metric("uringmq_grpc_memory_bytes", &[("pool", "request")]).unwrap();
     let start = [&[0, 0, 0x3f, 0, 0][..], &vec![0; 1 << 20]].concat();
     let mut unfinished = Vec::from_iter((0..40).map(|_| wait(grpc.0.open("SendMessage")).unwrap()));
-    unfinished.iter_mut().for_each(|stream| stream.send_bytes(start.clone().into(), false).unwrap());
+    for stream in &mut unfinished {
+        stream.send_bytes(start.clone().into(), false).unwrap();
+    }
     let responses = unfinished.iter_mut().map(|stream| Box::pin(stream.next::<StatusResponse>()));
     let status = wait(futures_util::future::select_all(responses)).0.unwrap().unwrap().status.unwrap();
     assert!(status.code() == Code::TooManyRequests && status.message.contains("memoryLimitBytes"), "{status:?}");

@@ -98,7 +98,9 @@ fn producers_that_stop_in_a_frame_keep_nobody_waiting() {
     let (mut healthy, frame) =
         (server.client(), json_frame(310, 1, 0, &send_ext("Large", "0", "", "0"), &vec![1; 4_000_000]));
     let begun: Vec<Client> = (0..100).map(|_| server.client()).collect();
-    begun.iter().for_each(|client| (&client.stream).write_all(&frame[..1000]).unwrap());
+    for client in &begun {
+        (&client.stream).write_all(&frame[..1000]).unwrap();
+    }
     healthy.sent("Large", 0, "", &vec![2; MIB]);
     assert!(memory(&mut healthy, "requestBytes") < MIB, "only what has arrived takes memory");
     std::thread::scope(|scope| {
@@ -107,7 +109,9 @@ fn producers_that_stop_in_a_frame_keep_nobody_waiting() {
         }
         assert!(eventually(|| server.log().contains("unread requests, and memory is short; connection closed")));
         healthy.sent("Large", 0, "", &vec![3; MIB]);
-        begun.iter().for_each(|client| _ = client.stream.shutdown(std::net::Shutdown::Both));
+        for client in &begun {
+            _ = client.stream.shutdown(std::net::Shutdown::Both);
+        }
     });
     assert!(is_freed(&mut healthy, "requestBytes"));
 }

@@ -191,7 +191,9 @@ fn tables_beyond_a_frame_are_listed_and_copied() {
     ];
     let dir = pair.master.store().join("config");
     fs::create_dir_all(&dir).unwrap();
-    files.iter().for_each(|(file, table)| fs::write(dir.join(file), table.to_string()).unwrap());
+    for (file, table) in &files {
+        fs::write(dir.join(file), table.to_string()).unwrap();
+    }
     pair.master.start();
     pair.slave.start();
     let (mut master, mut slave) = (pair.master.client(), pair.slave.client());

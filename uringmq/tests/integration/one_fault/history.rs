@@ -105,7 +105,9 @@ fn filled_pair(name: &str, count: usize, more: &str) -> Pair {
     pair.master.start();
     pair.slave.start();
     send(&mut pair.master.client(), 0..count);
-    [&pair.master, &pair.slave].into_iter().for_each(|node| await_whole(node, 1));
+    for node in [&pair.master, &pair.slave] {
+        await_whole(node, 1);
+    }
     pair
 }
 
@@ -150,7 +152,9 @@ fn a_slave_keeps_what_its_full_master_deletes_until_both_are_full() {
     await_whole(&pair.master, 1);
     assert_serves(&mut pair.master.client(), COUNT);
 
-    [&pair.slave, &pair.master].into_iter().for_each(|node| set(node, FULL));
+    for node in [&pair.slave, &pair.master] {
+        set(node, FULL);
+    }
     for node in [&pair.master, &pair.slave] {
         await_finding(node.addr, "commitLog", &format!("every segment from {} on", LAST * SEGMENT_BYTES));
     }
@@ -179,7 +183,9 @@ fn a_slave_fetches_older_segments_unless_it_has_its_own_retention() {
     let mut pair = Pair::new("history-older", "syncFromLastFile=true\nshards=8", "");
     pair.master.start();
     let mut client = pair.master.client();
-    ["Idle", "Recreated"].into_iter().for_each(|topic| _ = client.sent(topic, 0, "", b"old"));
+    for topic in ["Idle", "Recreated"] {
+        _ = client.sent(topic, 0, "", b"old");
+    }
     client.delete_topic("Recreated");
     client.create_topic("Recreated", 1);
     send(&mut client, 0..COUNT);
@@ -285,7 +291,9 @@ fn a_master_waits_for_the_slave_that_has_what_it_lost() {
     assert_serves(&mut pair.master.client(), COUNT);
 
     pair.slave.stop();
-    [&pair.slave, &pair.master].into_iter().for_each(|node| _ = inflict(node, MIDDLE, Deleted));
+    for node in [&pair.slave, &pair.master] {
+        _ = inflict(node, MIDDLE, Deleted);
+    }
     pair.slave.start();
     for node in [&pair.master, &pair.slave] {
         await_finding(node.addr, "commitLog", "no running replica has them");

@@ -186,7 +186,9 @@ fn checksums_lower_no_limit() {
     let full = props(&[("a", &"x".repeat(record::PROPERTIES_BYTES_MAX - 3))]);
     let (whole, half) = (vec![1; segment - overhead], vec![1; segment / 2 - overhead]);
     let batches: [&[(&[u8], &str)]; 3] = [&[(b"x", &full)], &[(&whole, "")], &[(&half, ""), (&half, "")]];
-    batches.iter().for_each(|items| assert_eq!(client.send_batch(TOPIC, 0, items).code, 0));
+    for items in &batches {
+        assert_eq!(client.send_batch(TOPIC, 0, items).code, 0);
+    }
     client.ok(UPDATE_BROKER_CONFIG, &[], b"maxMessageSize=2000");
     let body = vec![1; 1000 - overhead];
     assert_eq!(client.send_batch(TOPIC, 0, &[(&body, ""), (&body, "")]).code, 0);

@@ -85,9 +85,10 @@ fn pair(name: &str, both: &str) -> (Pair, Client) {
 }
 
 fn restart(node: &mut Node, is_clean: bool, meanwhile: impl FnOnce(&Path)) {
-    match is_clean {
-        true => assert!(node.stop().success()),
-        false => node.kill(),
+    if is_clean {
+        assert!(node.stop().success());
+    } else {
+        node.kill();
     }
     meanwhile(&node.store());
     node.start();

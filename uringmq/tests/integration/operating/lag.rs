@@ -66,7 +66,9 @@ fn popped_messages_are_lag_until_they_are_acknowledged() {
     let popped = client.pop_all(&long_pop(), 7);
     assert_lag(&server, [7, 7]);
     client.send_many("T", 1, "", 2);
-    [1, 6, 6].into_iter().for_each(|index| client.acked("g", &popped[index]));
+    for index in [1, 6, 6] {
+        client.acked("g", &popped[index]);
+    }
     assert_lag(&server, [7, 5]);
     let waited_ms = now_ms() - popped[0].message.store_timestamp_ms;
     assert!(Http::of(&server).metric("rocketmq_consumer_lag_latency", &[("topic", "T")]) >= Some(waited_ms as f64));
@@ -104,7 +106,9 @@ fn pop_retries_are_lag_of_their_topic_while_the_group_is_online() {
 #[test]
 fn queues_beyond_a_lowered_count_keep_their_lag() {
     let (server, mut client) = start("lag-hidden", "", 6);
-    [0, 2, 5].into_iter().for_each(|queue| client.send_many("T", queue, "", 3));
+    for queue in [0, 2, 5] {
+        client.send_many("T", queue, "", 3);
+    }
     client.commit("g", "T", 0, 3);
     client.commit("g", "T", 2, 1);
     client.create_topic("T", 2);

@@ -56,7 +56,9 @@ fn write_history(server: &mut Server) {
     add_user(&mut client, "app", &["Topic:S* Pub", "Topic:State Pub Deny"]);
     compaction::create(&mut client, "1");
     compaction::put_some(&mut client);
-    ["Expired", "Spread", ring::TOPIC].iter().for_each(|topic| client.create_topic(topic, 1));
+    for topic in &["Expired", "Spread", ring::TOPIC] {
+        client.create_topic(topic, 1);
+    }
     client.send_many("Expired", 0, "", EXPIRED_COUNT as usize);
     compaction::expire(&mut client, &server.store());
     End::Stopped.apply(server);

@@ -35,7 +35,9 @@ fn write(server: &mut Server) {
     }
     client.ok(25, &[], b"tieredStoreGroupCommitTimeout=200");
     expire_log(server);
-    ["Deleted", "Undeleted", "Purged"].into_iter().for_each(|topic| client.delete_topic(topic));
+    for topic in ["Deleted", "Undeleted", "Purged"] {
+        client.delete_topic(topic);
+    }
     client.create_topic_with("Shortened", "1", "+reserve.time=1");
     tier(server, "purge -t Purged --yes");
     tier(server, "undelete -t Undeleted");

@@ -18,7 +18,9 @@ fn in_sync(name: &str, mode: &str) -> Pair {
     let mut pair = Pair::new(name, &format!("slaveTablesPeriodMs=100\n{mode}"), "");
     pair.master.start();
     let mut client = pair.master.client();
-    ["gone", TOPIC].into_iter().for_each(|name| create(&mut client, name));
+    for name in ["gone", TOPIC] {
+        create(&mut client, name);
+    }
     for queue in 0..2 {
         client.sent(TOPIC, queue, "", b"old");
         assert_eq!(client.commit(TOPIC, TOPIC, queue, 1).code, 0);

@@ -80,7 +80,9 @@ fn a_slave_serves_the_new_messages_of_a_topic_that_was_recreated_while_it_was_do
     let mut slave = pair.slave.client();
     until("the offset at the slave", || slave.committed("readers", TOPIC, 0).filter(|offset| *offset == 2));
     pair.slave.stop();
-    [7, 1, 3].into_iter().for_each(|count| recreate(&mut client, count));
+    for count in [7, 1, 3] {
+        recreate(&mut client, count);
+    }
     pair.slave.start();
     await_generation(&pair.slave, TOPIC, 3);
     assert_eq!(pair.slave.client().committed("readers", TOPIC, 0).unwrap_or(0), 0, "it would skip new messages");

@@ -578,7 +578,9 @@ fn killed_under_load(name: &str, flush: &str) {
     pair.master.kill();
     pair.slave.kill();
     stop.store(true, Ordering::Relaxed);
-    writers.into_iter().for_each(|writer| writer.join().expect("a writer"));
+    for writer in writers {
+        writer.join().expect("a writer");
+    }
     pair.slave.start();
     let acked = acked.lock().unwrap();
     assert!(acked.len() >= 500);

@@ -47,10 +47,14 @@ fn pair(name: &str, both: &str, messages: i64, groups: &[&str]) -> Pair {
     until("the first message at the slave", || (pair.slave.client().bounds(TOPIC, 0).1 == 1).then_some(()));
     pair.master.client().send_many(TOPIC, 0, "", messages as usize - 1);
     until("all messages at the slave", || (pair.slave.client().bounds(TOPIC, 0).1 == messages).then_some(()));
-    groups.iter().for_each(|group| commit(&pair.master, group, 10));
+    for group in groups {
+        commit(&pair.master, group, 10);
+    }
     assert!(pair.master.stop().success());
     pair.master.start();
-    groups.iter().for_each(|group| await_offset(&pair.slave, group, 10));
+    for group in groups {
+        await_offset(&pair.slave, group, 10);
+    }
     pair
 }
 
@@ -88,7 +92,9 @@ fn resets_and_deletions_at_the_master_outlast_what_the_slave_had_not_copied() {
     pair.slave.kill();
     pair.slave.start();
     assert_eq!(committed(&pair.slave, "reset"), Some(10));
-    ["reset-and-read", "deleted", "ahead", "new"].iter().for_each(|group| commit(&pair.slave, group, 40));
+    for group in &["reset-and-read", "deleted", "ahead", "new"] {
+        commit(&pair.slave, group, 40);
+    }
     reset(&pair.slave, "rewound", 4);
     pair.master.start();
     let wanted = [Some(2), Some(3), None, Some(50), Some(4), Some(40)];
@@ -110,7 +116,9 @@ fn commits_of_many_groups_outlast_a_restart_of_the_slave() {
     let mut client = pair.slave.client();
     until("the topic at the slave", || (client.pull(&Pull::at("wide", 63, 0).now()).code == 0).then_some(()));
     pair.master.kill();
-    groups.iter().for_each(|group| join(&mut client, group));
+    for group in &groups {
+        join(&mut client, group);
+    }
     rows().for_each(|(group, queue)| assert_eq!(client.commit(group, "wide", queue, 1).code, 0));
     assert!(pair.slave.stop().success());
     pair.slave.start();

@@ -173,7 +173,9 @@ fn a_reply_goes_to_the_user_who_asked() {
         client.ok(34, &[], br#"{"clientID":"its own"}"#);
         client
     });
-    [&mut asker, &mut older, &mut newer].into_iter().for_each(|client| halves::join(client, "requests"));
+    for client in [&mut asker, &mut older, &mut newer] {
+        halves::join(client, "requests");
+    }
     let to = props(&[("REPLY_TO_CLIENT", "producer-of-requests")]);
     root.ask(325, 0, &send_ext("DefaultCluster_REPLY_TOPIC", "0", &to, "0"), b"the reply");
     assert_eq!(asker.receive().unwrap().body, b"the reply");

@@ -41,7 +41,9 @@ fn messages_of_every_size_pass_whole() {
     let mut client = Client::connect_with(server.broker, &Transport::for_client(None, true).unwrap()).unwrap();
     let sizes = [1, 4095, 16_384, 16_385, 70_000, 300_000, 4_000_000];
     let bodies = sizes.map(|size| Vec::from_iter(std::iter::repeat_with(|| fastrand::u8(..)).take(size)));
-    bodies.iter().for_each(|body| drop(client.sent("T", 0, "", body)));
+    for body in &bodies {
+        drop(client.sent("T", 0, "", body));
+    }
     let pulled = client.pull_all("T", 0, 0, sizes.len());
     assert!(pulled.iter().map(|message| &message.body).eq(&bodies));
     client.send_many("T", 1, "", 5000);

@@ -93,7 +93,9 @@ fn put(client: &mut Client, name: &str) -> BTreeMap<String, i64> {
 fn none_early(due: &BTreeMap<String, i64>, got: &BTreeMap<String, Vec<i64>>) {
     for (body, times) in got {
         let due_ms = due.get(body).unwrap_or_else(|| panic!("{body} was never put"));
-        times.iter().for_each(|at_ms| assert!(at_ms >= due_ms, "{body} came {} ms early", due_ms - at_ms));
+        for at_ms in times {
+            assert!(at_ms >= due_ms, "{body} came {} ms early", due_ms - at_ms);
+        }
     }
 }
 
@@ -295,7 +297,9 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     let mut group = group(&test_dir("several-pops"), true);
     let mut client = group.leader.client();
     let pop = |client: &mut Client, bodies: &[&str], invisible_ms| {
-        bodies.iter().for_each(|body| drop(client.sent(DELAYED, 0, "", body.as_bytes())));
+        for body in bodies {
+            drop(client.sent(DELAYED, 0, "", body.as_bytes()));
+        }
         client.pop_all(&Pop { invisible_ms, ..Pop::of(DELAYED, "g") }, bodies.len())
     };
     // The master revives one message itself. That retry is popped and unacknowledged when the master dies.

@@ -144,12 +144,16 @@ fn every_address_of_a_name_is_a_name_server() {
     broker.through = hosts.wrapper();
     broker.start();
     broker.client().create_topic(TOPIC, 1);
-    [&first, &second].into_iter().for_each(|names| routed(names, TOPIC, &["broker-a"]));
+    for names in [&first, &second] {
+        routed(names, TOPIC, &["broker-a"]);
+    }
 
     hosts.set_entries("");
     logs(&broker, "cannot be resolved");
     broker.client().create_topic("later", 1);
-    [&first, &second].into_iter().for_each(|names| routed(names, "later", &["broker-a"]));
+    for names in [&first, &second] {
+        routed(names, "later", &["broker-a"]);
+    }
 
     hosts.set_entries("127.0.0.3 names.test\n127.0.0.2 names.test");
     routed(&third, TOPIC, &["broker-a"]);

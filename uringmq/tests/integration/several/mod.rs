@@ -125,12 +125,18 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     assert!(silent::receives_data(&mut call));
 
     let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
-    groups.iter().for_each(|group| beat(&mut client, group));
+    for group in &groups {
+        beat(&mut client, group);
+    }
     for names in &good {
-        groups.iter().for_each(|group| routed(names, &format!("%RETRY%{group}"), &["broker-a"]));
+        for group in &groups {
+            routed(names, &format!("%RETRY%{group}"), &["broker-a"]);
+        }
     }
     client.create_topic("later", 1);
-    good.iter().for_each(|names| routed(names, "later", &["broker-a"]));
+    for names in &good {
+        routed(names, "later", &["broker-a"]);
+    }
     let every: Vec<_> = ["broker-a", "broker-b"]
         .iter()
         .flat_map(|name| (0..QUEUES).map(move |queue| (name.to_string(), queue)))
@@ -138,7 +144,9 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     assert_eq!(assigned(&mut client, &groups[0]), every, "a NameServer that answers is asked");
 
     assert!(a.stop().success());
-    good.iter().for_each(|names| routed(names, TOPIC, &["broker-b"]));
+    for names in &good {
+        routed(names, TOPIC, &["broker-b"]);
+    }
     assert!(!a.log().contains("panic"), "{}", a.log());
 }
 
@@ -153,7 +161,9 @@ fn a_returning_name_server_gets_the_registrations_that_it_missed() {
     broker.start();
     let mut client = broker.client();
     client.create_topic(TOPIC, QUEUES);
-    names.iter().for_each(|names| routed(names, TOPIC, &["broker-a"]));
+    for names in &names {
+        routed(names, TOPIC, &["broker-a"]);
+    }
 
     names[0].signal("STOP");
     client.create_topic("while-it-stands", 1);
@@ -183,7 +193,9 @@ fn a_name_servers_new_address_is_found() {
     let mut by_address = name_server(&dir, "by-address", [127, 0, 0, 1], free_port());
     let mut first = name_server(&dir, "first", [127, 0, 0, 2], port);
     let mut second = name_server(&dir, "second", [127, 0, 0, 3], port);
-    [&mut by_address, &mut first, &mut second].into_iter().for_each(|names| names.start());
+    for names in [&mut by_address, &mut first, &mut second] {
+        names.start();
+    }
     let all = [format!("names.test:{port}"), by_address.addr.to_string()];
     let mut broker = master(&dir, "broker-a", &all, "updateNameServerAddrPeriod=1000");
     broker.through = hosts.wrapper();

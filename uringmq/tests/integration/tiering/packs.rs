@@ -94,7 +94,9 @@ fn a_purge_erases_the_stored_and_waiting_messages_of_a_deleted_topic() {
     server.client().delete_topic("Gone");
     assert!(purge(&server, "Gone").0 && objects_with(&server, SECRET).is_empty());
     // A repair from the disk must not bring them back.
-    objects_with(&server, PUBLIC).iter().for_each(|pack| delete(pack));
+    for pack in &objects_with(&server, PUBLIC) {
+        delete(pack);
+    }
     assert!(eventually(|| verify(&server).0) && objects_with(&server, SECRET).is_empty());
     assert_restores(&mut server, &sent);
     clock.elapse(2 * HOUR).unwrap();
@@ -131,7 +133,9 @@ fn opting_out_erases_every_copy_and_opting_in_uploads_them_again() {
         assert!(purge(&server, topic).0);
     }
     assert!(objects_with(&server, SECRET).is_empty());
-    topics.iter().for_each(|topic| keep(&mut client, topic, 72));
+    for topic in &topics {
+        keep(&mut client, topic, 72);
+    }
     await_late_upload(&mut client);
     lose_and_restore(&mut server);
     let mut client = server.client();
@@ -172,7 +176,9 @@ fn lost_objects_are_uploaded_again_from_the_disk_or_from_the_packs() {
     let lose = |folder: &str| {
         for fault in [delete, damage] {
             let lost = stored(&server, folder);
-            lost.iter().for_each(|path| fault(path));
+            for path in &lost {
+                fault(path);
+            }
             assert!(!lost.is_empty() && eventually(|| verify(&server).0), "{folder}");
             assert!(stored(&server, folder).iter().any(|path| !lost.contains(path)));
         }
@@ -201,7 +207,9 @@ fn a_lost_summary_is_not_rebuilt_without_a_lost_pack() {
     assert!(eventually(|| server.log().contains("Gone: 1 (deleted)")));
     await_snapshot(&mut client);
     assert!(server.stop().success() && packs[3].exists());
-    stored(&server, "summary").iter().for_each(|summary| delete(summary));
+    for summary in &stored(&server, "summary") {
+        delete(summary);
+    }
     for pack in &packs[..3] {
         let bytes = std::fs::read(pack).unwrap();
         delete(pack);

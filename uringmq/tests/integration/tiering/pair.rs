@@ -8,7 +8,9 @@ pub(super) fn pair(name: &str) -> Pair {
     let mut pair =
         Pair::new(&format!("tiering-{name}"), &format!("{SETTINGS}metricsPromExporterPort=0\ngrpcPort=-1\nTIER"), "");
     let url = format!("tieredStoreUrl=file://{}", pair.master.dir.with_file_name("tier").display());
-    [&mut pair.master, &mut pair.slave].into_iter().for_each(|node| node.set("TIER", &url));
+    for node in [&mut pair.master, &mut pair.slave] {
+        node.set("TIER", &url);
+    }
     pair
 }
 

@@ -149,9 +149,9 @@ fn a_batch_queue_is_replayed_from_within_a_batch() {
 #[test]
 fn topics_expire_separately_and_the_bucket_shrinks() {
     let (server, clock, mut client) = start_with_clock("expiry", "tieredStoreGraceHours=0");
-    [("Day", 24), ("Year", 8760), ("Local", 0), ("Filler", 0)].into_iter().for_each(|(topic, hours)| {
+    for (topic, hours) in [("Day", 24), ("Year", 8760), ("Local", 0), ("Filler", 0)] {
         client.create_topic_with(topic, "1", &format!("+reserve.time={hours}"));
-    });
+    }
     let (day, year, _) =
         (send(&mut client, "Day", 0..2000), send(&mut client, "Year", 0..10), send(&mut client, "Local", 0..10));
     await_upload(&mut client);

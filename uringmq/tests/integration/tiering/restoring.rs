@@ -49,7 +49,9 @@ fn messages_topics_groups_and_offsets_come_back_twice() {
 fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     let (mut server, clock, mut client) =
         start_with_clock("restore-waiting", "transactionTimeOut=1800000\ntransactionCheckInterval=100");
-    ["T", "Gone", "Done"].into_iter().for_each(|topic| client.create_topic(topic, 1));
+    for topic in ["T", "Gone", "Done"] {
+        client.create_topic(topic, 1);
+    }
     let due_ms = now_ms() + 3_600_000;
     send_timer(&mut client, "T", "carried", due_ms);
     expire_log(&server);

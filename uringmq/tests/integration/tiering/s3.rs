@@ -156,7 +156,9 @@ fn the_lag_of_many_queues_is_reported_during_an_outage() {
     let (mut server, minio) = stopped_on_s3("s3-lag");
     server.start_stopped();
     let topics = Vec::from_iter((0..32).map(|index| format!("T{index}")));
-    topics.iter().for_each(|topic| drop(send(&mut server.client(), topic, 0..3)));
+    for topic in &topics {
+        drop(send(&mut server.client(), topic, 0..3));
+    }
     expire_log(&server);
     minio.process.signal(Signal::SIGSTOP);
     // The restart empties the tier's cache, so the time of each last consumed message must come from the bucket.
@@ -164,7 +166,9 @@ fn the_lag_of_many_queues_is_reported_during_an_outage() {
     server.start_stopped();
     let mut client = server.client();
     client.ok(200, &[], br#"{"groupName":"g"}"#);
-    topics.iter().for_each(|topic| assert_eq!(client.commit("g", topic, 0, 1).code, 0));
+    for topic in &topics {
+        assert_eq!(client.commit("g", topic, 0, 1).code, 0);
+    }
     let lag_and_times = |line: &str| {
         let (has_succeeded, output) = admin(&server, line);
         assert!(has_succeeded, "{output}");

@@ -218,7 +218,9 @@ fn an_undeleted_topic_gets_its_retries_pops_in_flight_and_timers() {
     let mut bodies = Vec::from_iter(again.iter().map(|one| one.body()));
     bodies.sort();
     assert_eq!(bodies, ["0", "2"]);
-    again.iter().for_each(|one| client.acked("g", one));
+    for one in &again {
+        client.acked("g", one);
+    }
     time.pass(2);
     assert_eq!(client.pop_all(&pop, 1)[0].body(), "timer");
 }
@@ -410,7 +412,9 @@ fn batch_and_dead_letter_topics_come_back() {
     client.send_inner_batch("B", 0, "old", 5);
     client.create_topic("%DLQ%g", 1);
     let letters = send(&mut client, "%DLQ%g", 0..3);
-    ["B", "%DLQ%g"].into_iter().for_each(|topic| client.delete_topic(topic));
+    for topic in ["B", "%DLQ%g"] {
+        client.delete_topic(topic);
+    }
     succeeds(&server, "tier undelete -t B");
     succeeds(&server, "tier undelete -t %DLQ%g");
     client.send_inner_batch("B", 0, "new", 5);
@@ -480,7 +484,9 @@ fn a_purge_shows_first_and_erases_only_its_topic() {
     until("the first snapshot", || status(&mut client)["snapshotMs"].as_i64());
     let [deleted, opted_out] = ["Deleted", "OptedOut"].map(|topic| send_secret(&mut client, topic));
     let other = send(&mut client, "Other", 0..5);
-    ["Deleted", "Other"].into_iter().for_each(|topic| client.delete_topic(topic));
+    for topic in ["Deleted", "Other"] {
+        client.delete_topic(topic);
+    }
     fails(&server, "tier purge -t OptedOut --yes", "nothing of topic");
     let shown = succeeds(&server, "tier purge -t Deleted");
     assert!(shown.contains("Deleted") && !shown.contains("Other") && is_stored(&server, &deleted), "{shown}");

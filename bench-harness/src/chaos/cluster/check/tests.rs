@@ -117,7 +117,9 @@ fn replicas_that_disagree_are_reported() {
 #[test]
 fn a_duplicated_or_misplaced_message_is_reported() {
     let (events, mut replicas) = good();
-    replicas.iter_mut().for_each(|replica| replica.queues[0].ids.push(2));
+    for replica in &mut replicas {
+        replica.queues[0].ids.push(2);
+    }
     let twice = reports(&events, &replicas);
     assert!(twice.iter().any(|text| text.contains("message 2 is at offset 1 of queue 0 and at offset 4")), "{twice:?}");
     let (mut events, replicas) = good();

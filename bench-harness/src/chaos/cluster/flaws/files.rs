@@ -37,10 +37,7 @@ fn list(store: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(store.join(dir))? {
         let entry = entry?;
         let path = dir.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => list(store, &path, files)?,
-            false => files.push(path),
-        }
+        if entry.file_type()?.is_dir() { list(store, &path, files)? } else { files.push(path) }
     }
     Ok(())
 }

@@ -30,9 +30,10 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
         // An unordered pop or a revive proceeds even if replication times out. A successful ack proves that everything
         // before it was replicated.
         let is_confirmed = ack.is_some_and(|ack| ack.call.epoch == pop.call.epoch);
-        let was_in_flight = match again.call.epoch == pop.call.epoch {
-            true => again.value == RETRY && sent.call.epoch < pop.call.epoch,
-            false => !is_confirmed,
+        let was_in_flight = if again.call.epoch == pop.call.epoch {
+            again.value == RETRY && sent.call.epoch < pop.call.epoch
+        } else {
+            !is_confirmed
         };
         let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
         // Stop checking: from here on the message has two copies, which the history cannot tell apart.

@@ -35,9 +35,10 @@ fn waits_for_check(id: usize) -> bool {
 }
 
 fn end(session: &mut Session, half: &Half) -> Option<()> {
-    let (action, commit_or_rollback) = match commits(half.id) {
-        true => (Action::Commit, sys_flag::TRANSACTION_COMMIT),
-        false => (Action::Rollback, sys_flag::TRANSACTION_ROLLBACK),
+    let (action, commit_or_rollback) = if commits(half.id) {
+        (Action::Commit, sys_flag::TRANSACTION_COMMIT)
+    } else {
+        (Action::Rollback, sys_flag::TRANSACTION_ROLLBACK)
     };
     let message_id = unique_key(half.id);
     let header = EndTransaction {

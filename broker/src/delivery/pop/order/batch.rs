@@ -108,9 +108,10 @@ impl OrderedBatch {
 
     /// The number of failed attempts of a message, as the next pop sees it. `attempt` is that pop's attempt id.
     pub fn failures(&self, offset: i64, attempt: Option<&str>) -> i32 {
-        match !self.attempt.matches(attempt) && self.offsets.contains(&offset) && offset == self.next() {
-            true => self.attempts(offset),
-            false => self.counts.get(&offset).copied().unwrap_or(0).max(0),
+        if !self.attempt.matches(attempt) && self.offsets.contains(&offset) && offset == self.next() {
+            self.attempts(offset)
+        } else {
+            self.counts.get(&offset).copied().unwrap_or(0).max(0)
         }
     }
 

@@ -41,9 +41,10 @@ impl Revival {
     /// was deleted.
     pub async fn prepare(shard: &Rc<Shard>, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
         let Some(key) = open.queue(shard) else { return Ok(None) };
-        let retry = match escape::was_done(shard, &open.item()) {
-            true => None,
-            false => Some(retry::topic(shard, &open.check_point.topic, &open.check_point.group).await?),
+        let retry = if escape::was_done(shard, &open.item()) {
+            None
+        } else {
+            Some(retry::topic(shard, &open.check_point.topic, &open.check_point.group).await?)
         };
         Ok(Some(Revival { open, revive_queue, key, retry }))
     }
@@ -61,9 +62,10 @@ impl Revival {
         let mut messages = Vec::with_capacity(open.left.len());
         for offset in open.left.iter().copied() {
             let read = source::read(&owner, *key, offset, lease(offset).and_then(|lease| lease.carried));
-            let bytes = match source::is_tiered(&owner, *key, offset) {
-                true => timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??,
-                false => read.await?,
+            let bytes = if source::is_tiered(&owner, *key, offset) {
+                timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??
+            } else {
+                read.await?
             };
             messages.extend(bytes.map(|bytes| (offset, bytes)));
         }
@@ -99,7 +101,9 @@ impl Revival {
         count(&pop.revived, copies);
         // As for send-backs, repeated failures are counted under the original topic.
         if let Some(first) = owner.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
-            messages.iter().for_each(|(_, bytes)| owner.count_sent_back(first.id, &group, bytes.len()));
+            for (_, bytes) in &messages {
+                owner.count_sent_back(first.id, &group, bytes.len());
+            }
         }
         Ok(())
     }

@@ -171,7 +171,9 @@ fn the_newest_value_of_each_key_survives_a_copy_beside_a_producer() {
     put(&mut groups.new, "replaced", "stale");
     put(&mut groups.new, "deleted", "stale");
     let raced = Vec::from_iter((0..100).map(|number| format!("raced{number}")));
-    raced.iter().for_each(|key| put(&mut groups.old, key, "stale"));
+    for key in &raced {
+        put(&mut groups.old, key, "stale");
+    }
     for (key, value) in [("replaced", "right"), ("deleted", ""), ("kept", "stale"), ("kept", "right"), ("gone", "")] {
         put(&mut groups.old, key, value);
     }
@@ -181,7 +183,9 @@ fn the_newest_value_of_each_key_survives_a_copy_beside_a_producer() {
         let copy = scope.spawn(|| groups.admin.ok(&line));
         // Begin with the first copy, and write the keys in the same order.
         while groups.new.bounds("State", 0).1 == 2 && !copy.is_finished() {}
-        raced.iter().for_each(|key| put(&mut groups.new, key, "right"));
+        for key in &raced {
+            put(&mut groups.new, key, "right");
+        }
     });
     assert_eq!(json!(obstacles(&groups)), json!([]));
     assert_eq!(groups.admin.ok(&line), json!([]));

@@ -10,7 +10,9 @@ fn a_consumer_of_two_topics_reads_all_their_queues_equally() {
         let server = Server::start(&format!("popping-two-topics-{shards}"), &settings(shards));
         let mut client = server.client();
         for (topics, is_ordered) in [(["A", "B"], false), (["C", "D"], true)] {
-            topics.iter().for_each(|topic| fill(&mut client, topic, 8, 8));
+            for topic in &topics {
+                fill(&mut client, topic, 8, 8);
+            }
             let mut served = BTreeMap::new();
             for (number, topic) in topics.into_iter().cycle().take(48).enumerate() {
                 let attempt = if is_ordered { number.to_string() } else { String::new() };

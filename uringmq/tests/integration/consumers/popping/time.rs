@@ -21,7 +21,9 @@ fn invisible_times_hold(name: &str, step_s: i64, restarts: bool) {
     let mut client = server.client();
     let fifo = Pop { attempt: "first", ..pop("Fifo", 2) };
     let kinds = [Pop { invisible_ms: 120_000, ..pop("Direct", 2) }, pop("Timed", 2), fifo];
-    kinds.iter().for_each(|kind| fill(&mut client, kind.topic, 2, 2));
+    for kind in &kinds {
+        fill(&mut client, kind.topic, 2, 2);
+    }
     let before = kinds.map(|kind| client.pop_all(&Pop { queue: 0, ..kind }, 2));
     clock.set(step_s).unwrap();
     let after = kinds.map(|kind| client.pop_all(&Pop { queue: 1, ..kind }, 2));
@@ -38,7 +40,9 @@ fn invisible_times_hold(name: &str, step_s: i64, restarts: bool) {
     }
     let again = [pop("Direct", 2), pop("Timed", 2), Pop { attempt: "second", ..fifo }];
     await_revivals(&mut client);
-    again.iter().for_each(|kind| assert_eq!(client.pop(kind).bodies(), NOTHING, "{kind:?}"));
+    for kind in &again {
+        assert_eq!(client.pop(kind).bodies(), NOTHING, "{kind:?}");
+    }
     clock.elapse(HOUR_S + 1).unwrap();
     for batch in before.iter().chain(&after) {
         assert_eq!(change_with(&mut client, &batch[1], 600_000, "strict").code, response::NO_MESSAGE, "{batch:?}");

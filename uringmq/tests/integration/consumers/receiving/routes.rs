@@ -62,7 +62,9 @@ fn a_name_server_that_has_restarted_refuses_no_send_and_moves_no_key() {
     // This leaves the NameServer as it is before any broker has registered again.
     names.client().ok(216, &[("topic", "t")], b"");
     assert_usual();
-    [&a, &b].into_iter().for_each(|broker| broker.client().delete_topic("t"));
+    for broker in [&a, &b] {
+        broker.client().delete_topic("t");
+    }
     assert!(eventually(|| {
         names.client().ok(216, &[("topic", "t")], b"");
         grpc.route("t").status.unwrap().code() == Code::TopicNotFound

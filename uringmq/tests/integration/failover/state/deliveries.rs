@@ -53,7 +53,9 @@ impl Deliveries {
         let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of(&topic, ACKING) };
         let acknowledged = client.pop_all(&pop, COUNT);
         client.pop_all(&Pop { group: SILENT, ..pop }, COUNT);
-        acknowledged.iter().for_each(|popped| client.acked(ACKING, popped));
+        for popped in &acknowledged {
+            client.acked(ACKING, popped);
+        }
         self.popped.push((topic, now_ms() < visible_ms));
     }
 

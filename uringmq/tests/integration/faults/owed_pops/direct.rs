@@ -18,7 +18,9 @@ fn short_pops_use_no_timer_and_can_be_acknowledged_before_and_after_a_kill() {
     fill(&mut client, "T", &["before", "renewed", "prolonged", "after", "shortened", "left"]);
     let popped = take(&mut client, &short(), 6);
     let renewed = client.change_invisible("g", &popped[1], SHORT_MS);
-    [&popped[0], &renewed].iter().for_each(|popped| client.acked("g", popped));
+    for popped in &[&popped[0], &renewed] {
+        client.acked("g", popped);
+    }
     assert_eq!(client.bounds(WHEEL_TIMER_TOPIC, 0), (0, 0));
     let [prolonged, shortened] = [2, 4].map(|index| client.change_invisible("g", &popped[index], LONG_MS));
     client.acked("g", &prolonged);

@@ -59,8 +59,12 @@ fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
     let mut client = server.client();
     fill(&mut client, "T", &["0", "1", "2", "3", "4"]);
     let batch = take(&mut client, &ordered("a"), 4);
-    [1, 3].into_iter().for_each(|at| client.acked("g", &batch[at]));
-    [0, 2].into_iter().for_each(|at| drop(client.change_invisible("g", &batch[at], 0)));
+    for at in [1, 3] {
+        client.acked("g", &batch[at]);
+    }
+    for at in [0, 2] {
+        drop(client.change_invisible("g", &batch[at], 0));
+    }
     let smaller = client.pop(&Pop { count: 1, ..ordered("b") });
     assert_eq!((smaller.bodies(), smaller.counts.as_str()), (vec!["0".to_owned()], "0 qo0%0 1;0 0 1"));
     let mut client = restart(&mut server);

@@ -45,7 +45,9 @@ fn an_ordered_pop_of_a_deleted_topic_neither_locks_nor_skips_the_recreated_one()
     assert_eq!(client.pop(&ordered("b")).bodies(), NOTHING);
     fill(&mut client, "T", &["new 0", "new 1"]);
     let mut client = kill(&mut server);
-    old.iter().for_each(|popped| client.acked("g", popped));
+    for popped in &old {
+        client.acked("g", popped);
+    }
     assert_eq!(client.pop(&Pop { count: 1, ..ordered("c") }).bodies(), ["new 0"]);
 }
 
@@ -56,7 +58,9 @@ fn ends_retries(name: &str, end: fn(&mut Client)) {
     fill(&mut client, "T", &["in flight", "retry in flight", "retry"]);
     let first = take(&mut client, &pop("T", "g"), 1);
     let later = take(&mut client, &pop("T", "g"), 2);
-    later.iter().for_each(|popped| drop(client.change_invisible("g", popped, 1)));
+    for popped in &later {
+        drop(client.change_invisible("g", popped, 1));
+    }
     take(&mut client, &pop("T", "g"), 1);
     fail(&mut client, "T", "other", 3);
     end(&mut client);
@@ -104,7 +108,9 @@ fn a_message_of_a_removed_queue_can_be_acknowledged() {
     let (server, clock) = clock::start("owed-shrunk", SETTINGS);
     let mut client = server.client();
     client.create_topic("T", 2);
-    ["alone", "in a batch", "left"].iter().for_each(|body| drop(client.sent("T", 1, "", body.as_bytes())));
+    for body in &["alone", "in a batch", "left"] {
+        drop(client.sent("T", 1, "", body.as_bytes()));
+    }
     let popped = take(&mut client, &Pop { queue: 1, ..pop("T", "g") }, 3);
     client.create_topic("T", 1);
     client.acked("g", &popped[0]);

@@ -25,7 +25,9 @@ fn an_elected_slave_serves_all_despite_a_zeroed_queue_and_a_rebuild_over_damaged
     let mut group = Group::start("derived-elected", 2, "");
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
-    ["Rebuilt", "Zeroed"].iter().for_each(|topic| fill(&mut client, topic, 100));
+    for topic in &["Rebuilt", "Zeroed"] {
+        fill(&mut client, topic, 100);
+    }
     let sent = client.pull_all("Rebuilt", 0, 0, 100);
     group.await_copy(1, 0);
     assert!(group.brokers[1].stop().success());
@@ -71,7 +73,9 @@ fn no_flipped_bit_of_an_entry_changes_what_a_consumer_gets() {
     }
     for (slot, has_sums) in [(0, true), (5, true), (9, true), (5, false)] {
         let mut client = restart(&mut server, |store| {
-            cases.iter().for_each(|(dir, _, size, byte)| flip(&first_file(store, dir), slot * size + *byte));
+            for (dir, _, size, byte) in &cases {
+                flip(&first_file(store, dir), slot * size + *byte);
+            }
             if !has_sums {
                 fs::remove_dir_all(store.join("queuesums")).unwrap();
             }
@@ -90,7 +94,9 @@ fn light_queues_delivery_times_and_bitmaps_are_checked() {
                     enableConsumeQueueExt=true\nenableCalcFilterBitMap=true";
     let (mut server, clock) = clock::start("derived-kinds", settings);
     let (mut client, topic) = (server.client(), extension::TOPIC);
-    [topic, "Delayed"].iter().for_each(|topic| client.create_topic(topic, 1));
+    for topic in &[topic, "Delayed"] {
+        client.create_topic(topic, 1);
+    }
     client.sent(topic, 0, &props(&[("n", "0")]), b"unwanted");
     extension::subscribe(&mut client, "filtered", "n = 1");
     client.send_many(topic, 0, &props(&[("n", "1"), ("INNER_MULTI_DISPATCH", "%LMQ%a")]), 10);
@@ -124,12 +130,16 @@ fn offsets_never_go_back_after_a_kill_and_the_loss_of_an_idle_queues_file() {
     fill(&mut client, "Expired", 10);
     compaction::expire(&mut client, &server.store());
     let topics = ["Deleted", "Emptied", "Truncated", "RolledBack", "ZeroedFront"];
-    topics.iter().for_each(|topic| fill(&mut client, topic, 10));
+    for topic in &topics {
+        fill(&mut client, topic, 10);
+    }
     fill(&mut client, "Busy", 1);
     restart(&mut server, |_| {});
     server.kill();
     let file = |topic| queue_file(&server.store(), topic);
-    ["Expired", "Deleted"].iter().for_each(|topic| fs::remove_file(file(topic)).unwrap());
+    for topic in &["Expired", "Deleted"] {
+        fs::remove_file(file(topic)).unwrap();
+    }
     open(&file("Emptied")).set_len(0).unwrap();
     open(&file("Truncated")).set_len(70).unwrap();
     zero(&file("RolledBack"), 100, 100);
@@ -185,7 +195,9 @@ fn the_scrub_restores_the_queue_files_of_a_running_broker_and_not_a_deleted_topi
 fn a_key_index_that_is_rolled_back_or_damaged_is_rebuilt() {
     let mut server = Server::start("derived-index", SCRUB);
     let send = |client: &mut Client, key: &str| {
-        [key, "other"].iter().for_each(|key| drop(client.sent("T", 0, &props(&[("KEYS", key)]), b"body")));
+        for key in &[key, "other"] {
+            drop(client.sent("T", 0, &props(&[("KEYS", key)]), b"body"));
+        }
     };
     let found = |client: &mut Client| ["a", "b"].map(|key| client.query("T", key, &[]).1.len());
     let mut older = Vec::new();

@@ -41,7 +41,9 @@ fn a_start_rebuilds_damaged_timer_files() {
         ("WheelTruncated", |store| open(&store.join(WHEEL)).set_len(1000).unwrap()),
         ("WheelRolledBack", |store| {
             let wheel = open(&store.join(WHEEL));
-            [0, wheel.metadata().unwrap().len()].iter().for_each(|length| wheel.set_len(*length).unwrap());
+            for length in &[0, wheel.metadata().unwrap().len()] {
+                wheel.set_len(*length).unwrap();
+            }
         }),
         ("LogRolledBack", |store| zero(&store.join(LOG), log_end(store) - 3 * UNIT_BYTES, 3 * UNIT_BYTES as usize)),
         ("LogTruncated", |store| open(&store.join(LOG)).set_len(60).unwrap()),
@@ -67,7 +69,9 @@ fn a_wheel_that_is_ahead_of_its_checkpoint_is_kept() {
     send(&mut restart(&mut server, |_| older = fs::read(&check).unwrap()), "After");
     restart(&mut server, |_| fs::write(&check, older).unwrap());
     clock.elapse(3700).unwrap();
-    ["Before", "After"].iter().for_each(|topic| assert_each_fires_once(&server, topic));
+    for topic in &["Before", "After"] {
+        assert_each_fires_once(&server, topic);
+    }
     assert!(!server.log().contains("the timer wheel differs"));
 }
 

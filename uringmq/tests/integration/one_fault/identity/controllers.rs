@@ -111,7 +111,9 @@ fn a_damaged_last_frame_loses_no_committed_entry() {
     await_first_id(&all);
     all[2].kill();
     apply_id(&mut leader(&all[..2]), "g", 2, "127.0.0.1:2");
-    all.iter_mut().for_each(|node| node.kill());
+    for node in &mut all {
+        node.kill();
+    }
     // Without the entry, n0 would form a majority with n2, which never had it.
     flip_bit(&journal(&all[0], 0), 5);
     all[0].start();
@@ -128,7 +130,9 @@ fn a_controller_whose_directory_was_rolled_back_catches_up() {
     apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
     let first = await_leader(&Vec::from_iter(all.iter().map(|node| node.addr)));
     all.swap(0, first);
-    all.iter().for_each(|node| await_log(node, "of group c, peers"));
+    for node in &all {
+        await_log(node, "of group c, peers");
+    }
     let (store, copy) = (all[1].store(), all[1].store().with_extension("copy"));
     all[1].kill();
     copy_dir(&store, &copy);

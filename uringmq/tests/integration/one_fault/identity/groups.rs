@@ -12,7 +12,9 @@ use uringmq_proto::ha_switch::{self, Handshake};
 const ID_FILES: [&str; 2] = ["config/groupId", "groupId"];
 
 fn lose_id(node: &Node) {
-    ID_FILES.iter().for_each(|file| std::fs::remove_file(node.store().join(file)).unwrap());
+    for file in &ID_FILES {
+        std::fs::remove_file(node.store().join(file)).unwrap();
+    }
 }
 
 #[test]
@@ -129,5 +131,7 @@ fn a_restore_from_the_tier_keeps_the_id() {
     tiering::await_snapshot(&mut client);
     let before = std::fs::read(server.store().join(ID_FILES[0])).unwrap();
     tiering::lose_and_restore(&mut server);
-    ID_FILES.iter().for_each(|file| assert_eq!(std::fs::read(server.store().join(file)).unwrap(), before));
+    for file in &ID_FILES {
+        assert_eq!(std::fs::read(server.store().join(file)).unwrap(), before);
+    }
 }

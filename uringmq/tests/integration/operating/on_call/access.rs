@@ -6,7 +6,9 @@ use crate::security::{add_user, secured};
 #[test]
 fn the_brokers_refuse_what_a_console_user_may_not_do_and_log_who_changed_what() {
     let (server, mut root) = secured("on-call-rights", "");
-    ["T", "Secret"].into_iter().for_each(|topic| create(&server, &mut root, topic, 1));
+    for topic in ["T", "Secret"] {
+        create(&server, &mut root, topic, 1);
+    }
     add_user(&mut root, "viewer", &["Cluster:* Get", "Topic:T Get,Sub", "Group:TOOLS_CONSUMER Sub"]);
     add_user(&mut root, "writer", &["Topic:T Pub"]);
     let http = Http::of(&server);

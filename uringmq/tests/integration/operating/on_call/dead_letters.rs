@@ -6,7 +6,9 @@ use std::ops::Range;
 /// Stores dead letters of the group `g`. Odd ones have the tag `odd`.
 pub(super) fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
     client.ok(200, &[], br#"{"groupName":"g"}"#);
-    ["%DLQ%g", "%RETRY%g"].into_iter().for_each(|topic| create(server, client, topic, 1));
+    for topic in ["%DLQ%g", "%RETRY%g"] {
+        create(server, client, topic, 1);
+    }
     let letter = |number: usize| {
         let properties =
             [("RETRY_TOPIC", "T"), ("UNIQ_KEY", &format!("m{number}")), ("TAGS", ["even", "odd"][number % 2])];
@@ -49,7 +51,9 @@ fn a_filtered_redrive_leaves_the_others_and_a_second_run_resends_nothing() {
 
     server.kill();
     server.start_stopped();
-    ["%DLQ%g", "%RETRY%g", "T"].into_iter().for_each(|topic| await_route(&server, topic));
+    for topic in ["%DLQ%g", "%RETRY%g", "T"] {
+        await_route(&server, topic);
+    }
     let mut client = server.client();
     assert_eq!([redrive(&server, ""), redrive(&server, "")], [250, 0]);
     assert_eq!(retries(&mut client), Vec::from_iter((1..500).step_by(2).chain((0..500).step_by(2))));

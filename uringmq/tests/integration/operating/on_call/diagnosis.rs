@@ -77,9 +77,9 @@ fn a_pulling_group_shows_its_failures_and_the_true_state_of_each_message() {
     send_ids(&mut client, &["A", "B", "A", "A", "A", "A", "A"]);
     let sent = client.pull_all("T", 0, 0, 7);
     client.pull(&Pull { group: "g", count: 6, ..Pull::at("T", 0, 0) });
-    [(2, "2"), (3, "1"), (4, "-1")]
-        .into_iter()
-        .for_each(|(number, level)| send_back(&mut client, &sent[number], "g", level, "16"));
+    for (number, level) in [(2, "2"), (3, "1"), (4, "-1")] {
+        send_back(&mut client, &sent[number], "g", level, "16");
+    }
     client.commit("g", "T", 0, 5);
     client.pull_all("%RETRY%g", 0, 0, 1);
     assert_states(&server, &["committed", "filtered", "retrying", "retrying", "dead", "pulled", "waiting"]);

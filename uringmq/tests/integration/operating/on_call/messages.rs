@@ -61,7 +61,9 @@ fn bodies_are_shown_as_json_hex_gbk_and_bytes_and_new_ones_live() {
         .spawn()
         .unwrap();
     assert!(eventually(|| {
-        ["old", "new"].into_iter().for_each(|tag| drop(client.sent("T", 0, &props(&[("TAGS", tag)]), tag.as_bytes())));
+        for tag in ["old", "new"] {
+            drop(client.sent("T", 0, &props(&[("TAGS", tag)]), tag.as_bytes()));
+        }
         tail.try_wait().unwrap().is_some()
     }));
     assert_eq!(tail.wait_with_output().unwrap().stdout, b"new");
@@ -89,7 +91,9 @@ fn contents(client: &mut Client, topic: &str) -> Vec<Vec<Content>> {
 
 fn copy_both_ways(count: usize) {
     let (mut server, mut client) = start(&format!("transfer-{count}"), "");
-    ["From", "Live", "Stored"].into_iter().for_each(|topic| create(&server, &mut client, topic, 4));
+    for topic in ["From", "Live", "Stored"] {
+        create(&server, &mut client, topic, 4);
+    }
     let mut random = fastrand::Rng::with_seed(51);
     for number in 0..count {
         let body = match number % 4 {

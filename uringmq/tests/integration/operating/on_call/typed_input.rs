@@ -174,7 +174,9 @@ fn attributes_take_durations_and_store_plain_numbers() {
 #[test]
 fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic() {
     let (server, mut root) = secured("typed-policies", "");
-    ["C", "D"].into_iter().for_each(|topic| create(&server, &mut root, topic, 1));
+    for topic in ["C", "D"] {
+        create(&server, &mut root, topic, 1);
+    }
     add_user(&mut root, "app", &["Topic:* Pub"]);
     for (user, entry, why) in [
         ("app", "Topic:C;Topic:D Pub Deny", "separate them with commas"),

@@ -20,9 +20,9 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
     {
         client.sent("T", 0, &props(&[("UNIQ_KEY", id), delay]), id.as_bytes());
     }
-    [("TIMER_DELAY_SEC", "1"), ("DELAY", "1")]
-        .into_iter()
-        .for_each(|delay| drop(client.sent("T", 0, &props(&[delay]), b"due")));
+    for delay in [("TIMER_DELAY_SEC", "1"), ("DELAY", "1")] {
+        drop(client.sent("T", 0, &props(&[delay]), b"due"));
+    }
     let committed = send_half(&mut client, "T", 0, "p", "committed", &[]);
     send_half(&mut client, "T", 0, "p", "open", &[]);
     end(&mut client, "p", &committed, COMMIT);
@@ -51,9 +51,9 @@ fn a_recalled_timer_is_not_delivered() {
     let (server, clock) = clock::start("on-call-recall", "brokerName=broker-a\nshards=2\nrecallMessageEnable=true");
     let mut client = server.client();
     create(&server, &mut client, "T", 1);
-    ["recalled", "kept"].into_iter().for_each(|id| {
+    for id in ["recalled", "kept"] {
         drop(client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "600")]), id.as_bytes()))
-    });
+    }
     admin(server.namesrv, "waiting recall -t T -i recalled");
     clock.elapse(600).expect("set");
     assert!(eventually(|| client.bounds("T", 0).1 > 0) && stays(|| client.bounds("T", 0).1 == 1));

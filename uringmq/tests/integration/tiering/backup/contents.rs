@@ -18,7 +18,9 @@ fn light_queues_and_lite_topics_keep_their_backlog_through_two_restores() {
     send_to(&mut client, "U", "%LMQ%a,%LMQ%deleted,%LMQ%again", "one");
     client.sent("U", 0, "", b"plain");
     send_to(&mut client, "T", "%LMQ%a,%LMQ%again", "two");
-    ["%LMQ%deleted", "%LMQ%again"].into_iter().for_each(|queue| client.delete_topic(queue));
+    for queue in ["%LMQ%deleted", "%LMQ%again"] {
+        client.delete_topic(queue);
+    }
     send_to(&mut client, "U", "%LMQ%a,%LMQ%again", "three");
     lite::subscribe(&mut client, lite::ME, "x,y");
     lite::send(&mut client, "x,y", 0);
@@ -71,7 +73,9 @@ fn no_copy_of_a_message_that_opts_out_is_uploaded_and_the_others_are_restored() 
     client.sent("Compacted", 0, &props(&[("KEYS", "k")]), SECRET.as_bytes());
     expire_log(&server);
     for (topic, body, key) in [("T", PUBLIC, "a"), ("Out", SECRET, "b"), ("T", PUBLIC, "c"), ("Out", SECRET, "d")] {
-        ["-1", "1", "2"].into_iter().for_each(|level| send_back(&mut client, topic, body, level));
+        for level in ["-1", "1", "2"] {
+            send_back(&mut client, topic, body, level);
+        }
         client.sent(topic, 0, &props(&[("DELAY", "2")]), body.as_bytes());
         client.sent(topic, 0, &props(&[("TIMER_DELAY_SEC", "3600")]), body.as_bytes());
         send_half(&mut client, topic, 0, "p", key, &[("note", body)]);

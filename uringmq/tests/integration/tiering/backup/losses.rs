@@ -108,7 +108,9 @@ fn for_each_deleted_or_damaged_object_verify_fails_or_the_restore_is_whole() {
         }
         assert_eq!(noticed, FOLDERS.into());
         tier.server.kill();
-        unnoticed.iter().for_each(|path| harm(path));
+        for path in &unnoticed {
+            harm(path);
+        }
         let report = restore(&mut tier.server, "--force");
         assert!(!report.contains("missing"), "{report}");
         tier.assert_whole();
@@ -127,7 +129,9 @@ fn the_master_replaces_missing_objects_without_a_verification() {
         assert!(eventually(|| repairs() > before), "{folder}");
     }
     for folder in ["snapshot", "compacted"] {
-        stored(server, folder).iter().for_each(|path| delete(path));
+        for path in &stored(server, folder) {
+            delete(path);
+        }
         assert!(eventually(|| !stored(server, folder).is_empty()), "{folder}");
     }
     await_snapshot(&mut server.client());
@@ -145,7 +149,9 @@ fn the_master_replaces_missing_objects_without_a_verification() {
 fn the_master_replaces_the_damaged_objects_that_a_verification_finds() {
     let mut tier = SmallTier::start("mend-damaged");
     for folder in ["commit", "snapshot", "compacted"] {
-        stored(&tier.server, folder).iter().for_each(|path| damage(path));
+        for path in &stored(&tier.server, folder) {
+            damage(path);
+        }
     }
     let (has_passed, report) = verify(&tier.server);
     assert!(!has_passed && report.contains("commit/"), "{report}");
@@ -245,10 +251,14 @@ fn a_restore_without_the_last_commits_is_undone_once_they_are_back() {
     assert!(server.stop().success());
     let stopped_ms = crate::common::now_ms();
     let last = Vec::from_iter(stored(&server, "commit").drain(early..).map(|path| (fs::read(&path).unwrap(), path)));
-    last.iter().for_each(|(_, path)| delete(path));
+    for (_, path) in &last {
+        delete(path);
+    }
     restore(&mut server, "--force");
     assert_eq!(server.client().bounds("T", 0).1, 0);
-    last.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    for (bytes, path) in &last {
+        fs::write(path, bytes).unwrap();
+    }
     await_snapshot(&mut server.client());
     assert!(verify(&server).0);
     let dropped = stored(&server, "pack").pop().unwrap();

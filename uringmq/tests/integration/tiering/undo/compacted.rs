@@ -123,9 +123,13 @@ fn a_missing_file_fails_the_undelete_and_a_purge_erases_the_files() {
     fill_and_delete(&mut client, &mut server.client());
     await_removals(&mut client, 1);
     let files = Vec::from_iter(objects(&server, "compacted").into_iter().map(|path| (std::fs::read(&path), path)));
-    files.iter().for_each(|(_, path)| std::fs::remove_file(path).unwrap());
+    for (_, path) in &files {
+        std::fs::remove_file(path).unwrap();
+    }
     fails(&server, "tier undelete -t State", "compacted/");
-    files.into_iter().for_each(|(bytes, path)| std::fs::write(path, bytes.unwrap()).unwrap());
+    for (bytes, path) in files {
+        std::fs::write(path, bytes.unwrap()).unwrap();
+    }
     assert!(is_stored(&server, b"State"));
     succeeds(&server, "tier purge -t State --yes");
     assert!(objects(&server, "compacted").is_empty() && !is_stored(&server, b"State"));
