@@ -37,7 +37,9 @@ pub(crate) async fn upload_rest(shard: &Rc<Shard>) {
     };
     match future::or(tier.finish(), timed_out).await {
         Ok(()) => {}
-        Err(_) if has_successor => info!("the next master uploads the rest of the commit log to the tier"),
+        Err(TierError::Fenced(_)) if has_successor => {
+            info!("the next master uploads the rest of the commit log to the tier")
+        }
         Err(error) => warn!(%error, "failed to finish the uploads to the tier; keep this store until a master has"),
     }
 }

@@ -46,6 +46,26 @@ fn a_group_uploads_the_rest_whether_its_replicas_stop_in_turn_or_at_once() {
 }
 
 #[test]
+fn a_master_that_hands_over_warns_if_nobody_can_upload_the_rest() {
+    let tier = crate::common::test_dir("tiering-stop-warns-tier").join("tier");
+    let mut group =
+        Group::start("tiering-stop-warns", 2, &format!("{ALL_ACK}\ntieredStoreUrl=file://{}", tier.display()));
+    group.in_sync(&[1, 2]);
+    let (master, _) = group.master();
+    let mut client = group.client_of_master();
+    until("the master's claim", || (status(&mut client)["isWriter"] == true).then_some(()));
+    // The tier's own directory stays, because the successor needs it to start.
+    let entries = std::fs::read_dir(&tier).unwrap().flatten();
+    let cluster = entries.map(|entry| entry.path()).find(|path| path.is_dir()).expect("the cluster's directory");
+    // An upload can recreate the directory between the two steps.
+    until("a file in its place", || std::fs::remove_dir_all(&cluster).and_then(|()| std::fs::write(&cluster, "")).ok());
+    send(&mut client, "T", 0..1);
+    assert!(group.brokers[master].stop().success());
+    let log = group.brokers[master].log();
+    assert!(log.contains("failed to finish the uploads"), "{log}");
+}
+
+#[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn a_stop_ends_clean_while_the_bucket_hangs_and_says_what_is_left() {
     let (mut server, minio) = stopped_on_s3("s3-stop");
