@@ -35,6 +35,9 @@ export const FINDINGS = {
     "已生效，但未保存到存储，重启后可能失效；原因见 Broker 日志",
   "routes now name {}, and the broker listens on port {}": "路由现在指向 {}，Broker 监听端口 {}",
   "cannot change: a node takes it from --peers or from its group": "无法修改：节点从 --peers 或所在的组获取该值",
+  "in force, but not replicated yet; sends fail until as many replicas are in sync as inSyncReplicas and minInSyncReplicas require":
+    "已生效，但尚未复制；在同步副本数达到 inSyncReplicas 和 minInSyncReplicas 的要求之前，发送将失败",
+  "exceeds the group's {} nodes (totalReplicas)": "超过了本组的节点数 {}（totalReplicas）",
   "leaves no port for haListenPort": "没有为 haListenPort 留出端口",
   "cannot change: the log has segments of {} bytes": "无法修改：现有日志段的大小为 {} 字节",
   "{}; other groups or topics affected: {}": "{}；其他受影响的消费组或主题：{}",
