@@ -8,7 +8,9 @@ REPO=$(cd "$HERE/../.." && pwd)
 TARGET=ours SHARDS=2 SPLIT=no FLUSH=ASYNC_FLUSH KEEP=
 CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
 JAVA=${JAVA_HOME:+$JAVA_HOME/bin/}java
-SMALL_JVM=(-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
+# For runs that measure what clients with their default timeouts see.
+DEFAULT_CLIENT_JVM=(-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
+SMALL_JVM=("${DEFAULT_CLIENT_JVM[@]}" -Dcom.rocketmq.remoting.client.connect.timeout=20000)
 DRIVERS=$HERE/java/src/drivers
 
 misused() {
