@@ -1,7 +1,8 @@
 //! Reads and writes the objects of one broker group in the object store. Every request has a timeout, and is counted in
 //! the traffic statistics.
-use crate::error::{Malformed, Result, TierError};
-use crate::location::Client;
+use crate::error::{Malformed, Result, TierError, blocking};
+use crate::host::Settings;
+use crate::location::{Access, Client, Location};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -52,8 +53,9 @@ struct Counters {
     fetched_bytes: AtomicU64,
 }
 
+#[derive(Default)]
 struct Connection {
-    client: Client,
+    client: OnceCell<Arc<Client>>,
     /// The store of `client` that reaches the bucket.
     chosen: OnceCell<Arc<dyn ObjectStore>>,
 }
@@ -68,12 +70,13 @@ impl Drop for Transit<'_> {
 }
 
 pub(crate) struct Bucket {
+    location: Location,
+    access: Access,
     connection: ArcSwap<Connection>,
     /// Notified when the server refuses a request because of a setting.
     pub refusals: Notify,
     transit_bytes: AtomicU64,
     prefix: Path,
-    forbids_overwrites: bool,
     /// With `file://`, the directory of this group's objects.
     pub directory: Option<PathBuf>,
     /// The timeout of a request, unless the link is busy and the server still answers.
@@ -82,30 +85,47 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    pub fn new(client: Client, group: [&str; 2], timeout: Duration) -> Self {
-        let prefix = group.into_iter().fold(Path::parse(&client.prefix).unwrap_or_default(), Path::join);
+    pub fn new(settings: &Settings) -> Self {
+        let (directory, prefix) = settings.location.root();
+        let prefix = Path::parse(prefix).unwrap_or_default().join(&*settings.cluster).join(&*settings.broker);
         Bucket {
-            directory: client.directory.as_ref().map(|dir| dir.join(prefix.as_ref())),
-            forbids_overwrites: client.forbids_overwrites,
-            connection: ArcSwap::from_pointee(Connection { client, chosen: OnceCell::new() }),
+            directory: directory.map(|dir| dir.join(prefix.as_ref())),
+            location: settings.location.clone(),
+            access: settings.access.clone(),
+            connection: ArcSwap::default(),
             refusals: Notify::new(),
             transit_bytes: AtomicU64::new(0),
             prefix,
-            timeout,
+            timeout: settings.request_timeout,
             counters: Counters::default(),
         }
     }
 
     /// Sends later requests through `client`, which is for the same location.
     pub fn reconnect(&self, client: Client) {
-        self.connection.store(Arc::new(Connection { client, chosen: OnceCell::new() }));
+        self.connection.store(Arc::new(Connection { client: Arc::new(client).into(), chosen: OnceCell::new() }));
+    }
+
+    /// Builds the client at its first use. That needs the tier's directory or a CA file, and without them only requests
+    /// must fail, not the broker's start.
+    async fn client(&self) -> Result<Arc<Client>> {
+        let connection = self.connection.load_full();
+        let connect = || async {
+            let location = self.location.clone();
+            let access = self.access.clone();
+            blocking(move || location.connect(&access).map(Arc::new)).await?
+        };
+        let late = |_| Err(TierError::Unavailable(format!("no response within {:?}", self.timeout).into()));
+        let client = timeout(self.timeout, connection.client.get_or_try_init(connect)).await.unwrap_or_else(late);
+        client.cloned().inspect_err(|error| self.count_failure(error))
     }
 
     /// The store that reaches the bucket. If the endpoint may or may not be the bucket's own host name, the server's
     /// answers decide.
     async fn store(&self) -> Result<Arc<dyn ObjectStore>> {
         let connection = self.connection.load_full();
-        let Client { store, by_path, .. } = &connection.client;
+        let client = self.client().await?;
+        let Client { store, by_path, .. } = &*client;
         let Some(by_path) = by_path else { return Ok(store.clone()) };
         let choose = async || {
             let probe = self.path(PROBE);
@@ -161,8 +181,8 @@ impl Bucket {
     }
 
     async fn answers(&self) -> bool {
-        let store = self.connection.load().client.store.clone();
-        timeout(self.timeout, store.head(&self.path(PROBE))).await.is_ok()
+        let Ok(client) = self.client().await else { return false };
+        timeout(self.timeout, client.store.head(&self.path(PROBE))).await.is_ok()
     }
 
     fn count_failure(&self, error: &TierError) {
@@ -185,15 +205,16 @@ impl Bucket {
     /// Writes an object. A name is never reused for other contents, so it is no error if an earlier attempt has already
     /// created the object.
     pub async fn put(&self, name: &str, payload: PutPayload) -> Result<()> {
+        let client = self.client().await?;
         match self.put_as(name, payload, PutMode::Overwrite).await {
-            Err(TierError::Conflict) if self.forbids_overwrites => Ok(()),
+            Err(TierError::Conflict) if client.forbids_overwrites => Ok(()),
             outcome => outcome,
         }
     }
 
     /// Writes an object whose contents change.
     pub async fn replace(&self, name: &str, payload: PutPayload) -> Result<()> {
-        if self.forbids_overwrites {
+        if self.client().await?.forbids_overwrites {
             self.delete(&[name.to_owned()]).await?;
         }
         self.put(name, payload).await
@@ -201,8 +222,8 @@ impl Bucket {
 
     /// Writes an object, or fails with [`TierError::Conflict`] if it exists.
     pub async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.put_as(name, bytes.into(), if self.forbids_overwrites { PutMode::Overwrite } else { PutMode::Create })
-            .await
+        let mode = if self.client().await?.forbids_overwrites { PutMode::Overwrite } else { PutMode::Create };
+        self.put_as(name, bytes.into(), mode).await
     }
 
     pub async fn get(&self, name: &str) -> Result<Bytes> {

@@ -37,10 +37,14 @@ pub(crate) struct Client {
     pub store: Arc<dyn ObjectStore>,
     /// Set if `store` takes the endpoint for the bucket's own host, which may only happen to begin with that name.
     pub by_path: Option<Arc<dyn ObjectStore>>,
-    pub prefix: String,
     /// Whether a default header makes every PUT fail if its object exists.
     pub forbids_overwrites: bool,
-    pub directory: Option<PathBuf>,
+}
+
+impl Client {
+    pub fn plain(store: Arc<dyn ObjectStore>) -> Self {
+        Client { store, by_path: None, forbids_overwrites: false }
+    }
 }
 
 impl Location {
@@ -87,22 +91,25 @@ impl Location {
         }))
     }
 
+    /// The directory of a `file://` URL, and the prefix of all objects' names.
+    pub(crate) fn root(&self) -> (Option<&PathBuf>, &str) {
+        match &self.0 {
+            Backend::Directory(dir) => (Some(dir), ""),
+            Backend::S3 { prefix, .. } => (None, prefix),
+        }
+    }
+
+    /// Blocks, but sends no request.
     pub(crate) fn connect(&self, access: &Access) -> Result<Client> {
         let wrong = |why: String| TierError::Misconfigured(format!("tieredStoreUrl {self}: {why}").into());
         match &self.0 {
             Backend::Directory(dir) => {
-                std::fs::create_dir_all(dir).map_err(|e| wrong(format!("cannot create the directory: {e}")))?;
-                let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| wrong(e.to_string()))?.with_fsync(true);
-                let directory = Some(dir.clone());
-                Ok(Client {
-                    store: Arc::new(store),
-                    by_path: None,
-                    prefix: String::new(),
-                    forbids_overwrites: false,
-                    directory,
-                })
+                let away = |why: String| TierError::Unavailable(format!("tieredStoreUrl {self}: {why}").into());
+                std::fs::create_dir_all(dir).map_err(|e| away(format!("cannot create the directory: {e}")))?;
+                let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| away(e.to_string()))?;
+                Ok(Client::plain(Arc::new(store.with_fsync(true))))
             }
-            Backend::S3 { bucket, prefix, region, uses_instance_credentials } => {
+            Backend::S3 { bucket, region, uses_instance_credentials, .. } => {
                 // This fails only if another part of the process has installed a provider already.
                 #[allow(deprecated, reason = "docs/internals/dependencies.md says why ring is used")]
                 let _ = rustls::crypto::ring::default_provider().install_default();
@@ -117,13 +124,7 @@ impl Location {
                 };
                 let is_virtual = builder.get_config_value(&Key::VirtualHostedStyleRequest).as_deref() == Some("true");
                 let by_path = is_virtual.then(|| build(builder.clone().with_virtual_hosted_style_request(false)));
-                Ok(Client {
-                    store: build(builder)?,
-                    by_path: by_path.transpose()?,
-                    prefix: prefix.clone(),
-                    forbids_overwrites,
-                    directory: None,
-                })
+                Ok(Client { store: build(builder)?, by_path: by_path.transpose()?, forbids_overwrites })
             }
         }
     }

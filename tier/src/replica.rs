@@ -4,7 +4,6 @@ use crate::cache::Cache;
 use crate::error::{Malformed, Result, TierError, blocking};
 use crate::format::section::{self, Decode};
 use crate::host::{Progress, Settings};
-use crate::location::Client;
 use crate::log_files::{Agreement, LogBuffer, LogFiles};
 use crate::lost::Lost;
 use crate::manifest::commits;
@@ -68,8 +67,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Loads the saved state, if there is one. Blocks.
-    pub fn open(settings: &Settings, client: Client) -> Self {
-        let bucket = Bucket::new(client, [&settings.cluster, &settings.broker], settings.request_timeout);
+    pub fn open(settings: &Settings) -> Self {
         let place =
             format!("{}/{}/{}", settings.location.to_string().trim_end_matches('/'), settings.cluster, settings.broker);
         let saved = load(&settings.store_root.join(SAVED), &place);
@@ -78,7 +76,7 @@ impl Replica {
         // packs being uploaded. The cache gets the rest.
         let round_bytes = ROUND_BYTES_MAX.min(settings.memory_bytes / 6);
         Replica {
-            cache: Cache::new(bucket, settings.memory_bytes - round_bytes * 7 / 2),
+            cache: Cache::new(Bucket::new(settings), settings.memory_bytes - round_bytes * 7 / 2),
             log: LogFiles::of(settings),
             store_root: settings.store_root.clone(),
             indexes_keys: settings.indexes_keys,

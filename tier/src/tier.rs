@@ -3,7 +3,6 @@
 use crate::error::{Result, TierError};
 use crate::format::row::{QueueId, Row, Target};
 use crate::host::{Host, Role, Settings};
-use crate::location::Client;
 use crate::log_files::Agreement;
 use crate::read::admission::Admission;
 use crate::read::lookup::{KeyMatches, KeyQuery, Lookup};
@@ -51,16 +50,17 @@ impl Tier {
     /// sends no request.
     ///
     /// # Errors
-    /// Fails if the settings are incomplete.
+    /// Fails if the settings are unusable, and this store has never read the manifest. For any other store that is an
+    /// outage of the tier.
     pub fn open(settings: &Settings, on_thread_start: impl Fn() + Send + Sync + 'static) -> Result<Self> {
-        Self::with_client(settings, settings.location.connect(&settings.access)?, on_thread_start)
+        let tier = Self::unconnected(settings, on_thread_start)?;
+        if !tier.has_manifest() {
+            tier.replica.bucket().reconnect(settings.location.connect(&settings.access)?);
+        }
+        Ok(tier)
     }
 
-    pub(crate) fn with_client(
-        settings: &Settings,
-        client: Client,
-        on_thread_start: impl Fn() + Send + Sync + 'static,
-    ) -> Result<Self> {
+    pub(crate) fn unconnected(settings: &Settings, on_thread_start: impl Fn() + Send + Sync + 'static) -> Result<Self> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime =
             builder.worker_threads(2).max_blocking_threads(16).thread_name("tier").on_thread_start(on_thread_start);
@@ -68,7 +68,7 @@ impl Tier {
             .enable_all()
             .build()
             .map_err(|e| TierError::File(format!("start the tier's threads: {e}").into()))?;
-        let replica = Arc::new(Replica::open(settings, client));
+        let replica = Arc::new(Replica::open(settings));
         Ok(Tier {
             admission: Admission::new(replica.cache.clone()),
             replica,

@@ -134,8 +134,9 @@ fn open(broker: &Broker, store: Arc<Unreliable>, memory_bytes: usize) -> Tier {
         memory_bytes,
         request_timeout: Duration::from_secs(3),
     };
-    let client = Client { store, by_path: None, prefix: String::new(), forbids_overwrites: false, directory: None };
-    Tier::with_client(&settings, client, || ()).unwrap()
+    let tier = Tier::unconnected(&settings, || ()).unwrap();
+    tier.replica.bucket().reconnect(Client::plain(store));
+    tier
 }
 
 impl Rig {
