@@ -3,9 +3,10 @@
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 type Contents = BTreeMap<OsString, Vec<u8>>;
@@ -29,11 +30,26 @@ fn locked(contents: &Mutex<Contents>) -> MutexGuard<'_, Contents> {
 
 /// Reads a file. Inside [`load`] and [`reload`], all reads of one path return the same content.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    recall(path.as_os_str(), || std::fs::read(path))
+}
+
+/// Returns the files that `find` locates, which are remembered like content. So a file that appears or vanishes cannot
+/// change the next process's start either. `place` identifies the search, and `find` must not call [`read`].
+#[doc(hidden)]
+pub fn list<E>(place: &Path, find: impl FnOnce() -> Result<Vec<PathBuf>, E>) -> Result<Vec<PathBuf>, E> {
+    // No path contains a zero byte, so the key is not that of a file.
+    let terminated = |path: &Path| [path.as_os_str().as_bytes(), b"\0"].concat();
+    let encoded = || find().map(|paths| paths.iter().flat_map(|path| terminated(path)).collect());
+    let names = recall(OsStr::from_bytes(&terminated(place)), encoded)?;
+    let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
+    Ok(names.map(|name| OsStr::from_bytes(name).into()).collect())
+}
+
+fn recall<E>(key: &OsStr, fetch: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
     ATTEMPT.with_borrow_mut(|attempt| {
-        let Some(Attempt { inherited, read }) = attempt else { return std::fs::read(path) };
-        let known = read.get(path.as_os_str()).or(inherited.get(path.as_os_str()));
-        let bytes = known.cloned().map_or_else(|| std::fs::read(path), Ok)?;
-        read.insert(path.into(), bytes.clone());
+        let Some(Attempt { inherited, read }) = attempt else { return fetch() };
+        let bytes = read.get(key).or(inherited.get(key)).cloned().map_or_else(fetch, Ok)?;
+        read.insert(key.into(), bytes.clone());
         Ok(bytes)
     })
 }

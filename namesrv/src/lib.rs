@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
+use uringmq_base::kept_files;
 use uringmq_proto::body::BodyError;
 use uringmq_proto::body::register::RegisterError;
 use uringmq_proto::codes::{request, response};
@@ -299,9 +300,9 @@ impl Service for Namesrv {
 /// Fails if the TLS settings are invalid, the address cannot be bound, or the key-value file is unreadable or damaged.
 pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
     let (addr, security) = (config.listen_addr(), config.security.clone());
-    let open = move || {
-        Transport::load_for("NameServer", &security, addr.ip(), "register brokers and change its configuration")
-    };
+    let risk = "register brokers and change its configuration";
+    // Inside `standalone`, the NameServer starts again whenever the broker restarts itself.
+    let open = move || kept_files::load(|| Transport::load_for("NameServer", &security, addr.ip(), risk));
     let opened = blocking::in_order(open).await;
     config.transport = opened.map_err(|why| StartError::Bind { addr, source: io::Error::other(why) })?;
     let bound = listener::bind(addr).map_err(|source| StartError::Bind { addr, source })?;

@@ -7,6 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
+use uringmq_base::kept_files;
 use uringmq_proto::settings::listed::{Fault, Listed};
 use uringmq_proto::settings::security::{self, HIDDEN};
 use uringmq_proto::settings::{ConfigError, ConfigValue, file, readable, unmet};
@@ -280,7 +281,8 @@ impl SecurityConfig {
     #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub(crate) fn with_tls_file(&self) -> Result<Self, TlsFileError> {
         let (path, mut all) = (&self.tls_file, self.clone());
-        if !is_set(path) || (self.has_default_file() && std::fs::File::open(path).is_err()) {
+        let if_readable = || Ok::<_, TlsFileError>(Vec::from_iter(std::fs::File::open(path).map(|_| path.clone())));
+        if !is_set(path) || (self.has_default_file() && kept_files::list(path, if_readable)?.is_empty()) {
             return Ok(all);
         }
         let text = file::read(path).map_err(|error| TlsFileError::Read(Box::new(error)))?;

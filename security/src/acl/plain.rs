@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::warn;
-use uringmq_base::text_file;
+use uringmq_base::{kept_files, text_file};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names;
@@ -141,15 +141,20 @@ pub(super) type Texts = Vec<(PathBuf, String)>;
 
 impl AclPaths {
     pub(super) fn read(&self) -> Result<Texts, AclError> {
-        let mut more = Vec::new();
-        self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut more))?;
-        more.sort();
-        let main = if self.main.exists() || more.is_empty() {
-            read(self.main.clone())?
-        } else {
-            (self.main.clone(), String::new())
-        };
-        [Ok(main)].into_iter().chain(more.into_iter().map(read)).collect()
+        let paths = kept_files::list(&self.main, || self.find())?;
+        let absent_main = (paths.first() != Some(&self.main)).then(|| Ok((self.main.clone(), String::new())));
+        absent_main.into_iter().chain(paths.into_iter().map(read)).collect()
+    }
+
+    /// The files to read. The main file may be missing only if there are others.
+    fn find(&self) -> Result<Vec<PathBuf>, AclError> {
+        let mut paths = Vec::new();
+        self.more.iter().filter(|dir| dir.is_dir()).try_for_each(|dir| find_yaml(dir, DEPTH_MAX, &mut paths))?;
+        paths.sort();
+        if self.main.exists() || paths.is_empty() {
+            paths.insert(0, self.main.clone());
+        }
+        Ok(paths)
     }
 }
 
