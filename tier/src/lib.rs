@@ -14,7 +14,7 @@
 mod backup;
 mod bucket;
 mod cache;
-mod deleted_compacted;
+mod compacted;
 mod eligibility;
 mod error;
 mod finish;
@@ -44,7 +44,7 @@ mod write;
 
 pub use backup::Backup;
 #[doc(hidden)]
-pub use deleted_compacted::{CompactedPiece, CompactedPieces};
+pub use compacted::{CompactedPiece, CompactedPieces};
 pub use error::{Malformed, TierError};
 pub use format::row::{QueueId, Row};
 #[doc(hidden)]

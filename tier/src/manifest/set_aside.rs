@@ -15,7 +15,26 @@ fn dir_of(topic: &str, log: &[Range<u64>]) -> String {
     format!("{DIR}{topic}/{}", log.first().map_or(0, |part| part.start))
 }
 
+impl FileIdentity {
+    /// The queue id, and the queue offsets that the file covers.
+    pub fn place(&self) -> Option<(u32, Range<u64>)> {
+        let mut parts = self.path.rsplit('/');
+        let (from, to) = parts.next()?.split('.').next()?.split_once('-')?;
+        Some((parts.next()?.parse().ok()?, from.parse().ok()?..to.parse().ok()?))
+    }
+
+    /// The topic of a file that is not set aside.
+    pub fn topic(&self) -> &str {
+        self.path.rsplit('/').nth(2).unwrap_or_default()
+    }
+}
+
 impl CompactedFile {
+    /// Whether the file belongs to the present topic of its name, which was last deleted at this commit log offset.
+    pub fn is_live(&self, last_deletion: u64) -> bool {
+        !self.is_set_aside() && self.object.id.log_offset > last_deletion
+    }
+
     pub fn is_set_aside(&self) -> bool {
         self.identity.path.starts_with(DIR)
     }
@@ -23,13 +42,6 @@ impl CompactedFile {
     /// The commit log offset from which this file keeps the restore packs, if it is one that does.
     pub fn packs_from(&self) -> Option<u64> {
         self.identity.path.split_once(PACKS_FROM)?.1.parse().ok()
-    }
-
-    /// The queue id, and the queue offsets that the file covers.
-    pub fn place(&self) -> Option<(u32, Range<u64>)> {
-        let mut parts = self.identity.path.rsplit('/');
-        let (from, to) = parts.next()?.split('.').next()?.split_once('-')?;
-        Some((parts.next()?.parse().ok()?, from.parse().ok()?..to.parse().ok()?))
     }
 
     /// The file with the `empty` object that keeps the restore packs from `log_min` on.

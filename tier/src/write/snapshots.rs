@@ -9,13 +9,14 @@ use crate::manifest::change::Change;
 use crate::manifest::state::{CompactedFile, FileIdentity, SnapshotRef, State};
 use crate::replica::Replica;
 use hashbrown::{HashMap, HashSet};
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uringmq_store::derived::compaction;
 
-const PIECE_BYTES: u64 = 1 << 20;
+const PIECE_BYTES: usize = 1 << 20;
 
 /// A snapshot that is in the bucket, and waits until the tier has the log up to `log_end`.
 pub(crate) struct Uploaded {
@@ -77,6 +78,8 @@ impl Snapshots {
         let known: HashMap<_, _> =
             uploaded.filter(|of| !lost.contains(&of.object)).map(|of| (&of.identity, of)).collect();
         self.unfinished.retain(|identity, _| files.binary_search(identity).is_ok());
+        let former = former_files(replica, host, &snapshot).await?;
+        let backed_up = Coverage::of(&former);
         let mut compacted = Vec::with_capacity(files.len());
         for identity in &files {
             if let Some(file) = known.get(identity).copied().or_else(|| self.unfinished.get(identity)) {
@@ -84,7 +87,10 @@ impl Snapshots {
                 continue;
             }
             let (path, id) = (root.join(&identity.path), namer.next(Kind::Compacted, snapshot.log_end));
-            let Some(built) = blocking(move || encode_file(&path, id)).await?? else { return Ok(()) };
+            let Some((built, is_intact)) = blocking(move || encode_file(&path, id)).await?? else { return Ok(()) };
+            if !is_intact && backed_up.has_all_of(identity) {
+                continue;
+            }
             bucket.put(&id.name(), built.payload).await?;
             compacted.push(CompactedFile { identity: identity.clone(), object: built.object });
             self.unfinished.insert(identity.clone(), compacted[compacted.len() - 1].clone());
@@ -92,6 +98,7 @@ impl Snapshots {
         if list_wanted(root, host).await? != files {
             return Ok(());
         }
+        keep_lacking(&mut compacted, former);
         for generation in &deleted {
             compacted.extend(set_aside(replica, &snapshot, generation, namer).await?);
         }
@@ -130,6 +137,72 @@ impl Uploaded {
     }
 }
 
+/// The offsets that some compacted files cover, by their queue's directory and in order.
+struct Coverage(HashMap<PathBuf, Vec<Range<u64>>>);
+
+fn dir_of(file: &FileIdentity) -> PathBuf {
+    Path::new(&file.path).with_file_name("")
+}
+
+fn offsets_of(file: &FileIdentity) -> Range<u64> {
+    file.place().unwrap_or_default().1
+}
+
+impl Coverage {
+    /// `files` must be sorted by path.
+    fn of(files: &[CompactedFile]) -> Self {
+        let mut queues = HashMap::<_, Vec<_>>::new();
+        for file in files {
+            queues.entry(dir_of(&file.identity)).or_default().push(offsets_of(&file.identity));
+        }
+        Coverage(queues)
+    }
+
+    fn beside(&self, file: &FileIdentity) -> &[Range<u64>] {
+        self.0.get(&dir_of(file)).map_or(&[], Vec::as_slice)
+    }
+
+    fn has_all_of(&self, file: &FileIdentity) -> bool {
+        let Range { start, end } = offsets_of(file);
+        self.beside(file).iter().fold(start, |at, run| if run.contains(&at) { run.end } else { at }) >= end
+    }
+
+    fn has_some_of(&self, file: &FileIdentity) -> bool {
+        let Range { start, end } = offsets_of(file);
+        self.beside(file).iter().any(|run| run.start < end && start < run.end)
+    }
+}
+
+/// Compaction never leaves an offset uncovered, so a queue whose `files` cover less than its `former` ones has lost a
+/// file. It keeps the former ones, in place of those that overlap them, until the broker has repaired it.
+fn keep_lacking(files: &mut Vec<CompactedFile>, mut former: Vec<CompactedFile>) {
+    let on_disk = Coverage::of(files);
+    let lost = former.iter().map(|file| &file.identity).filter(|file| !on_disk.has_all_of(file));
+    let lacking: HashSet<PathBuf> = lost.map(dir_of).collect();
+    former.retain(|file| lacking.contains(&dir_of(&file.identity)));
+    let kept = Coverage::of(&former);
+    files.retain(|file| !kept.has_some_of(&file.identity));
+    files.extend(former);
+    files.sort_by(|one, other| one.identity.cmp(&other.identity));
+}
+
+/// The files of the last snapshot that the bucket still has, and whose topics `snapshot` still backs up.
+async fn former_files(replica: &Replica, host: &dyn Host, snapshot: &Snapshot) -> Result<Vec<CompactedFile>> {
+    let mut files = replica.state().snapshot.as_ref().map(|former| former.compacted.clone()).unwrap_or_default();
+    let lost = replica.lost.objects();
+    // The deletions are in the order of the log, so each name keeps its last.
+    let deletions: HashMap<&str, u64> = snapshot.deletions.iter().map(|(name, at)| (&**name, *at)).collect();
+    files.retain(|file| file.is_live(*deletions.get(file.identity.topic()).unwrap_or(&0)));
+    files.retain(|file| !lost.contains(&file.object));
+    let topics = files.iter().map(|file| file.identity.topic().into()).collect();
+    let retentions = host.retentions(topics).await?;
+    Ok(files
+        .into_iter()
+        .zip(retentions)
+        .filter_map(|(file, of)| (of == Retention::ForRestore).then_some(file))
+        .collect())
+}
+
 /// The files that `snapshot` lists for a deleted compaction topic.
 async fn set_aside(
     replica: &Replica,
@@ -163,7 +236,7 @@ async fn set_aside(
 /// As [`list`], without the topics that opt out or are being deleted.
 async fn list_wanted(root: &Path, host: &dyn Host) -> Result<Vec<FileIdentity>> {
     let files = list(root).await?;
-    let topics = files.iter().map(|file| file.path.rsplit('/').nth(2).unwrap_or_default().into()).collect();
+    let topics = files.iter().map(|file| file.topic().into()).collect();
     let retentions = host.retentions(topics).await?;
     let is_wanted = |retention| !matches!(retention, Retention::Hours(0) | Retention::Unknown);
     Ok(files.into_iter().zip(retentions).filter_map(|(file, of)| is_wanted(of).then_some(file)).collect())
@@ -200,19 +273,16 @@ fn entries_of(root: &Path, dir: &Path) -> Result<Vec<PathBuf>> {
     }
 }
 
-/// Builds an object from a file, with one section per `PIECE_BYTES` and an empty root section. Returns `None` if the
-/// file no longer exists.
-fn encode_file(path: &Path, id: ObjectId) -> Result<Option<Built>> {
-    let encode = || {
-        let (mut file, mut out, mut piece) = (std::fs::File::open(path)?, ObjectWriter::default(), Vec::new());
-        while file.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
-            out.push(&piece);
-            piece.clear();
-        }
-        std::io::Result::Ok(out.finish(id, &[]))
+/// Builds an object from a file, with one section per `PIECE_BYTES` and an empty root section, and says whether the
+/// file's checksums hold. Returns `None` if the file no longer exists.
+fn encode_file(path: &Path, id: ObjectId) -> Result<Option<(Built, bool)>> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| TierError::file("read", path, &error))?,
     };
-    match encode() {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        built => built.map(Some).map_err(|error| TierError::file("read", path, &error)),
+    let mut out = ObjectWriter::default();
+    for piece in bytes.chunks(PIECE_BYTES) {
+        out.push(piece);
     }
+    Ok(Some((out.finish(id, &[]), compaction::records_of(&bytes).is_some())))
 }

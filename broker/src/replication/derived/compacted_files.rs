@@ -1,7 +1,8 @@
 //! Replaces a damaged or missing compacted file: from its own remains if no message is lost, and otherwise with another
-//! replica's messages for the same offsets (`READ_COMPACTED`). If no replica has them, the intact messages are kept.
+//! replica's messages for the same offsets (`READ_COMPACTED`), or the tier's. If nobody has them, the intact messages
+//! are kept.
 use super::from_tier;
-use crate::base::error::{BrokerError, stopping};
+use crate::base::error::{BrokerError, stopping, tier_failed};
 use crate::base::findings::Level;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::registration::Master;
@@ -95,7 +96,7 @@ async fn repair_own(shard: Rc<Shard>, peers: Peers) -> bool {
     queues.iter().all(|queue| queue.compacted().and_then(CompactionStore::damaged).is_none())
 }
 
-/// Replaces the file for `offsets`, unless that has to wait for a replica.
+/// Replaces the file for `offsets`, unless that has to wait for a replica or the tier.
 async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, peers: &Peers) -> Result<(), CopyError> {
     let (store, topic, id) = (shard.queues.compacted_store(queue), &queue.topic.name, queue.key.queue);
     if let (draft, true) = store.salvage(offsets).await? {
@@ -116,16 +117,41 @@ async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, peers: 
             Fetched::Unavailable => {}
         }
     }
+    if let (draft, true) = fetch_backup(shard, queue, offsets).await? {
+        store.replace_damaged(offsets, draft).await?;
+        warn!(%topic, queue = id, ?offsets, "fetched a damaged or missing compacted file from the tier");
+        return Ok(());
+    }
     let may_be_in_tier = shard.generations.borrow().undeleted(topic).is_some_and(|of| {
         let is_earlier = of.ends.iter().any(|&(queue, end)| queue == id && offsets.start < end);
         of.is_compacted && is_earlier && !peers.exhausted.contains(of)
     });
     if refusals >= peers.refusals_needed && !may_be_in_tier {
         store.record_loss(offsets).await?;
-        store.replace_damaged(offsets, store.salvage(offsets).await?.0).await?;
+        let (mut draft, _) = store.salvage(offsets).await?;
+        if draft.end() == offsets.start {
+            (draft, _) = fetch_backup(shard, queue, offsets).await?;
+        }
+        store.replace_damaged(offsets, draft).await?;
         error!(%topic, queue = id, ?offsets, "no replica has a damaged compacted file; kept its intact messages");
     }
     Ok(())
+}
+
+/// Fills a replacement from the tier's snapshot, as far as that reaches. Also returns whether it covers all `offsets`.
+async fn fetch_backup(shard: &Shard, queue: &Queue, offsets: &Range<u64>) -> Result<(Draft<Io>, bool), CopyError> {
+    let last_deletion = shard.generations.borrow().topic(&queue.topic.name).phy;
+    let mut draft = shard.queues.compacted_store(queue).replacement(offsets).await?;
+    let mut at = offsets.start;
+    while at < offsets.end
+        && let Some(tier) = shard.tier()
+    {
+        let piece = tier.read_compacted(queue.id(), at, last_deletion).await.map_err(tier_failed)?;
+        let Some(piece) = piece else { break };
+        add_records(&mut draft, offsets, request::READ_COMPACTED, &piece.records).await?;
+        at = piece.offsets.end;
+    }
+    Ok((draft, at >= offsets.end))
 }
 
 async fn fetch(

@@ -1,7 +1,10 @@
-//! Reads the messages of a deleted compaction topic, which [`crate::manifest::set_aside`] keeps.
+//! Reads the messages of a compaction topic: to replace a file that a broker has lost, or to bring back a deleted
+//! topic, which [`crate::manifest::set_aside`] keeps.
 use crate::error::{Malformed, Result, TierError};
 use crate::format::block::{Block, Slot};
 use crate::format::object::ObjectRef;
+use crate::format::row::QueueId;
+use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::CompactedFile;
 use crate::replica::Replica;
 use crate::tier::Tier;
@@ -47,6 +50,37 @@ impl Tier {
         });
         CompactedPieces(received)
     }
+
+    /// Reads the snapshot's file that covers `offset` of a queue, if the bucket has an intact one for this store.
+    /// `last_deletion` is the commit log offset at which the topic's name was last deleted, or 0.
+    pub async fn read_compacted(&self, id: QueueId, offset: u64, last_deletion: u64) -> Result<Option<CompactedPiece>> {
+        let replica = self.replica.clone();
+        let is_wanted = move |file: &&CompactedFile| {
+            file.is_live(last_deletion)
+                && file.identity.topic() == &*id.topic
+                && file.identity.place().is_some_and(|(queue, offsets)| queue == id.queue && offsets.contains(&offset))
+        };
+        let read = async move {
+            let snapshot = replica.shown_state().snapshot.clone().filter(|_| replica.membership.check().is_ok());
+            let file = snapshot.and_then(|snapshot| snapshot.compacted.iter().find(is_wanted).cloned());
+            let Some(file) = file else { return Ok(None) };
+            unless_lost(read_file(&replica, &file).await).map(Option::flatten)
+        };
+        self.threads.spawn(read).await.map_err(|_| TierError::Stopping)?
+    }
+}
+
+async fn read_file(replica: &Replica, file: &CompactedFile) -> Result<Option<CompactedPiece>> {
+    let Some((queue, offsets)) = file.identity.place() else { return Ok(None) };
+    let mut records = Vec::new();
+    let append = |part: Vec<u8>| {
+        records.extend(part);
+        Ok(())
+    };
+    walk(replica.bucket(), file.object, append).await?;
+    let bytes = compaction::records_of(&records).map(<[u8]>::len);
+    records.truncate(bytes.ok_or_else(|| Malformed("its compacted file is damaged").of(&file.object.id.name()))?);
+    Ok(Some(CompactedPiece { queue, offsets, records }))
 }
 
 struct Reader {
@@ -76,25 +110,12 @@ impl Reader {
             return Err(TierError::Refused(why.into()));
         };
         for file in &files {
-            self.read_file(file).await?;
+            self.send(read_file(&self.replica, file).await?).await?;
         }
         let to = self.log.last().map_or(0, |part| part.end);
         let packs = state.restore_packs.iter().filter(|pack| pack.log_end > from && pack.log_range().start < to);
         let packs = Vec::from_iter(packs.map(|pack| pack.object));
         self.read_packs(packs).await
-    }
-
-    async fn read_file(&self, file: &CompactedFile) -> Result<()> {
-        let Some((queue, offsets)) = file.place() else { return Ok(()) };
-        let mut records = Vec::new();
-        let append = |part: Vec<u8>| {
-            records.extend(part);
-            Ok(())
-        };
-        walk(self.replica.bucket(), file.object, append).await?;
-        let bytes = compaction::records_of(&records).map(<[u8]>::len);
-        records.truncate(bytes.ok_or_else(|| Malformed("its compacted file is damaged").of(&file.object.id.name()))?);
-        self.send([CompactedPiece { queue, offsets, records }]).await
     }
 
     async fn read_packs(&self, packs: Vec<ObjectRef>) -> Result<()> {
