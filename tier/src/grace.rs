@@ -66,6 +66,11 @@ impl Tier {
             && self.replica.with_state(|state| state.undo.deletions_of(topic).iter().all(|of| of.at != Some(at)))
     }
 
+    /// Whether the manifest has undone the topic's deletion at the commit log offset `at`.
+    pub fn is_undone(&self, topic: &str, at: u64) -> bool {
+        self.replica.with_state(|state| state.undo.is_undone(topic, at))
+    }
+
     /// The queue offsets that the tier has of each of the topic's queues.
     pub fn offsets_of(&self, topic: &str) -> Vec<(u32, Range<u64>)> {
         self.replica.with_state(|state| {

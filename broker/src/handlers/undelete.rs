@@ -1,6 +1,7 @@
 //! UringMQ's requests that undo a topic's deletion from the tier, or make removals final. They run on shard 0.
 use crate::base::error::{BrokerError, tier_failed};
 use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::making::Deleting;
 use crate::control::{Control, generations, persist};
 use crate::handlers::remains;
@@ -24,6 +25,8 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{PurgeTier, UndeleteTopic};
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_tier::{Tier, TierError, Undeletion};
+
+const POLL: Duration = Duration::from_millis(100);
 
 fn refused(why: impl Into<String>) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, why.into())
@@ -52,11 +55,19 @@ pub(crate) async fn purge_tier(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
 /// Handles `UNDELETE_TOPIC`.
 pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = UndeleteTopic::decode(req.cmd)?;
+    let messages = undelete(shard, &h).await?;
+    info!(topic = h.topic, by = %req.origin.peer, "topic undeleted");
+    await_files(shard, h.topic).await?;
+    Ok(Response::ok().with("messages", messages))
+}
+
+/// Returns the number of messages that are back.
+async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, BrokerError> {
     let tier = tier_of_master(shard)?;
     let control = shard.get::<Control>();
     control.deletions.over().await;
     let table = shard.generations.borrow().clone();
-    let topics = select(shard, tier, &table, &h).await?;
+    let topics = select(shard, tier, &table, h).await?;
     let mut compacted_ends = BTreeMap::new();
     for (name, remains) in topics.iter().filter(|(_, remains)| remains.is_compacted()) {
         compacted_ends.insert(name.clone(), read_ends(tier, name, remains).await.map_err(tier_failed)?);
@@ -89,21 +100,43 @@ pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
     }
     generations::change(shard, |table| all.into_iter().for_each(|(name, of)| table.undelete(name, of))).await;
     finish(shard, creations_wait).await?;
-    info!(topic = h.topic, by = %req.origin.peer, "topic undeleted");
-    await_files(shard, h.topic).await?;
     let in_rows = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start);
-    let messages: u64 = in_rows.chain(compacted_ends.values().flatten().map(|(_, end)| *end)).sum();
-    Ok(Response::ok().with("messages", messages))
+    Ok(in_rows.chain(compacted_ends.values().flatten().map(|(_, end)| *end)).sum())
 }
 
 /// Finishes the undeletes that a kill or a failover has interrupted. Call at the start.
 pub(crate) async fn resume(shard: Rc<Shard>) {
-    if shard.is_slave() || shard.generations.borrow().undeleting().next().is_none() {
+    if shard.is_slave() {
         return;
     }
-    let deletions = &shard.get::<Control>().deletions;
-    deletions.over().await;
-    match finish(&shard, deletions.begin()).await {
+    let table = shard.generations.borrow().clone();
+    if table.undeleting().next().is_some() {
+        let deletions = &shard.get::<Control>().deletions;
+        deletions.over().await;
+        log_resumed(finish(&shard, deletions.begin()).await);
+    }
+    // The tier commits an undelete first, and then neither lists nor erases that deletion. Only its writer is sure to
+    // know that commit.
+    let Some(tier) = shard.tier().filter(|_| table.has_pasts()) else { return };
+    while !tier.is_writer() {
+        if shard.stopping.is_closed() {
+            return;
+        }
+        shard.sleep(POLL).await;
+    }
+    for (index, (topic, remains)) in table.all_remains().enumerate() {
+        yield_periodically(index, OFFSET_ROWS).await;
+        shard.get::<Control>().deletions.over().await;
+        let is_gone = shard.topic(topic).is_none() && shard.generations.borrow().topic(topic) == table.topic(topic);
+        if is_gone && tier.is_undone(topic, remains.at()) {
+            let request = UndeleteTopic { topic, deletion: Some(remains.at() as i64) };
+            log_resumed(undelete(&shard, &request).await.map(drop));
+        }
+    }
+}
+
+fn log_resumed(outcome: Result<(), BrokerError>) {
+    match outcome {
         Ok(()) => info!("finished an interrupted undelete"),
         Err(error) => warn!(%error, "failed to finish an interrupted undelete; repeat `uringmq admin tier undelete`"),
     }
@@ -139,7 +172,6 @@ async fn read_ends(tier: &Tier, name: &Arc<str>, remains: &Remains) -> Result<Ve
 }
 
 async fn await_files(shard: &Rc<Shard>, name: &str) -> Result<(), BrokerError> {
-    const POLL: Duration = Duration::from_millis(100);
     const WAIT_MAX: Duration = Duration::from_secs(60);
     let begun = Instant::now();
     while undeleted::lacks_files(shard, name).await {
