@@ -72,3 +72,24 @@ fn delete_staging_files(dir: &Path) -> std::io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::File;
+
+    #[test]
+    fn a_staging_file_must_be_old_by_the_file_systems_clock_too() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("pack");
+        std::fs::create_dir(&folder).unwrap();
+        let slow_now = std::time::SystemTime::now() - 24 * STAGING_AGE;
+        let files = [("object", 2), ("abandoned#1", 2), ("being-written#1", 0)];
+        for (name, ages) in files {
+            File::create(folder.join(name)).unwrap().set_modified(slow_now - ages * STAGING_AGE).unwrap();
+        }
+        File::open(&folder).unwrap().set_modified(slow_now).unwrap();
+        delete_staging_files(dir.path()).unwrap();
+        assert_eq!(files.map(|(name, _)| folder.join(name).exists()), [true, false, true]);
+    }
+}
