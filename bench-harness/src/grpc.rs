@@ -5,10 +5,10 @@ mod session;
 
 use crate::support::error::BenchError;
 use crate::support::pauses::{PauseWatch, Pauses, mark_of_rounds};
-use crate::support::peer::Caller;
+use crate::support::peer::query;
 use crate::support::report::median;
 use crate::support::usage::{ResourceUsage, memory_kb};
-use crate::{on_executor, resolve, seconds};
+use crate::{resolve, seconds};
 use clap::Args;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -88,8 +88,7 @@ impl Server {
 pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
     for &Server { broker, .. } in &args.server {
         let topic = args.topic.clone();
-        on_executor(None, move || async move {
-            let caller = Caller::dial(broker).await?;
+        query(broker, async move |caller| {
             caller.create_topic(&topic, 8).await?;
             caller.create_group().await
         })?;

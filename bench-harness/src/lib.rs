@@ -6,6 +6,19 @@
 //! stalled server cannot hide the sends that it delayed ("coordinated omission").
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
+
+/// Replaces the standard macro, which panics if the reader has gone, as with `| head`. A panic aborts the process, and
+/// would leave its servers running. Tests keep the standard macro, whose output is captured.
+#[cfg(not(test))]
+macro_rules! println {
+    ($($words:tt)*) => { crate::write_line(std::io::stdout(), format_args!($($words)*)) };
+}
+
+#[cfg(not(test))]
+macro_rules! eprintln {
+    ($($words:tt)*) => { crate::write_line(std::io::stderr(), format_args!($($words)*)) };
+}
+
 mod support;
 
 mod load;
@@ -193,6 +206,13 @@ pub fn main(args: BenchArgs) -> i32 {
             eprintln!("uringmq bench: {error}");
             if matches!(error, BenchError::Wrong(_)) { 1 } else { 2 }
         }
+    }
+}
+
+#[cfg(not(test))]
+fn write_line(mut output: impl std::io::Write, line: std::fmt::Arguments<'_>) {
+    if let Err(error) = writeln!(output, "{line}") {
+        assert!(error.kind() == std::io::ErrorKind::BrokenPipe, "failed to print: {error}");
     }
 }
 

@@ -416,7 +416,9 @@ impl Service for Lane {
         let Some(sent) = self.slots.borrow_mut().release(answer.opaque & !COMMIT) else { return };
         let now = self.load.now();
         self.load.answered(sent, now, answer.code);
-        if matches!(self.load.plan.pace, Pace::Closed(_)) && self.owed.replace(self.owed.get() + 1) == 0 {
+        let Pace::Closed(_) = self.load.plan.pace else { return };
+        self.owed.set(self.owed.get() + 1);
+        if self.owed.get() == 1 {
             // The channel has a slot per connection, so this fails only after the load has ended.
             let _ = self.ask_refill.try_send(self.number);
         }

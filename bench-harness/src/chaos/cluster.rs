@@ -40,7 +40,7 @@ mod workloads;
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::keys::has_dedup;
-use crate::support::peer::{Caller, mix, now_ms};
+use crate::support::peer::{mix, now_ms, query};
 use crate::support::process::catch_interrupts;
 pub(crate) use args::ClusterArgs;
 use args::Nemesis;
@@ -157,14 +157,11 @@ impl Run {
         if !is_in_time {
             return Err(BenchError::Process(format!("brokers did not get in sync: {:?}", self.history.live())));
         }
-        let (master, queues) = (self.history.live().master.unwrap_or_default(), self.args.queues);
-        let master = self.nodes.at(NodeId::broker(master));
-        on_executor(None, move || async move {
-            let caller = Caller::dial(master).await?;
+        let queues = self.args.queues;
+        let master = self.nodes.at(NodeId::broker(self.history.live().master.unwrap_or_default()));
+        query(master, async move |caller| {
             caller.create_topic(TOPIC, queues).await?;
-            caller.create_group().await?;
-            caller.close().await;
-            Ok(())
+            caller.create_group().await
         })?;
         if self.args.has_flaws() {
             flaws::age(&mut self.nodes, master, &self.history)?;
@@ -334,8 +331,8 @@ impl Run {
         if let Some(replicas) = replicas {
             let verdict = check(&events, &replicas, self.history.live().master.unwrap_or_default(), &rules);
             report::print_messages(&events, &verdict);
-            count += verdict.violations;
-            all.extend(verdict.reports);
+            count += verdict.ledger.violations;
+            all.extend(verdict.ledger.reports);
         }
         self.wrong.iter().for_each(|text| println!("VIOLATION: {text}"));
         let path = self.args.dir.join("violations.txt");

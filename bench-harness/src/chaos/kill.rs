@@ -2,41 +2,39 @@
 //! at its acknowledged position. `bench chaos` also damages the log after the last acknowledged record before each
 //! restart, as a power failure might: see [`damage`].
 //!
-//! Each message has a number that determines its queue, size and body, so every byte read back can be verified. No
-//! message is sent twice, so a duplicate number is a broker fault. Each queue is checked from the offset at which the
-//! round began: offsets have no gaps, CRCs and bodies are correct, and each acknowledged number is at its acknowledged
-//! offset. Messages that were stored but not acknowledged in time are allowed. At the end, the messages of all rounds
-//! are read again. Consumer offsets are committed throughout: see [`commits`].
-mod book;
+//! After each restart, a [`Ledger`] judges each queue from the offset at which the round began. At the end, it judges
+//! the messages of all rounds again. Consumer offsets are committed throughout: see [`commits`].
 mod commits;
 mod damage;
 
+use super::body::{id_of, is_intact, write_body};
 use crate::load::Slots;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing, dial, mix, number, write_send};
+use crate::support::ledger::{Ledger, Queue};
+use crate::support::peer::{Caller, Outgoing, dial, mix, write_send};
 use crate::support::process::Server;
 use crate::support::report::{median, print_json};
 use crate::{on_executor, resolve};
-pub(crate) use book::write_body;
-use book::{SendLedger, Verdict, verify};
 use clap::Args;
 use commits::{Commits, commit_on};
 use futures_lite::future::or;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
-use uringmq_proto::command::{Command, OwnedCommand};
+use uringmq_proto::command::Command;
 use uringmq_proto::message::parse_offset_id;
+use uringmq_proto::record::Record;
 use uringmq_proto::typed::Unit;
 use uringmq_remoting::Service;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{sleep, spawn_local};
 
 /// Timeout for the final shutdown by SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(60);
@@ -117,18 +115,34 @@ pub(crate) fn chaos(args: ChaosArgs) -> Result<(), BenchError> {
     on_executor(None, move || run(args.load, Some(log_dir), args.json))
 }
 
+/// What became of the messages of one round, or of all rounds.
 #[derive(Serialize)]
-struct RoundLine {
-    round: u32,
-    load_ms: u64,
+struct Messages {
     acknowledged: u64,
     found: u64,
+    /// Includes messages that are stored at another offset.
     lost: u64,
     /// Messages that were stored but not acknowledged before the kill.
     unacknowledged: u64,
     duplicated: u64,
     damaged: u64,
     gaps: u64,
+}
+
+impl fmt::Display for Messages {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Messages { acknowledged, found, lost, duplicated, damaged, gaps, .. } = self;
+        write!(f, "{acknowledged} acknowledged, {found} found, {lost} lost, ")?;
+        write!(f, "{duplicated} duplicated, {damaged} damaged, {gaps} gaps")
+    }
+}
+
+#[derive(Serialize)]
+struct RoundLine {
+    round: u32,
+    load_ms: u64,
+    #[serde(flatten)]
+    messages: Messages,
     refused: u64,
     /// Consumer offsets committed and acknowledged.
     commits: u64,
@@ -148,20 +162,11 @@ impl RoundLine {
         if json {
             return print_json(self);
         }
+        let RoundLine { round, load_ms, messages, offsets_wrong, recovery_ms, .. } = self;
+        let damage = self.damage.as_deref().unwrap_or("none");
         println!(
-            "kill {:>4} after {:>5} ms: {} acknowledged, {} found, {} lost, {} duplicated, {} damaged, {} gaps, {} offsets wrong; \
-             damage: {}; serves after {:.0} ms",
-            self.round,
-            self.load_ms,
-            self.acknowledged,
-            self.found,
-            self.lost,
-            self.duplicated,
-            self.damaged,
-            self.gaps,
-            self.offsets_wrong,
-            self.damage.as_deref().unwrap_or("none"),
-            self.recovery_ms
+            "kill {round:>4} after {load_ms:>5} ms: {messages}, {offsets_wrong} offsets wrong; damage: {damage}; \
+             serves after {recovery_ms:.0} ms"
         );
     }
 }
@@ -170,13 +175,8 @@ impl RoundLine {
 struct SummaryLine {
     rounds: u32,
     seed: u64,
-    acknowledged: u64,
-    /// Acknowledged messages found in the final read of all rounds.
-    found: u64,
-    lost: u64,
-    duplicated: u64,
-    damaged: u64,
-    gaps: u64,
+    #[serde(flatten)]
+    messages: Messages,
     commits: u64,
     offset_saves: u64,
     /// Rounds with at least two logged saves, whose offsets must therefore have survived.
@@ -191,23 +191,47 @@ impl SummaryLine {
         if json {
             return print_json(self);
         }
+        let SummaryLine { rounds, seed, messages, commits, offsets_judged, offsets_wrong, .. } = self;
         println!(
-            "{} kills, seed {}: {} acknowledged, {} found, {} lost, {} duplicated, {} damaged, {} gaps; {} consumer offsets committed, \
-             {} kills judged by the broker's saves, {} wrong; serves after p50 {:.0} ms, max {:.0} ms",
-            self.rounds,
-            self.seed,
-            self.acknowledged,
-            self.found,
-            self.lost,
-            self.duplicated,
-            self.damaged,
-            self.gaps,
-            self.commits,
-            self.offsets_judged,
-            self.offsets_wrong,
-            self.recovery_ms_median,
-            self.recovery_ms_max
+            "{rounds} kills, seed {seed}: {messages}; {commits} consumer offsets committed, {offsets_judged} kills \
+             judged by the broker's saves, {offsets_wrong} wrong; serves after p50 {:.0} ms, max {:.0} ms",
+            self.recovery_ms_median, self.recovery_ms_max
         );
+    }
+}
+
+/// The queue offset and id of each acknowledged message, by queue.
+type Acknowledged = Vec<Vec<(i64, u64)>>;
+
+/// What the connections of one round have sent, and the responses.
+#[derive(Default)]
+struct Sends {
+    last_id: u64,
+    acknowledged: Acknowledged,
+    /// For each queue, the offset after the last message that was acknowledged or read back.
+    ends: Vec<i64>,
+    /// The commit log offset of the newest acknowledged record.
+    newest: Option<u64>,
+    refused: u64,
+    /// The messages whose acknowledgement names no valid position.
+    unplaced: Vec<u64>,
+}
+
+impl Sends {
+    /// Begins the next round, on queues that end at `ends`.
+    fn next(&self, ends: &[i64]) -> Sends {
+        let acknowledged = vec![Vec::new(); ends.len()];
+        Sends { last_id: self.last_id, acknowledged, ends: ends.to_vec(), newest: self.newest, ..Sends::default() }
+    }
+
+    /// Returns `None` if the response names no valid position.
+    fn acknowledge(&mut self, id: u64, answer: &Command<'_>) -> Option<()> {
+        self.newest = self.newest.max(answer.ext.get("msgId").and_then(parse_offset_id).map(|(_, phy)| phy));
+        let queue: usize = answer.ext.get("queueId")?.parse().ok()?;
+        let offset: i64 = answer.ext.get("queueOffset")?.parse().ok()?;
+        self.acknowledged.get_mut(queue)?.push((offset, id));
+        self.ends[queue] = self.ends[queue].max(offset + 1);
+        Some(())
     }
 }
 
@@ -218,20 +242,22 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     let mut server = Server::start(&args.start)?;
     server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await?;
-    let starts = prepare(&args, broker).await?;
-    let ledger = Rc::new(RefCell::new(SendLedger::new(&starts)));
+    let mut starts = prepare(&args, broker).await?;
+    let mut ends = starts.clone();
+    let mut ledger = Ledger::default();
+    let mut sends = Sends::default();
+    let mut of_all_rounds: Acknowledged = vec![Vec::new(); starts.len()];
     let commits = Rc::new(RefCell::new(Commits::new(args.queues)));
     let mut recoveries = Vec::new();
     for round in 1..=args.rounds {
-        let (first, sent_before) = (ledger.borrow().stored_ends(), ledger.borrow().totals);
         let commits_before = commits.borrow().count;
         let span = args.max_ms.saturating_sub(args.min_ms) + 1;
         let chance = mix(seed.wrapping_add(u64::from(round)));
         let load_ms = args.min_ms + chance % span;
-        load_and_kill(&args, broker, &server, &ledger, &commits, Duration::from_millis(load_ms)).await?;
+        sends =
+            load_and_kill(&args, broker, &server, sends.next(&ends), &commits, Duration::from_millis(load_ms)).await?;
         let saves = server.times_of(&args.saved).await?;
-        let newest = ledger.borrow().newest;
-        let damage = match (&log_dir, newest) {
+        let damage = match (&log_dir, sends.newest) {
             (Some(dir), Some(newest)) => Some(damage::damage(dir, newest, mix(chance))?),
             _ => None,
         };
@@ -242,21 +268,16 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
         server = Server::start(&args.start)?;
         let recovery = server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await.map_err(with_damage)?;
         recoveries.push(recovery.as_secs_f64() * 1e3);
-        let offsets_wrong = verify_offsets(&args, broker, &ledger, &commits, &saves).await?;
-        let Verdict { found, lost, unacknowledged, duplicated, damaged, gaps } =
-            verify(&args, broker, &ledger, &first).await?;
-        let sent = ledger.borrow().totals;
+        let offsets_wrong = verify_offsets(&args, broker, &mut ledger, &commits, &saves).await?;
+        let messages = verify(&args, broker, &mut ledger, &sends, &mut ends).await?;
+        for (all, new) in of_all_rounds.iter_mut().zip(&sends.acknowledged) {
+            all.extend_from_slice(new);
+        }
         let line = RoundLine {
             round,
             load_ms,
-            acknowledged: sent.acknowledged - sent_before.acknowledged,
-            found,
-            lost,
-            unacknowledged,
-            duplicated,
-            damaged,
-            gaps,
-            refused: sent.refused - sent_before.refused,
+            messages,
+            refused: sends.refused,
             commits: commits.borrow().count - commits_before,
             offset_saves: saves.len() as u64,
             offsets_wrong,
@@ -265,24 +286,32 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
         };
         line.print(json);
     }
-    let all = verify_all(&args, broker, &ledger, &starts).await?;
-    sum_up(&args, seed, &ledger.borrow(), &commits.borrow(), &all, recoveries).print(json);
-    if commits.borrow().judged == 0 {
+    ledger.seen.clear();
+    let all = Sends { acknowledged: of_all_rounds, last_id: sends.last_id, ..Sends::default() };
+    let messages = verify(&args, broker, &mut ledger, &all, &mut starts).await?;
+    let commits = commits.borrow();
+    recoveries.sort_by(f64::total_cmp);
+    let summary = SummaryLine {
+        rounds: args.rounds,
+        seed,
+        messages,
+        commits: commits.count,
+        offset_saves: commits.saves,
+        offsets_judged: commits.judged,
+        offsets_wrong: commits.wrong,
+        recovery_ms_median: median(&recoveries),
+        recovery_ms_max: recoveries[recoveries.len() - 1],
+    };
+    summary.print(json);
+    if commits.judged == 0 {
         eprintln!(
             "no round saw two saves of consumer offsets, so offsets were not verified: make the broker save more often \
              (flushConsumerOffsetInterval) or kill it later (--min-ms)"
         );
     }
     server.signal(Signal::SIGTERM);
-    if !server.wait(STOP_MAX) {
-        return Err(server.failure("did not stop on SIGTERM"));
-    }
-    let ledger = ledger.borrow();
-    ledger.faults.iter().for_each(|fault| eprintln!("{fault}"));
-    match ledger.fault_count {
-        0 => Ok(()),
-        count => Err(BenchError::Wrong(format!("{count} faults after {} kills (seed {seed})", args.rounds))),
-    }
+    let stopped = server.await_shutdown(STOP_MAX);
+    ledger.conclude(&format!("after {} kills (seed {seed})", args.rounds)).and(stopped)
 }
 
 /// Creates the topic and the consumer group, and returns each queue's max offset.
@@ -290,53 +319,47 @@ async fn prepare(args: &LoadArgs, broker: SocketAddr) -> Result<Vec<i64>, BenchE
     let caller = Caller::dial(broker).await?;
     caller.create_topic(&args.topic, args.queues).await?;
     caller.create_group().await?;
-    let mut starts = Vec::new();
-    for queue in 0..args.queues {
-        starts.push(caller.max_offset(&args.topic, queue).await?);
-    }
+    let starts = caller.max_offsets(&args.topic, args.queues).await?;
     caller.close().await;
     Ok(starts)
 }
 
-/// Verifies the messages of all rounds again. The lost count includes messages that earlier rounds found missing from
-/// the end of a queue.
-async fn verify_all(
+/// Judges `sends` against each queue from its entry in `offsets`, which then advances to the queue's end.
+async fn verify(
     args: &LoadArgs,
     broker: SocketAddr,
-    ledger: &Rc<RefCell<SendLedger>>,
-    starts: &[i64],
-) -> Result<Verdict, BenchError> {
-    ledger.borrow_mut().forget_seen();
-    let beyond = ledger.borrow().totals.beyond;
-    let all = verify(args, broker, ledger, starts).await?;
-    Ok(Verdict { lost: beyond + all.lost, ..all })
-}
-
-fn sum_up(
-    args: &LoadArgs,
-    seed: u64,
-    ledger: &SendLedger,
-    commits: &Commits,
-    all: &Verdict,
-    mut recoveries: Vec<f64>,
-) -> SummaryLine {
-    recoveries.sort_by(f64::total_cmp);
-    SummaryLine {
-        rounds: args.rounds,
-        seed,
-        acknowledged: ledger.totals.acknowledged,
-        found: all.found,
-        lost: all.lost,
-        duplicated: all.duplicated,
-        damaged: all.damaged,
-        gaps: all.gaps,
-        commits: commits.count,
-        offset_saves: commits.saves,
-        offsets_judged: commits.judged,
-        offsets_wrong: ledger.totals.offsets_wrong,
-        recovery_ms_median: median(&recoveries),
-        recovery_ms_max: recoveries[recoveries.len() - 1],
+    ledger: &mut Ledger,
+    sends: &Sends,
+    offsets: &mut [i64],
+) -> Result<Messages, BenchError> {
+    let identify = |record: &Record<'_>| {
+        let id = id_of(record.body);
+        let was_sent = (1..=sends.last_id).contains(&id) && is_intact(record.body, args.size as usize);
+        if was_sent { Ok(id) } else { Err("a body that was never sent".to_owned()) }
+    };
+    let caller = Caller::dial(broker).await?;
+    for (number, from) in offsets.iter_mut().enumerate() {
+        let queue = ledger.read(&caller, &args.topic, Queue::new(number as u32, *from), identify).await?;
+        *from = queue.end();
+        ledger.stored(&queue);
+        for &(offset, id) in &sends.acknowledged[number] {
+            ledger.acknowledged(&queue, offset, id, broker);
+        }
     }
+    caller.close().await;
+    for id in &sends.unplaced {
+        ledger.violation(format!("message {id} was acknowledged without a valid queueId and queueOffset"));
+    }
+    let counts = std::mem::take(&mut ledger.counts);
+    Ok(Messages {
+        acknowledged: counts.acknowledged,
+        found: counts.found,
+        lost: counts.lost + counts.misplaced,
+        unacknowledged: counts.stored - counts.found,
+        duplicated: counts.duplicated,
+        damaged: counts.damaged,
+        gaps: counts.gaps,
+    })
 }
 
 /// Sends and commits for the duration `load`, kills the broker under that load, and waits for all connections to close.
@@ -344,21 +367,22 @@ async fn load_and_kill(
     args: &LoadArgs,
     broker: SocketAddr,
     server: &Server,
-    ledger: &Rc<RefCell<SendLedger>>,
+    sends: Sends,
     commits: &Rc<RefCell<Commits>>,
     load: Duration,
-) -> Result<(), BenchError> {
+) -> Result<Sends, BenchError> {
+    let sends = Rc::new(RefCell::new(sends));
     let table = Rc::new(Conns::default());
     let sending = Rc::new(Cell::new(true));
     let progress = {
-        let ledger = ledger.clone();
-        move |queue: u32| ledger.borrow().queues[queue as usize].acknowledged_end()
+        let sends = sends.clone();
+        move |queue: u32| sends.borrow().ends[queue as usize]
     };
     let caller = Caller::dial(broker).await?;
     let committing = spawn_local(commit_on(caller, args.topic.clone(), sending.clone(), commits.clone(), progress));
     for n in 0..args.conns {
         let lane = Rc::new(KillLane {
-            ledger: ledger.clone(),
+            sends: sends.clone(),
             sending: sending.clone(),
             topic: args.topic.clone(),
             queues: args.queues,
@@ -371,10 +395,7 @@ async fn load_and_kill(
         (0..args.inflight).for_each(|_| lane.send(&conn));
     }
     let loaded = Instant::now();
-    or(server.ended(), async {
-        Timer::new(load).await;
-    })
-    .await;
+    or(server.ended(), sleep(load)).await;
     if server.has_ended() {
         return Err(server.failure(&format!("exited unexpectedly after {} ms of load", loaded.elapsed().as_millis())));
     }
@@ -382,14 +403,15 @@ async fn load_and_kill(
     server.ended().await;
     sending.set(false);
     table.emptied().await; // Responses still in transit are processed before a connection closes.
-    committing.await
+    committing.await?;
+    Ok(sends.take())
 }
 
 /// Queries the restarted broker's consumer offsets, and returns how many are wrong.
 async fn verify_offsets(
     args: &LoadArgs,
     broker: SocketAddr,
-    ledger: &Rc<RefCell<SendLedger>>,
+    ledger: &mut Ledger,
     commits: &Rc<RefCell<Commits>>,
     saves: &[i64],
 ) -> Result<u64, BenchError> {
@@ -401,17 +423,16 @@ async fn verify_offsets(
     caller.close().await;
     let faults = commits.borrow_mut().check(saves, found);
     let wrong = faults.len() as u64;
-    let mut ledger = ledger.borrow_mut();
-    ledger.totals.offsets_wrong += wrong;
+    commits.borrow_mut().wrong += wrong;
     for fault in faults {
-        ledger.fault(fault);
+        ledger.violation(fault);
     }
     Ok(wrong)
 }
 
 /// One sending connection.
 struct KillLane {
-    ledger: Rc<RefCell<SendLedger>>,
+    sends: Rc<RefCell<Sends>>,
     sending: Rc<Cell<bool>>,
     topic: String,
     queues: u32,
@@ -423,11 +444,8 @@ struct KillLane {
 
 impl KillLane {
     fn send(&self, conn: &Conn) {
-        let id = {
-            let mut ledger = self.ledger.borrow_mut();
-            ledger.next += 1;
-            ledger.next - 1
-        };
+        self.sends.borrow_mut().last_id += 1;
+        let id = self.sends.borrow().last_id;
         let opaque = self.slots.borrow_mut().take(id);
         let queue = self.queue.get() % self.queues;
         self.queue.set(queue + 1);
@@ -446,23 +464,13 @@ impl Service for KillLane {
 
     fn on_answer(&self, conn: &Rc<Conn>, answer: &Command<'_>) {
         let Some(id) = self.slots.borrow_mut().release(answer.opaque) else { return };
-        let mut ledger = self.ledger.borrow_mut();
-        if answer.code == response::SUCCESS {
-            let answer = OwnedCommand::from(answer);
-            let place = number("a send", &answer, "queueId")
-                .and_then(|queue| Ok((queue, number("a send", &answer, "queueOffset")?)));
-            ledger.newest = ledger.newest.max(answer.get("msgId").and_then(parse_offset_id).map(|(_, phy)| phy));
-            match place {
-                Ok((queue, offset)) if (0..self.queues as i64).contains(&queue) => {
-                    ledger.acknowledge(queue as usize, offset, id)
-                }
-                Ok((queue, _)) => ledger.fault(format!("message {id} acknowledged in queue {queue}")),
-                Err(error) => ledger.fault(format!("message {id}: {error}")),
-            }
-        } else {
-            ledger.totals.refused += 1;
+        let mut sends = self.sends.borrow_mut();
+        if answer.code != response::SUCCESS {
+            sends.refused += 1;
+        } else if sends.acknowledge(id, answer).is_none() {
+            sends.unplaced.push(id);
         }
-        drop(ledger);
+        drop(sends);
         if self.sending.get() {
             self.send(conn);
         }

@@ -2,9 +2,10 @@
 //! `--rmqload` names it.
 use super::outcome::Outcome;
 use super::rounds::{Noise, Ticks};
-use super::server::{broker, query};
+use super::server::broker;
 use super::{CompareArgs, QUEUES, rmqload, sides};
 use crate::support::error::BenchError;
+use crate::support::peer::query;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 

@@ -6,12 +6,12 @@ use super::fio::Log;
 use super::generator::{Load, Span};
 use super::loads::{self, Pairing};
 use super::rounds::Noise;
-use super::server::{first_answer, query, stop};
+use super::server::{first_answer, stop};
 use super::sides::{self, Flush};
 use super::{Bench, QUEUES, calm};
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing};
+use crate::support::peer::{Caller, Outgoing, query};
 use crate::support::process::{Server, shown};
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
@@ -235,10 +235,7 @@ fn queues_of(slave: SocketAddr) -> Result<Vec<i64>, BenchError> {
     query(slave, async |caller| {
         let (mut seen, mut since) = (Vec::new(), Instant::now());
         while since.elapsed() < SETTLED {
-            let mut ends = Vec::new();
-            for queue in 0..QUEUES {
-                ends.push(caller.max_offset(LOST_TOPIC, queue).await?);
-            }
+            let ends = caller.max_offsets(LOST_TOPIC, QUEUES).await?;
             if ends != seen {
                 (seen, since) = (ends, Instant::now());
             }

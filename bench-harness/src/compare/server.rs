@@ -2,7 +2,7 @@
 use super::CompareArgs;
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::Caller;
+use crate::support::peer::{Caller, query};
 use crate::support::process::Server;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -68,19 +68,6 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
         }
     };
     outcome.ok_or_else(|| server.failure(&what()))
-}
-
-/// Runs `ask` on a new connection to the broker, and blocks until it completes.
-pub(super) fn query<T: Send + 'static>(
-    broker: SocketAddr,
-    ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
-) -> Result<T, BenchError> {
-    on_executor(None, move || async move {
-        let caller = Caller::dial(broker).await?;
-        let answer = ask(&caller).await;
-        caller.close().await;
-        answer
-    })
 }
 
 pub(super) fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {

@@ -1,6 +1,7 @@
 //! `bench sweep`: runs two loads for every combination of the given configuration values: a closed loop for throughput
 //! and an open loop for latency. Each combination gets a new broker with an empty store. Reports the Pareto front: the
 //! combinations that no other beats in both throughput and latency.
+use super::server::{remove, stop};
 use crate::load::{Kind, Load, Pace, Plan};
 use crate::on_executor;
 use crate::support::error::BenchError;
@@ -20,7 +21,6 @@ use uringmq_proto::typed::Unit;
 
 const COMBINATIONS_MAX: usize = 256;
 const READY_MAX: Duration = Duration::from_secs(60);
-const STOP_MAX: Duration = Duration::from_secs(60);
 const TOPIC: &str = "sweep";
 const QUEUES: u32 = 8;
 
@@ -154,7 +154,7 @@ pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
     if args.json {
         points.iter().for_each(print_json);
     } else {
-        print!("{}", table(&args, &points));
+        println!("{}", table(&args, &points).trim_end());
     }
     Ok(())
 }
@@ -192,10 +192,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
         }
         Ok((server, tallies))
     })?;
-    server.signal(Signal::SIGTERM);
-    if !server.wait(STOP_MAX) {
-        return Err(server.failure("did not exit"));
-    }
+    stop(server, Signal::SIGTERM)?;
     let metrics: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(Duration::from_secs_f64(args.secs))).collect();
     outcome.msg_per_s.push(metrics[0].msg_per_s);
     outcome.p50_ms.push(metrics[1].p50_ms);
@@ -209,10 +206,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
 /// Removes the old store, writes the configuration, and returns the command that starts the broker.
 fn command(args: &SweepArgs, lines: &[String], broker: SocketAddr) -> Result<String, BenchError> {
     let dir = &args.dir;
-    let store = dir.join("store");
-    if store.exists() {
-        std::fs::remove_dir_all(&store).map_err(BenchError::io(format!("removing {}", store.display())))?;
-    }
+    remove(&dir.join("store"))?;
     std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
     let dir = dir.canonicalize().map_err(BenchError::io(format!("finding {}", dir.display())))?;
     let mut conf = format!(

@@ -1,12 +1,12 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
 use super::generator::Load;
 use super::outcome::Outcome;
-use super::server::{broker, query};
+use super::server::broker;
 use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullRequest, mix};
+use crate::support::peer::{Caller, PullRequest, mix, query};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{prop, property};
@@ -20,13 +20,7 @@ const LAG_MAX: Duration = Duration::from_secs(120);
 /// The maximum offset of each queue of the load's topic.
 pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>, BenchError> {
     let topic = load.topic.to_owned();
-    query(broker(args), async move |caller| {
-        let mut ends = Vec::new();
-        for queue in 0..QUEUES {
-            ends.push(caller.max_offset(&topic, queue).await?);
-        }
-        Ok(ends)
-    })
+    query(broker(args), async move |caller| caller.max_offsets(&topic, QUEUES).await)
 }
 
 /// Verifies that the topic has at least as many new records as were acknowledged, that their CRCs and offsets are

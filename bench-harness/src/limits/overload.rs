@@ -5,16 +5,20 @@ use super::stalled::Stalled;
 use super::subject::Subject;
 use crate::load::idle;
 use crate::support::error::BenchError;
-use crate::support::peer::{self, Caller, Outgoing, PullRequest, write_send};
+use crate::support::ledger::{Ledger, Queue};
+use crate::support::peer::{self, Caller, Outgoing, write_send};
 use futures_lite::future::zip;
+use futures_util::future::try_join_all;
 use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
+use uringmq_proto::record::Record;
 use uringmq_remoting::Service;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::sleep;
 
 const TOPIC: &str = "Overload";
 const QUEUES: u32 = 8;
@@ -106,31 +110,27 @@ impl Tally {
         }
     }
 
-    /// How many acknowledged messages of a queue are not at their offset.
-    async fn lost_of(&self, caller: &Caller, queue: u32) -> Result<usize, BenchError> {
-        let (acknowledged, mut stored) =
-            (std::mem::take(&mut self.acknowledged.borrow_mut()[queue as usize]), Vec::new());
-        loop {
-            let pulled = caller
-                .pull(TOPIC, &PullRequest { queue, offset: stored.len() as i64, max_msgs: 32, hold: false })
-                .await?;
-            if pulled.body.is_empty() && pulled.next > stored.len() as i64 {
-                return Err(BenchError::Wrong(format!(
-                    "queue {queue} no longer has the offsets below {}. A broker deletes its oldest segments when its \
-                     disk fills; use fewer --secs, or a larger --dir",
-                    pulled.next
-                )));
-            }
-            if pulled.body.is_empty() {
-                break;
-            }
-            for record in pulled.records(true) {
-                stored.push(
-                    record.map_err(BenchError::Wrong)?.body.first_chunk().map(|number| i32::from_be_bytes(*number)),
-                );
-            }
+    /// Reads a queue back, and judges its acknowledgements.
+    async fn judge(&self, broker: SocketAddr, number: u32) -> Result<Ledger, BenchError> {
+        let identify = |record: &Record<'_>| match record.body.first_chunk() {
+            Some(id) => Ok(u64::from(u32::from_be_bytes(*id))),
+            None => Err("a body that was never sent".to_owned()),
+        };
+        let caller = Caller::dial(broker).await?;
+        let mut ledger = Ledger::default();
+        let queue = ledger.read(&caller, TOPIC, Queue::new(number, 0), identify).await?;
+        let min = caller.min_offset(TOPIC, number).await?;
+        if ledger.counts.gaps > 0 && min > 0 {
+            return Err(BenchError::Wrong(format!(
+                "queue {number} no longer has the offsets below {min}. A broker deletes its oldest segments when its \
+                 disk fills; use fewer --secs, or a larger --dir"
+            )));
         }
-        Ok(acknowledged.iter().filter(|(offset, number)| stored.get(*offset as usize) != Some(&Some(*number))).count())
+        ledger.stored(&queue);
+        for &(offset, id) in &self.acknowledged.borrow()[number as usize] {
+            ledger.acknowledged(&queue, offset.into(), id as u64, broker);
+        }
+        Ok(ledger)
     }
 }
 
@@ -151,14 +151,8 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     };
     let ((offered, accepted), health) = subject.beside(args.size as usize, load).await?;
     let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);
-    let read_back = |queue| {
-        let (tally, broker) = (tally.clone(), subject.broker);
-        spawn_local(async move { tally.lost_of(&Caller::dial(broker).await?, queue).await })
-    };
-    let mut lost = 0;
-    for task in (0..QUEUES).map(read_back).collect::<Vec<_>>() {
-        lost += task.await?;
-    }
+    let ledgers = try_join_all((0..QUEUES).map(|queue| tally.judge(subject.broker, queue))).await?;
+    let lost: u64 = ledgers.iter().map(|ledger| ledger.counts.lost + ledger.counts.misplaced).sum();
     println!(
         "overload: capacity {capacity:.0} msg/s; with {all} connections, {:.1} times that offered and {:.0} % accepted; {} refused as busy; \
          {lost} of {} acknowledged lost; {summary}",
@@ -167,5 +161,5 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
         tally.busy.get(),
         tally.accepted.get(),
     );
-    if lost == 0 { Ok(()) } else { Err(BenchError::Wrong(format!("{lost} acknowledged messages are lost"))) }
+    ledgers.iter().try_for_each(|ledger| ledger.conclude("after the overload"))
 }

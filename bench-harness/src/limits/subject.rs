@@ -66,9 +66,10 @@ impl Subject {
     }
 
     /// Shuts the server down gracefully, which makes it complete all deferred writes.
-    pub(super) async fn stop(&self) {
+    pub(super) async fn stop(&self) -> Result<(), BenchError> {
         self.server.signal(Signal::SIGTERM);
         self.server.ended().await;
+        self.server.await_shutdown(START_MAX)
     }
 
     pub(super) fn cpu_secs(&self) -> f64 {

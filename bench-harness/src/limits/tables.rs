@@ -85,7 +85,7 @@ pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchE
         };
         let ((), health) = subject.beside(HEALTHY_BYTES, create).await?;
         let summary = subject.summary(&health)?;
-        subject.stop().await;
+        subject.stop().await?;
         let secs = subject.cpu_secs() - begun;
         let growth =
             before.replace((entries, secs)).map(|(fewer, less)| format!(", {:.1} times that of {fewer}", secs / less));

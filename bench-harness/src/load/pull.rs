@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{Timer, spawn_local, timeout};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct PullArgs {
@@ -101,13 +101,7 @@ pub(crate) async fn drain_all(
             let draining = drain_queue(&caller, &drain, queue, &tally);
             match drain.follow {
                 None => draining.await,
-                Some(most) => {
-                    or(draining, async {
-                        Timer::new(most).await;
-                        Ok(())
-                    })
-                    .await
-                }
+                Some(most) => timeout(most, draining).await.unwrap_or(Ok(())),
             }
         }));
     }

@@ -4,6 +4,7 @@ pub(crate) mod counters;
 pub(crate) mod error;
 pub(crate) mod hlog;
 pub(crate) mod keys;
+pub(crate) mod ledger;
 pub(crate) mod login;
 pub(crate) mod pauses;
 pub(crate) mod peer;

@@ -95,15 +95,6 @@ impl Caller {
         self.ask(code, &message.header().ext(code), message.body).await
     }
 
-    async fn call(
-        &self,
-        code: i32,
-        ext: &[(&'static str, Value<'_>)],
-        max: Duration,
-    ) -> Result<OwnedCommand, BenchError> {
-        Ok(self.conn.call(code, ext, b"", max).await?)
-    }
-
     /// Creates the consumer group that this client uses for pulls and offset commits.
     pub(crate) async fn create_group(&self) -> Result<(), BenchError> {
         let what = "creating the consumer group";
@@ -141,7 +132,7 @@ impl Caller {
             queue_id: queue as i32,
             set_zero_if_not_found: Some(false),
         };
-        let answer = self.call(request::QUERY_CONSUMER_OFFSET, &header.ext(), self.call_max).await?;
+        let answer = self.ask(request::QUERY_CONSUMER_OFFSET, &header.ext(), b"").await?;
         match answer.code {
             response::SUCCESS => number(what, &answer, "offset").map(Some),
             response::QUERY_NOT_FOUND => Ok(None),
@@ -149,13 +140,13 @@ impl Caller {
         }
     }
 
-    async fn succeed(
+    pub(crate) async fn succeed(
         &self,
         what: &'static str,
         code: i32,
         ext: &[(&'static str, Value<'_>)],
     ) -> Result<OwnedCommand, BenchError> {
-        let answer = self.call(code, ext, self.call_max).await?;
+        let answer = self.ask(code, ext, b"").await?;
         if answer.code == response::SUCCESS { Ok(answer) } else { Err(BenchError::refused(what, &answer)) }
     }
 
@@ -183,10 +174,18 @@ impl Caller {
         number(what, &self.succeed(what, request::GET_MAX_OFFSET, &header.ext()).await?, "offset")
     }
 
+    pub(crate) async fn max_offsets(&self, topic: &str, queues: u32) -> Result<Vec<i64>, BenchError> {
+        let mut ends = Vec::new();
+        for queue in 0..queues {
+            ends.push(self.max_offset(topic, queue).await?);
+        }
+        Ok(ends)
+    }
+
     /// Pulls once. With `ask.hold`, the pull is a long poll.
     pub(crate) async fn pull(&self, topic: &str, ask: &PullRequest) -> Result<Pulled, BenchError> {
         let header = PullMessage { consumer_group: &self.group, ..ask.header(topic) };
-        let answer = self.call(request::PULL_MESSAGE, &header.ext(), self.pull_max).await?;
+        let answer = self.conn.call(request::PULL_MESSAGE, &header.ext(), b"", self.pull_max).await?;
         let what = "a pull";
         match answer.code {
             response::SUCCESS => {
@@ -213,7 +212,7 @@ impl Caller {
             index_type: None,
             last_key: None,
         };
-        let answer = self.call(request::QUERY_MESSAGE, &header.ext(), self.call_max).await?;
+        let answer = self.ask(request::QUERY_MESSAGE, &header.ext(), b"").await?;
         match answer.code {
             response::SUCCESS => Ok(!answer.body.is_empty()),
             response::QUERY_NOT_FOUND => Ok(false),
@@ -257,6 +256,19 @@ impl Caller {
         self.conn.close("measured");
         self.conns.emptied().await;
     }
+}
+
+/// Runs `ask` on a new connection to the broker, and blocks until it completes.
+pub(crate) fn query<T: Send + 'static>(
+    broker: SocketAddr,
+    ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
+) -> Result<T, BenchError> {
+    crate::on_executor(None, move || async move {
+        let caller = Caller::dial(broker).await?;
+        let answer = ask(&caller).await;
+        caller.close().await;
+        answer
+    })
 }
 
 /// Builds the request header that creates a readable and writable topic.

@@ -3,13 +3,15 @@
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use futures_lite::future::or;
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -57,7 +59,7 @@ impl Server {
         let (end, ended) = flume::bounded(0);
         let pid = child.id();
         thread::spawn(move || {
-            wait_without_reaping(pid);
+            let _ = wait_without_reaping(pid); // Fails only if the process was reaped already.
             drop(end);
         });
         Ok(Server { child, started, lines, ended, tail })
@@ -129,13 +131,13 @@ impl Server {
     }
 
     /// Waits for the exit that follows a SIGTERM. Fails if that takes longer than `most`, or if the server crashes.
-    pub(crate) fn await_shutdown(mut self, most: Duration) -> Result<(), BenchError> {
+    pub(crate) fn await_shutdown(&self, most: Duration) -> Result<(), BenchError> {
         if !self.wait(most) {
             return Err(self.failure(&format!("did not stop within {most:?} of SIGTERM")));
         }
-        let status = self.child.wait().map_err(BenchError::io("reading the server's exit status"))?;
-        // A server that is still starting has no signal handler yet.
-        if status.success() || status.signal() == Some(libc::SIGTERM) {
+        let status = wait_without_reaping(self.pid()).map_err(BenchError::io("reading the server's exit status"))?;
+        // A server that is still starting has no signal handler yet, and a JVM exits with 128 plus the signal.
+        if status.success() || status.signal() == Some(libc::SIGTERM) || status.code() == Some(128 + libc::SIGTERM) {
             Ok(())
         } else {
             Err(self.failure(&format!("failed during its shutdown ({status})")))
@@ -218,14 +220,13 @@ fn written_ms(line: &str) -> Option<i64> {
     Some(chrono::DateTime::parse_from_rfc3339(line.get(..=line.find('Z')?)?).ok()?.timestamp_millis())
 }
 
-fn wait_without_reaping(pid: u32) {
+fn wait_without_reaping(pid: u32) -> std::io::Result<ExitStatus> {
     loop {
-        // SAFETY: `info` is a plain structure that waitid fills; zeroes are a valid value of it.
-        let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
-        // SAFETY: `info` is valid for writes, and `waitid` writes nothing else.
-        let failed = unsafe { libc::waitid(libc::P_PID, pid, &mut info, libc::WEXITED | libc::WNOWAIT) } != 0;
-        if !failed || std::io::Error::last_os_error().kind() != std::io::ErrorKind::Interrupted {
-            return;
+        match waitid(Id::Pid(Pid::from_raw(pid as libc::pid_t)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+            Ok(WaitStatus::Exited(_, code)) => return Ok(ExitStatus::from_raw(code << 8)),
+            Ok(WaitStatus::Signaled(_, signal, _)) => return Ok(ExitStatus::from_raw(signal as i32)),
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(error) => return Err(error.into()),
         }
     }
 }
@@ -270,6 +271,7 @@ mod tests {
     fn a_failed_exit_is_not_a_clean_shutdown() {
         let shutdown = |command| Server::start(command).unwrap().await_shutdown(Duration::from_secs(20));
         shutdown("true").unwrap();
+        shutdown("sh -c 'exit 143'").unwrap();
         assert!(shutdown("false").unwrap_err().to_string().contains("exit status: 1"));
     }
 

@@ -1,20 +1,18 @@
 //! Checks the history against the final state of the replicas. The checker sends no requests and reads no files. Its
 //! invariants:
 //!
-//! - No acknowledged message is lost, altered, or stored at a position other than the acknowledged one.
+//! - The final master satisfies the rules of a [`Ledger`], and no consumer received an altered message.
 //! - No two brokers acknowledge messages in the same epoch. The evidence is the epoch that each broker reports, the
 //!   epoch that contains the message's log offset, and the master that the controllers named.
-//! - All replicas have the same messages at the same queue offsets, and the same epochs. No message is stored twice,
-//!   because none is sent twice.
+//! - All replicas have the same messages at the same queue offsets, and the same epochs.
 //! - Every acknowledged message was consumed. Every consumed message is in the final log.
 //! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period
 //!   in which it could not commit, because no broker was serving, counts as at most one second: slaves copy offsets
 //!   only from a master. During an upgrade the window is zero.
 use super::history::{Event, Impact, NO_EPOCH, Outcome};
+use crate::support::ledger::{Ledger, Queue};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-/// Maximum number of violations described in the report; the rest are only counted.
-const DESCRIPTIONS_MAX: usize = 20;
 /// A gap between two offset commits counts as at most this long, so that an outage does not use up `window_ms`.
 const GAP_MAX_MS: i64 = 1000;
 
@@ -35,31 +33,13 @@ pub(super) struct Replica {
     pub(super) queues: Vec<Queue>,
 }
 
-/// The message ids in a queue, in offset order from queue offset `start`.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Queue {
-    pub(super) start: i64,
-    pub(super) ids: Vec<u64>,
-}
-
-impl Queue {
-    fn at(&self, offset: i64) -> Option<u64> {
-        usize::try_from(offset - self.start).ok().and_then(|at| self.ids.get(at).copied())
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    pub(super) acknowledged: u64,
+    pub(super) ledger: Ledger,
     pub(super) failed: u64,
     pub(super) unknown: u64,
-    pub(super) lost: u64,
     /// When each lost message was acknowledged, in Unix milliseconds, ascending.
     pub(super) lost_at_ms: Vec<i64>,
-    /// Messages stored at a queue position other than the acknowledged one.
-    pub(super) misplaced: u64,
-    /// Extra copies of messages in the log.
-    pub(super) duplicated: u64,
     /// Sends with an unknown outcome whose message was stored. `failed_stored` counts the same for rejected sends.
     pub(super) unknown_stored: u64,
     pub(super) failed_stored: u64,
@@ -71,46 +51,35 @@ pub(super) struct Verdict {
     pub(super) vanished: u64,
     /// The furthest that a consumer resumed behind its last commit, in messages.
     pub(super) back_max: i64,
-    pub(super) violations: u64,
-    pub(super) reports: Vec<String>,
-}
-
-impl Verdict {
-    fn violation(&mut self, text: String) {
-        self.violations += 1;
-        if self.reports.len() < DESCRIPTIONS_MAX {
-            self.reports.push(text);
-        }
-    }
 }
 
 /// Checks the history of a run. `replicas` is indexed by broker number, and `master` is the number of the final master.
 pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules: &Rules) -> Verdict {
     let mut verdict = Verdict::default();
+    verdict.ledger.tolerates_loss = !rules.nothing_lost;
     let last = &replicas[master];
-    same_replicas(replicas, master, &mut verdict);
-    let positions = positions(last, &mut verdict);
-    sends(events, last, &positions, rules, &mut verdict);
-    alterations(events, &mut verdict);
-    epochs(events, last, &mut verdict);
+    same_replicas(replicas, master, &mut verdict.ledger);
+    sends(events, last, &mut verdict);
+    alterations(events, &mut verdict.ledger);
+    epochs(events, last, &mut verdict.ledger);
     consumed(events, last, rules, &mut verdict);
     check_offset_regressions(events, rules, &mut verdict);
     verdict
 }
 
-fn same_replicas(replicas: &[Replica], master: usize, verdict: &mut Verdict) {
+fn same_replicas(replicas: &[Replica], master: usize, ledger: &mut Ledger) {
     let of_master = &replicas[master];
     for (index, replica) in replicas.iter().enumerate() {
         if replica.epochs != of_master.epochs {
             let (here, there) = (&replica.epochs, &of_master.epochs);
-            verdict.violation(format!("broker {index} has the epochs {here:?}, the master {there:?}"));
+            ledger.violation(format!("broker {index} has the epochs {here:?}, the master {there:?}"));
         }
         for (queue, (mine, its)) in replica.queues.iter().zip(&of_master.queues).enumerate() {
             if mine == its {
                 continue;
             }
             let differs = mine.ids.iter().zip(&its.ids).position(|(a, b)| a != b);
-            verdict.violation(format!(
+            ledger.violation(format!(
                 "queue {queue} of broker {index} has {} messages from offset {}, the master's {} from {}; the first that differs: {:?}",
                 mine.ids.len(),
                 mine.start,
@@ -122,51 +91,27 @@ fn same_replicas(replicas: &[Replica], master: usize, verdict: &mut Verdict) {
     }
 }
 
-/// Maps each message id to its queue and queue offset, and reports duplicates as violations.
-fn positions(last: &Replica, verdict: &mut Verdict) -> HashMap<u64, (u32, i64)> {
-    let mut positions = HashMap::new();
-    for (queue, of_queue) in last.queues.iter().enumerate() {
-        for (offset, id) in (of_queue.start..).zip(&of_queue.ids) {
-            if let Some((other, before)) = positions.insert(*id, (queue as u32, offset)) {
-                verdict.duplicated += 1;
-                verdict.violation(format!(
-                    "message {id} is at offset {before} of queue {other} and at offset {offset} of queue {queue}"
-                ));
-            }
-        }
+fn sends(events: &[Event], last: &Replica, verdict: &mut Verdict) {
+    let ledger = &mut verdict.ledger;
+    for queue in &last.queues {
+        ledger.stored(queue);
     }
-    positions
-}
-
-fn sends(events: &[Event], last: &Replica, positions: &HashMap<u64, (u32, i64)>, rules: &Rules, verdict: &mut Verdict) {
     for event in events {
         let Event::Send { id, done_ms, queue, broker, epoch, outcome, .. } = event else { continue };
         match outcome {
             Outcome::Failed { .. } => {
                 verdict.failed += 1;
-                verdict.failed_stored += u64::from(positions.contains_key(id));
+                verdict.failed_stored += u64::from(ledger.is_stored(*id));
             }
             Outcome::Unknown { .. } => {
                 verdict.unknown += 1;
-                verdict.unknown_stored += u64::from(positions.contains_key(id));
+                verdict.unknown_stored += u64::from(ledger.is_stored(*id));
             }
             Outcome::Acknowledged { offset, .. } => {
-                verdict.acknowledged += 1;
-                if last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id) {
-                    continue;
-                }
-                let by = format!(
-                    "message {id}, acknowledged by broker {broker} in epoch {epoch} at offset {offset} of queue {queue}"
-                );
-                if let Some((queue, offset)) = positions.get(id) {
-                    verdict.misplaced += 1;
-                    verdict.violation(format!("{by}, is stored at offset {offset} of queue {queue}"));
-                    continue;
-                }
-                verdict.lost += 1;
-                verdict.lost_at_ms.push(*done_ms);
-                if rules.nothing_lost {
-                    verdict.violation(format!("{by}, is lost"));
+                let queue = &last.queues[*queue as usize];
+                ledger.acknowledged(queue, *offset, *id, format_args!("broker {broker} in epoch {epoch}"));
+                if !ledger.is_stored(*id) {
+                    verdict.lost_at_ms.push(*done_ms);
                 }
             }
         }
@@ -174,20 +119,18 @@ fn sends(events: &[Event], last: &Replica, positions: &HashMap<u64, (u32, i64)>,
     verdict.lost_at_ms.sort();
 }
 
-fn alterations(events: &[Event], verdict: &mut Verdict) {
+fn alterations(events: &[Event], ledger: &mut Ledger) {
     let mut fault = "no fault";
     for event in events {
         match event {
             Event::Fault { what, .. } | Event::Detail { what, .. } => fault = what,
-            Event::Altered { broker, how, .. } => {
-                verdict.violation(format!("after {fault}: at broker {broker}, {how}"))
-            }
+            Event::Altered { broker, how, .. } => ledger.violation(format!("after {fault}: at broker {broker}, {how}")),
             _ => {}
         }
     }
 }
 
-fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
+fn epochs(events: &[Event], last: &Replica, ledger: &mut Ledger) {
     let mut masters: BTreeMap<i32, BTreeSet<usize>> = BTreeMap::new();
     for event in events {
         match event {
@@ -195,7 +138,7 @@ fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
             Event::Send { broker, epoch, queue, id, outcome: Outcome::Acknowledged { offset, phy }, .. } => {
                 masters.entry(*epoch).or_default().insert(*broker);
                 // Skip lost messages: a later epoch may have reused their log offset.
-                if last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id) {
+                if last.queues[*queue as usize].has(*offset, *id) {
                     let phy = *phy as i64;
                     let containing = last.epochs.iter().find(|(_, start, end)| (*start..*end).contains(&phy));
                     if let Some((epoch, ..)) = containing {
@@ -207,7 +150,7 @@ fn epochs(events: &[Event], last: &Replica, verdict: &mut Verdict) {
         }
     }
     for (epoch, brokers) in masters.into_iter().filter(|(epoch, brokers)| *epoch != NO_EPOCH && brokers.len() > 1) {
-        verdict.violation(format!("brokers {brokers:?} were masters of epoch {epoch}"));
+        ledger.violation(format!("brokers {brokers:?} were masters of epoch {epoch}"));
     }
 }
 
@@ -217,12 +160,12 @@ fn consumed(events: &[Event], last: &Replica, rules: &Rules, verdict: &mut Verdi
         let Event::Pull { queue, broker, epoch, found, .. } = event else { continue };
         for (offset, id) in found {
             verdict.redelivered += u64::from(!seen.insert(*id));
-            if last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id) {
+            if last.queues[*queue as usize].has(*offset, *id) {
                 continue;
             }
             verdict.vanished += 1;
             if rules.nothing_lost {
-                verdict.violation(format!(
+                verdict.ledger.violation(format!(
                     "message {id}, consumed at offset {offset} of queue {queue} from broker {broker} in epoch {epoch}, is not in the log"
                 ));
             }
@@ -230,10 +173,9 @@ fn consumed(events: &[Event], last: &Replica, rules: &Rules, verdict: &mut Verdi
     }
     for event in events {
         let Event::Send { id, queue, outcome: Outcome::Acknowledged { offset, .. }, .. } = event else { continue };
-        let there = last.queues.get(*queue as usize).and_then(|of_queue| of_queue.at(*offset)) == Some(*id);
-        if there && !seen.contains(id) {
+        if last.queues[*queue as usize].has(*offset, *id) && !seen.contains(id) {
             verdict.unconsumed += 1;
-            verdict.violation(format!("message {id}, at offset {offset} of queue {queue}, was never consumed"));
+            verdict.ledger.violation(format!("message {id}, at offset {offset} of queue {queue}, was never consumed"));
         }
     }
 }
@@ -263,7 +205,7 @@ fn check_offset_regressions(events: &[Event], rules: &Rules, verdict: &mut Verdi
                 let safe = old.map(|(_, offset)| *offset).max();
                 verdict.back_max = verdict.back_max.max(newest.1 - (*offset).max(0));
                 if let Some(safe) = safe.filter(|safe| rules.nothing_lost && offset < safe) {
-                    verdict.violation(format!(
+                    verdict.ledger.violation(format!(
                         "the consumer of queue {queue} resumed at {offset} of broker {broker}, though {safe} was committed more than {window_ms} ms \
                          before its last commit"
                     ));
@@ -275,7 +217,7 @@ fn check_offset_regressions(events: &[Event], rules: &Rules, verdict: &mut Verdi
             Event::Pull { queue, broker, found, .. } => {
                 for (offset, _) in found {
                     if let Some(before) = next.insert(*queue, offset + 1).filter(|before| offset < before) {
-                        verdict.violation(format!(
+                        verdict.ledger.violation(format!(
                             "broker {broker} gave the consumer of queue {queue} offset {offset} after {}",
                             before - 1
                         ));

@@ -3,8 +3,8 @@
 //! on one executor, outside the nodes' namespaces.
 use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
-use super::payload::{self, id_of};
-use crate::chaos::kill::write_body;
+use super::payload;
+use crate::chaos::body::{id_of, write_body};
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
 use futures_lite::future::or;

@@ -1,5 +1,5 @@
 //! The content of the producers' messages, and the check that a broker returns it unaltered.
-use crate::chaos::kill::write_body;
+use crate::chaos::body::{id_of, is_intact};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
@@ -26,11 +26,6 @@ pub(super) fn properties(id: u64) -> String {
     text
 }
 
-/// Returns the message id at the start of `body`. A body that is too short yields 0, which no message uses.
-pub(super) fn id_of(body: &[u8]) -> u64 {
-    body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id))
-}
-
 /// Compares each delivery with what was sent. Fields that the broker fills in are compared with the first delivery.
 pub(super) struct Originals {
     /// Largest body, in bytes.
@@ -45,10 +40,9 @@ impl Originals {
 
     /// Returns the id of the record's message, or says how it is altered.
     pub(super) fn check(&self, record: &Record<'_>) -> Result<u64, String> {
-        let (id, mut body) = (id_of(record.body), Vec::new());
+        let id = id_of(record.body);
         let altered = |how: String| Err(format!("message {id} at log offset {} is altered: {how}", record.phy_offset));
-        write_body(&mut body, id, self.size);
-        if record.body != body {
+        if !is_intact(record.body, self.size) {
             return altered("its body differs".to_owned());
         }
         for (name, sent) in fields(id) {
@@ -76,6 +70,7 @@ fn hash_without_body(record: &Record<'_>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::body::write_body;
 
     #[test]
     fn a_changed_body_property_or_field_is_an_alteration() {

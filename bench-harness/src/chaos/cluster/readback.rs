@@ -1,13 +1,14 @@
 //! Reads each replica's final state after all faults are healed: its messages (by pulls), its epochs and its commit log
 //! bytes.
-use super::check::{Queue, Replica};
+use super::check::Replica;
 use super::client::TOPIC;
 use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes};
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullRequest};
+use crate::support::ledger::{Ledger, Queue};
+use crate::support::peer::Caller;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::EpochCache;
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::codes::request;
 use uringmq_runtime::Timer;
 
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -50,13 +51,9 @@ pub(super) fn settled(nodes: &Nodes) -> Result<u64, BenchError> {
 async fn epochs(broker: SocketAddr) -> Result<EpochCache, BenchError> {
     let what = "querying the epochs";
     let caller = Caller::dial_within(broker, Duration::from_secs(3)).await?;
-    let answer = caller.ask(request::GET_BROKER_EPOCH_CACHE, &[], b"").await;
+    let answer = caller.succeed(what, request::GET_BROKER_EPOCH_CACHE, &[]).await;
     caller.close().await;
-    let answer = answer?;
-    if answer.code != response::SUCCESS {
-        return Err(BenchError::refused(what, &answer));
-    }
-    uringmq_proto::body::parse(&answer.body).map_err(|error| BenchError::Answer { what, why: error.to_string() })
+    uringmq_proto::body::parse(&answer?.body).map_err(|error| BenchError::Answer { what, why: error.to_string() })
 }
 
 /// Reads the epochs and all messages of the test topic from every broker.
@@ -83,30 +80,11 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32, history: Arc<History>) -> Res
 
 async fn read_queue(broker: SocketAddr, queue: u32, history: &History) -> Result<Queue, BenchError> {
     let caller = Caller::dial(broker).await?;
-    let (start, end) = (caller.min_offset(TOPIC, queue).await?, caller.max_offset(TOPIC, queue).await?);
-    let mut read = Queue { start, ids: Vec::new() };
-    let (mut offset, mut empty) = (start, 0);
-    while offset < end {
-        let pulled = caller.pull(TOPIC, &PullRequest { queue, offset, max_msgs: 32, hold: false }).await?;
-        let before = offset;
-        for record in pulled.records(true) {
-            let wrong = |why: String| BenchError::Wrong(format!("{broker}, queue {queue}, offset {offset}: {why}"));
-            let record = record.map_err(wrong)?;
-            if record.queue_offset != offset {
-                return Err(wrong(format!("received the record for offset {}", record.queue_offset)));
-            }
-            read.ids.push(history.originals.check(&record).map_err(wrong)?);
-            offset += 1;
-        }
-        if offset == before {
-            empty += 1;
-            if empty > EMPTY_MAX {
-                return Err(BenchError::Wrong(format!("{broker}, queue {queue}: nothing at offset {offset} of {end}")));
-            }
-            Timer::new(RETRY_INTERVAL).await;
-        }
-    }
+    let unread = Queue::new(queue, caller.min_offset(TOPIC, queue).await?);
+    let mut ledger = Ledger { retries: EMPTY_MAX, ..Ledger::default() };
+    let read = ledger.read(&caller, TOPIC, unread, |record| history.originals.check(record)).await?;
     caller.close().await;
+    ledger.conclude(&format!("at {broker}"))?;
     Ok(read)
 }
 

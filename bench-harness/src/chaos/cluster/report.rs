@@ -89,15 +89,16 @@ pub(super) fn print_state(workload: Workload, findings: &Findings) {
 }
 
 pub(super) fn print_messages(events: &[Event], verdict: &Verdict) {
+    let counts = &verdict.ledger.counts;
     println!(
         "sends: {} acknowledged, {} failed ({} stored after all), {} unknown ({} stored)",
-        verdict.acknowledged, verdict.failed, verdict.failed_stored, verdict.unknown, verdict.unknown_stored
+        counts.acknowledged, verdict.failed, verdict.failed_stored, verdict.unknown, verdict.unknown_stored
     );
     println!(
         "lost {}, misplaced {}, twice in the log {}; consumers: {} redelivered, {} never consumed, {} consumed and gone, back by {} at most",
-        verdict.lost,
-        verdict.misplaced,
-        verdict.duplicated,
+        counts.lost,
+        counts.misplaced,
+        counts.duplicated,
         verdict.redelivered,
         verdict.unconsumed,
         verdict.vanished,
@@ -123,7 +124,7 @@ pub(super) fn print_messages(events: &[Event], verdict: &Verdict) {
         );
     }
     losses(verdict, &changes);
-    verdict.reports.iter().for_each(|text| println!("VIOLATION: {text}"));
+    verdict.ledger.reports.iter().for_each(|text| println!("VIOLATION: {text}"));
 }
 
 /// Prints, for each fault, how many acknowledged messages were lost and when they were acknowledged.

@@ -3,9 +3,8 @@ use super::history::{ClusterState, History};
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes, Role};
 use super::{elect, wait};
-use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, now_ms};
+use crate::support::peer::{now_ms, query};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -91,12 +90,8 @@ fn has_deleted_group(nodes: &Nodes, broker: NodeId) -> Result<bool, BenchError> 
 
 /// Sends a request about [`DELETED_GROUP`], and returns the body of the response.
 fn call(nodes: &Nodes, broker: NodeId, code: i32, body: String) -> Result<String, BenchError> {
-    let address = nodes.at(broker);
-    on_executor(None, move || async move {
-        let caller = Caller::dial(address).await?;
-        let outcome = caller.ask(code, &[("groupName", DELETED_GROUP.into())], body.as_bytes()).await;
-        caller.close().await;
-        match outcome? {
+    query(nodes.at(broker), async move |caller| {
+        match caller.ask(code, &[("groupName", DELETED_GROUP.into())], body.as_bytes()).await? {
             found if found.code == response::SUCCESS => Ok(String::from_utf8_lossy(&found.body).into_owned()),
             refusal => Err(BenchError::refused("checking the deletion of a group", &refusal)),
         }

@@ -23,6 +23,7 @@ pub(super) struct Commits {
     /// Restarts before which at least two saves had followed a commit.
     pub(super) judged: u32,
     pub(super) saves: u64,
+    pub(super) wrong: u64,
 }
 
 struct Queue {
@@ -37,7 +38,7 @@ struct Queue {
 impl Commits {
     pub(super) fn new(queues: u32) -> Self {
         let queue = || Queue { sent: NONE, acknowledged: Vec::new(), floor: NONE };
-        Commits { queues: (0..queues).map(|_| queue()).collect(), count: 0, judged: 0, saves: 0 }
+        Commits { queues: (0..queues).map(|_| queue()).collect(), count: 0, judged: 0, saves: 0, wrong: 0 }
     }
 
     /// Computes the offsets that must have survived a kill. `saves` holds the times of the broker's logged saves, in

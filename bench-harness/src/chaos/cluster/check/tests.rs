@@ -32,7 +32,7 @@ fn good() -> (Vec<Event>, Vec<Replica>) {
         acknowledged(4, 1, 4, 3, 300),
         pulled(&[(0, 1), (1, 2), (2, 3), (3, 4)]),
     ];
-    let queue = Queue { start: 0, ids: vec![1, 2, 3, 4] };
+    let queue = Queue { number: 0, start: 0, ids: vec![1, 2, 3, 4] };
     let replica = Replica { epochs: vec![(3, 0, 200), (4, 200, i64::MAX)], queues: vec![queue] };
     (events, vec![replica; 3])
 }
@@ -40,8 +40,8 @@ fn good() -> (Vec<Event>, Vec<Replica>) {
 /// Returns the descriptions of the violations in a history.
 fn reports(events: &[Event], replicas: &[Replica]) -> Vec<String> {
     let verdict = check(events, replicas, 1, &ALL_ACK);
-    assert_eq!(verdict.violations as usize, verdict.reports.len());
-    verdict.reports
+    assert_eq!(verdict.ledger.violations as usize, verdict.ledger.reports.len());
+    verdict.ledger.reports
 }
 
 #[test]
@@ -50,7 +50,8 @@ fn a_valid_history_has_no_violations() {
     let outcome = Outcome::Unknown { code: None };
     events.push(Event::Send { id: 9, begun_ms: 1, done_ms: 2, queue: 0, broker: 0, epoch: 3, outcome });
     let verdict = check(&events, &replicas, 1, &ALL_ACK);
-    assert_eq!((verdict.violations, verdict.acknowledged, verdict.unknown, verdict.lost), (0, 4, 1, 0), "{verdict:?}");
+    let Ledger { violations, counts, .. } = &verdict.ledger;
+    assert_eq!((*violations, counts.acknowledged, verdict.unknown, counts.lost), (0, 4, 1, 0), "{verdict:?}");
     assert_eq!((verdict.unknown_stored, verdict.redelivered, verdict.vanished), (0, 0, 0));
 }
 
@@ -65,18 +66,7 @@ fn a_lost_message_is_reported_or_only_counted() {
     let reports = reports(&events, &replicas);
     assert!(reports.len() == 1 && reports[0].contains("message 4") && reports[0].contains("is lost"), "{reports:?}");
     let verdict = check(&events, &replicas, 1, &Rules { nothing_lost: false, ..ALL_ACK });
-    assert_eq!((verdict.violations, verdict.lost, verdict.lost_at_ms), (0, 1, vec![1004]));
-}
-
-#[test]
-fn another_message_in_its_place_is_a_loss() {
-    let (mut events, mut replicas) = good();
-    for replica in &mut replicas {
-        replica.queues[0].ids[1] = 77;
-    }
-    *events.last_mut().unwrap() = pulled(&[(0, 1), (1, 77), (2, 3), (3, 4)]);
-    let reports = reports(&events, &replicas);
-    assert!(reports.len() == 1 && reports[0].contains("message 2") && reports[0].contains("is lost"), "{reports:?}");
+    assert_eq!((verdict.ledger.violations, verdict.ledger.counts.lost, verdict.lost_at_ms), (0, 1, vec![1004]));
 }
 
 #[test]
@@ -111,7 +101,7 @@ fn replicas_that_disagree_are_reported() {
     assert!(reports[1].contains("queue 0 of broker 2") && reports[1].contains("Some(3)"), "{reports:?}");
     let (events, mut replicas) = good();
     replicas[2].queues[0].ids.pop();
-    assert_eq!(check(&events, &replicas, 1, &ALL_ACK).violations, 1);
+    assert_eq!(check(&events, &replicas, 1, &ALL_ACK).ledger.violations, 1);
 }
 
 #[test]
@@ -121,11 +111,11 @@ fn a_duplicated_or_misplaced_message_is_reported() {
         replica.queues[0].ids.push(2);
     }
     let twice = reports(&events, &replicas);
-    assert!(twice.iter().any(|text| text.contains("message 2 is at offset 1 of queue 0 and at offset 4")), "{twice:?}");
+    assert!(twice.iter().any(|text| text.contains("offset 4: message 2 is stored twice")), "{twice:?}");
     let (mut events, replicas) = good();
     events[4] = acknowledged(3, 1, 4, 7, 200);
     let elsewhere = reports(&events, &replicas);
-    assert!(elsewhere.len() == 1 && elsewhere[0].contains("is stored at offset 2"), "{elsewhere:?}");
+    assert!(elsewhere.len() == 1 && elsewhere[0].contains("is stored elsewhere"), "{elsewhere:?}");
 }
 
 #[test]
@@ -154,19 +144,19 @@ fn a_consumer_goes_back_within_its_window_only() {
     let steps = (10..30).map(|second| commit(second * 1000, if second < 20 { 3 } else { 4 }));
     let commits: Vec<Event> = steps.chain([commit(30_000, 5)]).collect();
     let within = with(&[&commits[..], &[resume(3), pulled(&[(3, 4)])]].concat());
-    assert_eq!((within.violations, within.back_max, within.redelivered), (0, 2, 1), "{within:?}");
+    assert_eq!((within.ledger.violations, within.back_max, within.redelivered), (0, 2, 1), "{within:?}");
     let beyond = with(&[&commits[..], &[resume(2)]].concat());
-    assert!(beyond.violations == 1 && beyond.reports[0].contains("resumed at 2"), "{beyond:?}");
+    assert!(beyond.ledger.violations == 1 && beyond.ledger.reports[0].contains("resumed at 2"), "{beyond:?}");
     let forgotten = with(&[&commits[..], &[resume(-1)]].concat());
-    assert!(forgotten.violations == 1 && forgotten.reports[0].contains("resumed at -1"), "{forgotten:?}");
+    assert!(forgotten.ledger.violations == 1 && forgotten.ledger.reports[0].contains("resumed at -1"), "{forgotten:?}");
     // An outage of an hour without commits does not use up the window.
     let outage: Vec<Event> = [commit(1000, 3), commit(3_601_000, 4)].to_vec();
-    assert_eq!(with(&[&outage[..], &[resume(0)]].concat()).violations, 0);
+    assert_eq!(with(&[&outage[..], &[resume(0)]].concat()).ledger.violations, 0);
     // Commits lost at one resume are not expected at the next.
-    assert_eq!(with(&[&commits[..], &[resume(3), commit(99_500, 4), resume(3)]].concat()).violations, 0);
+    assert_eq!(with(&[&commits[..], &[resume(3), commit(99_500, 4), resume(3)]].concat()).ledger.violations, 0);
     // On the same connection, a consumer must never receive an earlier offset.
     let back = with(&[pulled(&[(2, 3)])]);
-    assert!(back.violations == 1 && back.reports[0].contains("offset 2 after 3"), "{back:?}");
+    assert!(back.ledger.violations == 1 && back.ledger.reports[0].contains("offset 2 after 3"), "{back:?}");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Gives a new group the store of an older one: its log no longer begins at 0, and it has compacted files.
+use crate::chaos::body::write_body;
 use crate::chaos::cluster::history::History;
 use crate::chaos::cluster::nodes::{NodeId, Nodes, Role};
 use crate::chaos::cluster::{payload, secrets, wait};
-use crate::chaos::kill::write_body;
 use crate::model::clients::{Fields, Link};
 use crate::support::error::BenchError;
 use crate::support::peer::{Outgoing, topic_header};
@@ -64,8 +64,8 @@ fn set_retention(nodes: &Nodes, master: SocketAddr, hours: u32) -> Result<(), Be
 
 /// Returns the message's log offset.
 fn send(link: &mut Link, topic: &str, properties: &str, body: &[u8]) -> Result<u64, BenchError> {
-    let (code, message) =
-        (request::SEND_MESSAGE_V2, Outgoing { topic, half: false, queue: 0, properties, body, batch: false });
+    let code = request::SEND_MESSAGE_V2;
+    let message = Outgoing { topic, half: false, queue: 0, properties, body, batch: false };
     let place = call(link, code, &message.header().ext(code), body)?.get("msgId").and_then(parse_offset_id);
     place.map(|(_, phy)| phy).ok_or_else(|| BenchError::Answer { what: "a send", why: "no valid msgId".to_owned() })
 }
