@@ -172,7 +172,7 @@ pub fn main(AdminLine(line): AdminLine, check_file: CheckFile) -> i32 {
         return secure::main(typed(&line));
     }
     match run(name, &typed(&line), &typed(&line), check_file) {
-        Ok(()) | Err(Error::OutputClosed) => 0,
+        Ok(()) => 0,
         Err(error) => {
             eprintln!("uringmq admin {name}: {}", render::visible(&error.to_string()));
             1
@@ -209,7 +209,7 @@ fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFi
         Family::Users(command) => command.run(cluster, out),
     };
     out.print_warnings();
-    result?;
+    output::ignore_closed(result)?;
     if cluster.is_partial.get() && !NEED_NOT_SEE_ALL.contains(&name) {
         let text = "a broker group was left out; repeat this when it is back, or run forgetBroker if it is retired";
         return Err(Failure::from(text).into());

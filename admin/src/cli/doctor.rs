@@ -42,9 +42,9 @@ impl Command {
             None => health::check(cluster),
         };
         if out.is_json {
-            out.print(&checks)?;
+            out.finish(&checks)?;
         } else {
-            checks.iter().try_for_each(|check| output::write(to_text(check).as_bytes()))?;
+            output::ignore_closed(output::write(String::from_iter(checks.iter().map(to_text)).as_bytes()))?;
         }
         match checks.iter().filter(|check| check.state == State::Fail).count() {
             0 => Ok(()),

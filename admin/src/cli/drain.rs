@@ -9,7 +9,7 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_monitor::report::{Report, Scope};
+use uringmq_monitor::report::{Group, Report, Scope};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::admin::DrainBroker;
@@ -69,7 +69,7 @@ pub(super) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
     out.print_warnings();
     let mut status = status(cluster, args, (!args.status).then_some(!args.undo))?;
     while args.wait && !status.safe_to_stop {
-        out.print(&status)?;
+        out.finish(&status)?;
         if !status.draining {
             return Err(Error::Usage("the group accepts sends, so --wait would never end"));
         }
@@ -79,6 +79,9 @@ pub(super) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
     if !args.ignore_differences && !args.undo {
         status.obstacles.extend(retire::obstacles(cluster, &master_named(cluster, &args.broker_name)?));
         status.safe_to_stop = status.obstacles.is_empty();
+    }
+    if status.safe_to_stop {
+        out.note("broadcasting consumers that have not read from this master lately are not counted");
     }
     out.finish(&status)?;
     if args.wait && !status.safe_to_stop {
@@ -120,7 +123,7 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
         ),
         (
             !args.ignore_unread && (unread > 0 || report.omitted > 0),
-            "topics or dead letters have no consumer group, or a broadcasting one",
+            "topics or dead letters have no consumer group, or one that keeps its own offsets",
             "keep them with uringmq admin export -t TOPIC or dlq redrive -g GROUP, and then add --ignoreUnread",
         ),
     ]
@@ -140,9 +143,10 @@ fn backlogs_in(report: &Report) -> Vec<Backlog> {
     });
     let mut consumed = HashSet::<Arc<str>>::from_iter(lags.clone().map(|row| row.topic));
     // Broadcasting consumers keep their own offsets, so they may be behind when all other groups have no lag.
-    let broadcasting = report.groups.iter().filter(|group| group.mode == "broadcast");
-    let broadcasting = HashSet::<&str>::from_iter(broadcasting.map(|group| &*group.name));
-    for row in report.subscriptions.iter().filter(|row| broadcasting.contains(&*row.group)) {
+    // Once they are offline, the only sign of them is a group that has read a topic and has no offsets on it.
+    let may_broadcast = |group: &&Group| group.mode == "broadcast" || (group.mode.is_empty() && !group.is_system);
+    let broadcasting = HashSet::<&str>::from_iter(report.groups.iter().filter(may_broadcast).map(|group| &*group.name));
+    for row in report.subscriptions.iter().filter(|row| row.lag.is_none() && broadcasting.contains(&*row.group)) {
         consumed.remove(&row.topic);
     }
     // Attribute a retry topic to its group even if the group has not committed an offset on it yet.

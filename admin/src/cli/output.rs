@@ -41,17 +41,19 @@ impl Output<'_> {
         eprintln!("note: {}", visible(text));
     }
 
-    /// Prints a subcommand's only result, after its warnings.
+    /// Prints a subcommand's result, after its warnings. The subcommand goes on if the output is closed.
     pub fn finish(&self, result: impl Serialize) -> Result<()> {
         self.print_warnings();
-        self.print(&result)
+        ignore_closed(self.print(&result))
     }
 
     /// Prints the result of `query` at an interval until it fails, or once if there is no interval.
     pub fn repeat<T: Serialize>(&self, interval_seconds: Option<u64>, query: impl Fn() -> Result<T>) -> Result<()> {
         let Some(seconds) = interval_seconds else { return self.finish(query()?) };
         loop {
-            self.finish(query()?)?;
+            let result = query()?;
+            self.print_warnings();
+            self.print(&result)?;
             std::thread::sleep(Duration::from_secs(seconds));
         }
     }
@@ -63,6 +65,11 @@ pub(super) fn write(bytes: &[u8]) -> Result<()> {
         ErrorKind::BrokenPipe => Error::OutputClosed,
         _ => Error::Output(error),
     })
+}
+
+/// For output that is followed by more work or by a verdict, which a closed pipe must not turn into a success.
+pub(super) fn ignore_closed(printed: Result<()>) -> Result<()> {
+    if matches!(printed, Err(Error::OutputClosed)) { Ok(()) } else { printed }
 }
 
 /// Prints a body. Control characters are escaped on a terminal; a pipe gets the raw bytes, followed by `end`.

@@ -98,11 +98,7 @@ fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()
             sent => Error::PartlySent { cause, sent },
         })?;
         count += 1;
-        match print_send_result(&result, out) {
-            // Keep sending even if standard output has been closed.
-            Err(Error::OutputClosed) => Ok(()),
-            printed => printed,
-        }
+        output::ignore_closed(print_send_result(&result, out))
     };
     match args.body.as_slice() {
         [] if args.whole => send(&input::whole()?)?,

@@ -40,8 +40,11 @@ pub(crate) fn main(args: CheckArgs, read_config: ReadConfig) -> Result<i32, Tool
     let store = args.place.lock_to_read(read_config)?;
     let report = check(&store)?;
     let out = io::stdout().lock();
-    if args.json { report.json(out) } else { report.text(out) }.map_err(ToolError::Output)?;
-    Ok(if report.fault_count == 0 { SOUND } else { DAMAGED })
+    let printed = if args.json { report.json(out) } else { report.text(out) };
+    match printed {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(ToolError::Output(error)),
+        _ => Ok(if report.fault_count == 0 { SOUND } else { DAMAGED }),
+    }
 }
 
 /// The state of the store after the broker's last shutdown.
