@@ -53,19 +53,17 @@ impl Form<'_> {
 
     pub fn filter(&self) -> Outcome<Filter> {
         let text = |name| self.get(name).map(str::to_owned);
-        // A cursor already starts there. A relative time would move on with each call, and skip messages.
-        let from_ms = self.time("from")?.filter(|_| self.get("cursor").is_none());
-        let to_ms = self.time("to")?;
-        filter::check_range(from_ms, to_ms)?;
-        Ok(Filter {
-            from_ms,
-            to_ms,
+        let filter = Filter {
+            from_ms: self.time("from")?,
+            to_ms: self.time("to")?,
             body: text("body"),
             charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,
             sql: self.get("sql").map(filter::sql).transpose()?,
             tags: text("tag"),
             key: text("key"),
             first_topic: text("firstTopic"),
-        })
+        };
+        let filter = filter.resumed_at(self.get("cursor"));
+        filter::check_range(filter.from_ms, filter.to_ms).map(|()| filter)
     }
 }

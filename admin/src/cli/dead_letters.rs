@@ -108,7 +108,7 @@ impl Command {
             Action::Export(args) => (&args.selection, args.pending, Order::OldestFirst, None),
             Action::Redrive(args) => return redrive(cluster, args, out),
         };
-        let filter = selection.filter()?;
+        let filter = selection.filter()?.resumed_at(cursor);
         let mut scan = cluster.scan_dead_letters(&selection.group, &filter, order, cursor)?;
         let marks = Marks::of(cluster, &selection.group, &scan)?;
         let is_wanted = |letter: &Message| filter.matches(letter) && !(pending && marks.has(letter) == Some(true));

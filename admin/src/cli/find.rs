@@ -305,6 +305,7 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
         false if args.oldest_first || filter.from_ms.is_some() => Order::OldestFirst,
         false => Order::NewestFirst,
     };
+    let filter = filter.resumed_at(args.page.cursor.as_deref());
     let mut scan = Scan::open(cluster, &args.topic, &filter, order, args.page.cursor.as_deref())?;
     if !args.no_index {
         scan.use_index(&filter)?;

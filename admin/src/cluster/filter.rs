@@ -61,6 +61,11 @@ impl Message {
 }
 
 impl Filter {
+    /// A cursor replaces the start time. A relative time would move on with each page, and skip messages.
+    pub fn resumed_at(self, cursor: Option<&str>) -> Self {
+        Filter { from_ms: self.from_ms.filter(|_| cursor.is_none()), ..self }
+    }
+
     pub fn matches(&self, message: &Message) -> bool {
         let contains = |text: &str| match self.charset {
             Some(charset) => charset.decode_without_bom_handling(&message.body()).0.contains(text),
