@@ -5,7 +5,7 @@ use crate::cluster::resets::{self, ALL_QUEUES, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
 use crate::cluster::settings::{Edit, set};
 use crate::cluster::transfer::{Importer, Stopped, parse_line};
-use crate::cluster::{Broker, Cluster, Failure, Outcome};
+use crate::cluster::{Broker, Cluster, Outcome};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -74,9 +74,7 @@ fn masters(cluster: &Cluster, form: &Form<'_>, has_it: impl Fn(&str) -> Outcome<
 fn on_each<T>(masters: Vec<Broker>, change: impl Fn(&str) -> Outcome<T>) -> Outcome<BTreeMap<String, T>> {
     let mut done = BTreeMap::new();
     for master in masters {
-        let done_on = || String::from_iter(done.keys().map(|name| format!("; done on {name}")));
-        let result =
-            change(&master.address).map_err(|failure| Failure { text: failure.text + &done_on(), ..failure })?;
+        let result = change(&master.address).map_err(|failure| failure.after(done.keys()))?;
         done.insert(master.name, result);
     }
     Ok(done)

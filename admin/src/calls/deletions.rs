@@ -47,8 +47,7 @@ pub(super) fn group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!({"done": done, "left": Vec::from_iter(left)}))
 }
 
-/// Describes the route if it may remain. A secured NameServer refuses the users that only brokers know, and that must
-/// not read as if the messages were still there.
+/// Describes the route if it may remain. That failure must not read as if the messages were still there.
 fn delete_routes(cluster: &Cluster, cluster_name: &str, topic: &str) -> Option<Value> {
     let failure = cluster.delete_routes(cluster_name, topic).err()?;
     let has_no_route = cluster.route(topic).is_err_and(|failure| failure.code == Some(response::TOPIC_NOT_EXIST));

@@ -61,16 +61,13 @@ pub(super) enum Error {
     PartlyImported { number: u64, why: String, sent: u64, flags: String },
     #[error("cannot write the result: {0}")]
     Output(io::Error),
-    /// The reader of the output has exited, as `head` does. The command ends with status 0.
+    /// The reader of the output has exited, as `head` does. This ends a stream, and is no failure.
     #[error("standard output is closed")]
     OutputClosed,
 
     // Request errors
     #[error("{}", .0.text)]
     Request(Failure),
-    /// A change failed on one server after it had been made on those in `done`.
-    #[error("{cause}{}", done_on(.done))]
-    PartlyChanged { cause: Box<Error>, done: Vec<String> },
     #[error("{} (messages sent before this one: {sent})", .cause.text)]
     PartlySent { cause: Failure, sent: u64 },
     #[error("{reason}")]
@@ -128,10 +125,6 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         Error::Request(failure)
     }
-}
-
-fn done_on(addresses: &[String]) -> String {
-    addresses.iter().flat_map(|address| ["; done on ", address]).collect()
 }
 
 /// Formats a TLS error, replacing the server configuration keys in its text with the matching command-line flags.

@@ -1,6 +1,8 @@
 //! Makes one change on several servers.
-use super::{Broker, Failure, Outcome};
+use super::{Broker, Cluster, Failure, Fields, Outcome, no_response};
 use serde::Serialize;
+use uringmq_net::client::Request;
+use uringmq_proto::codes::response;
 
 /// A server's confirmation of a change.
 #[derive(Serialize)]
@@ -14,11 +16,33 @@ pub(crate) struct Changed {
 pub(crate) fn each(servers: &[Broker], change: impl Fn(&str) -> Outcome<Option<String>>) -> Outcome<Vec<Changed>> {
     let mut done: Vec<Changed> = Vec::new();
     for server in servers {
-        let remark = change(&server.address).map_err(|failure| {
-            let done_on = String::from_iter(done.iter().flat_map(|changed| ["; done on ", changed.address.as_str()]));
-            Failure { text: failure.text + &done_on, ..failure }
-        })?;
+        let remark = change(&server.address).map_err(|failure| failure.after(done.iter().map(|it| &it.address)))?;
         done.push(Changed { address: server.address.clone(), result: "success", remark });
     }
     Ok(done)
+}
+
+impl Failure {
+    /// Adds the servers on which the change was made before it failed.
+    pub(crate) fn after<'a>(mut self, done: impl Iterator<Item = &'a String>) -> Self {
+        self.text.extend(done.flat_map(|server| ["; done on ", server.as_str()]));
+        self
+    }
+}
+
+impl Cluster {
+    /// Passes a change of a topic on to every NameServer, also if one of them fails.
+    ///
+    /// NameServers do not know the brokers' users, so the console signs this as its broker. Call it only after the
+    /// brokers have authorized the user's change.
+    pub(super) fn update_name_servers(&self, code: i32, ext: &Fields<'_>) -> Outcome<()> {
+        let signer = self.transport.credentials().or(self.credentials.as_ref());
+        let update =
+            |address: &String| match self.exchange(address, |it| it.call(Request { code, ext, body: b"", signer })) {
+                Ok(answer) if answer.code == response::SUCCESS => Ok(()),
+                Ok(answer) => Err(self.refusal(address, &answer)),
+                Err(error) => Err(no_response(address, &error)),
+            };
+        Vec::from_iter(self.namesrv.iter().map(update)).into_iter().collect()
+    }
 }

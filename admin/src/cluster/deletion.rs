@@ -14,7 +14,7 @@ impl Cluster {
 
     pub(crate) fn delete_routes(&self, cluster_name: &str, topic: &str) -> Outcome<()> {
         let ext = [("topic", topic.into()), ("clusterName", cluster_name.into())];
-        self.namesrv.iter().try_for_each(|at| self.ok(at, request::DELETE_TOPIC_IN_NAMESRV, &ext, b"").map(drop))
+        self.update_name_servers(request::DELETE_TOPIC_IN_NAMESRV, &ext)
     }
 
     /// Deletes a group from the brokers, without its [`topics_of_group`].

@@ -115,7 +115,7 @@ impl Cluster {
     pub(crate) fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
         let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
         let ext = [("namespace", ORDER_NAMESPACE.into()), ("key", topic.into()), ("value", value.into())];
-        self.namesrv.iter().try_for_each(|address| self.ok(address, request::PUT_KV_CONFIG, &ext, b"").map(drop))
+        self.update_name_servers(request::PUT_KV_CONFIG, &ext)
     }
 
     /// Creates or updates a group on one broker. Returns the broker's remark.

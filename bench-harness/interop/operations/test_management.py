@@ -142,7 +142,7 @@ def test_a_deletion_shows_what_would_be_lost_and_needs_the_name(page: Page) -> N
     assert {"Doomed", "%DLQ%leavers"}.isdisjoint(admin("topicList"))
 
 
-def test_a_deletion_reports_the_route_that_the_name_server_keeps(page: Page, secured: Secured) -> None:
+def test_a_user_whom_the_name_server_does_not_know_deletes_the_route_too(page: Page, secured: Secured) -> None:
     secured.create("Owned")
     secured.admin("createUser", "-u", "owner", "-p", "owner-s3cret")
     secured.admin("createAcl", "-s", "User:owner", "-r", "Topic:Owned", "-a", "All", "-d", "Allow")
@@ -150,8 +150,8 @@ def test_a_deletion_reports_the_route_that_the_name_server_keeps(page: Page, sec
     expect(page.locator("#storage td")).to_contain_text(["NORMAL", "0 B", "Could not be read"])
     press(page, "Delete")
     submit(page, "Delete", {"Type the name": "Owned"})
-    expect(status(page)).to_contain_text("Owned was deleted.A NameServer may still list Owned.")
-    assert secured.admin("getTopicConfig", "-t", "Owned") == []
+    expect(status(page)).to_have_text("Owned was deleted.")
+    assert "Owned" not in secured.admin("topicList")
 
 
 def test_differing_broker_groups_are_named_and_a_missing_one_stops_deletions(page: Page, servers: Servers) -> None:

@@ -86,13 +86,9 @@ pub(super) fn undelete(cluster: &Cluster, args: &UndeleteArgs, out: &Output<'_>)
     let mut done: Vec<PerBroker<Undeleted>> = Vec::new();
     for master in masters(cluster, args.selection.broker_name.as_deref())? {
         let call = || cluster.ok(&master.address, request::UNDELETE_TOPIC, &header.ext(), b"");
-        match unless(response::TOPIC_NOT_EXIST, cluster.with_timeout(&master.address, TIMEOUT, call)) {
-            Ok(Some(answer)) => done.push(of(&master, Undeleted { messages: number(&answer, "messages")? })),
-            Ok(None) => {}
-            Err(failure) => {
-                let done = done.into_iter().map(|row| row.address).collect();
-                return Err(Error::PartlyChanged { cause: Box::new(failure.into()), done });
-            }
+        let answer = unless(response::TOPIC_NOT_EXIST, cluster.with_timeout(&master.address, TIMEOUT, call));
+        if let Some(answer) = answer.map_err(|failure| failure.after(done.iter().map(|row| &row.address)))? {
+            done.push(of(&master, Undeleted { messages: number(&answer, "messages")? }));
         }
     }
     if done.is_empty() {
