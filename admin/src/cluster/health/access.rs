@@ -48,9 +48,18 @@ fn lists_nodes(config: &Config) -> bool {
     config.get("nodeAddresses").is_some_and(|list| !list.is_empty())
 }
 
+fn has_open_metrics(config: &Config) -> bool {
+    config.get("metricsExporterType").is_some_and(|exporter| exporter.eq_ignore_ascii_case("PROM"))
+        && config.get("metricsToken").is_some_and(String::is_empty)
+}
+
 fn judge(subject: &str, config: &Config, risk: Option<&str>) -> Check {
     let bound = config.get("bindAddress").and_then(|address| address.parse::<IpAddr>().ok());
     match risk {
+        // No warning: NameServers list the same names to anyone.
+        None if has_open_metrics(config) => {
+            Check::ok(subject, "access is restricted, except to /metrics; see metricsToken".to_owned())
+        }
         None => Check::ok(subject, "access is restricted".to_owned()),
         Some(_) if bound.is_some_and(|ip| ip.to_canonical().is_loopback()) => {
             Check::ok(subject, "access is open, but only on loopback".to_owned())
@@ -77,5 +86,7 @@ mod tests {
         }
         assert_eq!(of_broker("b", &config).finding, "access is restricted");
         assert_eq!(of_server("n", Some(&config)).finding, "access is restricted");
+        config.extend([("metricsExporterType".into(), "PROM".into()), ("metricsToken".into(), String::new())]);
+        assert!(of_broker("b", &config).finding.contains("except to /metrics"));
     }
 }
