@@ -18,6 +18,7 @@ mod watching;
 
 use clap::Parser;
 use cli::{Cli, Command};
+use servers::refuse;
 use uringmq_broker::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
@@ -35,11 +36,11 @@ fn main() {
     }
     die_on_panic();
     let status = match cli.what {
-        Command::Standalone(args) => servers::standalone(args),
+        Command::Standalone(args) => servers::standalone(args).unwrap_or_else(|why| refuse("standalone", &why)),
         Command::Node(args) => node::main(args),
-        Command::Namesrv(args) => servers::namesrv(args),
-        Command::Controller(args) => servers::controller(args),
-        Command::Broker(args) => servers::broker(args),
+        Command::Namesrv(args) => servers::namesrv(args).unwrap_or_else(|why| refuse("namesrv", &why)),
+        Command::Controller(args) => servers::controller(args).unwrap_or_else(|why| refuse("controller", &why)),
+        Command::Broker(args) => servers::broker(args).unwrap_or_else(|why| refuse("broker", &why)),
         Command::Bench(args) => uringmq_bench::main(*args),
         Command::Store(args) => uringmq_admin::store::main_with(*args, servers::store_config, restore::run),
         Command::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
@@ -59,8 +60,18 @@ fn die_on_panic() {
             // unwind or abort.
             std::thread::park();
         }
+        if info.payload().downcast_ref::<String>().is_some_and(|message| is_of_closed_pipe(message)) {
+            // SIGPIPE stays ignored, because sockets raise it too. This is the status that a shell shows for it.
+            std::process::exit(128 + libc::SIGPIPE);
+        }
         print(info);
         tracing::error!("panic; aborting the process: {info}");
         std::process::abort();
     }));
+}
+
+/// Whether this is the panic of `println!` or `eprintln!` after a reader such as `head` has exited. A running server
+/// uses neither macro, and ignores a closed output.
+fn is_of_closed_pipe(message: &str) -> bool {
+    message.starts_with("failed printing to std") && message.ends_with(&format!("(os error {})", libc::EPIPE))
 }

@@ -33,6 +33,9 @@ pub const BROKER_READY: &str = "uringmq ready: broker";
 /// The file that marks the directory of `uringmq node`.
 pub const NODE_FILE: &str = "node.json";
 
+/// A server's exit status, or why it cannot start.
+type Exit = Result<i32, Box<dyn std::error::Error>>;
+
 /// Outside its node, a replica would acknowledge messages that its group never gets.
 fn check_not_of_node(config: &BrokerConfig) -> Result<(), String> {
     let path = config.store_root.join(NODE_FILE);
@@ -69,35 +72,27 @@ pub fn warn_of(warnings: &[String]) {
     }
 }
 
-pub fn broker(args: BrokerArgs) -> i32 {
+pub fn broker(args: BrokerArgs) -> Exit {
     let machine = Machine::this();
     let read = || BrokerConfig::load_marked(args.config_file.as_deref(), args.namesrv_addr.as_deref(), &machine);
-    let loaded = match kept_config::load(read) {
-        Ok(loaded) => loaded,
-        Err(error) => return refuse("broker", &error),
-    };
+    let loaded = kept_config::load(read)?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print || args.important {
         say(&if args.important { loaded.config.to_text(machine.cpus, true) } else { loaded.to_marked_text() });
-        return 0;
+        return Ok(0);
     }
     let config = loaded.config;
-    if let Err(why) = check_not_of_node(&config) {
-        return refuse("broker", &why);
-    }
+    check_not_of_node(&config)?;
     if config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server {
         tracing::warn!("no NameServer is set, so clients cannot find this broker; set namesrvAddr, -n or NAMESRV_ADDR");
     }
     serve_broker(config)
 }
 
-pub fn serve_broker(config: BrokerConfig) -> i32 {
+pub fn serve_broker(config: BrokerConfig) -> Exit {
     allocator::tune_for(&config);
     let gateway = Gateway::of(&config, true);
-    let stop = match watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch))) {
-        Ok((stop, _)) => stop,
-        Err(error) => return refuse("broker", &error),
-    };
+    let (stop, _) = watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch)))?;
     let (name, namesrv) = (config.broker_name.clone(), config.to_namesrv_text());
     let for_ready = config.clone();
     let ready = move |addr: SocketAddr| {
@@ -108,19 +103,19 @@ pub fn serve_broker(config: BrokerConfig) -> i32 {
         ));
     };
     let embedded = gateway.map(Gateway::into_embedded_service);
-    end("broker", uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
+    end(uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
 }
 
 /// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
 /// arguments and environment (plus one variable), and the descriptors that this variable names.
-fn end(server: &str, ended: Ended) -> i32 {
+fn end(ended: Ended) -> Exit {
     let (variable, value) = match ended {
-        Ended::Status(status) => return status,
+        Ended::Status(status) => return Ok(status),
         Ended::Again { variable, value } => (variable, value),
     };
     uringmq_monitor::logs::summarise();
     let why = this_program().env(variable, value).exec();
-    refuse(server, &format!("failed to restart the process: {why}; start it manually"))
+    Err(format!("failed to restart the process: {why}; start it manually").into())
 }
 
 /// The command that started this process, even if its file has been replaced since.
@@ -151,16 +146,10 @@ pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, S
     Ok(config.to_store_config())
 }
 
-pub fn namesrv(args: NamesrvArgs) -> i32 {
+pub fn namesrv(args: NamesrvArgs) -> Exit {
     let file = args.config_file.as_deref();
-    let mut loaded = match NamesrvConfig::load_marked(file) {
-        Ok(loaded) => loaded,
-        Err(error) => return refuse("namesrv", &error),
-    };
-    let inside = match loaded.config.controller_inside.then(|| ControllerConfig::load_inside(file)).transpose() {
-        Ok(inside) => inside,
-        Err(error) => return refuse("namesrv", &error),
-    };
+    let mut loaded = NamesrvConfig::load_marked(file)?;
+    let inside = loaded.config.controller_inside.then(|| ControllerConfig::load_inside(file)).transpose()?;
     if let Some((_, others)) = &inside {
         // The NameServer and the controller share the file, so warn about an unknown key only if neither knows it.
         let (own, holds) = (&mut loaded.warnings, |warning: &String| !warning.contains(reader::UNKNOWN));
@@ -171,14 +160,11 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
-        return 0;
+        return Ok(0);
     }
     let config = loaded.config;
     let controller = inside.as_ref().map(|(config, _)| &config.monitor.watch);
-    let stop = match watching::start(watching::http(&config.monitor, &config.bind_address, controller)) {
-        Ok((stop, _)) => stop,
-        Err(error) => return refuse("namesrv", &error),
-    };
+    let (stop, _) = watching::start(watching::http(&config.monitor, &config.bind_address, controller))?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
     descriptors::share_out(0);
     let ready = |addr| say(&format!("The Controller Server boot success. serializeType=JSON, address {addr}\n"));
@@ -190,7 +176,7 @@ pub fn namesrv(args: NamesrvArgs) -> i32 {
         ));
     });
     stop.request();
-    inside.map_or(status, |controller| status.max(controller.join().expect("a panic ends the process")))
+    Ok(inside.map_or(status, |controller| status.max(controller.join().expect("a panic ends the process"))))
 }
 
 /// Runs the embedded controller on its own thread, which returns the exit status. When either the controller or the
@@ -205,27 +191,21 @@ pub fn controller_inside(config: ControllerConfig, stop: StopHandle, ready: fn(S
     std::thread::Builder::new().name("controller".to_owned()).spawn(run).expect("cannot start the controller")
 }
 
-pub fn controller(args: ControllerArgs) -> i32 {
-    let loaded = match ControllerConfig::load_marked(args.config_file.as_deref()) {
-        Ok(loaded) => loaded,
-        Err(error) => return refuse("controller", &error),
-    };
+pub fn controller(args: ControllerArgs) -> Exit {
+    let loaded = ControllerConfig::load_marked(args.config_file.as_deref())?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
-        return 0;
+        return Ok(0);
     }
     let config = loaded.config;
-    let stop = match watching::start(watching::http(&config.monitor, &config.bind_address, None)) {
-        Ok((stop, _)) => stop,
-        Err(error) => return refuse("controller", &error),
-    };
+    let (stop, _) = watching::start(watching::http(&config.monitor, &config.bind_address, None))?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
-    uringmq_controller::run(config, async move { stop.wait().await }, |addr| {
+    Ok(uringmq_controller::run(config, async move { stop.wait().await }, |addr| {
         announce(&format!(
             "The Controller Server boot success. serializeType=JSON, address {addr}\nuringmq ready: controller at {addr}\n"
         ));
-    })
+    }))
 }
 
 /// Loads the broker's configuration and applies the command-line overrides. By default, the console is served on
@@ -266,27 +246,21 @@ fn load_standalone(args: &StandaloneArgs) -> Result<Loaded<BrokerConfig>, Config
     BrokerConfig::load_with(args.config_file.as_deref(), &text, &Machine::this(), &more)
 }
 
-pub fn standalone(args: StandaloneArgs) -> i32 {
-    let loaded = match kept_config::load(|| load_standalone(&args)) {
-        Ok(loaded) => loaded,
-        Err(error) => return refuse("standalone", &error),
-    };
+pub fn standalone(args: StandaloneArgs) -> Exit {
+    let loaded = kept_config::load(|| load_standalone(&args))?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
         say(&loaded.to_marked_text());
-        return 0;
+        return Ok(0);
     }
     let config = loaded.config;
-    if let Err(why) = check_not_of_node(&config) {
-        return refuse("standalone", &why);
-    }
+    check_not_of_node(&config)?;
     allocator::tune_for(&config);
-    let (namesrv, gateway) = (namesrv_config(&config), Gateway::of(&config, false));
+    let namesrv = namesrv_config(&config);
+    let gateway = Gateway::of(&config, false);
     let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
-    let (stop, console) = match watching::start(watching::http_of_broker(&config, inside)) {
-        Ok((stop, http)) => (stop, http.filter(|_| config.console.is_enabled)),
-        Err(error) => return refuse("standalone", &error),
-    };
+    let (stop, http) = watching::start(watching::http_of_broker(&config, inside))?;
+    let console = http.filter(|_| config.console.is_enabled);
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
@@ -297,7 +271,7 @@ pub fn standalone(args: StandaloneArgs) -> i32 {
         announce(&startup_banner(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc));
     };
     let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
-    end("standalone", uringmq_broker::run_with(run, embedded))
+    end(uringmq_broker::run_with(run, embedded))
 }
 
 /// Builds the startup banner: the addresses, the store path, a sample command, and the `uringmq ready` line that
@@ -339,17 +313,29 @@ fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
     let dir: PathBuf = broker.store_root.join("namesrv");
-    let mut config = NamesrvConfig::default();
+    let store_path = dir.join("namesrv.properties");
+    let saved = saved_namesrv_config(&store_path);
+    let mut config =
+        saved.inspect_err(|error| tracing::warn!("using the NameServer's defaults: {error}")).unwrap_or_default();
     config.listen_port = first.port;
     config.outside_port = broker.namesrv_outside_port;
     config.bind_address = ip.to_string();
     config.kv_path = dir.join("kvConfig.json");
-    config.store_path = dir.join("namesrv.properties");
+    config.store_path = store_path;
     config.security = broker.security.clone();
     // Disable the NameServer's authentication if the configuration defines no user, because the broker could not sign
     // its registration.
     config.security.authentication &= broker.security.check_without_users().is_ok();
     config
+}
+
+/// Reads what `updateNamesrvConfig` has saved. The environment is the broker's, so it does not apply.
+fn saved_namesrv_config(path: &Path) -> Result<NamesrvConfig, ConfigError> {
+    let mut reader = Reader::<NamesrvConfig>::new(1);
+    if path.exists() {
+        reader.file(path, &file::read(path)?)?;
+    }
+    Ok(reader.finish(|_, _| Ok(()))?.config)
 }
 
 fn in_process(config: NamesrvConfig) -> EmbeddedServer {

@@ -57,7 +57,7 @@ fn run_broker(args: &NodeArgs, assignment: &Assignment) -> Step<i32> {
     let read = || NodeSettings::load(args, assignment).map(|settings| settings.broker);
     let config = kept_config::load(read).map_err(fail)?.config;
     watching::start_log(&config.monitor, &[]);
-    Ok(serve_broker(config))
+    Ok(serve_broker(config).unwrap_or_else(|why| refuse("broker", &why)))
 }
 
 fn run(args: &NodeArgs) -> Step<i32> {
