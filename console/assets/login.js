@@ -1,6 +1,7 @@
 // Requests to the broker, and the session that they carry.
+import { showForm } from "./dialogs.js";
 import { fromBroker, t } from "./i18n.js";
-import { actions, button, byId, el, field, messageOf, note } from "./parts.js";
+import { byId, el, note } from "./parts.js";
 
 export class LoginNeeded extends Error {}
 export class Forbidden extends Error {}
@@ -53,42 +54,15 @@ async function ask(why) {
     required: true,
     autofocus: true,
   });
-  const [error, dialog] = [el("p", { className: "bad", role: "alert" }), el("dialog", { ariaLabel: t("Log in") })];
-  /** @param {Event} event */
-  const onsubmit = async (event) => {
-    event.preventDefault();
-    try {
-      sessionStorage.token = (await request("login", { user: user.value, password: password.value }, "POST")).token;
-      const lastUser = sessionStorage.user ?? user.value;
-      sessionStorage.user = user.value;
-      if (lastUser !== user.value) return startOver();
-      await showSession();
-      dialog.close("done");
-    } catch (cause) {
-      error.textContent = messageOf(cause);
-    }
-  };
-  const buttons = actions(
-    button(t("Cancel"), () => dialog.close()),
-    el("button", { className: "primary" }, t("Log in")),
-  );
-  dialog.append(
-    el(
-      "form",
-      { onsubmit },
-      el("h2", {}, t("Log in")),
-      hint,
-      field(t("User"), user),
-      field(t("Password"), password),
-      error,
-      buttons,
-    ),
-  );
-  document.body.append(dialog);
-  dialog.showModal();
-  await new Promise((resolve) => (dialog.onclose = resolve));
-  dialog.remove();
-  return dialog.returnValue === "done";
+  /** @type {import("./editors.js").Inputs} */
+  const inputs = { user: [t("User"), user], password: [t("Password"), password] };
+  const session = await showForm({ title: t("Log in"), verb: t("Log in"), content: [hint], inputs }, async (values) => {
+    sessionStorage.token = (await request("login", values, "POST")).token;
+    const lastUser = sessionStorage.user ?? values.user;
+    sessionStorage.user = values.user;
+    return lastUser === values.user ? showSession() : startOver();
+  });
+  return session !== undefined;
 }
 
 /**
