@@ -56,6 +56,7 @@ pub use values::{
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 use uringmq_proto::frame::{FRAME_BYTES_MAX, HEADER_ROOM_BYTES, LARGE_FRAME_BYTES_MAX};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::properties;
@@ -330,6 +331,14 @@ impl BrokerConfig {
     /// Whether light message queues (LMQ) are enabled, so that a message can be dispatched to additional queues.
     pub fn light_queues(&self) -> bool {
         self.lmq && self.multi_dispatch
+    }
+
+    /// The time between heartbeats on an idle replication connection. Three must fit into each timeout, or a healthy
+    /// slave would count as silent or lagging.
+    pub(crate) fn ha_heartbeat(&self) -> Duration {
+        const SHORTENED_MS_MIN: u64 = 10;
+        let timeout_ms = self.ha_housekeeping_ms.min(self.ha_not_caught_up_ms);
+        Duration::from_millis(self.ha_heartbeat_ms.min(SHORTENED_MS_MIN.max(timeout_ms / 3)))
     }
 
     /// Whether an acknowledgement waits for slaves when `in_sync` replicas, including the master, are in sync.

@@ -429,7 +429,8 @@ listed_config! {
     "defaultQueryMaxNum" => query_count_default: u32 = 32, AtOnce;
 
     ["Replication"]
-    /// The time between heartbeats on an idle replication connection, in ms.
+    /// The time between heartbeats on an idle replication connection, in ms. A broker uses at most a third of its own
+    /// `haHousekeepingInterval` and `haMaxTimeSlaveNotCatchup`, so set those on every replica.
     "haSendHeartbeatInterval" => ha_heartbeat_ms: u64 = 5_000, Restart, 1..;
     /// A replication connection that is silent for this many ms is closed.
     "haHousekeepingInterval" => ha_housekeeping_ms: u64 = 20_000, Restart, 1..;

@@ -34,6 +34,12 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
+fn short_replication_timeouts_shorten_the_heartbeat() {
+    let texts = ["", "haMaxTimeSlaveNotCatchup=3000", "haHousekeepingInterval=900", "haMaxTimeSlaveNotCatchup=0"];
+    assert_eq!(texts.map(|text| load(text).ha_heartbeat().as_millis()), [5000, 1000, 300, 10]);
+}
+
+#[test]
 fn defaults_are_apache_s_and_follow_the_machine() {
     let (config, warnings) = BrokerConfig::from_text(None, "", None, &machine()).unwrap();
     assert_eq!(warnings, Vec::<String>::new());

@@ -30,7 +30,7 @@ use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
 use uringmq_remoting::stop::Gate;
-use uringmq_runtime::{sleep, spawn_local, yield_to_io};
+use uringmq_runtime::{sleep, spawn_local, timeout, yield_to_io};
 use uringmq_security::transport::NodeError;
 use uringmq_store::StoreError;
 
@@ -159,15 +159,11 @@ enum Disconnect {
 
 /// Reads the slave's handshake and offset reports until the connection fails or times out.
 async fn read_reports(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
-    let timeout = Duration::from_millis(shard.config().ha_housekeeping_ms);
+    let limit = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = [0; REPORTS_BYTES];
     let mut kept = 0;
     loop {
-        let silent = async {
-            sleep(timeout).await;
-            Err(Disconnect::Silent(timeout))
-        };
-        kept += future::or(async { Ok(slave.link.read(&mut buffer[kept..]).await?) }, silent).await?;
+        kept += timeout(limit, slave.link.read(&mut buffer[kept..])).await.ok_or(Disconnect::Silent(limit))??;
         // Detect a slave that uses TLS: no offset report or HA handshake starts with a TLS record header.
         if slave.next.get().is_none() && buffer[..kept].starts_with(&[0x16, 3]) {
             return Err(Disconnect::Tls);
@@ -256,7 +252,6 @@ fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
 /// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
 async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
     let config = shard.config();
-    let heartbeat = Duration::from_millis(config.ha_heartbeat_ms);
     let mut backlog = Backlog::new(shard);
     let mut out = Vec::with_capacity(OUT_BYTES + config.ha_transfer_bytes + HEAD_BYTES);
     let mut last = Instant::now();
@@ -277,14 +272,11 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
         let next = gather(shard, &mut backlog, at, written, &mut out).await?;
         assert!(next == at || (at..=written).contains(&next), "a slave is sent only written bytes, in order");
         if out.is_empty() {
+            let heartbeat = shard.config.borrow().ha_heartbeat();
             let quiet = last.elapsed();
             let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;
             if quiet < heartbeat && !(more_confirmed && quiet >= POLL_INTERVAL) {
-                let wait = POLL_INTERVAL.min(heartbeat - quiet);
-                future::or(slave.bell.wait(), async {
-                    sleep(wait).await;
-                })
-                .await;
+                timeout(POLL_INTERVAL.min(heartbeat - quiet), slave.bell.wait()).await;
                 continue;
             }
             heads(shard).push(&mut out, at, 0);

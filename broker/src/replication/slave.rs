@@ -39,7 +39,7 @@ use uringmq_proto::ha::{self, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::connection::Conns;
-use uringmq_runtime::{sleep, spawn_local, yield_to_io};
+use uringmq_runtime::{spawn_local, timeout, yield_to_io};
 use uringmq_store::StoreError;
 
 const FINDING: &str = "divergedLog";
@@ -243,14 +243,10 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
         broker_id: if is_anonymous { -id } else { id },
     };
     link.write_all(&own.encode()).await?;
-    let timeout = Duration::from_millis(config.ha_housekeeping_ms);
+    let limit = Duration::from_millis(config.ha_housekeeping_ms);
     let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
     let reply: Reply = loop {
-        let silent = async {
-            sleep(timeout).await;
-            Err(Ended::Silent(timeout))
-        };
-        let got = future::or(async { Ok(link.read(&mut piece).await?) }, silent).await?;
+        let got = timeout(limit, link.read(&mut piece)).await.ok_or(Ended::Silent(limit))??;
         bytes.extend_from_slice(&piece[..got]);
         if let Some((reply, _)) = Reply::decode(&bytes)? {
             break reply; // the master sends nothing more until the first offset report
@@ -456,7 +452,7 @@ async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Result<(), Ended
 
 /// Reads frames from the socket into `intake`, and validates their records.
 async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
-    let timeout = Duration::from_millis(shard.config().ha_housekeeping_ms);
+    let limit = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
     let mut frames = Frames { last: switch(shard).map(|switch| switch.epochs.borrow().last()), ..Frames::default() };
     let batch_bytes = shard.config().batch_bytes_max;
@@ -471,11 +467,7 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
             yield_to_io().await; // submit the previous piece's write before reading more
             continue;
         };
-        let silent = async {
-            sleep(timeout).await;
-            Err(Ended::Silent(timeout))
-        };
-        let got = future::or(async { Ok(link.read(&mut buffer[..room]).await?) }, silent).await?;
+        let got = timeout(limit, link.read(&mut buffer[..room])).await.ok_or(Ended::Silent(limit))??;
         following(shard).last_read_ms.set(shard.now_ms());
         following(shard).received.add(got);
         frames.take(&buffer[..got], intake)?;
@@ -520,7 +512,6 @@ async fn register_topics(shard: Rc<Shard>, needs: Needs) {
 /// Passes validated records to the writer, and reports the new end offset to the master. Repeats the report as a
 /// heartbeat while idle.
 async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
-    let heartbeat = Duration::from_millis(shard.config().ha_heartbeat_ms);
     let mut last_quiet = None;
     loop {
         apply_frame_metadata(shard, intake).await?;
@@ -531,6 +522,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
             return Ok(());
         }
         if !intake.received.borrow().has_piece() {
+            let heartbeat = shard.config.borrow().ha_heartbeat();
             let quiet = intake.last_report.get().elapsed();
             if quiet >= heartbeat {
                 // A master that sends only heartbeats has sent all its records in full. If the last record is still
@@ -552,10 +544,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
                 report(shard, link, intake).await?;
                 continue;
             }
-            future::or(intake.filled.wait(), async {
-                sleep(heartbeat - quiet).await;
-            })
-            .await;
+            timeout(heartbeat - quiet, intake.filled.wait()).await;
             continue;
         }
         let next = intake.next.get().expect("received bytes have a log offset");

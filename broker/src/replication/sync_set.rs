@@ -38,7 +38,7 @@ use tracing::{debug, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, SyncStateVersion};
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, timeout};
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
@@ -471,14 +471,11 @@ async fn join(shard: &Rc<Shard>, id: i64) {
         }
         ack_of(shard, id).is_some()
     };
-    let has_all = future::or(has_all, async {
-        sleep(JOIN_WAIT).await;
-        false
-    });
+    let has_all = timeout(JOIN_WAIT, has_all).await.unwrap_or(false);
     // A newer set that settles an earlier proposal of this replica also ends the wait for it. Messages beyond `floor`
     // may then have been acknowledged without it, so it must start again.
     let is_awaited = || switch.joining.borrow().counted(&switch.view.borrow().set, switch.replicas.id).contains(&id);
-    if !has_all.await || !is_awaited() {
+    if !has_all || !is_awaited() {
         switch.joining.borrow_mut().give_up(id);
         debug!(id, "a replica fell behind before it was proposed for the SyncStateSet");
         return replication(shard).settle(shard);
