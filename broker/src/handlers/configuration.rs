@@ -73,6 +73,10 @@ async fn await_replicas(shard: &Rc<Shard>, replicas: Replicas) -> Result<Option<
         Replicas::Unconcerned => None,
         Replicas::Required => confirm::confirm(shard).await.map(|()| None)?,
         Replicas::Wanted => match timeout(SHORT_WAIT, confirm::confirm(shard)).await {
+            _ if lacks_quorum(shard) => Some(
+                "in force, but not replicated yet; sends fail until as many replicas are in sync as inSyncReplicas \
+                 and minInSyncReplicas require",
+            ),
             Some(Ok(())) => None,
             _ => Some("in force, but not replicated yet, so a failover may undo it"),
         },
@@ -81,6 +85,13 @@ async fn await_replicas(shard: &Rc<Shard>, replicas: Replicas) -> Result<Option<
              that keeps more data; send the request to the master too",
         ),
     })
+}
+
+fn lacks_quorum(shard: &Shard) -> bool {
+    let config = shard.config();
+    let in_sync = shard.marks.in_sync();
+    let counts_copies = config.awaits_slaves(in_sync) && !config.all_in_sync();
+    config.too_few(in_sync) || (counts_copies && in_sync < config.copies(in_sync))
 }
 
 /// Sets keys of the group. At a slave, that counts like an edit of its file.
@@ -179,7 +190,7 @@ async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) 
 }
 
 /// Rejects updates that would make the next startup fail: unusable hosts, ports or cores that do not
-/// exist, a different commit log segment size, or a key that a node fixes.
+/// exist, a different commit log segment size, a key that a node fixes, or a quorum that its group cannot have.
 async fn check_next_start(shard: &Shard, update: &Update<BrokerConfig>) -> Result<(), UpdateError> {
     for (key, value, _) in &update.set {
         let why = match key.as_str() {
@@ -189,6 +200,11 @@ async fn check_next_start(shard: &Shard, update: &Update<BrokerConfig>) -> Resul
             }
             "brokerIP1" | "brokerIP2" if !value.is_empty() && update.pending.contains_key(key) => {
                 moving::check_new_host(shard, value).await.err()
+            }
+            "inSyncReplicas" | "minInSyncReplicas" if !update.next.node_keys.is_empty() => {
+                let nodes = update.next.total_replicas;
+                let is_too_large = value.trim().parse().is_ok_and(|quorum: usize| quorum > nodes);
+                is_too_large.then(|| format!("exceeds the group's {nodes} nodes (totalReplicas)"))
             }
             "listenPort" if update.next.listen_port == u16::MAX => Some("leaves no port for haListenPort".to_owned()),
             "mappedFileSizeCommitLog" if update.next.segment_bytes != update.running.segment_bytes => {
