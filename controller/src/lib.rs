@@ -281,10 +281,8 @@ async fn serve(
             joined = rejoin::wait(&config, own) => joined.map_err(NodeStartError::Disk)?,
         }
     }
-    // Closing the file is not enough: a child process that is being started shares its lock until `exec`.
-    lock.unlock().map_err(raft::journal::io_error("unlock", &config.own_dir())).map_err(NodeStartError::Disk)?;
     let server = Arc::new(Controller {
-        node: Node::start(&config).await?,
+        node: Node::start_locked(&config, lock).await?,
         live: Mutex::default(),
         identities: Default::default(),
         tenures: Mutex::default(),

@@ -94,13 +94,19 @@ impl Node {
     /// Fails if the files are unusable, if Raft cannot start, or if the files list other members but no peers are
     /// configured.
     pub async fn start(config: &ControllerConfig) -> Result<Node, NodeStartError> {
-        let (dir, number, peers) = (config.own_dir(), config.number(), config.all_peers());
+        let dir = config.own_dir();
+        Node::start_locked(config, blocking(move || journal::lock(&dir)).await?).await
+    }
+
+    /// As [`Node::start`], for a caller that holds the directory's lock. Closing that and locking again could fail,
+    /// because a child process that is being started shares the lock until `exec`.
+    pub(crate) async fn start_locked(config: &ControllerConfig, lock: File) -> Result<Node, NodeStartError> {
+        let dir = config.own_dir();
+        let number = config.number();
+        let peers = config.all_peers();
         let shown = dir.display().to_string();
-        let (lock, log, machine) = blocking(move || {
-            let lock = journal::lock(&dir)?;
-            Ok::<_, DiskError>((lock, LogStore::open(&dir)?, Machine::open(&dir)?))
-        })
-        .await?;
+        let (log, machine) =
+            blocking(move || Ok::<_, DiskError>((LogStore::open(&dir)?, Machine::open(&dir)?))).await?;
         let network = Secured(
             Network { group: config.group.clone(), peers: peers.clone() },
             config.transport.clone(),
@@ -320,4 +326,21 @@ fn members(number: u64, peers: &Peers, config: &ControllerConfig) -> BTreeMap<u6
         return BTreeMap::from([(number, BasicNode::new(config.listen_addrs()[0]))]);
     }
     peers.iter().map(|(number, address)| (number, BasicNode::new(address))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_starts_while_a_child_process_shares_its_lock_and_keeps_the_lock() {
+        let root = tempfile::tempdir().unwrap();
+        let mut config = ControllerConfig::default();
+        root.path().clone_into(&mut config.store_dir);
+        let lock = journal::lock(&config.own_dir()).unwrap();
+        let inherited = lock.try_clone().unwrap();
+        let _node = Node::start_locked(&config, lock).await.unwrap();
+        drop(inherited);
+        assert!(matches!(Node::start(&config).await, Err(NodeStartError::Disk(DiskError::InUse { .. }))));
+    }
 }
