@@ -13,6 +13,7 @@ use crate::replication::agree::{Bounds, CURE, Disagreement, MasterLogClient};
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::mem::Discriminant;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -213,11 +214,22 @@ impl LocalLog {
         self.walk(from, to, |at, _| fine.push(at)).await?;
         let Some(last) = self.last_common(master, &fine).await? else { return Ok(None) };
         let mut divergence = Divergence { last, at: 0, records: 0, first: None };
-        let mut segment = last;
-        while segment < self.own.max {
-            let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
-            self.walk(segment, end, |at, bytes| {
-                if at == last {
+        self.tally(&mut divergence, last, |record| record.start == last).await?;
+        Ok(Some(divergence))
+    }
+
+    /// Adds the records from offset `from` to the end of the log to `divergence`, as kept or as truncated.
+    async fn tally(
+        &self,
+        divergence: &mut Divergence,
+        mut from: u64,
+        is_kept: impl Fn(Range<u64>) -> bool,
+    ) -> Result<(), StoreError> {
+        while from < self.own.max {
+            let end = self.own.max.min(from - from % self.segment_bytes + self.segment_bytes);
+            self.walk(from, end, |at, bytes| {
+                if is_kept(at..at + u64::from(bytes)) {
+                    divergence.last = at;
                     divergence.at = at + u64::from(bytes);
                 } else {
                     divergence.records += 1;
@@ -225,9 +237,9 @@ impl LocalLog {
                 }
             })
             .await?;
-            segment = end;
+            from = end;
         }
-        Ok(Some(divergence))
+        Ok(())
     }
 
     /// Finds the record boundary to truncate at, so that nothing after `point` remains. Returns `None` if no record
@@ -235,23 +247,9 @@ impl LocalLog {
     async fn divergence_at(&self, point: u64) -> Result<Option<Divergence>, StoreError> {
         let mut divergence = Divergence { last: 0, at: 0, records: 0, first: None };
         let before = point.min(self.own.max).saturating_sub(1);
-        let mut segment = self.own.min.max(before - before % self.segment_bytes);
+        let mut begin = self.own.min.max(before - before % self.segment_bytes);
         loop {
-            let begin = segment;
-            while segment < self.own.max {
-                let end = self.own.max.min(segment - segment % self.segment_bytes + self.segment_bytes);
-                self.walk(segment, end, |at, bytes| {
-                    if at + u64::from(bytes) <= point {
-                        divergence.last = at;
-                        divergence.at = at + u64::from(bytes);
-                    } else {
-                        divergence.records += 1;
-                        divergence.first.get_or_insert(at);
-                    }
-                })
-                .await?;
-                segment = end;
-            }
+            self.tally(&mut divergence, begin, |record| record.end <= point).await?;
             if divergence.at > 0 {
                 return Ok(Some(divergence));
             }
@@ -259,7 +257,7 @@ impl LocalLog {
                 return Ok(None);
             }
             // No record of this segment ends by `point`, so search the previous segment.
-            segment = self.own.min.max(begin - self.segment_bytes);
+            begin = self.own.min.max(begin - self.segment_bytes);
             (divergence.records, divergence.first) = (0, None);
         }
     }
