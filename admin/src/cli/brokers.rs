@@ -10,7 +10,7 @@ use crate::cluster::{Broker, Cluster, number};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use uringmq_proto::body::stats::{HaRuntimeInfo, KvTable};
+use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::codes::request;
 
 #[derive(Subcommand)]
@@ -29,15 +29,15 @@ pub(super) enum Command {
     /// Change a configuration key of the NameServers
     UpdateNamesrvConfig(Setting),
     /// Stop routing sends to a broker
-    WipeWritePerm(WritePermArgs),
+    WipeWritePerm(BrokerGroup),
     /// Route sends to a broker again
-    AddWritePerm(WritePermArgs),
+    AddWritePerm(BrokerGroup),
     /// Copy users, policies, consumer groups and chosen topics from one broker group to another
     CopyMetadata(CopyArgs),
     /// Stop new sends to a broker group, and show what is left on it
     Drain(DrainArgs),
     /// Stop reporting the missing brokers of a group that was retired
-    ForgetBroker(ForgetBrokerArgs),
+    ForgetBroker(BrokerGroup),
     /// Show each slave's replication lag
     HaStatus(HaStatusArgs),
 }
@@ -50,7 +50,7 @@ impl Command {
             }
             Self::ClusterList(args) => out.repeat(args.interval.get()?, || list(cluster, args)),
             Self::BrokerStatus(args) => {
-                out.finish(query_each(&args.replicas(cluster)?, |address| runtime_info(cluster, address))?)
+                out.finish(query_each(&args.replicas(cluster)?, |address| cluster.runtime_info(address))?)
             }
             Self::GetBrokerConfig(args) => {
                 out.finish(config(cluster, &args.targets.replicas(cluster)?, request::GET_BROKER_CONFIG, args.sources)?)
@@ -78,7 +78,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ForgetBrokerArgs {
+pub(super) struct BrokerGroup {
     /// The broker group's name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: String,
@@ -148,7 +148,7 @@ struct DailyTotals {
 fn daily_totals(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<DailyTotals>> {
     let is_wanted = args.filter(cluster)?;
     let totals = |broker: Broker| {
-        let info = runtime_info(cluster, &broker.address)?;
+        let info = cluster.runtime_info(&broker.address)?;
         let total = |key: &str| info.get(key).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
         Ok(DailyTotals {
             cluster: broker.cluster,
@@ -161,10 +161,6 @@ fn daily_totals(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<DailyTo
         })
     };
     cluster.brokers()?.into_iter().filter(|broker| is_wanted(&broker.cluster)).map(totals).collect()
-}
-
-fn runtime_info(cluster: &Cluster, address: &str) -> Result<BTreeMap<String, String>> {
-    Ok(cluster.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table)
 }
 
 #[derive(Args)]
@@ -184,7 +180,7 @@ fn config(
     with_sources: bool,
 ) -> Result<ByAddress<BTreeMap<String, String>>> {
     let fields = Vec::from_iter(with_sources.then(|| ("withSources", true.into())));
-    query_each(servers, |address| Ok(cluster.server_config(address, code, &fields)?))
+    query_each(servers, |address| cluster.server_config(address, code, &fields))
 }
 
 #[derive(Args)]
@@ -217,20 +213,12 @@ fn update_brokers(cluster: &Cluster, args: &UpdateBrokerConfigArgs) -> Result<Ve
 }
 
 fn set(cluster: &Cluster, setting: &Setting, servers: &[Broker], code: i32) -> Result<Vec<Changed>> {
-    change_each(servers, |address| Ok(cluster.set_config(address, code, &setting.key, &setting.value)?))
-}
-
-#[derive(Args)]
-#[group(skip)]
-pub(super) struct WritePermArgs {
-    /// The broker's name
-    #[arg(id = "brokerName", short = 'b', long)]
-    broker_name: String,
+    change_each(servers, |address| cluster.set_config(address, code, &setting.key, &setting.value))
 }
 
 fn write_perm(
     cluster: &Cluster,
-    args: &WritePermArgs,
+    args: &BrokerGroup,
     out: &Output<'_>,
     code: i32,
     count_field: &str,

@@ -49,7 +49,7 @@ impl Command {
             Self::GetControllerMembers(args) => out.finish(members(cluster, args)?),
             Self::AddController(args) => out.finish(change(cluster, &args.controller, Some(&args.new), None)?),
             Self::ReplaceController(args) => {
-                out.finish(change(cluster, &args.controller, Some(&args.new), Some(&args.id))?)
+                out.finish(change(cluster, &args.old.controller, Some(&args.new), Some(&args.old.id))?)
             }
             Self::RemoveController(args) => out.finish(change(cluster, &args.controller, None, Some(&args.id))?),
             Self::GetSyncStateSet(args) => out.repeat(args.interval.get()?, || sync_state(cluster, args)),
@@ -158,10 +158,7 @@ pub(super) struct AddControllerArgs {
 #[group(skip)]
 pub(super) struct ReplaceControllerArgs {
     #[command(flatten)]
-    controller: Controller,
-    /// The controller to remove, such as n0
-    #[arg(short = 'i', long)]
-    id: String,
+    old: RemoveControllerArgs,
     #[command(flatten)]
     new: NewController,
 }

@@ -421,12 +421,8 @@ fn consumers(cluster: &Cluster, args: &ConsumerConnectionArgs) -> Result<Consume
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct ConsumerStatusArgs {
-    /// The consumer group
-    #[arg(id = "consumerGroup", short = 'g', long)]
-    consumer_group: String,
-    /// One broker, as HOST:PORT
-    #[arg(id = "brokerAddr", short = 'b', long)]
-    broker_addr: Option<String>,
+    #[command(flatten)]
+    group: ConsumerConnectionArgs,
     /// Only this member
     #[arg(id = "clientId", short = 'i', long)]
     client_id: Option<String>,
@@ -443,14 +439,14 @@ struct ClientStatus {
 }
 
 fn status(cluster: &Cluster, args: &ConsumerStatusArgs) -> Result<Vec<ClientStatus>> {
-    let (address, group) = members(cluster, &args.consumer_group, args.broker_addr.as_deref())?;
+    let (address, group) = members(cluster, &args.group.consumer_group, args.group.broker_addr.as_deref())?;
     let clients = match &args.client_id {
         Some(id) => vec![id.clone()],
         None => group.connection_set.into_iter().map(|connection| connection.client_id).collect(),
     };
     let query = |client: String| {
         let ext = [
-            ("consumerGroup", args.consumer_group.as_str().into()),
+            ("consumerGroup", args.group.consumer_group.as_str().into()),
             ("clientId", client.as_str().into()),
             ("jstackEnable", args.jstack.into()),
         ];

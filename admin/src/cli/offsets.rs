@@ -4,7 +4,7 @@ use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use super::output::Output;
 use super::targets::server_at;
 use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
-use crate::cluster::{Broker, Cluster, Failure, number, unless};
+use crate::cluster::{Broker, Cluster, Failure, unless};
 use crate::time::{self, Zone};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -17,7 +17,7 @@ pub(super) enum Command {
     /// Move a group's offsets to a time, or one of them to an offset
     ResetOffsetByTime(ResetOffsetByTimeArgs),
     /// Move a group's offsets to the end of a topic
-    SkipAccumulatedMessage(SkipAccumulatedMessageArgs),
+    SkipAccumulatedMessage(ResetArgs),
     /// Copy one group's offsets on a topic to another
     CloneGroupOffset(CloneGroupOffsetArgs),
 }
@@ -42,20 +42,10 @@ struct NewOffset {
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct ResetOffsetByTimeArgs {
-    /// The consumer group
-    #[arg(short = 'g', long)]
-    group: String,
-    /// The topic
-    #[arg(short = 't', long)]
-    topic: String,
+    #[command(flatten)]
+    common: ResetArgs,
     #[arg(short = 's', long, value_parser = Parser::explaining(|text| parse_target(text, &Zone::Host)), help = time::FORMS)]
     timestamp: Parsed<i64>,
-    /// With false, a broker that resets through its clients moves offsets back only [default: true]
-    #[arg(short = 'f', long, value_parser = boolean())]
-    force: Option<Parsed<bool>>,
-    /// Only this cluster; for a light queue, its parent topic
-    #[arg(short = 'c', long)]
-    cluster: Option<String>,
     /// Only on this broker, as HOST:PORT
     #[arg(short = 'b', long)]
     broker: Option<String>,
@@ -65,9 +55,6 @@ pub(super) struct ResetOffsetByTimeArgs {
     /// To this offset, whatever -s says; needs -q
     #[arg(short = 'o', long, value_parser = within(0..=i64::MAX))]
     offset: Option<Parsed<i64>>,
-    /// Only show the offsets that this would set
-    #[arg(long)]
-    dry_run: bool,
 }
 
 fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs, out: &Output<'_>) -> Result<Vec<QueueReset>> {
@@ -76,26 +63,24 @@ fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs, out: &Output<'_>) -> R
         return Err(Error::Usage("-o needs -q, and -q needs -b"));
     }
     let header = ResetConsumerOffset {
-        group: &args.group,
-        topic: &args.topic,
         // With `-o` the time is not used, so scripts pass any number.
         timestamp_ms: args.timestamp.get().or_else(|error| offset.map(|_| 0).ok_or(error))?,
-        is_force: args.force.get_or(true)?,
         queue_id: queue.unwrap_or(ALL_QUEUES),
         offset: offset.unwrap_or(OFFSET_BY_TIME),
+        ..args.common.to_end()?
     };
-    let holders = cluster.holders(&args.topic, args.cluster.as_deref());
+    let holders = cluster.holders(&args.common.topic, args.common.cluster.as_deref());
     let holders = match &args.broker {
         None => holders?,
         Some(address) => match holders.into_iter().flatten().find(|(broker, _)| broker.address == *address) {
             Some(holder) => vec![holder],
-            None if args.dry_run => {
-                return Err(Error::TopicNotOnBroker { topic: args.topic.clone(), broker: address.clone() });
+            None if args.common.dry_run => {
+                return Err(Error::TopicNotOnBroker { topic: args.common.topic.clone(), broker: address.clone() });
             }
             None => vec![(server_at(address), 0)],
         },
     };
-    apply(&holders, &header, args.dry_run, out)
+    apply(&holders, &header, args.common.dry_run, out)
 }
 
 /// Runs a reset, and says how it was understood and how many messages it affects.
@@ -120,7 +105,7 @@ fn apply(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct SkipAccumulatedMessageArgs {
+pub(super) struct ResetArgs {
     /// The consumer group
     #[arg(short = 'g', long)]
     group: String,
@@ -138,16 +123,22 @@ pub(super) struct SkipAccumulatedMessageArgs {
     dry_run: bool,
 }
 
-fn skip(cluster: &Cluster, args: &SkipAccumulatedMessageArgs, out: &Output<'_>) -> Result<Vec<QueueReset>> {
-    let header = ResetConsumerOffset {
-        group: &args.group,
-        topic: &args.topic,
-        timestamp_ms: END_OF_QUEUE,
-        is_force: args.force.get_or(true)?,
-        queue_id: ALL_QUEUES,
-        offset: OFFSET_BY_TIME,
-    };
-    apply(&cluster.holders(&args.topic, args.cluster.as_deref())?, &header, args.dry_run, out)
+impl ResetArgs {
+    /// The request that moves all queues to their ends.
+    fn to_end(&self) -> Result<ResetConsumerOffset<'_>> {
+        Ok(ResetConsumerOffset {
+            group: &self.group,
+            topic: &self.topic,
+            timestamp_ms: END_OF_QUEUE,
+            is_force: self.force.get_or(true)?,
+            queue_id: ALL_QUEUES,
+            offset: OFFSET_BY_TIME,
+        })
+    }
+}
+
+fn skip(cluster: &Cluster, args: &ResetArgs, out: &Output<'_>) -> Result<Vec<QueueReset>> {
+    apply(&cluster.holders(&args.topic, args.cluster.as_deref())?, &args.to_end()?, args.dry_run, out)
 }
 
 #[derive(Args)]
@@ -173,16 +164,9 @@ fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Res
     for (broker, queues) in cluster.holders(topic, None)? {
         let positions = cluster.positions(&broker, &args.dest_group, topic);
         for queue in 0..queues {
-            let call = |code, group: &str, field| {
-                let ext = [("consumerGroup", group.into()), ("topic", topic.into()), ("queueId", queue.into()), field];
-                cluster.ok(&broker.address, code, &ext, b"")
-            };
-            let committed = |group: &str| {
-                let found = call(request::QUERY_CONSUMER_OFFSET, group, ("setZeroIfNotFound", false.into()));
-                unless(response::QUERY_NOT_FOUND, found)?.map(|found| number(&found, "offset")).transpose()
-            };
+            let committed = |group: &str| cluster.committed(&broker, group, (topic, queue));
             let Some(offset) = committed(&args.src_group)? else { continue };
-            call(request::UPDATE_CONSUMER_OFFSET, &args.dest_group, ("commitOffset", offset.into()))?;
+            cluster.commit(&broker, &args.dest_group, (topic, queue), offset)?;
             // A broker ignores commits while a reset is pending. Its own clone cancels that reset, but needs more rights.
             let stored = unless(response::NO_PERMISSION, committed(&args.dest_group))?.flatten();
             if let Some(kept) = stored.filter(|now| *now != offset) {

@@ -1,7 +1,7 @@
 //! Selects the servers that a subcommand addresses, and queries or changes each of them.
 use super::error::{Error, Result};
 pub(super) use crate::cluster::changes::Changed;
-use crate::cluster::{Broker, Cluster, changes};
+use crate::cluster::{Broker, Cluster, Outcome, changes};
 use clap::Args;
 use serde::{Serialize, Serializer};
 
@@ -82,14 +82,17 @@ impl<T: Serialize> Serialize for ByAddress<T> {
     }
 }
 
-pub(super) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Result<T>) -> Result<ByAddress<T>> {
+pub(super) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Outcome<T>) -> Result<ByAddress<T>> {
     let results = servers.iter().map(|server| Ok((server.address.clone(), query(&server.address)?)));
     results.collect::<Result<_>>().map(ByAddress)
 }
 
 /// As [`changes::each`], with the errors of subcommands.
-pub(super) fn change_each(servers: &[Broker], change: impl Fn(&str) -> Result<Option<String>>) -> Result<Vec<Changed>> {
-    Ok(changes::each(servers, |address| change(address).map_err(|error| error.to_string().into()))?)
+pub(super) fn change_each(
+    servers: &[Broker],
+    change: impl Fn(&str) -> Outcome<Option<String>>,
+) -> Result<Vec<Changed>> {
+    Ok(changes::each(servers, change)?)
 }
 
 #[cfg(test)]
@@ -98,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_failed_change_lists_the_servers_already_changed() {
-        let change = |address: &str| if address == "c" { Err(Error::UnknownUser("u".to_owned())) } else { Ok(None) };
+        let change = |address: &str| if address == "c" { Err("user u does not exist".into()) } else { Ok(None) };
         let error = change_each(&["a", "b", "c", "d"].map(server_at), change).err().unwrap();
         assert_eq!(error.to_string(), "user u does not exist; done on a; done on b");
     }

@@ -27,9 +27,9 @@ pub(super) enum Command {
     /// Show the offsets of a topic's queues
     TopicStatus(TopicStatusArgs),
     /// Show a topic's settings and attributes on each broker
-    GetTopicConfig(GetTopicConfigArgs),
+    GetTopicConfig(TopicArgs),
     /// List the clusters that have a topic
-    TopicClusterList(TopicClusterListArgs),
+    TopicClusterList(TopicArgs),
     /// Create or replace a topic; with --merge, change some of its settings
     UpdateTopic(UpdateTopicArgs),
     /// Change a topic's permission
@@ -99,7 +99,7 @@ fn list_with_groups(cluster: &Cluster) -> Result<Vec<TopicGroups>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct GetTopicConfigArgs {
+pub(super) struct TopicArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -195,15 +195,7 @@ fn status(cluster: &Cluster, args: &TopicStatusArgs) -> Result<Vec<QueueStatus>>
     Ok(rows)
 }
 
-#[derive(Args)]
-#[group(skip)]
-pub(super) struct TopicClusterListArgs {
-    /// The topic
-    #[arg(short = 't', long)]
-    topic: String,
-}
-
-fn clusters(cluster: &Cluster, args: &TopicClusterListArgs) -> Result<BTreeSet<String>> {
+fn clusters(cluster: &Cluster, args: &TopicArgs) -> Result<BTreeSet<String>> {
     Ok(brokers_with(cluster, &args.topic, None)?.into_iter().map(|broker| broker.cluster).collect())
 }
 

@@ -12,7 +12,7 @@ use uringmq_proto::codes::request;
 #[command(rename_all = "camelCase")]
 pub(super) enum Command {
     /// Create a user
-    CreateUser(CreateUserArgs),
+    CreateUser(PutUserArgs),
     /// Change a user
     UpdateUser(UpdateUserArgs),
     /// Delete a user
@@ -28,7 +28,7 @@ pub(super) enum Command {
     /// Delete a user's policy, or its entry for a resource
     DeleteAcl(DeleteAclArgs),
     /// Show a user's policy
-    GetAcl(GetAclArgs),
+    GetAcl(PolicyArgs),
     /// List the policies
     ListAcl(ListAclArgs),
 }
@@ -36,7 +36,7 @@ pub(super) enum Command {
 impl Command {
     pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
-            Self::CreateUser(args) => out.finish(create_user(cluster, args)?),
+            Self::CreateUser(args) => out.finish(args.put(cluster, request::AUTH_CREATE_USER, true, None)?),
             Self::UpdateUser(args) => out.finish(update_user(cluster, args)?),
             Self::DeleteUser(args) => out.finish(delete_user(cluster, args)?),
             Self::GetUser(args) => out.finish([get_user(cluster, args)?]),
@@ -61,13 +61,10 @@ fn first_master(cluster: &Cluster, targets: &Targets) -> Result<String> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct CreateUserArgs {
+pub(super) struct PutUserArgs {
     #[command(flatten)]
-    targets: Targets,
-    /// The user
-    #[arg(short = 'u', long)]
-    username: String,
-    /// The user's password; without it and --password-file, it is asked for
+    user: UserArgs,
+    /// The user's password; without it and --password-file, createUser asks for it
     #[arg(short = 'p', long)]
     password: Option<String>,
     /// A file whose first line is the user's password
@@ -78,62 +75,41 @@ pub(super) struct CreateUserArgs {
     user_type: Option<String>,
 }
 
-fn password(given: &Option<String>, file: &Option<String>, asks: bool) -> Result<Option<String>> {
-    match (given, file) {
-        (None, Some(path)) => passwords::from_file("password-file", path).map(Some),
-        (None, None) if asks => passwords::ask_new("password-file").map(Some),
-        _ => Ok(given.clone()),
+impl PutUserArgs {
+    fn password(&self, asks: bool) -> Result<Option<String>> {
+        match (&self.password, &self.password_file) {
+            (None, Some(path)) => passwords::from_file("password-file", path).map(Some),
+            (None, None) if asks => passwords::ask_new("password-file").map(Some),
+            _ => Ok(self.password.clone()),
+        }
     }
-}
 
-fn create_user(cluster: &Cluster, args: &CreateUserArgs) -> Result<Vec<Changed>> {
-    let password = password(&args.password, &args.password_file, true)?;
-    let user = UserBody {
-        username: &args.username,
-        password: password.as_deref(),
-        user_type: args.user_type.as_deref(),
-        user_status: None,
-    };
-    change(cluster, &args.targets, &Change::put_user(request::AUTH_CREATE_USER, &user)?)
+    fn put(&self, cluster: &Cluster, code: i32, asks: bool, user_status: Option<&str>) -> Result<Vec<Changed>> {
+        let password = self.password(asks)?;
+        let user_type = self.user_type.as_deref();
+        if password.is_none() && user_type.is_none() && user_status.is_none() {
+            return Err(Error::Usage("give at least one of -p, -t and -s"));
+        }
+        let user = UserBody { username: &self.user.username, password: password.as_deref(), user_type, user_status };
+        change(cluster, &self.user.targets, &Change::put_user(code, &user)?)
+    }
 }
 
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct UpdateUserArgs {
     #[command(flatten)]
-    targets: Targets,
-    /// The user
-    #[arg(short = 'u', long)]
-    username: String,
-    /// The user's password
-    #[arg(short = 'p', long)]
-    password: Option<String>,
-    /// A file whose first line is the user's password
-    #[arg(long, conflicts_with = "password")]
-    password_file: Option<String>,
+    common: PutUserArgs,
     /// Ask for a new password
     #[arg(long, conflicts_with_all = ["password", "password_file"])]
     ask_password: bool,
-    /// Normal or Super
-    #[arg(id = "userType", short = 't', long)]
-    user_type: Option<String>,
     /// enable or disable
     #[arg(id = "userStatus", short = 's', long)]
     user_status: Option<String>,
 }
 
 fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>> {
-    let password = password(&args.password, &args.password_file, args.ask_password)?;
-    if password.is_none() && args.user_type.is_none() && args.user_status.is_none() {
-        return Err(Error::Usage("give at least one of -p, -t and -s"));
-    }
-    let user = UserBody {
-        username: &args.username,
-        password: password.as_deref(),
-        user_type: args.user_type.as_deref(),
-        user_status: args.user_status.as_deref(),
-    };
-    change(cluster, &args.targets, &Change::put_user(request::AUTH_UPDATE_USER, &user)?)
+    args.common.put(cluster, request::AUTH_UPDATE_USER, args.ask_password, args.user_status.as_deref())
 }
 
 #[derive(Args)]
@@ -152,13 +128,9 @@ fn delete_user(cluster: &Cluster, args: &UserArgs) -> Result<Vec<Changed>> {
 }
 
 fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {
-    cluster
-        .query_users(
-            &first_master(cluster, &args.targets)?,
-            request::AUTH_GET_USER,
-            &[("username", Some(&args.username))],
-        )?
-        .ok_or_else(|| Error::UnknownUser(args.username.clone()))
+    let master = first_master(cluster, &args.targets)?;
+    let user = cluster.query_users(&master, request::AUTH_GET_USER, &[("username", Some(&args.username))])?;
+    user.ok_or_else(|| Error::UnknownUser(args.username.clone()))
 }
 
 #[derive(Args)]
@@ -179,10 +151,7 @@ fn list_users(cluster: &Cluster, args: &ListUserArgs) -> Result<Vec<User>> {
 #[group(skip)]
 pub(super) struct PutAclArgs {
     #[command(flatten)]
-    targets: Targets,
-    /// The subject, as User:NAME
-    #[arg(short = 's', long)]
-    subject: String,
+    policy: PolicyArgs,
     /// The resources, as Topic:NAME,Group:PREFIX*
     #[arg(short = 'r', long)]
     resources: String,
@@ -199,36 +168,34 @@ pub(super) struct PutAclArgs {
 
 fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Changed>> {
     let entries = Entries {
-        subject: &args.subject,
+        subject: &args.policy.subject,
         policy_type: None,
         resources: &args.resources,
         actions: &args.actions,
         source_ips: args.source_ip.as_deref(),
         decision: &args.decision,
     };
-    change(cluster, &args.targets, &Change::put_entries(code, &entries)?)
+    change(cluster, &args.policy.targets, &Change::put_entries(code, &entries)?)
 }
 
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct DeleteAclArgs {
     #[command(flatten)]
-    targets: Targets,
-    /// The subject, as User:NAME
-    #[arg(short = 's', long)]
-    subject: String,
+    policy: PolicyArgs,
     /// Only these resources, separated by commas
     #[arg(short = 'r', long)]
     resources: Option<String>,
 }
 
 fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
-    change(cluster, &args.targets, &Change::delete_entries(&args.subject, None, args.resources.as_deref())?)
+    let PolicyArgs { targets, subject } = &args.policy;
+    change(cluster, targets, &Change::delete_entries(subject, None, args.resources.as_deref())?)
 }
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct GetAclArgs {
+pub(super) struct PolicyArgs {
     #[command(flatten)]
     targets: Targets,
     /// The subject, as User:NAME
@@ -236,12 +203,9 @@ pub(super) struct GetAclArgs {
     subject: String,
 }
 
-fn get_acl(cluster: &Cluster, args: &GetAclArgs) -> Result<Vec<EntryRow>> {
-    let acl = cluster.query_users(
-        &first_master(cluster, &args.targets)?,
-        request::AUTH_GET_ACL,
-        &[("subject", Some(&args.subject))],
-    )?;
+fn get_acl(cluster: &Cluster, args: &PolicyArgs) -> Result<Vec<EntryRow>> {
+    let master = first_master(cluster, &args.targets)?;
+    let acl = cluster.query_users(&master, request::AUTH_GET_ACL, &[("subject", Some(&args.subject))])?;
     Ok(acl.map(entry_rows).unwrap_or_default())
 }
 
@@ -259,9 +223,6 @@ pub(super) struct ListAclArgs {
 }
 
 fn list_acls(cluster: &Cluster, args: &ListAclArgs) -> Result<Vec<EntryRow>> {
-    Ok(cluster.list_entries(
-        &first_master(cluster, &args.targets)?,
-        args.subject.as_deref(),
-        args.resource.as_deref(),
-    )?)
+    let master = first_master(cluster, &args.targets)?;
+    Ok(cluster.list_entries(&master, args.subject.as_deref(), args.resource.as_deref())?)
 }

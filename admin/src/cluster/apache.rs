@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use uringmq_monitor::report::{
     Disk, Group, Member, Node, Queue, Report, Scope, Subscription, Topic, Traffic, is_system_topic,
 };
-use uringmq_proto::body::stats::{BrokerConsumeStats, BrokerStatsData, ConsumeStats, ConsumerConnection, KvTable};
+use uringmq_proto::body::stats::{BrokerConsumeStats, BrokerStatsData, ConsumeStats, ConsumerConnection};
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names;
@@ -57,7 +57,7 @@ pub(super) fn report(cluster: &Cluster, broker: &Broker, scope: &Scope) -> Outco
 }
 
 fn node(cluster: &Cluster, broker: &Broker) -> Outcome<Node> {
-    let info = cluster.get::<KvTable>(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?.table;
+    let info = cluster.runtime_info(&broker.address)?;
     let text = |key: &str| info.get(key).map_or("", String::as_str);
     let number = |key: &str| text(key).split(' ').next().and_then(|first| first.parse::<f64>().ok()).unwrap_or(0.0);
     let traffic = |total, rate| Traffic { messages: number(total) as u64, rate: number(rate), ..Traffic::default() };

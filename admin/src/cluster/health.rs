@@ -10,7 +10,7 @@ pub(crate) use check::State;
 use super::agreement::{self, Configured};
 use super::holdings::compare::summary;
 use super::settings::Config;
-use super::{Broker, Cluster, Failure, Outcome, findings, parse, unless};
+use super::{Broker, Cluster, Failure, Outcome, findings, unless};
 use crate::time::{now_ms, show_span};
 use check::Area;
 use servers::LIST_ALL;
@@ -20,7 +20,6 @@ use uringmq_monitor::findings::{Level, parse as parse_finding};
 use uringmq_monitor::report::{Node, Scope};
 use uringmq_proto::body::on_call::MissingBroker;
 use uringmq_proto::body::route::ClusterInfo;
-use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::{request, response};
 
@@ -227,12 +226,9 @@ fn of_replicas(subject: &str, node: &Node, wanted: i32) -> Option<Check> {
 }
 
 fn of_runtime_info(cluster: &Cluster, node: &Node, broker: &Broker, subject: &str) -> Vec<Check> {
-    let answer = cluster.ok(&broker.address, request::GET_BROKER_RUNTIME_INFO, &[], b"");
-    let table = match answer.and_then(|answer| parse::<KvTable>(&answer)) {
-        Ok(info) => info.table,
-        Err(failure) => {
-            return vec![Check::unchecked(subject, "its findings", &failure.text)];
-        }
+    let table = match cluster.runtime_info(&broker.address) {
+        Ok(table) => table,
+        Err(failure) => return vec![Check::unchecked(subject, "its findings", &failure.text)],
     };
     let check = |(key, value): (String, String)| match key.strip_prefix("commitLogDiskRatio_") {
         Some(dir) if value.starts_with('-') => {

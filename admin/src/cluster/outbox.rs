@@ -24,6 +24,8 @@ use uringmq_proto::sharding;
 pub(super) const WINDOW_BYTES: usize = 2 << 20;
 const BATCH_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Enough for what `push_copy` adds to a body and its properties.
+const ITEM_HEAD_BYTES_MAX: usize = 40;
 const IN_FLIGHT_MAX: usize = 64;
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// These remarks say that a broker is too busy, and has not stored the message.
@@ -101,7 +103,7 @@ impl<T> Lane<'_, T> {
             let code = request::SEND_MESSAGE_V2;
             return Batch { count: 1, code, header: self.sender.header(code, *flags, properties), body: body.into() };
         }
-        let mut items = Vec::with_capacity(BATCH_BYTES_MAX);
+        let mut items = Vec::with_capacity(bytes.min(BATCH_BYTES_MAX) + count * ITEM_HEAD_BYTES_MAX);
         for Unsent { flags: (flag, sys_flag, born_ms), properties, body, .. } in self.unsent.range(..count) {
             push_copy(&mut items, *born_ms, *sys_flag, &BatchItem { flag: *flag, body, properties });
         }

@@ -63,22 +63,10 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         let ask = |code, time_ms| self.cluster.queue_offset(broker, (self.topic, queue), code, time_ms);
-        let header = QueryConsumerOffset {
-            consumer_group: self.group,
-            topic: self.topic,
-            queue_id: queue,
-            set_zero_if_not_found: Some(false),
-        };
-        let committed = if self.resumes {
-            unless(
-                response::QUERY_NOT_FOUND,
-                self.cluster.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b""),
-            )?
-        } else {
-            None
-        };
+        let committed =
+            if self.resumes { self.cluster.committed(broker, self.group, (self.topic, queue))? } else { None };
         let next = match (committed, start) {
-            (Some(answer), _) => number(&answer, "offset")?,
+            (Some(offset), _) => offset,
             (None, Start::First) => ask(request::GET_MIN_OFFSET, 0)?,
             (None, Start::End) => ask(request::GET_MAX_OFFSET, 0)?,
             (None, Start::Time(time_ms)) => ask(request::SEARCH_OFFSET_BY_TIMESTAMP, time_ms)?,
@@ -125,8 +113,9 @@ impl<'a> Reader<'a> {
     /// once the group's rate limit allows.
     fn pull(&mut self, index: usize) -> Outcome<bool> {
         let cursor = &mut self.cursors[index];
+        let queue = (self.topic, cursor.queue);
         let pulled =
-            self.cluster.pull(&cursor.broker, (self.topic, cursor.queue), cursor.next, (self.group, self.tags))?;
+            self.cluster.pull(&cursor.broker, queue, (cursor.next, PULLED_MAX), (self.group, self.tags), false)?;
         cursor.pulled.extend(pulled.messages);
         cursor.is_drained = pulled.is_at_end;
         Ok(std::mem::replace(&mut cursor.next, pulled.next) != pulled.next || pulled.is_held_back)
@@ -137,13 +126,7 @@ impl<'a> Reader<'a> {
         for cursor in &mut self.cursors {
             let offset = cursor.pulled.front().map_or(cursor.next, |unread| unread.offset);
             if offset != cursor.committed {
-                let header = UpdateConsumerOffset {
-                    consumer_group: self.group,
-                    topic: self.topic,
-                    queue_id: cursor.queue,
-                    commit_offset: offset,
-                };
-                self.cluster.ok(&cursor.broker.address, request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"")?;
+                self.cluster.commit(&cursor.broker, self.group, (self.topic, cursor.queue), offset)?;
                 cursor.committed = offset;
             }
         }
@@ -160,23 +143,25 @@ pub(super) struct Pulled {
 }
 
 impl Cluster {
-    /// Pulls one batch from `offset` on, without waiting and without a commit.
-    pub(super) fn pull(
-        &self,
-        broker: &Broker,
-        queue: (&str, i32),
-        offset: i64,
-        subscription: (&str, &str),
-    ) -> Outcome<Pulled> {
-        self.pull_with(broker, queue, (offset, PULLED_MAX), subscription, false)
+    /// Returns `None` if the group has no offset in the queue.
+    pub(crate) fn committed(&self, at: &Broker, group: &str, (topic, queue_id): (&str, i32)) -> Outcome<Option<i64>> {
+        let header = QueryConsumerOffset { consumer_group: group, topic, queue_id, set_zero_if_not_found: Some(false) };
+        let found = self.ok(&at.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b"");
+        unless(response::QUERY_NOT_FOUND, found)?.map(|found| number(&found, "offset")).transpose()
+    }
+
+    pub(crate) fn commit(&self, at: &Broker, group: &str, (topic, queue_id): (&str, i32), offset: i64) -> Outcome<()> {
+        let header = UpdateConsumerOffset { consumer_group: group, topic, queue_id, commit_offset: offset };
+        self.ok(&at.address, request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"").map(drop)
     }
 
     /// Pulls up to `most` messages for a scan, even from a queue beyond `readQueueNums`.
     pub(super) fn pull_any(&self, broker: &Broker, queue: (&str, i32), offset: i64, most: i32) -> Outcome<Pulled> {
-        self.pull_with(broker, queue, (offset, most), (TOOLS_CONSUMER, "*"), true)
+        self.pull(broker, queue, (offset, most), (TOOLS_CONSUMER, "*"), true)
     }
 
-    fn pull_with(
+    /// Pulls one batch from `offset` on, without waiting and without a commit.
+    fn pull(
         &self,
         broker: &Broker,
         (topic, queue): (&str, i32),

@@ -1,7 +1,9 @@
 //! Fetches reports from brokers. An unreachable broker causes a warning, and the other reports are still returned.
 use super::{Broker, Cluster, Failure, Outcome, apache, unless};
+use std::collections::BTreeMap;
 use uringmq_monitor::conflicts::{self, Conflict};
 use uringmq_monitor::report::{ACCEPTS_RESTRICTED, RESTRICTED, Report, Scope};
+use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::GetBrokerReport;
@@ -60,6 +62,10 @@ impl Cluster {
             conflicts: answer.get(conflicts::FIELD).map(serde_json::from_str).transpose().map_err(unreadable)?,
             is_restricted: answer.get(RESTRICTED) == Some("true"),
         })
+    }
+
+    pub(crate) fn runtime_info(&self, address: &str) -> Outcome<BTreeMap<String, String>> {
+        Ok(self.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table)
     }
 
     pub(crate) fn tier_status(&self, address: &str) -> Outcome<TierStatus> {

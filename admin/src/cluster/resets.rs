@@ -1,7 +1,7 @@
 //! Moves a group's offsets, and reports them before and after.
 use super::losses::{between, show_count};
 use super::settings::{Config, is_on};
-use super::{Broker, Cluster, Outcome, findings, number};
+use super::{Broker, Cluster, Outcome, findings};
 use crate::time::{self, TimeError, Zone, now_ms};
 use serde::Serialize;
 use std::collections::HashMap;
@@ -12,7 +12,6 @@ use uringmq_monitor::report::Scope;
 use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
-use uringmq_proto::headers::offset::QueryConsumerOffset;
 use uringmq_proto::names;
 
 // Sentinel values for the timestamp, queue id and offset of an offset reset request.
@@ -104,7 +103,7 @@ impl Cluster {
         let mut effect = Effect::NONE;
         for (broker, queues) in holders {
             let ids = if header.queue_id < 0 { 0..*queues } else { header.queue_id..header.queue_id.saturating_add(1) };
-            let committed = |queue| Some((queue, self.committed(broker, header, queue)?));
+            let committed = |queue| Some((queue, self.committed(broker, header.group, (header.topic, queue)).ok()??));
             let before: HashMap<i32, i64> = ids.clone().filter_map(committed).collect();
             let mut positions = self.positions(broker, header.group, header.topic);
             let retries = self.counted(self.retries_before_target(broker, header));
@@ -211,16 +210,6 @@ impl Cluster {
             }
             std::thread::sleep(TAKE_POLL);
         }
-    }
-
-    fn committed(&self, broker: &Broker, of: &ResetConsumerOffset<'_>, queue_id: i32) -> Option<i64> {
-        let header = QueryConsumerOffset {
-            consumer_group: of.group,
-            topic: of.topic,
-            queue_id,
-            set_zero_if_not_found: Some(false),
-        };
-        number(&self.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b"").ok()?, "offset").ok()
     }
 
     fn target(&self, broker: &Broker, header: &ResetConsumerOffset<'_>, queue: i32) -> Outcome<i64> {

@@ -1,5 +1,5 @@
 //! A progress bar, shown on standard error when that is a terminal.
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 /// The minimum progress between two updates of the bar.
 const STEP_BYTES: u64 = 1 << 20;
@@ -13,7 +13,7 @@ pub(crate) struct Bar {
 impl Bar {
     /// Creates a bar labelled `what` for a scan from log offset `from` to `to`.
     pub(crate) fn new(what: &'static str, from: u64, to: u64) -> Bar {
-        let bar = ProgressBar::with_draw_target(Some(to.saturating_sub(from)), ProgressDrawTarget::stderr());
+        let bar = ProgressBar::new(to.saturating_sub(from)).with_finish(ProgressFinish::AndClear);
         let style = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}";
         bar.set_style(ProgressStyle::with_template(style).expect("the template is a valid constant"));
         bar.set_message(what);
@@ -25,11 +25,5 @@ impl Bar {
             self.shown = at;
             self.bar.set_position(at.saturating_sub(self.from));
         }
-    }
-}
-
-impl Drop for Bar {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
     }
 }

@@ -4,7 +4,6 @@ use crate::cluster::settings::is_on;
 use crate::cluster::{Cluster, Outcome};
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::route::TopicRouteData;
-use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::codes::request;
 use uringmq_proto::names::{SELF_TEST_TOPIC, perm};
 
@@ -41,8 +40,7 @@ impl Holdings {
         if in_sync < needed {
             return Ok(Some(format!("has {in_sync} of {needed} replicas in sync")));
         }
-        let info: KvTable = cluster.get(&self.broker.address, request::GET_BROKER_RUNTIME_INFO, &[])?;
-        if info.table.get("diskRefusesWrites").is_some_and(|value| value == "true") {
+        if cluster.runtime_info(&self.broker.address)?.get("diskRefusesWrites").is_some_and(|value| value == "true") {
             return Ok(Some("has a full disk".to_owned()));
         }
         Ok(node.unready.map(|why| format!("is not ready: {why}")))
