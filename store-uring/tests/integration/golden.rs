@@ -24,19 +24,12 @@ fn config() -> StoreConfig {
         commit_log_dir: Path::new(ROOT).join("commitlog"),
         segment_bytes: SEGMENT_BYTES,
         queue_file_bytes: QUEUE_FILE_BYTES,
-        batch_file_bytes: 460,
-        extension_file_bytes: 40_000,
-        extensions: uringmq_store::Extensions::None,
-        topic_forms: Default::default(),
-        light_queues: false,
-        index_enabled: true,
         index_slots: INDEX_SLOTS,
         index_items: INDEX_ITEMS,
         delay_levels_ms: vec![1000, 10_000, 30 * 60_000],
         record_bytes_max: 16384,
         batch_bytes_max: 16384,
-        warm_ahead_bytes: 0,
-        read_cache_bytes: 1 << 20,
+        ..crate::common::config()
     }
 }
 

@@ -22,11 +22,6 @@ pub fn config(root: impl Into<PathBuf>) -> StoreConfig {
         root,
         segment_bytes: SEGMENT_BYTES,
         queue_file_bytes: 6_000_000,
-        batch_file_bytes: 460,
-        extension_file_bytes: 40_000,
-        extensions: uringmq_store::Extensions::None,
-        topic_forms: Default::default(),
-        light_queues: false,
         index_enabled: false,
         index_slots: 0,
         index_items: 0,
@@ -35,6 +30,7 @@ pub fn config(root: impl Into<PathBuf>) -> StoreConfig {
         batch_bytes_max: 16 * 1024,
         warm_ahead_bytes: 40 * 1024,
         read_cache_bytes: 256 * 1024,
+        ..crate::common::config()
     }
 }
 
