@@ -15,7 +15,6 @@ mod writer;
 use crate::party::Party;
 use crate::{ConnId, Limits, Service};
 use backlog::{Backlog, SOCKET_BYTES};
-use futures_lite::future::or;
 use futures_lite::{AsyncRead, AsyncWrite};
 use pressure::{ConnectionUsage, ROUND};
 use reader::{End, Reader};
@@ -35,7 +34,7 @@ use uringmq_base::wake::{Event, WaitQueue};
 use uringmq_net::client::Request;
 use uringmq_proto::command::{self, Head, OwnedCommand, Response, Value};
 use uringmq_runtime::net::Stream;
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::spawn_local;
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Session;
@@ -252,11 +251,10 @@ impl Conn {
         }
         let started = self.calls.start();
         self.write(|out| Request { code, ext, body, signer: self.credentials() }.write(out, started.opaque));
-        or(async { started.answer().await.ok_or(CallError::Closed(self.peer())) }, async {
-            Timer::new(timeout).await;
-            Err(CallError::Timeout { peer: self.peer(), ms: timeout.as_millis() as u64 })
-        })
-        .await
+        match uringmq_runtime::timeout(timeout, started.answer()).await {
+            Some(answer) => answer.ok_or(CallError::Closed(self.peer())),
+            None => Err(CallError::Timeout { peer: self.peer(), ms: timeout.as_millis() as u64 }),
+        }
     }
 
     /// Counts `bytes` of a request in flight; reading pauses above `held_bytes_high`. Each `hold` is matched by a

@@ -18,7 +18,6 @@ use crate::delivery::pop::REVIVE_GROUP;
 use crate::delivery::pop::progress::REVIVE_NEXT_GROUP;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
-use futures_lite::future;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -123,11 +122,7 @@ async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, 
             shard.get::<Control>().peers.connect(&shard.config().broker_name, &at.broker, REPLY_WAIT).await?,
         ))
     };
-    let late = async {
-        shard.sleep(REPLY_WAIT).await;
-        Err(SlaveOffsetsError::Silent)
-    };
-    let (log, slave, conn) = future::or(reached, late).await?;
+    let (log, slave, conn) = shard.timeout(REPLY_WAIT, reached).await.unwrap_or(Err(SlaveOffsetsError::Silent))?;
     let code = request::GET_ALL_CONSUMER_OFFSET;
     let ext = [(FIELD, true.into()), (COMPRESSED, true.into())];
     let answer = calls::call(&conn, code, &ext).await?;

@@ -12,7 +12,7 @@ pub(crate) mod consume_rate;
 pub mod dispatch;
 pub mod events;
 mod held;
-mod history;
+pub(crate) mod history;
 pub(crate) mod memory;
 pub mod mesh;
 pub mod offsets;
@@ -265,6 +265,15 @@ impl Shard {
     /// Sleeps for `time`, or until shutdown begins.
     pub async fn sleep(&self, time: Duration) {
         timeout(time, self.stopping.closed()).await;
+    }
+
+    /// Awaits `work`. Drops it and returns `None` if `limit` elapses or shutdown begins first.
+    pub(crate) async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        let elapsed = async {
+            self.sleep(limit).await;
+            None
+        };
+        futures_lite::future::or(async { Some(work.await) }, elapsed).await
     }
 
     /// Runs `job` on shard `to` and returns its result, or `None` during shutdown. It allocates, so use it only on slow

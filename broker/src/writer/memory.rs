@@ -6,7 +6,6 @@ use super::{PendingBatch, Writer, await_checkpoint, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
-use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -14,7 +13,7 @@ use std::time::{Duration, Instant};
 use tracing::{error, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Written;
 
@@ -98,7 +97,7 @@ impl WriteBehind {
                 self.wake.wait().await;
             }
         };
-        future::or(enough, sleep(LINGER.saturating_sub(since.elapsed()))).await;
+        timeout(LINGER.saturating_sub(since.elapsed()), enough).await;
     }
 
     async fn write(&self, shard: &Shard) -> Result<(), StoreError> {

@@ -27,7 +27,6 @@ use crate::shard::components::{Component, Slot};
 use crate::{Keeper, Log};
 use copy::Copier;
 use dedup::Dedup;
-use futures_lite::future;
 use held::{Acks, HeldAcks};
 use pipeline::Pipeline;
 use smallvec::SmallVec;
@@ -45,7 +44,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
-use uringmq_runtime::sleep;
+use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
 use uringmq_store::io::glommio::{OpKind, OpLog};
 
@@ -494,7 +493,7 @@ async fn await_checkpoint(shard: &Shard, writer: &Writer) {
             writer.checkpoint_tried.wait().await;
         }
     };
-    future::or(covered, sleep(CHECKPOINT_WAIT)).await;
+    timeout(CHECKPOINT_WAIT, covered).await;
 }
 
 /// Announces a batch to all shards. A shard that misses the announcement reads the batch from the log.

@@ -2,7 +2,6 @@
 use super::{Writer, sync};
 use crate::config::FlushDiskType;
 use crate::shard::Shard;
-use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -44,9 +43,5 @@ async fn wait(shard: Rc<Shard>, end: u64) -> Result<(), Unreplicated> {
             shard.get::<Writer>().releases.changed().await;
         }
     };
-    let timeout = async {
-        shard.sleep(Duration::from_millis(config.slave_timeout_ms)).await;
-        Err(Unreplicated::Timeout)
-    };
-    future::or(confirmed, timeout).await
+    shard.timeout(Duration::from_millis(config.slave_timeout_ms), confirmed).await.ok_or(Unreplicated::Timeout)?
 }

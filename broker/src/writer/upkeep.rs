@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::sleep;
+use uringmq_runtime::{sleep, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::io::Space;
 use uringmq_store::retention::{self, Policy, Situation};
@@ -80,20 +80,18 @@ pub async fn keep_segments(shard: Rc<Shard>) {
                     writer(&shard).no_space.set(true);
                     writer(&shard).space_short.set();
                 }
-                if !std::mem::replace(&mut failing, true) {
+                if !failing {
+                    failing = true;
                     warn!(error = %e, "failed to prepare the next commit log segment; retrying every second");
                 }
             }
         }
         let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
         let pause = if failing || keeper.is_idle() { Duration::from_millis(RETRY_MS) } else { IDLE_AFTER };
-        future::or(writer(&shard).tail_moved.wait(), async {
-            sleep(pause).await;
-            if keeper.written() == before {
-                keeper.mark_idle();
-            }
-        })
-        .await;
+        let has_moved = timeout(pause, writer(&shard).tail_moved.wait()).await.is_some();
+        if !has_moved && keeper.written() == before {
+            keeper.mark_idle();
+        }
     }
 }
 
@@ -127,10 +125,7 @@ pub async fn retain(shard: Rc<Shard>) {
     let (mut disks, mut warned) = (Disks::default(), false);
     loop {
         let pause = Duration::from_millis(shard.config().clean_interval_ms.max(100));
-        future::or(writer(&shard).space_short.wait(), async {
-            sleep(pause).await;
-        })
-        .await;
+        timeout(pause, writer(&shard).space_short.wait()).await;
         loop {
             if shard.gate.is_closed() {
                 return;

@@ -8,7 +8,7 @@ use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
-use uringmq_runtime::Timer;
+use uringmq_runtime::{Timer, timeout};
 
 /// How long a closing connection may take to flush its output.
 const FLUSH_MAX: Duration = Duration::from_secs(5);
@@ -40,10 +40,7 @@ pub(crate) async fn run(conn: Rc<Conn>) {
         }
     }
     if conn.shut(Shutdown::Write) {
-        or(conn.read_ended(), async {
-            Timer::new(LINGER_MAX).await;
-        })
-        .await;
+        timeout(LINGER_MAX, conn.read_ended()).await;
     }
     conn.abort();
 }

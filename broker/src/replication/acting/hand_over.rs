@@ -191,9 +191,5 @@ async fn fetch_report(shard: &Shard, addr: &str) -> Result<Report, ReportError> 
         let answer = calls::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
         Report::parse(&answer?.body)
     };
-    let late = async {
-        shard.sleep(REPORT_TIMEOUT).await;
-        Err(ReportError::Timeout)
-    };
-    future::or(asked, late).await
+    shard.timeout(REPORT_TIMEOUT, asked).await.ok_or(ReportError::Timeout)?
 }

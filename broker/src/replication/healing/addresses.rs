@@ -5,7 +5,6 @@ use crate::config::{HostPort, check_host};
 use crate::control::Control;
 use crate::replication::calls;
 use crate::shard::Shard;
-use futures_lite::future;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -50,12 +49,9 @@ impl Addresses {
         let mut all = BTreeSet::from_iter(self.announced());
         all.extend(calls::followed_master(shard).map(|master| master.broker));
         let config = shard.config();
-        let timeout = async {
-            shard.sleep(if all.is_empty() { calls::TIMEOUT } else { NAMESRV_WAIT }).await;
-            None
-        };
-        let listed = future::or(shard.get::<Control>().registration.replicas_of(&config.broker_name), timeout).await;
-        if let Some(listed) = listed {
+        let limit = if all.is_empty() { calls::TIMEOUT } else { NAMESRV_WAIT };
+        let lookup = shard.get::<Control>().registration.replicas_of(&config.broker_name);
+        if let Some(listed) = shard.timeout(limit, lookup).await.flatten() {
             self.listed.replace(listed.into_values().collect());
         }
         all.extend(self.listed.borrow().iter().cloned());

@@ -10,7 +10,6 @@ use crate::replication::{outdated, users};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::sync_log;
-use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -220,7 +219,7 @@ pub(crate) async fn make_durable(shard: &Rc<Shard>) {
 /// Waits briefly for the last changes to be replicated. Call it before a stopping master disconnects its slaves.
 pub(crate) async fn hand_over(shard: &Rc<Shard>) {
     if shard.marks.slaves.load(Ordering::Relaxed) > 0 {
-        future::or(async { drop(confirm::confirm(shard).await) }, shard.sleep(HAND_OVER_MAX)).await;
+        shard.timeout(HAND_OVER_MAX, confirm::confirm(shard)).await;
     }
 }
 

@@ -12,13 +12,12 @@ use crate::delivery::append;
 use crate::delivery::delivered::Delivered;
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
-use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
 use uringmq_proto::names;
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
 
@@ -83,7 +82,7 @@ async fn run(shard: Rc<Shard>) {
         }
         queue.is_failing.set(written.is_err());
         queue.served.raise(ticket);
-        future::or(queue.wakeup.wait(), sleep(TICK)).await;
+        timeout(TICK, queue.wakeup.wait()).await;
     }
 }
 
