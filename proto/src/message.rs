@@ -207,13 +207,6 @@ pub fn tags_code(tags: Option<&str>) -> i64 {
     }
 }
 
-const HEX: &[u8; 16] = b"0123456789ABCDEF";
-
-#[inline(always)]
-fn push_hex(out: &mut String, bytes: &[u8]) {
-    out.extend(bytes.iter().flat_map(|b| [b >> 4, b & 15]).map(|digit| char::from(HEX[usize::from(digit)])));
-}
-
 /// Returns the eight upper-case hex digits of a number, computed in parallel within one 64-bit word.
 fn hex_of(number: u32) -> [u8; 8] {
     const EACH: u64 = 0x0101_0101_0101_0101;
@@ -224,30 +217,33 @@ fn hex_of(number: u32) -> [u8; 8] {
     (digits + u64::from(b'0') * EACH + letters * u64::from(b'A' - b'9' - 1)).to_be_bytes()
 }
 
-/// Like [`write_offset_id`], but appends to a byte buffer such as an outgoing frame.
-pub fn push_offset_id(out: &mut Vec<u8>, store_host: SocketAddr, phy: u64) {
-    let mut push = |number: u32| out.extend_from_slice(&hex_of(number));
-    match store_host.ip().to_canonical() {
+fn push_digits(out: &mut String, digits: &[u8]) {
+    out.extend(digits.iter().copied().map(char::from));
+}
+
+/// Calls `push` with each 32-bit word of an address.
+fn ip_words(ip: IpAddr, mut push: impl FnMut(u32)) {
+    match ip.to_canonical() {
         IpAddr::V4(ip) => push(ip.to_bits()),
         IpAddr::V6(ip) => ip.octets().as_chunks().0.iter().for_each(|four| push(u32::from_be_bytes(*four))),
     }
+}
+
+fn offset_id_words(store_host: SocketAddr, phy: u64, mut push: impl FnMut(u32)) {
+    ip_words(store_host.ip(), &mut push);
     [store_host.port().into(), (phy >> 32) as u32, phy as u32].into_iter().for_each(push);
 }
 
-fn push_ip_hex(out: &mut String, ip: IpAddr) {
-    match ip.to_canonical() {
-        IpAddr::V4(ip) => push_hex(out, &ip.octets()),
-        IpAddr::V6(ip) => push_hex(out, &ip.octets()),
-    }
+/// Like [`write_offset_id`], but appends to a byte buffer such as an outgoing frame.
+pub fn push_offset_id(out: &mut Vec<u8>, store_host: SocketAddr, phy: u64) {
+    offset_id_words(store_host, phy, |word| out.extend_from_slice(&hex_of(word)));
 }
 
 /// Appends an offset message id to `out`: the store host, port and commit log offset in upper-case hex. It has 32
 /// characters for IPv4 and 56 for IPv6.
 pub fn write_offset_id(out: &mut String, store_host: SocketAddr, phy: u64) {
     out.reserve(56);
-    push_ip_hex(out, store_host.ip());
-    push_hex(out, &(store_host.port() as u32).to_be_bytes());
-    push_hex(out, &phy.to_be_bytes());
+    offset_id_words(store_host, phy, |word| push_digits(out, &hex_of(word)));
 }
 
 /// The host and commit-log offset of an offset message id; `None` for text of another shape or a port above 65535.
@@ -284,9 +280,9 @@ impl UniqKeys {
     /// `ip` is this host's address. `maker` is the generator id, which must be unique within the process.
     pub fn new(ip: IpAddr, pid: u32, maker: u32) -> Self {
         let mut prefix = String::with_capacity(44);
-        push_ip_hex(&mut prefix, ip);
-        push_hex(&mut prefix, &(pid as u16).to_be_bytes());
-        push_hex(&mut prefix, &maker.to_be_bytes());
+        ip_words(ip, |word| push_digits(&mut prefix, &hex_of(word)));
+        push_digits(&mut prefix, &hex_of(pid)[4..]);
+        push_digits(&mut prefix, &hex_of(maker));
         UniqKeys { prefix, month_start_ms: 0, month_end_ms: 0, counter: 0 }
     }
 
@@ -297,8 +293,8 @@ impl UniqKeys {
         }
         let mut key = String::with_capacity(self.prefix.len() + 12);
         key.push_str(&self.prefix);
-        push_hex(&mut key, &((now_ms - self.month_start_ms) as u32).to_be_bytes());
-        push_hex(&mut key, &self.counter.to_be_bytes());
+        push_digits(&mut key, &hex_of((now_ms - self.month_start_ms) as u32));
+        push_digits(&mut key, &hex_of(self.counter.into())[4..]);
         self.counter = self.counter.wrapping_add(1);
         key
     }
@@ -477,11 +473,18 @@ mod tests {
             ("10.0.0.1:10911", 1024, "0A00000100002A9F0000000000000400"),
             ("10.0.0.9:10911", 1000, "0A00000900002A9F00000000000003E8"),
             ("[2001:db8::1]:80", u64::MAX, "20010DB800000000000000000000000100000050FFFFFFFFFFFFFFFF"),
+            ("[fe80::1234:5678:9abc:def0]:65535", 0, "FE80000000000000123456789ABCDEF00000FFFF0000000000000000"),
+            ("10.171.205.239:10911", 0x0123_4567_89AB_CDEF, "0AABCDEF00002A9F0123456789ABCDEF"),
+            ("[::ffff:1.2.3.4]:0", 0xFEDC_BA98_7654_3210, "0102030400000000FEDCBA9876543210"),
         ] {
             let host: SocketAddr = host.parse().unwrap();
             let mut text = String::new();
             write_offset_id(&mut text, host, phy);
             assert_eq!(text, id);
+            let mut frame = Vec::new();
+            push_offset_id(&mut frame, host, phy);
+            assert_eq!(frame, id.as_bytes());
+            let host = SocketAddr::new(host.ip().to_canonical(), host.port());
             assert_eq!(parse_offset_id(id), Some((host, phy)));
             assert_eq!(parse_offset_id(&id.to_lowercase()), Some((host, phy)));
         }
@@ -567,18 +570,6 @@ mod tests {
         assert_eq!(broken(26, &[255]), "properties are not UTF-8");
         for cut in 1..size {
             assert!(batch_items(&whole[..cut]).next().unwrap().is_err(), "cut at {cut}");
-        }
-    }
-
-    #[test]
-    fn an_id_is_the_same_in_a_frame_and_as_text() {
-        for host in ["10.171.205.239:10911", "[fe80::1234:5678:9abc:def0]:65535", "[::ffff:1.2.3.4]:0"] {
-            for phy in [0, 0x0123_4567_89AB_CDEF, 0xFEDC_BA98_7654_3210, u64::MAX] {
-                let (mut text, mut frame) = (String::new(), Vec::new());
-                write_offset_id(&mut text, host.parse().unwrap(), phy);
-                push_offset_id(&mut frame, host.parse().unwrap(), phy);
-                assert_eq!(String::from_utf8(frame).unwrap(), text);
-            }
         }
     }
 }
