@@ -1,28 +1,36 @@
 //! The broker. It runs as one process with one executor per core and uses no locks.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it; `ARCHITECTURE.md` describes
-//! them.
+//! them. Programs start a broker with [`run_with`]; the layers that they do not need for it are hidden from rustdoc.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 
 pub mod base;
 
+#[doc(hidden)]
 pub mod metadata;
 
+#[doc(hidden)]
 pub mod shard;
 
+#[doc(hidden)]
 pub mod access;
 
+#[doc(hidden)]
 pub mod writer;
 
+#[doc(hidden)]
 pub mod control;
 
+#[doc(hidden)]
 pub mod delivery;
 
+#[doc(hidden)]
 pub mod replication;
 
 mod tiering;
 
+#[doc(hidden)]
 pub mod handlers;
 
 pub mod server;

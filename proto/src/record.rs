@@ -30,10 +30,10 @@
 mod prop_crc;
 mod seal;
 
-pub use prop_crc::PROP_CRC_BYTES;
 pub use seal::SEAL_BYTES;
 
 use crate::message::{java_hash, prop, properties, sys_flag};
+use prop_crc::PROP_CRC_BYTES;
 use seal::{Layout, Verdict};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use thiserror::Error;

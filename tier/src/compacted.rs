@@ -22,6 +22,7 @@ const PIECES_BYTES: usize = 16 << 20;
 
 /// All of a queue's messages at `offsets`, back to back. The pieces of a queue come in order, and can overlap.
 #[doc(hidden)]
+#[non_exhaustive]
 pub struct CompactedPiece {
     pub queue: u32,
     pub offsets: Range<u64>,

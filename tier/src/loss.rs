@@ -9,15 +9,14 @@ const TOPICS_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Loss {
     /// The length of the range of the commit log.
-    pub dropped_bytes: u64,
+    pub(crate) dropped_bytes: u64,
     pub dropped_messages: u64,
     /// The topics that lose the most messages, each with their number.
-    pub topics: BTreeMap<Arc<str>, u64>,
-    pub last_master: Arc<str>,
-    pub is_last_master_running: bool,
+    pub(crate) topics: BTreeMap<Arc<str>, u64>,
+    pub(crate) last_master: Arc<str>,
+    pub(crate) is_last_master_running: bool,
 }
 
 impl Loss {

@@ -5,7 +5,7 @@
 //! does not prove damage.
 
 /// The size of the property.
-pub const PROP_CRC_BYTES: usize = 20;
+pub(super) const PROP_CRC_BYTES: usize = 20;
 pub(super) const PLACEHOLDER: &[u8; PROP_CRC_BYTES] = b"__CRC32#\x010000000000\x02";
 const DIGITS: std::ops::Range<usize> = 9..19;
 

@@ -32,7 +32,7 @@ use std::rc::Rc;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// The directory of the queues' checksums and of their inventory, relative to the store root.
-pub const SUMS_DIR: &str = "queuesums";
+pub(crate) const SUMS_DIR: &str = "queuesums";
 /// Maximum number of entries that a queue keeps in memory after a flush.
 const RECENT_MAX: usize = 1024;
 /// A buffer of entries that has grown beyond this capacity during a slow flush is shrunk afterwards.
