@@ -41,7 +41,10 @@ mod tests {
     #[test]
     fn only_the_calling_thread_is_deprioritized() {
         let before = nice_and_policy();
-        let lowered = std::thread::spawn(|| (lower_thread_priority(), nice_and_policy()).1).join().unwrap();
-        assert_eq!((lowered, nice_and_policy()), ([19, libc::SCHED_BATCH], before));
+        let lowered = std::thread::spawn(|| {
+            lower_thread_priority();
+            nice_and_policy()
+        });
+        assert_eq!((lowered.join().unwrap(), nice_and_policy()), ([19, libc::SCHED_BATCH], before));
     }
 }

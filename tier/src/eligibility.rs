@@ -78,7 +78,8 @@ pub(crate) async fn follow_writer(replica: Arc<Replica>, host: Arc<dyn Host>) ->
     loop {
         let progress = host.progress().await?;
         let state = replica.state();
-        if std::mem::replace(&mut claim_number, state.claim_number) != state.claim_number {
+        if claim_number != state.claim_number {
+            claim_number = state.claim_number;
             new_from = new_from.max(state.log_end);
         }
         // A slave may be unable to query its master. A record that it has received, and that the writer has then

@@ -157,10 +157,12 @@ impl<'b> Stock<'b> {
     async fn lacks(&mut self, state: &State) -> Result<Vec<ObjectRef>> {
         let bucket = self.bucket;
         if let Some(snapshot) = state.snapshot.as_ref().map(|snapshot| snapshot.object)
-            && self.read_snapshot.replace(snapshot) != Some(snapshot)
-            && unless_lost(walk(bucket, snapshot, |_| Ok(())).await)?.is_none()
+            && self.read_snapshot != Some(snapshot)
         {
-            self.present.remove(&snapshot.id);
+            self.read_snapshot = Some(snapshot);
+            if unless_lost(walk(bucket, snapshot, |_| Ok(())).await)?.is_none() {
+                self.present.remove(&snapshot.id);
+            }
         }
         let is_absent = |object: &ObjectRef| !self.present.contains(&object.id);
         let is_new = |span: &Span| self.spans.get(&span.summary.id).is_none_or(|(live, _)| *live != span.live);

@@ -180,7 +180,8 @@ impl<'a> Scan<'a> {
         for (source, left) in
             self.sources.iter().map(|source| (source, source.unread(self.order))).filter(|of| !of.1.is_empty())
         {
-            if std::mem::replace(&mut last, &source.broker.name) != source.broker.name {
+            if last != source.broker.name {
+                last = &source.broker.name;
                 text += &format!("/{}@", source.broker.name);
             }
             let end = if left.end == i64::MAX { String::new() } else { left.end.to_string() };

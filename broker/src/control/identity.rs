@@ -48,7 +48,8 @@ pub(crate) fn establish(config: &BrokerConfig, findings: &Findings) {
         return;
     }
     let id = config.group_ids.known().unwrap_or_else(RandomId::generate);
-    if config.group_ids.in_store.replace(Some(id)).is_none() {
+    let previous = config.group_ids.in_store.replace(Some(id));
+    if previous.is_none() {
         save(&config.store_root, id);
     }
     findings.set(FINDING, Level::Fine, OwnGroup::of(config).identity().to_string());
@@ -57,7 +58,8 @@ pub(crate) fn establish(config: &BrokerConfig, findings: &Findings) {
 /// Makes the id of a slave's master its own.
 pub(crate) async fn adopt(shard: &Shard, id: RandomId) {
     let config = shard.config();
-    if config.group_ids.in_store.replace(Some(id)) != Some(id) {
+    let previous = config.group_ids.in_store.replace(Some(id));
+    if previous != Some(id) {
         info!(%id, "adopted the group id of the master");
         run_off_shard(usize::MAX, move || save(&config.store_root, id)).await;
     }

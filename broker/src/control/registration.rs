@@ -113,7 +113,8 @@ impl Registration {
     pub fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
         let [Some(ha), Some(broker)] = [ha, broker].map(|given| given.filter(|text| !text.is_empty())) else { return };
         let master = Some(Master { ha: ha.to_owned(), broker: broker.to_owned() });
-        if self.master.replace(master.clone()) != master {
+        let previous = self.master.replace(master.clone());
+        if previous != master {
             info!(ha, broker, "master address updated");
         }
     }

@@ -42,7 +42,9 @@ pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
     let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
     let address = address.map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
     check_node(shard, req)?;
-    shard.conns.get(req.origin.conn).inspect(|conn| conn.set_peer(address));
+    if let Some(conn) = shard.conns.get(req.origin.conn) {
+        conn.set_peer(address);
+    }
     Ok(Response::ok().into())
 }
 

@@ -54,7 +54,8 @@ impl Backlog {
         // Do not read ahead near the end of the log: the tail cache may have those bytes when they are needed.
         if next.0 + READ_BYTES as u64 <= written.0 {
             if self.must_pause(shard, at, written) {
-                if !std::mem::replace(&mut self.has_throttled, true) {
+                if !self.has_throttled {
+                    self.has_throttled = true;
                     tracing::info!("reads for a lagging slave give way to producers (haProducersFirst)");
                 }
                 sleep(ProducerPriority::pause(begun.elapsed())).await;

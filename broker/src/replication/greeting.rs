@@ -63,9 +63,10 @@ async fn read(shard: &Shard, link: &Link) -> io::Result<Greeting> {
 
 /// On a master: responds if `received` is the query at the start of a connection, and returns whether it was.
 pub(super) async fn respond(shard: &Shard, slave: &Slave, received: &[u8]) -> io::Result<bool> {
-    if slave.next.get().is_some() || received != QUERY || slave.has_greeted.replace(true) {
+    if slave.next.get().is_some() || received != QUERY || slave.has_greeted.get() {
         return Ok(false);
     }
+    slave.has_greeted.set(true);
     let greeting = Greeting { group: OwnGroup::of(&shard.config()).identity(), address: shard.address() };
     let line = serde_json::to_string(&greeting)? + "\n";
     slave.link.write_all(line.as_bytes()).await.map(|()| true)

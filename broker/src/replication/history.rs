@@ -52,7 +52,8 @@ async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result
     let has_all_it_can_get = !stays_short && whole_log::is_settled(shard);
     if has_all_it_can_get || own <= MasterLogClient::connect(shard, master).await?.bounds().await?.min {
         qualify::history_copied(shard).await;
-    } else if stays_short && !std::mem::replace(&mut copied.has_warned_of_short_log, true) {
+    } else if stays_short && !copied.has_warned_of_short_log {
+        copied.has_warned_of_short_log = true;
         warn!(
             "this replica stays out of the SyncStateSet until the master's log before offset {own} has expired; to make \
              it fetch those messages, restart it with syncFromLastFile=false"

@@ -68,14 +68,11 @@ pub async fn follow(shard: Rc<Shard>) {
             if let Some(history) = history.take_if(|_| outcome.is_ok() || polled.is_some_and(Polled::has_topics)) {
                 spawn_local(history).detach();
             }
+            let was_failing = std::mem::replace(&mut failing, outcome.is_err());
             match outcome {
-                Ok(()) if std::mem::replace(&mut failing, false) => {
-                    info!(master = master.broker, "metadata sync from master recovered")
-                }
+                Ok(()) if was_failing => info!(master = master.broker, "metadata sync from master recovered"),
                 Ok(()) => {}
-                Err(e) if std::mem::replace(&mut failing, true) => {
-                    debug!(error = %e, "failed to sync metadata from master")
-                }
+                Err(e) if was_failing => debug!(error = %e, "failed to sync metadata from master"),
                 Err(e) => warn!(master = master.broker, error = %e, "failed to sync metadata from master; retrying"),
             }
         }

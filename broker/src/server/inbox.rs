@@ -86,7 +86,9 @@ impl ShardEvents for Events {
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
         dedup::follow_topic(shard, id);
         park::wake_wait_lists(shard, Some(id));
-        topic.inspect(|topic| park::wake_for_retry_topic(shard, &topic.name));
+        if let Some(topic) = topic {
+            park::wake_for_retry_topic(shard, &topic.name);
+        }
     }
 
     fn ticked(&self, shard: &Shard) {

@@ -95,7 +95,9 @@ impl Queue {
     /// Releases the file descriptors and memory that were not used recently.
     pub(super) fn release_if_idle(&self) {
         self.cq.release_if_idle();
-        self.compacted().inspect(|compacted| compacted.release_cache());
+        if let Some(compacted) = self.compacted() {
+            compacted.release_cache();
+        }
         self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 

@@ -88,7 +88,8 @@ impl Shard {
     pub(crate) async fn read_message(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         match self.read_record(phy, bytes, out).await {
             Err(gone @ StoreError::OutOfRange(_)) => {
-                self.tiered_at(phy).await?.map(|record| out.extend(record)).ok_or(gone)
+                out.extend(self.tiered_at(phy).await?.ok_or(gone)?);
+                Ok(())
             }
             read => read,
         }

@@ -5,7 +5,6 @@ pub use crate::compat::in_shard_upkeep::*;
 
 use crate::ConsumeQueue;
 use crate::shard::Shard;
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -29,7 +28,7 @@ const IDLE_RELEASE: Duration = Duration::from_secs(10);
 
 /// Runs the shard's periodic work until the broker stops.
 pub async fn tick(shard: Rc<Shard>) {
-    let seen = Cell::new((PhyOffset(0), PhyOffset(0)));
+    let mut last_behind_at = PhyOffset(0);
     let (mut checkpointed, mut reads) = (0, 0);
     let [mut flushed, mut flushed_all, mut rested] = [Instant::now(); 3];
     while !shard.gate.is_closed() {
@@ -38,14 +37,18 @@ pub async fn tick(shard: Rc<Shard>) {
         let now = Instant::now();
         shard.check_held(shard.steady_ms());
         shard.events.ticked(&shard);
-        let behind = (shard.dispatch.at(), shard.marks.readable());
-        if behind.0 < behind.1 && seen.replace(behind).0 == behind.0 {
-            shard.start_catch_up();
+        let dispatched = shard.dispatch.at();
+        if dispatched < shard.marks.readable() {
+            if dispatched == last_behind_at {
+                shard.start_catch_up();
+            }
+            last_behind_at = dispatched;
         }
         if now - flushed >= FLUSH_PERIOD || shard.queues_need_flush() {
             flushed = now;
             let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
-            if std::mem::replace(&mut checkpointed, covered) != covered {
+            if checkpointed != covered {
+                checkpointed = covered;
                 flushed_all = now;
             }
             let all = now - flushed_all >= FLUSH_ALL_PERIOD;

@@ -47,7 +47,8 @@ impl Hints {
         shards.resize(shard.shards.into(), Unseen::default());
         // If this batch does not start where the previous one ended, wake every shard, because each must read the
         // missing range from the commit log.
-        let follows = self.announced_to.replace(hint.to.0) == hint.from.0;
+        let follows = self.announced_to.get() == hint.from.0;
+        self.announced_to.set(hint.to.0);
         let is_short = is_memory_short(&shard.appends.memory);
         let charge = self.charge(&shard.appends.memory, &hint);
         for (owner, unseen) in (0..).zip(shards.iter_mut()) {

@@ -108,9 +108,10 @@ async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool
         removal.copies.borrow_mut().push_back((written(), vacated.copied_bytes));
     }
     if let Err(why) = &vacated.outcome
-        && removal.logged.replace(end.0) != end.0
+        && removal.logged.get() != end.0
         && !shard.stopping.is_closed()
     {
+        removal.logged.set(end.0);
         warn!(%end, %why, "the oldest segment is kept, because messages wait in it");
     }
     vacated.outcome.ok()
@@ -153,7 +154,8 @@ pub(super) async fn remove_oldest(
                 shard.run_on(0, move |zero| async move { report(&zero) }).await;
             }
             sleep(Duration::from_millis(config.delete_pause_ms)).await;
-        } else if !std::mem::replace(&mut asked, true) {
+        } else if !asked {
+            asked = true;
             let written = shard.run_on(0, |s| async move { write_checkpoint(&s).await }).await;
             if let Err(e) = written.unwrap_or(Ok(())) {
                 warn!(error = %e, "failed to write checkpoint; cannot delete the oldest segment to free disk space");

@@ -77,7 +77,9 @@ impl Head {
     pub fn get(&self, name: &str) -> Option<&str> {
         let mut start = 0;
         self.ends.iter().find_map(|&[middle, end]| {
-            (&self.text[std::mem::replace(&mut start, end)..middle] == name).then(|| &self.text[middle..end])
+            let key = &self.text[start..middle];
+            start = end;
+            (key == name).then(|| &self.text[middle..end])
         })
     }
 }

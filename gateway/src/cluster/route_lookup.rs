@@ -45,7 +45,9 @@ pub(super) async fn fetch(cluster: Arc<Cluster>, topic: String, old: Option<Arc<
         }
         (Err(fault), None) => return Err(fault),
     }
-    old.inspect(|old| warn_of_moved_keys(&topic, old, &route));
+    if let Some(old) = &old {
+        warn_of_moved_keys(&topic, old, &route);
+    }
     Ok(route)
 }
 

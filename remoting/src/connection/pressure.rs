@@ -73,7 +73,8 @@ impl ShardBudget {
     /// this shard has freed its proportional share of the memory above three eighths of the limit.
     pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &ConnectionUsage, what: &str) {
         let (account, shortages) = (&self.account, self.account.pool().shortages());
-        if self.shortages_seen.replace(shortages) != shortages {
+        if self.shortages_seen.get() != shortages {
+            self.shortages_seen.set(shortages);
             self.short_until.set(round + 2 * STALL_ROUNDS);
         }
         if round >= self.short_until.get() || account.is_below(2) {

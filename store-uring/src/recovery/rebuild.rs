@@ -168,7 +168,8 @@ impl<I: Io> Recovery<'_, I> {
     /// Recreates queue `i` with `entry` as its first entry. Syncs the log first, because once the old files are
     /// deleted, only this record preserves the queue's offset.
     async fn restart_with(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
-        if !std::mem::replace(&mut self.log_synced, true) {
+        if !self.log_synced {
+            self.log_synced = true;
             self.segments.sync(&self.io, self.walk_from, self.segments.limit()).await?;
         }
         self.restart(i, at).await?;

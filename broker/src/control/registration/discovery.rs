@@ -122,7 +122,8 @@ async fn follow_file(shard: Rc<Shard>, path: PathBuf) {
         let path = path.clone();
         if let Some(listed) = blocking::in_order(move || sealed_file::read::<Vec<String>>(&path)).await {
             let list = Vec::from_iter(listed.iter().filter_map(|address| address.parse().ok()));
-            if state(&shard).more.replace(list.clone()) != list {
+            let previous = state(&shard).more.replace(list.clone());
+            if previous != list {
                 info!(namesrv = name_servers(&shard).show(), "NameServer list updated");
                 super::follow_list(&shard);
             }
@@ -159,7 +160,8 @@ fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
     // Sort before comparing, because resolvers rotate their results.
     list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
     list.dedup();
-    if state(shard).found.replace(list.clone()) != list && is_on(&shard.config()) {
+    let previous = state(shard).found.replace(list.clone());
+    if previous != list && is_on(&shard.config()) {
         info!(namesrv = NamesrvAddrs(list).show(), "NameServer list updated");
         super::follow_list(shard);
     }

@@ -148,7 +148,8 @@ impl Server {
     /// Records a successful registration. Returns true if the NameServer was down or untried before.
     pub fn succeeded(&self) -> bool {
         self.failures.set(0);
-        self.health.replace(Health::Up) != Health::Up
+        let previous = self.health.replace(Health::Up);
+        previous != Health::Up
     }
 
     /// Records a failed registration and schedules a full registration after a pause. Returns true for the first of
@@ -162,7 +163,8 @@ impl Server {
         self.failures.set(failures.saturating_add(1));
         let pause = if is_unreachable { RECONNECT_PAUSE } else { pause_after(failures) };
         self.not_before.set(Some(Instant::now() + pause));
-        self.health.replace(Health::Down) != Health::Down || failures == 0
+        let previous = self.health.replace(Health::Down);
+        previous != Health::Down || failures == 0
     }
 
     pub fn open_conn(&self) -> Option<Rc<Conn>> {

@@ -12,13 +12,13 @@ use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::consume_rate::Permit;
+use crate::shard::history::was_read;
 use crate::shard::memory::TASK_BYTES;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::sparse_reads::extents_of;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::error;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::message::{self, prop};
@@ -418,21 +418,15 @@ pub(crate) async fn read_part(
             appended.push((offset, out.len() - before));
         }
     }
-    records.first().inspect(|first| shard.read_ahead_if_dense(first.0));
+    if let Some(first) = records.first() {
+        shard.read_ahead_if_dense(first.0);
+    }
     Ok(appended)
 }
 
 /// Appends a record to `out`. Returns false if the record has expired or is corrupt.
 pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<bool, StoreError> {
-    match shard.read_message(phy, bytes, out).await {
-        Ok(()) => Ok(true),
-        Err(StoreError::OutOfRange(_)) => Ok(false),
-        Err(e @ StoreError::Corrupt { .. }) => {
-            error!(error = %e, "skipped corrupt record");
-            Ok(false)
-        }
-        Err(e) => Err(e),
-    }
+    was_read(shard.read_message(phy, bytes, out).await)
 }
 
 /// Returns false, and appends nothing, if the handle does not fit into the properties.

@@ -128,7 +128,8 @@ pub(super) fn advance(shard: &Shard) {
         progress.first_waiting = done.enqueued;
     }
     if let Some(done) = renew(&sampler.overdue, now) {
-        if sampler.covered_work.replace(Some(done.work)) != Some(done.work) {
+        if sampler.covered_work.get() != Some(done.work) {
+            sampler.covered_work.set(Some(done.work));
             sampler.worked_ms.set(read_ms);
         }
         if done.enqueued > 0

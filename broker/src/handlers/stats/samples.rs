@@ -36,7 +36,8 @@ impl Samples {
             self.recent.push_back(sample);
         }
         let today = local_day(sample.at_ms + skew_ms);
-        if self.day.replace(today).is_some_and(|before| before != today) {
+        let previous = self.day.replace(today);
+        if previous.is_some_and(|before| before != today) {
             self.mornings = (sample.totals, self.mornings.0);
         }
     }

@@ -196,7 +196,8 @@ impl Content {
             // beforehand.
             let open = match stream.take().take_if(Stream::is_open) {
                 Some(open) => Ok(open),
-                None if std::mem::take(&mut is_first) || is_listed.load(Ordering::Relaxed) => {
+                None if is_first || is_listed.load(Ordering::Relaxed) => {
+                    is_first = false;
                     call::connect(&self.transport, at)
                 }
                 None => return None,

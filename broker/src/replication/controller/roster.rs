@@ -182,7 +182,8 @@ impl Name {
                 }
                 (self.found, self.is_failing) = (found, false);
             }
-            Err(e) if !std::mem::replace(&mut self.is_failing, true) => {
+            Err(e) if !self.is_failing => {
+                self.is_failing = true;
                 warn!(name = %self.at, error = %e, "failed to resolve controllerAddr; keeping its last addresses");
             }
             Err(_) => {}

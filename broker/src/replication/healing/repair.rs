@@ -182,7 +182,8 @@ pub(crate) async fn repair_from(shard: Rc<Shard>, start: u64) {
 /// Asks the master to repair its log at `at`, after this slave received a damaged record.
 pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
     let Some(master) = shard.get::<Control>().registration.master() else { return };
-    if Healing::of(&shard).refused.replace(Some(at)) == Some(at) {
+    let previous = Healing::of(&shard).refused.replace(Some(at));
+    if previous == Some(at) {
         let text = format!(
             "this slave does not copy the invalid record at offset {at} of its master {}; compare their \
              mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master",

@@ -67,7 +67,8 @@ impl Deletions {
 
     /// Warns, once per connection, about the topics and groups that this slave keeps although its master lacks them.
     pub(super) fn warn_of_kept(&mut self) {
-        if !std::mem::replace(&mut self.has_warned, true) {
+        if !self.has_warned {
+            self.has_warned = true;
             outdated::warn_of_kept(self.kept());
         }
     }

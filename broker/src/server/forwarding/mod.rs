@@ -204,6 +204,8 @@ pub(super) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer
         shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
         return Ok(Answer::Later);
     }
-    shard.conns.get(req.origin.conn).inspect(|conn| conn.set_peer(address));
+    if let Some(conn) = shard.conns.get(req.origin.conn) {
+        conn.set_peer(address);
+    }
     Ok(Response::ok().with(relay::CHANGES_USERS, changes_users).into())
 }

@@ -65,7 +65,9 @@ pub(in crate::server) async fn finish(shard: &Shard, restarts: bool) -> Vec<Sock
             return client.conn.is_quiescent(0);
         }
         let socket = client.conn.is_quiescent(client.unanswered()).then(|| detach(shard, client)).flatten();
-        socket.map(|socket| kept.push(socket)).is_some()
+        let Some(socket) = socket else { return false };
+        kept.push(socket);
+        true
     };
     poll::until(DRAIN_MAX, || {
         clients.retain(|client| client.conn.is_open() && !has_ended(client));

@@ -41,7 +41,9 @@ async fn watch_master(shard: Rc<Shard>) {
     let (state, mut known) = (Forwarding::of(&shard), target(&shard));
     while state.tasks.get() > 0 {
         sleep(RETRY_MIN).await;
-        if std::mem::replace(&mut known, target(&shard)) != known {
+        let current = target(&shard);
+        if known != current {
+            known = current;
             state.changes.increment();
         }
     }

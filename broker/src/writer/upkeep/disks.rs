@@ -59,8 +59,9 @@ impl Disks {
                 Ok(_) => State::Usable,
             };
             let dir = path.display();
+            let previous = std::mem::replace(logged, state);
             match space {
-                _ if std::mem::replace(logged, state) == state => {}
+                _ if previous == state => {}
                 Err(error) => error!(%dir, %error, "commit log directory is unavailable; its messages cannot be read"),
                 Ok(space) if state == State::Full => {
                     let (used, free) = (space.used_percent(), space.free_bytes);

@@ -172,7 +172,9 @@ impl<I: Io> ConsumeQueue<I> {
         self.state.borrow_mut().mark_unsynced(start);
         let written = write_all(&*file, slots.start * size as u64 - start, buf).await.0;
         self.state.borrow_mut().forget_files();
-        self.checks.get().inspect(|checks| checks.last_phy.set(None));
+        if let Some(checks) = self.checks.get() {
+            checks.last_phy.set(None);
+        }
         written.map(|()| changed).map_err(|e| self.failed("write", start, e))
     }
 }
