@@ -518,6 +518,19 @@ pub fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a st
     }
 }
 
+/// Creates the light queues of messages or offsets that the broker has already accepted. The limits on queues do not
+/// apply, because those would be lost. Must run on shard 0.
+pub(crate) fn restore_light_queues<'a>(shard: &Shard, names: impl IntoIterator<Item = &'a str>) {
+    let control = shard.get::<Control>();
+    let mut created = false;
+    for name in names {
+        created |= control.topics.borrow_mut().create_light_queue(name, usize::MAX);
+    }
+    if created {
+        control.publish_topics(shard);
+    }
+}
+
 /// Returns a group's configuration, creating the group if auto-creation allows it. Must run on shard 0.
 pub fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
     try_ensure_group(shard, name).ok().flatten()

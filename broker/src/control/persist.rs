@@ -17,7 +17,7 @@ use crate::config::BrokerConfig;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
 use crate::control::{
-    Control, create_light_queues, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
+    Control, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits, table_file,
 };
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
@@ -181,9 +181,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     if config.light_queues() {
         // An empty light queue has no files, so recreate it here to keep its consumer offsets.
         let topics = stored.rows().filter_map(|(name, ..)| Some(names::split_topic_group(name)?.0));
-        if let Err(e) = create_light_queues(shard, topics) {
-            warn!(error = %e, "light queue limit reached; some consumer offsets stay inactive until there are fewer queues");
-        }
+        restore_light_queues(shard, topics);
     }
     let stored = Arc::new(stored);
     let count: usize = stored.offset_table.values().map(|queues| queues.len()).sum();

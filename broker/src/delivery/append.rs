@@ -112,7 +112,7 @@ impl<'a> NewCopy<'a> {
             To::Wait(name, queue) => (shard.topic(name).ok_or_else(stopping)?, queue),
             To::Topic(topic) => (topic, 0),
         };
-        let mut lights = light_queues::keys_for(shard, &topic, source.properties)?;
+        let mut lights = light_queues::keys_for(shard, &topic, source.properties, true)?;
         let max = properties_room(shard, &Record { body: &contents.body, ..source }, &topic);
         let offsets = if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
         let spare = checksums(&shard.config.borrow()).bytes();

@@ -81,17 +81,17 @@ pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
         && matches!(record::parse(stored, false), Ok(Found::Record(it)) if it.properties.contains(prop::INNER_MULTI_DISPATCH))
 }
 
-/// Resolves the light queues of a message that the broker stores itself, such as a delayed message that is due. On
-/// shard 0, creates the missing queues.
+/// Resolves the light queues of a message that the broker stores itself. On shard 0, creates the missing queues.
 ///
 /// # Errors
 /// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
 /// Also fails if a queue is missing and this is not shard 0, which alone can create it.
 pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
-    keys_for(shard, m.topic, m.properties)
+    keys_for(shard, m.topic, m.properties, false)
 }
 
-pub(super) fn keys_for(shard: &Shard, topic: &Topic, properties: &str) -> Result<LightKeys, StoreError> {
+/// As [`keys_of`]. With `is_copy`, the message met the limits on queues when it was sent, so they do not apply again.
+pub(super) fn keys_for(shard: &Shard, topic: &Topic, properties: &str, is_copy: bool) -> Result<LightKeys, StoreError> {
     let config = shard.config();
     if !config.light_queues() {
         return Ok(LightKeys::new());
@@ -108,7 +108,9 @@ pub(super) fn keys_for(shard: &Shard, topic: &Topic, properties: &str) -> Result
     if control.deletions.pending() {
         return Err(refused("create a light queue during a deletion"));
     }
-    if let Err(e) = control::create_light_queues(shard, lights.split(',')) {
+    if is_copy {
+        control::restore_light_queues(shard, lights.split(','));
+    } else if let Err(e) = control::create_light_queues(shard, lights.split(',')) {
         warn!(error = %e, topic = %topic.name, lights, "failed to create light queues; the message is not added to any of them");
     }
     Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default())

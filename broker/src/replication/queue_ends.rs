@@ -2,7 +2,7 @@
 //! their messages from 0 again, below the offsets of their consumers. Runs on shard 0.
 use crate::base::error::stopping;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::create_light_queues;
+use crate::control::restore_light_queues;
 use crate::metadata::topics::queues_of;
 use crate::replication::agree::MasterLogClient;
 use crate::replication::calls::{self, CopyError, SyncError};
@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::{info, warn};
+use tracing::info;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
@@ -90,12 +90,7 @@ async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncErro
     let (offsets, _) = calls::offsets(conn, calls::TIMEOUT).await?;
     for (index, (name, ..)) in offsets.rows().enumerate() {
         yield_periodically(index, AT_ONCE).await;
-        if let Err(error) =
-            create_light_queues(shard, names::split_topic_group(name).map(|(topic, _)| topic).into_iter())
-        {
-            warn!(%error, "light queue limit reached; this slave lacks the end offsets of some idle ones");
-            break;
-        }
+        restore_light_queues(shard, names::split_topic_group(name).map(|(topic, _)| topic));
     }
     shard.barrier().await;
     Ok(())
