@@ -1,21 +1,22 @@
 //! Black-box tests of the command line: flags, missing files, output, startup and shutdown.
+use crate::common::tool::{Ran, Run, command};
 use crate::common::{Running, binary, eventually, uringmq};
 use nix::sys::signal::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Command;
 use uringmq_bench::free_port;
 
-fn run(words: &[&str]) -> Output {
-    uringmq().args(words).output().unwrap()
+fn run(words: &[&str]) -> Ran {
+    uringmq().args(words).run()
 }
 
-fn stdout(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
+/// Asserts that the command exits with `code`, and that its standard error contains `text`.
+#[track_caller]
+fn assert_fails(words: &[&str], code: i32, text: &str) -> Ran {
+    let output = run(words);
+    assert!(output.code == Some(code) && output.stderr.contains(text), "{output:?}");
+    output
 }
 
 /// A temporary directory for one test. It is on the build's disk, because the system's temporary directory may be in
@@ -48,18 +49,11 @@ fn an_unusable_configuration_file_is_named_in_the_error() {
     let here = dir.0.display().to_string();
     for server in ["broker", "namesrv", "standalone"] {
         for file in ["/no/such/file.conf", here.as_str()] {
-            let output = run(&[server, "-c", file]);
-            assert_eq!(output.status.code(), Some(1), "{server} {file}");
-            assert!(stderr(&output).contains(file), "{server} {file}: {}", stderr(&output));
-            assert_eq!(stdout(&output), "", "nothing that looks like a start");
+            assert_eq!(assert_fails(&[server, "-c", file], 1, file).stdout, "", "nothing that looks like a start");
         }
-        let output = run(&[server, "-c", &bad]);
-        assert_eq!(output.status.code(), Some(1));
-        assert!(stderr(&output).contains("bad.conf line 2: listenPort = '10 911'"), "{}", stderr(&output));
+        assert_fails(&[server, "-c", &bad], 1, "bad.conf line 2: listenPort = '10 911'");
     }
-    let output = run(&["broker", "-n", "a:1,b:2", "-p"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(stderr(&output).contains("flag -n: namesrvAddr = 'a:1,b:2'"), "{}", stderr(&output));
+    assert_fails(&["broker", "-n", "a:1,b:2", "-p"], 1, "flag -n: namesrvAddr = 'a:1,b:2'");
 }
 
 /// DLedger mode is not implemented. Ignoring the setting would keep one copy of the data where the user expects
@@ -72,9 +66,9 @@ fn dledger_mode_is_refused_and_the_error_names_the_alternatives() {
     let file = dir.file("dledger.conf", &conf);
     for server in ["broker", "standalone"] {
         let output = run(&[server, "-c", &file]);
-        assert_eq!(output.status.code(), Some(1), "{server}");
+        assert_eq!(output.code, Some(1), "{server}");
         for words in ["dledger.conf line 2: enableDLegerCommitLog", "controller mode", "store export"] {
-            assert!(stderr(&output).contains(words), "{server}: {words} in {}", stderr(&output));
+            assert!(output.stderr.contains(words), "{server}: {words} in {}", output.stderr);
         }
         assert!(!store.exists(), "{server}: nothing is made");
     }
@@ -90,7 +84,7 @@ fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
         ["-p", "-n", "flag:1;flag:2", "-c", &file],
         ["-p", "-c", &file, "-n", "flag:1;flag:2"],
     ];
-    let printed: Vec<String> = orders.iter().map(|words| stdout(&run(&[&["broker"], &words[..]].concat()))).collect();
+    let printed: Vec<String> = orders.iter().map(|words| run(&[&["broker"], &words[..]].concat()).stdout).collect();
     for text in &printed {
         assert_eq!(text, &printed[0]);
         for line in ["namesrvAddr=flag:1;flag:2", "brokerName=x", "listenPort=10911", "myKey=1"] {
@@ -98,14 +92,14 @@ fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
         }
     }
     let output = run(&["broker", "-m", "-c", &file]);
-    assert!(stdout(&output).contains("namesrvAddr=file:1\n") && stdout(&output).lines().count() < 20);
-    let environment = uringmq().args(["broker", "-p"]).env("NAMESRV_ADDR", "env:1;env:2").output().unwrap();
-    assert!(stdout(&environment).contains("\nnamesrvAddr=env:1;env:2\n"));
+    assert!(output.stdout.contains("namesrvAddr=file:1\n") && output.stdout.lines().count() < 20);
+    let environment = uringmq().args(["broker", "-p"]).env("NAMESRV_ADDR", "env:1;env:2").run();
+    assert!(environment.stdout.contains("\nnamesrvAddr=env:1;env:2\n"));
     let output = run(&["namesrv", "-p", "-n", "ignored"]);
-    assert_eq!(output.status.code(), Some(0));
-    assert!(stdout(&output).contains("listenPort=9876\n"));
-    assert_eq!(run(&["namesrv", "-m"]).status.code(), Some(1));
-    assert_eq!(run(&["--help"]).status.code(), Some(0));
+    assert_eq!(output.code, Some(0));
+    assert!(output.stdout.contains("listenPort=9876\n"));
+    assert_eq!(run(&["namesrv", "-m"]).code, Some(1));
+    assert_eq!(run(&["--help"]).code, Some(0));
 }
 
 #[test]
@@ -125,9 +119,7 @@ fn a_configuration_with_obsolete_and_misspelt_keys_starts_with_warnings() {
     let store = dir.0.join("store").display().to_string();
     assert!(server.said.contains(&store), "{}", server.said);
     assert!(server.said.lines().any(|line| line.starts_with("try ")), "{}", server.said);
-    let refused = run(&["broker", "-c", &file]);
-    assert_eq!(refused.status.code(), Some(1), "one store, one broker");
-    assert!(stderr(&refused).contains("has this store open"), "{}", stderr(&refused));
+    assert_fails(&["broker", "-c", &file], 1, "has this store open"); // one store, one broker
     let (status, log) = server.stop(Signal::SIGTERM);
     assert_eq!(status.code(), Some(0), "{log}");
     for wanted in [
@@ -159,9 +151,7 @@ fn a_name_server_starts_and_stops() {
         assert!(log.contains("shutting down gracefully"), "{log}");
     }
     std::fs::write(dir.0.join("kv.json"), "damaged").unwrap();
-    let refused = run(&["namesrv", "-c", &file]);
-    assert_eq!(refused.status.code(), Some(1));
-    assert!(stderr(&refused).contains("kv.json"), "{}", stderr(&refused));
+    assert_fails(&["namesrv", "-c", &file], 1, "kv.json");
 }
 
 #[test]
@@ -173,16 +163,13 @@ fn a_port_in_use_is_named_in_the_error() {
         "n.conf",
         &format!("listenPort={port}\nbindAddress=127.0.0.1\nkvConfigPath={}\n", dir.0.join("kv.json").display()),
     );
-    let refused = run(&["namesrv", "-c", &file]);
-    assert_eq!(refused.status.code(), Some(1));
-    assert!(stderr(&refused).contains(&format!("127.0.0.1:{port}")), "{}", stderr(&refused));
+    assert_fails(&["namesrv", "-c", &file], 1, &format!("127.0.0.1:{port}"));
 }
 
 /// Runs `uringmq bench` with these arguments, asserts that it succeeds, and returns the JSON lines that it printed.
 fn run_bench(words: &str) -> Vec<serde_json::Value> {
     let output = run(&["bench"].into_iter().chain(words.split_whitespace()).collect::<Vec<_>>());
-    assert_eq!(output.status.code(), Some(0), "{words}: {}{}", stdout(&output), stderr(&output));
-    stdout(&output).lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
+    output.succeeds().lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
 }
 
 /// Runs each workload briefly against a real broker, so that a broken workload is noticed.
@@ -296,23 +283,12 @@ fn a_bench_sweep_reports_every_combination() {
     assert!(lines.iter().all(|line| line["msg_per_s"].as_f64() > Some(0.0) && line["refused"] == 0), "{lines:?}");
     assert!(lines.iter().any(|line| line["front"] == true), "{lines:?}");
     assert_eq!(std::fs::read_to_string(&page).unwrap().matches("<circle").count(), 2);
-    let wrong = run(&[
-        "bench",
-        "sweep",
-        "--set",
-        "noSuchKeyOfAnyBroker=1",
-        "--conf",
-        "shards=-1",
-        "--dir",
-        &stores.display().to_string(),
-    ]);
-    assert_eq!(wrong.status.code(), Some(2), "{}", stdout(&wrong));
-    assert!(stderr(&wrong).contains("shards"), "{}", stderr(&wrong));
+    let wrong = command("bench sweep --set noSuchKeyOfAnyBroker=1 --conf shards=-1 --dir").arg(&stores).run();
+    assert!(wrong.code == Some(2) && wrong.stderr.contains("shards"), "{wrong:?}");
 }
 
 #[test]
 fn a_fault_test_refuses_a_misspelled_setting() {
-    let output = run(&["bench", "model", "--sequences", "1", "--set", "shards=1", "--set", "flushDiskTyp=SYNC_FLUSH"]);
-    assert_eq!(output.status.code(), Some(2));
-    assert!(stderr(&output).contains("flushDiskTyp is not a known key"), "{}", stderr(&output));
+    let output = command("bench model --sequences 1 --set shards=1 --set flushDiskTyp=SYNC_FLUSH").run();
+    assert!(output.code == Some(2) && output.stderr.contains("flushDiskTyp is not a known key"), "{output:?}");
 }

@@ -1,6 +1,8 @@
 //! Compaction topics: what consumers get once the log's segments are deleted, after kills, on a new slave and from
 //! other stores.
-use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props, send_ext, uringmq};
+use crate::common::files::{files_in, flip};
+use crate::common::tool::{Run, command, run_admin};
+use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props};
 use crate::release::unpack;
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,36 +31,30 @@ fn put(client: &mut Client, queue: i32, key: &str, body: &str) {
     client.sent(TOPIC, queue, &props(&[("KEYS", key), ("TAGS", key), ("value", body)]), body.as_bytes());
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    paths.sort();
-    paths
-}
-
 /// Whether the path of any file in `dir` ends with `ending`.
 fn has_file(dir: &Path, ending: &str) -> bool {
-    files(dir).iter().any(|path| path.to_string_lossy().ends_with(ending))
+    files_in(dir).iter().any(|path| path.to_string_lossy().ends_with(ending))
 }
 
 /// Adds filler messages and caps the commit log's size, so that retention deletes every segment that holds an earlier
 /// message.
 fn begin_expiry(client: &mut Client) {
     (0..4).for_each(|_| drop(client.sent("Filler", 0, "", &vec![7; SEGMENT_BYTES / 2])));
-    client.ok(25, &[], format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES).as_bytes());
+    client.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
 }
 
 /// Whether the commit log starts among the filler messages of [`begin_expiry`], and no compaction pass is pending.
 fn is_expired(client: &mut Client, store: &Path) -> bool {
     let (min, max) = client.bounds("Filler", 0);
-    let is_compacted = |queue: &PathBuf| !has_file(queue, ".new") && files(queue).len() == 1;
-    min > 0 && min >= max - 3 && files(&store.join("compacted").join(TOPIC)).iter().all(is_compacted)
+    let is_compacted = |queue: &PathBuf| !has_file(queue, ".new") && files_in(queue).len() == 1;
+    min > 0 && min >= max - 3 && files_in(&store.join("compacted").join(TOPIC)).iter().all(is_compacted)
 }
 
 /// Expires all messages of [`TOPIC`] from the commit log, and waits until they are compacted.
 pub fn expire(client: &mut Client, store: &Path) {
     begin_expiry(client);
     assert!(eventually(|| is_expired(client, store)), "{:?}", client.bounds("Filler", 0));
-    client.ok(25, &[], b"commitLogBytesMax=0");
+    client.update_config("commitLogBytesMax=0");
 }
 
 /// Pulls a whole queue, as a new consumer would. `filter` sets the subscription of each pull.
@@ -75,9 +71,7 @@ fn read_by(client: &mut Client, queue: i32, filter: impl Fn(Pull<'static>) -> Pu
 }
 
 fn shown(messages: &[Message]) -> Vec<String> {
-    let text = |m: &Message| {
-        format!("{} {}={}", m.queue_offset, m.prop("KEYS").unwrap_or(""), String::from_utf8_lossy(&m.body))
-    };
+    let text = |m: &Message| format!("{} {}={}", m.queue_offset, m.prop("KEYS").unwrap_or(""), m.text());
     messages.iter().map(text).collect()
 }
 
@@ -100,8 +94,8 @@ const KEYS: usize = 1000;
 fn update(client: &mut Client, numbers: std::ops::Range<usize>) {
     for portion in numbers.collect::<Vec<_>>().chunks(250) {
         for n in portion {
-            let (queue, properties) = ((n % 4).to_string(), props(&[("KEYS", &format!("k{}", n % KEYS))]));
-            client.ask(310, 0, &send_ext(TOPIC, &queue, &properties, "0"), n.to_string().as_bytes());
+            let properties = props(&[("KEYS", &format!("k{}", n % KEYS))]);
+            client.ask_send(TOPIC, (n % 4) as i32, &properties, n.to_string().as_bytes());
         }
         for _ in portion {
             assert_eq!(client.receive().expect("a response").code, 0);
@@ -114,7 +108,7 @@ fn update(client: &mut Client, numbers: std::ops::Range<usize>) {
 fn check_values(client: &mut Client, updates: usize) -> usize {
     assert!(eventually(|| (0..4).all(|queue| client.bounds(TOPIC, queue) == (0, updates as i64 / 4))));
     let messages: Vec<_> = (0..4).flat_map(|queue| read_by(client, queue, |pull| pull)).collect();
-    let value = |m: &Message| (m.prop("KEYS").unwrap().to_owned(), String::from_utf8(m.body.clone()).unwrap());
+    let value = |m: &Message| (m.prop("KEYS").unwrap().to_owned(), m.text());
     let newest: BTreeMap<_, _> = (updates - KEYS..updates).map(|n| (format!("k{}", n % KEYS), n.to_string())).collect();
     let mut values = BTreeMap::new();
     values.extend(messages.iter().map(value));
@@ -136,18 +130,18 @@ fn a_new_consumer_gets_the_newest_of_100_000_updates_after_kills_during_compacti
         assert!(attempt < 50, "only {kills} kills came during a pass");
         // A compaction pass takes only milliseconds, so poll often.
         let deadline = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < deadline && !files(&queues).iter().any(is_compacting) {
+        while Instant::now() < deadline && !files_in(&queues).iter().any(is_compacting) {
             std::thread::sleep(Duration::from_micros(500));
         }
         server.kill();
-        kills += usize::from(files(&queues).iter().any(is_compacting));
+        kills += usize::from(files_in(&queues).iter().any(is_compacting));
         server.settings = format!("{SETTINGS}\ncommitLogBytesMax={}\nshards={}", 2 * SEGMENT_BYTES, 1 + kills % 2);
         server.start_stopped();
         if kills == 3 {
             break;
         }
         if is_expired(&mut server.client(), &server.store()) {
-            server.client().ok(25, &[], b"commitLogBytesMax=0");
+            server.client().update_config("commitLogBytesMax=0");
             update(&mut server.client(), updates..updates + 20_000);
             updates += 20_000;
             begin_expiry(&mut server.client());
@@ -186,9 +180,7 @@ fn compacted_messages_are_filtered_searched_and_followed_by_the_log() {
     assert_eq!((client.search(TOPIC, 0, 0, ""), client.search(TOPIC, 0, last[0].store_timestamp_ms, "")), (0, 5));
     client.ok(352, &[("group", "g")], b"");
     assert_eq!(client.commit("g", TOPIC, 0, 1).code, 0);
-    let lag =
-        uringmq().args(["admin", "lag", "--json", "-g", "g", "-n", &server.namesrv.to_string()]).output().unwrap();
-    let lag = String::from_utf8_lossy(&lag.stdout).replace([' ', '\n'], "");
+    let lag = run_admin(server.namesrv, "lag --json -g g").stdout.replace([' ', '\n'], "");
     assert!(lag.contains(r#""lag":5"#), "{lag}");
     assert_eq!(client.committed("new", TOPIC, 0), None, "a new group's consumeFromWhere counts");
 }
@@ -226,10 +218,10 @@ fn a_deleted_topic_leaves_nothing_to_its_successor() {
     let (mut client, compacted) = (server.client(), server.store().join("compacted"));
     put_some(&mut client);
     expire(&mut client, &server.store());
-    let run = files(&compacted.join("State/0")).remove(0);
+    let run = files_in(&compacted.join("State/0")).remove(0);
     let bytes = fs::read(&run).unwrap();
     client.delete_topic(TOPIC);
-    assert_eq!(files(&compacted), [] as [PathBuf; 0]);
+    assert_eq!(files_in(&compacted), [] as [PathBuf; 0]);
     create(&mut client, "1");
     put(&mut client, 0, "z", "9");
     assert!(server.stop().success());
@@ -250,8 +242,7 @@ fn a_queue_that_lost_its_files_continues_after_its_compacted_messages() {
     fs::remove_dir_all(server.store().join("consumequeue")).unwrap();
     server.start_stopped();
     put(&mut server.client(), 0, "d", "6");
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     assert_eq!(read(&mut server.client(), 0), [&NEWEST[..], &["5 d=6"]].concat());
 }
 
@@ -262,7 +253,7 @@ fn a_segment_is_not_deleted_while_its_messages_cannot_be_compacted() {
     fs::write(&obstacle, "not a directory").unwrap();
     put_some(&mut client);
     begin_expiry(&mut client);
-    assert!(eventually(|| server.log().contains("the oldest segment is not deleted")));
+    server.await_log("the oldest segment is not deleted");
     assert_eq!(read(&mut client, 0).len(), 5);
     fs::remove_file(obstacle).unwrap();
     assert!(eventually(|| is_expired(&mut client, &server.store())));
@@ -271,8 +262,7 @@ fn a_segment_is_not_deleted_while_its_messages_cannot_be_compacted() {
 
 #[test]
 fn a_new_slave_copies_what_is_older_than_its_log() {
-    let mut pair = Pair::new("compaction-slave", SETTINGS, "");
-    pair.master.start();
+    let mut pair = Pair::start_master("compaction-slave", SETTINGS, "");
     let mut master = pair.master.client();
     create(&mut master, "3");
     put_some(&mut master);
@@ -286,9 +276,7 @@ fn a_new_slave_copies_what_is_older_than_its_log() {
     assert_eq!(queues(&mut pair.slave.client()), expected);
     pair.master.kill();
     assert!(pair.slave.stop().success());
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
-    pair.slave.start();
-    let mut promoted = pair.slave.client();
+    let mut promoted = pair.slave.promote();
     assert_eq!(queues(&mut promoted), expected);
     assert_eq!(promoted.sent(TOPIC, 0, &props(&[("KEYS", "d")]), b"6").queue_offset, 5);
 }
@@ -301,22 +289,18 @@ fn the_store_tools_read_compacted_messages_and_damage_is_reported() {
     put(&mut server.client(), 0, "b", "6");
     assert!(server.stop().success());
     let exported = server.dir.join("exported");
-    let export =
-        uringmq().args(["store", "export", "--topic", TOPIC, "-o"]).arg(&exported).arg(server.store()).output();
-    assert!(export.unwrap().status.success());
+    command("store export --topic").args([TOPIC, "-o"]).arg(&exported).arg(server.store()).run().succeeds();
     let offset = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["queueOffset"].as_i64().unwrap();
     assert_eq!(fs::read_to_string(exported).unwrap().lines().map(offset).collect::<Vec<_>>(), [1, 3, 4, 5]);
-    let check = || uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
-    assert!(check().status.success(), "{:?}", check());
-    let run = files(&server.store().join("compacted/State/0")).remove(0);
-    let mut bytes = fs::read(&run).unwrap();
-    bytes[100] ^= 1;
-    fs::write(&run, bytes).unwrap();
-    assert!(String::from_utf8_lossy(&check().stdout).contains("WRONG   compacted/State/0/"), "{:?}", check());
+    let check = || command("store check").arg(server.store()).run();
+    check().succeeds();
+    let run = files_in(&server.store().join("compacted/State/0")).remove(0);
+    flip(&run, 100, 1);
+    assert!(check().stdout.contains("WRONG   compacted/State/0/"), "{:?}", check());
     server.start_stopped();
     assert!(eventually(|| server.client().pull(&Pull::at(TOPIC, 0, 0).now()).code == response::SUCCESS));
     assert_eq!(read(&mut server.client(), 0), [&NEWEST[..], &["5 b=6"]].concat());
-    assert!(eventually(|| server.log().contains("corrected a damaged compacted file")));
+    server.await_log("corrected a damaged compacted file");
 }
 
 fn from_fixture(name: &str, settings: &str) -> Server {
@@ -340,9 +324,7 @@ fn apaches_compaction_log_is_taken_over() {
     let first = |client: &mut Client| read(client, 0).remove(0);
     assert_eq!(first(&mut server.client()), "0 once=0");
     fs::remove_dir_all(server.store().join("compaction")).unwrap();
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     expire(&mut client, &server.store());
     let newest = (3900..4000).map(|n| format!("{n} k{}={n}", n % 100));
     assert_eq!(read(&mut client, 0), ["0 once=0".to_owned()].into_iter().chain(newest).collect::<Vec<_>>());

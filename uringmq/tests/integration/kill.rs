@@ -122,3 +122,10 @@ fn the_check_detects_a_broker_that_loses_consumer_offsets() {
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(summed(&output, "offsets_wrong") > 0 && summed(&output, "lost") == 0, "{said}");
 }
+
+#[test]
+fn a_closed_output_does_not_abort_a_benchmark() {
+    let (_, closed) = std::io::pipe().unwrap();
+    let status = uringmq().args(["bench", "kill", "--start", "false"]).stderr(closed).status().unwrap();
+    assert_eq!(status.code(), Some(2));
+}

@@ -1,5 +1,7 @@
 //! Tests disk reads for lagging consumers: read amplification and damaged records.
-use crate::common::{Lack, Pop, Pull, Server, skip, uringmq};
+use crate::common::files::open;
+use crate::common::tool::run;
+use crate::common::{Lack, Pop, Pull, Server, skip};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -8,15 +10,7 @@ const SETTINGS: &str = "tailCacheBytes=1048576\nmessageIndexEnable=false\nenable
 
 /// Runs `uringmq bench` on topic `T`, and returns the number of messages and bytes transferred.
 fn bench(server: &Server, words: &str) -> (u64, f64) {
-    let broker = server.broker.to_string();
-    let output = uringmq()
-        .arg("bench")
-        .args(words.split(' '))
-        .args(["--json", "--secs=600", "--topic=T", "--broker", &broker])
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let round: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let round = run(&format!("bench {words} --json --secs=600 --topic=T --broker {}", server.broker)).json();
     (round["msgs"].as_u64().unwrap(), round["mb_per_s"].as_f64().unwrap() * round["secs"].as_f64().unwrap() * 1e6)
 }
 
@@ -80,8 +74,7 @@ fn a_damaged_record_is_skipped_whether_or_not_its_page_is_cached() {
     let server = Server::start("lagging-damage", SETTINGS);
     bench(&server, "send --queues 64 --count 6400");
     let pulled = || server.client().pull(&Pull::at("T", 0, 0)).messages;
-    let segment =
-        std::fs::File::options().write(true).open(server.store().join("commitlog/00000000000000000000")).unwrap();
+    let segment = open(&server.store().join("commitlog/00000000000000000000"));
     segment.write_all_at(b"?", pulled()[5].phy_offset as u64 + 500).unwrap();
     segment.sync_all().unwrap();
     for _ in 0..2 {

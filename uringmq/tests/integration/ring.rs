@@ -1,13 +1,14 @@
 //! Tests `asyncFlushAck=MEMORY`, which acknowledges a send once it is in a shared-memory ring buffer, across a clean
 //! stop, a kill and a simulated reboot.
+use crate::common::files::open;
 use crate::common::state::count_in_log;
-use crate::common::{Client, Message, Pair, Process, Pull, Server, eventually, halves, stays, test_dir, uringmq};
+use crate::common::tool::{Run, command};
+use crate::common::{Client, Message, Pair, Process, Pull, Server, copy_dir, eventually, halves, stays, test_dir};
 use crate::faults::full_disk::{Disk, Frozen};
 use crate::operating::{Http, PROM};
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use tempfile::TempDir;
 
 pub const TOPIC: &str = "Ring";
@@ -36,13 +37,13 @@ pub fn offset_of(msg_id: &str) -> u64 {
 }
 
 pub fn report(process: &Process) -> String {
-    fs::read_to_string(process.store().join("config/repairReport.json")).unwrap()
+    fs::read_to_string(process.table("repairReport.json")).unwrap()
 }
 
 /// Exit status and output of `uringmq store WHAT`.
 fn store_tool(what: &str, store: &Path) -> (Option<i32>, String) {
-    let output = uringmq().args(["store", what]).arg(store).output().unwrap();
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    let output = command("store").arg(what).arg(store).run();
+    (output.code, output.said())
 }
 
 /// Kills the broker, and reverts its first segment and its ring as if nothing from offset `from` on had been written to
@@ -55,7 +56,6 @@ fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
 /// Removes the last records of a killed broker, from log offset `from` on, and marks them as unwritten in its ring.
 pub fn undo_write(segment: &Path, ring: &Path, from: u64) {
     uringmq_store::late_writes::wait(segment.parent().unwrap()).unwrap();
-    let open = |path: &Path| File::options().read(true).write(true).open(path).unwrap();
     open(segment).write_all_at(&[0; 8192], from % fs::metadata(segment).unwrap().len()).unwrap();
     // Never raise the watermark: the kill may have prevented the writes of earlier records too.
     let mut written = [0; 8];
@@ -85,7 +85,7 @@ fn the_next_start_replays_the_ring_whatever_its_own_setting() {
         assert!(report(&server).contains("bytes from the ring"), "{}", report(&server));
         assert_eq!(server.client().sent(TOPIC, 0, "", b"next").queue_offset, 3);
         assert!(server.stop().success());
-        assert_eq!((rings(&dir), server.store().join("config/ring.json").exists()), (vec![], false));
+        assert_eq!((rings(&dir), server.table("ring.json").exists()), (vec![], false));
         assert_eq!(store_tool("check", &server.store()).0, Some(0));
     }
 }
@@ -102,7 +102,7 @@ fn the_repair_report_says_when_the_ring_was_gone() {
 #[test]
 fn a_ring_is_not_replayed_over_a_log_that_has_moved_on() {
     let (mut server, dir) = killed("ring-moved-on");
-    let (ring, marker) = (rings(&dir), server.store().join("config/ring.json"));
+    let (ring, marker) = (rings(&dir), server.table("ring.json"));
     // Hide `ring.json`, to simulate a broker that does not know about rings and appends to the log.
     let hidden = fs::read(&marker).unwrap();
     fs::remove_file(&marker).unwrap();
@@ -121,9 +121,7 @@ fn a_ring_is_not_replayed_over_a_log_that_has_moved_on() {
 fn the_store_tool_replays_a_ring_but_not_into_a_copy_of_the_store() {
     let (mut server, dir) = killed("ring-tool");
     let copy = server.dir.join("copy");
-    assert!(
-        Command::new("cp").args(["-a", "--sparse=always"]).arg(server.store()).arg(&copy).status().unwrap().success()
-    );
+    copy_dir(&server.store(), &copy);
     let (status, said) = store_tool("replay", &copy);
     assert!(status == Some(1) && said.contains("is gone"), "{said}");
 
@@ -177,17 +175,14 @@ fn messages_of_any_size_are_readable_at_once_across_segments_and_without_a_tail_
         producer.sent(TOPIC, 1, "", b"pushes it out of the cache");
         assert!(consumer.pull(&Pull::at(TOPIC, 0, offset).now()).messages[0].body == *body, "{offset}");
     }
-    server.kill();
-    server.start_stopped();
-    assert!(server.client().pull_all(TOPIC, 0, 0, sent.len()).into_iter().map(|message| message.body).eq(sent));
+    assert!(server.kill_and_start().pull_all(TOPIC, 0, 0, sent.len()).into_iter().map(|message| message.body).eq(sent));
 }
 
 #[test]
 fn a_stalled_disk_holds_producers_back_only_when_the_ring_is_full() {
     let Some(disk) = Disk::mount(&test_dir("ring-stalled-disk")) else { return };
     let (_dir, settings) = ring_dir();
-    let server =
-        Server::start("ring-stalled", &format!("{settings}\nshards=3\nstorePathRootDir={}/store", disk.0.display()));
+    let server = Server::start("ring-stalled", &format!("{settings}\nshards=3\n{}", disk.store_setting()));
     let (mut client, mut other) = (server.client(), server.client());
     client.sent(TOPIC, 0, "", b"first");
     other.pull(&Pull::at(TOPIC, 0, 0)); // creates the group
@@ -228,12 +223,8 @@ fn a_broker_whose_ring_cannot_be_written_to_disk_is_not_ready() {
 #[test]
 fn a_slave_confirms_from_its_ring_and_replays_it() {
     let (dir, settings) = ring_dir();
-    let mut pair = Pair::new(
-        "ring-pair",
-        &settings,
-        "brokerRole=SYNC_MASTER\ninSyncReplicas=2\ntotalReplicas=2\nslaveTimeout=60000",
-    );
-    pair.master.start();
+    let synchronous = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\ntotalReplicas=2\nslaveTimeout=60000";
+    let mut pair = Pair::start_master("ring-pair", &settings, synchronous);
     let of_master = rings(&dir);
     pair.slave.start();
     let ring = rings(&dir).into_iter().find(|ring| !of_master.contains(ring)).unwrap();
@@ -256,7 +247,7 @@ fn a_ring_is_replayed_unless_both_the_device_and_the_path_have_changed() {
     for (remounted, moved, expected) in [(true, false, "replayed"), (false, true, "replayed"), (true, true, "is gone")]
     {
         let (server, dir) = killed("ring-remount");
-        let (ring, marker) = (rings(&dir).remove(0), server.store().join("config/ring.json"));
+        let (ring, marker) = (rings(&dir).remove(0), server.table("ring.json"));
         if remounted {
             let other_device = |text: &str| text.replace("uringmq-ring-", "uringmq-ring-f");
             fs::rename(&ring, other_device(ring.to_str().unwrap())).unwrap();

@@ -1,6 +1,6 @@
 //! A write batch does not wake shards that own none of its queues, yet those shards can still serve its records.
 use crate::common::halves::{end, send_half};
-use crate::common::{Message, Pop, Pull, Server, eventually, props};
+use crate::common::{Message, Pop, Pull, Server, eventually, props, stays};
 
 const SHARDS: usize = 8;
 const SENDS: u64 = 600;
@@ -41,8 +41,7 @@ fn sends_to_one_queue_leave_most_shards_asleep() {
 #[test]
 fn a_full_pop_asks_no_further_shard_and_still_fixes_every_start() {
     let server = Server::start("sleeping-shards-pop", &format!("shards={SHARDS}\ninitPopOffsetByCheckMsgInMem=false"));
-    let mut client = server.client();
-    client.create_topic("T", 6);
+    let mut client = server.client_with_topic("T", 6);
     (0..6).for_each(|queue| client.send_many("T", queue, "", 2));
     let pop = Pop { count: 1, init_mode: 1, ..Pop::of("T", "g") };
     assert_eq!(client.pop(&pop).rest, 5);
@@ -59,9 +58,7 @@ fn a_full_pop_asks_no_further_shard_and_still_fixes_every_start() {
 
 #[test]
 fn what_other_shards_encode_for_shard_zero_arrives_once_and_in_order() {
-    let mut server = Server::start("many-shards-copies", &format!("shards={SHARDS}"));
-    let mut client = server.client();
-    client.create_topic("T", 3);
+    let (mut server, mut client) = Server::start("many-shards-copies", &format!("shards={SHARDS}")).with_topic("T", 3);
     client.send_many("T", 0, &props(&[("DELAY", "1")]), 1000);
     client.send_many("T", 1, &props(&[("TIMER_DELAY_MS", "1000")]), 1000);
     let half = send_half(&mut client, "T", 2, "producers", "key", &[]);
@@ -70,9 +67,8 @@ fn what_other_shards_encode_for_shard_zero_arrives_once_and_in_order() {
         let bodies = client.pull_all("T", queue, 0, 1000).into_iter().map(|message| message.body);
         assert!(bodies.eq((0..1000).map(|number| number.to_string().into_bytes())), "{queue}");
     }
-    assert!(server.stop().success());
-    server.start_stopped();
-    assert!(crate::common::stays(|| [0, 1, 2].map(|queue| server.client().bounds("T", queue).1) == [1000, 1000, 1]));
+    server.restart();
+    assert!(stays(|| [0, 1, 2].map(|queue| server.client().bounds("T", queue).1) == [1000, 1000, 1]));
 }
 
 #[test]
@@ -80,10 +76,9 @@ fn the_index_survives_stops_and_kills_on_its_own_shard_and_on_shard_zero() {
     let mut server = Server::stopped("many-shards-index", "");
     for (round, shards) in [16, 16, 2, 16].into_iter().enumerate() {
         server.settings = format!("shards={shards}");
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         client.sent("T", 0, &props(&[("KEYS", "key")]), b"x");
         assert_eq!(client.query("T", "key", &[]).1.len(), round + 1);
-        if round % 2 == 0 { assert!(server.stop().success()) } else { server.kill() }
+        server.stop_or_kill(round % 2 == 0);
     }
 }

@@ -1,12 +1,13 @@
 //! Tests `uringmq store` on stores written by the broker: intact stores, stores with one kind of damage each, and a
 //! store that is in use.
 
-use crate::common::{Pull, Server, props, test_dir, uringmq};
+use crate::common::files::{files_in, flip, open};
+use crate::common::tool::{Ran, Run, command};
+use crate::common::{Pull, Server, copy_dir, props, test_dir};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::OnceLock;
 
 const TOPIC: &str = "Tools";
@@ -18,30 +19,23 @@ const SLOTS: u64 = 10_000;
 /// The offset of the body within a record whose born and store hosts are IPv4.
 const BODY_AT: u64 = 88;
 
-fn tool(words: &[&str], root: &Path) -> Output {
-    let mut command = uringmq();
-    command.arg("store").arg(words[0]).arg(root).args(&words[1..]);
-    command.output().unwrap()
+fn tool(words: &[&str], root: &Path) -> Ran {
+    command("store").arg(words[0]).arg(root).args(&words[1..]).run()
 }
 
-fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
-fn lines(output: &Output) -> Vec<Value> {
-    let text = String::from_utf8(output.stdout.clone()).unwrap();
-    text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
+fn lines(output: &Ran) -> Vec<Value> {
+    output.stdout.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"))).collect()
 }
 
 /// Runs `store check`. Returns its exit code, its faults as `(file, byte offset, description)`, and the whole report.
 fn check(root: &Path) -> (i32, Vec<(String, u64, String)>, Value) {
     let output = tool(&["check", "--json"], root);
-    let report = lines(&output).pop().unwrap_or_else(|| panic!("{}", text(&output)));
+    let report = lines(&output).pop().unwrap_or_else(|| panic!("{output:?}"));
     let fault = |f: &Value| {
         (f["file"].as_str().unwrap().to_owned(), f["at"].as_u64().unwrap(), f["what"].as_str().unwrap().to_owned())
     };
     let faults = report["faults"].as_array().unwrap().iter().map(fault).collect();
-    (output.status.code().unwrap(), faults, report)
+    (output.code.unwrap(), faults, report)
 }
 
 /// Writes the test data: messages with keys and tags in three queues and several segments, a delayed message, a deleted
@@ -82,20 +76,15 @@ fn original() -> &'static Path {
         let mut server = Server::start("store-tools", &settings());
         fill(&server);
         assert!(server.stop().success());
-        copy(&server.store(), &kept);
+        copy_dir(&server.store(), &kept);
         kept
     })
-}
-
-fn copy(from: &Path, to: &Path) {
-    let done = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status().unwrap();
-    assert!(done.success());
 }
 
 /// A private copy of the `original` store for one test.
 fn store(name: &str) -> PathBuf {
     let root = test_dir(&format!("store-tools-{name}")).join("store");
-    copy(original(), &root);
+    copy_dir(original(), &root);
     root
 }
 
@@ -114,7 +103,7 @@ fn files_below(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 fn edit(path: &Path, at: u64, change: impl FnOnce(&mut [u8; 20])) {
-    let file = fs::File::options().read(true).write(true).open(path).unwrap();
+    let file = open(path);
     let mut bytes = [0; 20];
     let read = file.read_at(&mut bytes, at).unwrap();
     change(&mut bytes);
@@ -124,7 +113,7 @@ fn edit(path: &Path, at: u64, change: impl FnOnce(&mut [u8; 20])) {
 /// The commit log offset, queue id and queue offset of the topic's `n`th message.
 fn record(root: &Path, n: usize) -> (u64, i64, u64) {
     let output = tool(&["dump", "--key", &format!("key-{n}")], root);
-    let line = lines(&output).pop().unwrap_or_else(|| panic!("{}", text(&output)));
+    let line = lines(&output).pop().unwrap_or_else(|| panic!("{output:?}"));
     (line["offset"].as_u64().unwrap(), line["queue"].as_i64().unwrap(), line["queueOffset"].as_u64().unwrap())
 }
 
@@ -133,9 +122,7 @@ fn segment(offset: u64) -> (String, u64) {
 }
 
 fn index_file(root: &Path) -> String {
-    let mut names: Vec<_> = fs::read_dir(root.join("index")).unwrap().map(|e| e.unwrap().file_name()).collect();
-    names.sort();
-    format!("index/{}", names[0].to_str().unwrap())
+    files_in(&root.join("index"))[0].strip_prefix(root).unwrap().display().to_string()
 }
 
 #[test]
@@ -153,10 +140,10 @@ fn an_intact_store_passes_the_check_and_is_not_modified() {
     let remarks = report["remarks"].to_string();
     assert!(remarks.contains("5 records of deleted topic Gone"), "{remarks}");
     assert!(remarks.contains("consumequeue/Anew/0: queue offsets restart"), "{remarks}");
-    let plain = text(&tool(&["check"], &root));
+    let plain = tool(&["check"], &root).said();
     assert!(plain.ends_with("sound\n"), "{plain}");
     for words in [&["dump", "--body", "utf8"][..], &["stat"], &["stat", "--json", "--queues"]] {
-        assert_eq!(tool(words, &root).status.code(), Some(0));
+        assert_eq!(tool(words, &root).code, Some(0));
     }
     assert_eq!(files_below(&root), before);
 }
@@ -176,9 +163,9 @@ enum Damage {
 impl Damage {
     fn to(&self, path: &Path) {
         match self {
-            Damage::Flip(at) => edit(path, *at, |bytes| bytes[0] ^= 0x10),
+            Damage::Flip(at) => flip(path, *at, 0x10),
             Damage::Write(at, new) => edit(path, *at, |bytes| *bytes = *new),
-            Damage::Cut(len) => fs::File::options().write(true).open(path).unwrap().set_len(*len).unwrap(),
+            Damage::Cut(len) => open(path).set_len(*len).unwrap(),
             Damage::Remove => fs::remove_file(path).unwrap(),
             Damage::RemoveDir => fs::remove_dir_all(path).unwrap(),
             Damage::Make => fs::write(path, "x").unwrap(),
@@ -234,8 +221,7 @@ fn each_kind_of_damage_is_reported_with_its_file_and_offset() {
         let (status, faults, _) = check(&root);
         let reported = faults.iter().any(|f| f.0 == *file && f.1 == *at && f.2.contains(what));
         assert!(status == 1 && reported, "damage {n}, expected at {file} byte {at}: {what}; found: {faults:#?}");
-        fs::remove_dir_all(&root).unwrap();
-        copy(original(), &root);
+        copy_dir(original(), &root);
     }
 }
 
@@ -282,7 +268,7 @@ fn dump_filters_and_prints_records() {
     let between = times.iter().filter(|time| (from..to).contains(time)).count();
     assert_eq!(count(&["--from", &from.to_string(), "--to", &to.to_string()]), between);
     let outside = tool(&["dump", "--offset", "99999999999"], &root);
-    assert!(outside.status.code() == Some(2) && text(&outside).contains("is outside the log"), "{}", text(&outside));
+    assert!(outside.code == Some(2) && outside.said().contains("is outside the log"), "{outside:?}");
 }
 
 #[test]
@@ -290,14 +276,13 @@ fn a_topic_is_exported_whole_and_no_file_is_overwritten() {
     let root = store("export");
     let file = root.parent().unwrap().join("tools.jsonl");
     let words = ["export", "--topic", TOPIC, "--output", file.to_str().unwrap()];
-    let output = tool(&words, &root);
-    assert_eq!(output.status.code(), Some(0), "{}", text(&output));
+    tool(&words, &root).succeeds();
     let written = fs::read_to_string(&file).unwrap();
     assert_eq!(written.lines().count(), MESSAGES);
     let first: Value = serde_json::from_str(written.lines().next().unwrap()).unwrap();
     assert_eq!(first["bodyBase64"].as_str().unwrap().len(), 5000usize.div_ceil(3) * 4);
     let again = tool(&words, &root);
-    assert!(again.status.code() == Some(2) && text(&again).contains("exists already"), "{}", text(&again));
+    assert!(again.code == Some(2) && again.said().contains("exists already"), "{again:?}");
 }
 
 /// Entries of a DLedger log, as a replica stores them in files of `file_bytes` bytes.
@@ -359,7 +344,7 @@ fn a_dledger_log_is_exported() {
         let output = tool(&["export", "--topic", TOPIC, "--output", out.to_str().unwrap()], root);
         let text = fs::read_to_string(out).unwrap_or_default();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        (output.status.code(), lines, String::from_utf8_lossy(&output.stderr).into_owned())
+        (output.code, lines, output.stderr)
     };
     let (status, plain, _) = exported(&root, &out);
     assert_eq!((status, plain.len()), (Some(0), MESSAGES));
@@ -399,14 +384,10 @@ fn a_dledger_log_is_exported() {
 
     // Damage one entry's header, another entry's body, and the topic's last message.
     let (first, second) = (all[0][100]["offset"].as_u64().unwrap(), all[0][200]["offset"].as_u64().unwrap());
-    let file = |at: u64| (data.join(format!("{:020}", at - at % (1 << 18))), at % (1 << 18));
-    let (path, at) = file(first);
-    edit(&path, at - 48, |bytes| bytes[1] ^= 1);
-    let (path, at) = file(second);
-    edit(&path, at + BODY_AT, |bytes| bytes[0] ^= 1);
     let torn = all[0][MESSAGES - 1]["offset"].as_u64().unwrap();
-    let (path, at) = file(torn);
-    edit(&path, at + BODY_AT, |bytes| bytes[0] ^= 1);
+    for at in [first - 48 + 1, second + BODY_AT, torn + BODY_AT] {
+        flip(&data.join(format!("{:020}", at - at % (1 << 18))), at % (1 << 18), 1);
+    }
     let (status, rest, said) = exported(&there, &there.with_file_name("damaged.jsonl"));
     assert_eq!((status, rest.len()), (Some(1), MESSAGES - 3), "{said}");
     assert!(said.contains(&format!("no record from offset {} to ", first - 48)), "{said}");
@@ -425,12 +406,12 @@ fn a_store_in_use_or_none_at_all_is_refused() {
     let server = Server::start("store-tools-live", &settings());
     for command in ["check", "stat", "dump", "rebuild"] {
         let output = tool(&[command], &server.store());
-        assert_eq!(output.status.code(), Some(2), "{command}");
-        assert!(text(&output).contains("another process has this store open; stop it"), "{}", text(&output));
+        assert_eq!(output.code, Some(2), "{command}");
+        assert!(output.said().contains("another process has this store open; stop it"), "{output:?}");
     }
     server.check_healthy("the tools were refused");
     let nowhere = tool(&["check"], Path::new("/nonexistent"));
-    assert!(nowhere.status.code() == Some(2) && text(&nowhere).contains("no store"), "{}", text(&nowhere));
+    assert!(nowhere.code == Some(2) && nowhere.said().contains("no store"), "{nowhere:?}");
 }
 
 #[test]
@@ -450,9 +431,9 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
     assert_eq!(check(&root).0, 1);
     let conf = server.dir.join("broker.conf");
     let output = tool(&["rebuild", "-c", conf.to_str().unwrap()], &root);
-    assert_eq!(output.status.code(), Some(0), "{}", text(&output));
+    output.succeeds();
     let (status, faults, _) = check(&root);
-    assert_eq!((status, faults.as_slice()), (0, &[][..]), "{}", text(&output));
+    assert_eq!((status, faults.as_slice()), (0, &[][..]), "{output:?}");
     // Leave the deleted topic out of the comparison, because its records are still in the commit log.
     let after: Vec<_> =
         queue_files(&root).into_iter().filter(|(path, _)| !path.starts_with(root.join("consumequeue/Gone"))).collect();
@@ -460,8 +441,7 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
     assert!(after == before, "queue files differ");
     assert!(fs::read(root.join(index_file(&root))).unwrap() == index, "index files differ");
     assert!(!root.join("rebuild.new").exists() && !root.join("rebuild.old").exists() && !root.join("abort").exists());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     client.must_succeed = true;
     assert_eq!(client.bounds(TOPIC, 1), (0, (MESSAGES / QUEUES as usize) as i64));
     assert_eq!(client.query(TOPIC, "key-42", &[]).1.len(), 1);
@@ -478,7 +458,7 @@ fn a_rebuild_skips_damage_and_reports_it() {
     edit(&root.join(&file), at + BODY_AT, |bytes| bytes[0] ^= 1);
     fs::remove_dir_all(root.join("consumequeue")).unwrap();
     let output = tool(&["rebuild"], &root);
-    assert!(text(&output).contains(&format!("no record from {offset} to")), "{}", text(&output));
+    assert!(output.said().contains(&format!("no record from {offset} to")), "{output:?}");
     let (status, faults, report) = check(&root);
     assert_eq!(report["records"], MESSAGES as u64 + 12 + state_records(&root));
     let hole = format!("no records in the log for queue offsets {queue_offset} to {queue_offset}");
@@ -519,14 +499,11 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     // Corrupt one byte of an entry: first in its base offset, then in its message count.
     let file = store.join("batchconsumequeue/Batches/0/00000000000000000460");
     for at in [46 + 35, 46 * 3 + 37] {
-        let bytes = fs::read(&file).unwrap();
-        let mut bad = bytes.clone();
-        bad[at] ^= 1;
-        fs::write(&file, bad).unwrap();
+        flip(&file, at, 1);
         let (code, faults, report) = check(&store);
         assert_eq!((code, faults.is_empty()), (1, false), "byte {at}: {report}");
         assert!(faults[0].0.starts_with("batchconsumequeue/Batches/0/"), "{faults:?}");
-        fs::write(&file, bytes).unwrap();
+        flip(&file, at, 1);
     }
     fs::remove_dir_all(store.join("consumequeue/%LMQ%b")).unwrap();
     let (code, faults, _) = check(&store);
@@ -537,14 +514,12 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     assert_eq!(check(&store).0, 1, "all entries are missing");
     let conf = store.with_file_name("tools.conf");
     fs::write(&conf, format!("storePathRootDir={}\n{}{more}", store.display(), settings())).unwrap();
-    let rebuilt = tool(&["rebuild", "-c", conf.to_str().unwrap()], &store);
-    assert_eq!(rebuilt.status.code(), Some(0), "{}", text(&rebuilt));
+    tool(&["rebuild", "-c", conf.to_str().unwrap()], &store).succeeds();
     assert!(files_below(&store.join("batchconsumequeue")) == batches, "the same files");
     assert!(files_below(&store.join("consumequeue/%LMQ%a")) == light);
     assert!(store.join("consumequeue/%LMQ%b").is_dir());
     assert_eq!(check(&store).0, 0);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(client.bounds("Batches", 0), (0, end));
     assert_eq!(client.bounds("%LMQ%b", 0), (0, 40));
     assert_eq!(client.pull(&Pull::at("Batches", 0, 1)).code, 0);
@@ -555,8 +530,7 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
 fn queue_extensions_are_checked_and_a_rebuild_works_without_them() {
     let more = "enableConsumeQueueExt=true\nmappedFileSizeConsumeQueueExt=40960\n";
     let mut server = Server::start("store-tools-units", &format!("{}{more}", settings()));
-    let mut client = server.client();
-    client.create_topic("Plain", 1);
+    let mut client = server.client_with_topic("Plain", 1);
     for n in 0..40 {
         client.sent("Plain", 0, &props(&[("TAGS", if n % 2 == 0 { "even" } else { "odd" })]), b"x");
     }
@@ -580,11 +554,9 @@ fn queue_extensions_are_checked_and_a_rebuild_works_without_them() {
     fs::remove_dir_all(store.join("consumequeue_ext")).unwrap();
     let (code, faults, report) = check(&store);
     assert!(code == 1 && faults[0].2.contains("where no unit exists"), "{report}");
-    let rebuilt = tool(&["rebuild"], &store);
-    assert_eq!(rebuilt.status.code(), Some(0), "{}", text(&rebuilt));
+    tool(&["rebuild"], &store).succeeds();
     assert_eq!(check(&store).0, 0);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     let odd = client.pull(&Pull { count: 50, ..Pull::at("Plain", 0, 0).of("odd") });
     assert_eq!(odd.messages.len(), 20);
     server.check_healthy("a rebuild without units");

@@ -1,11 +1,12 @@
 //! The addresses that a broker advertises: host names, mapped ports and outside addresses.
 use crate::common::findings::{await_finding, finding};
+use crate::common::tool::run_admin;
 use crate::common::{Client, Node, Pair, Server, eventually, free_port, test_dir, until};
 use crate::controllers::ok_at_leader;
 use crate::failover::group::{Group, NAME};
 use crate::grpc::relay::Relay;
 use crate::grpc::{self, Grpc};
-use crate::operating::{Http, admin, try_admin};
+use crate::operating::{Http, admin};
 use crate::several::names::Hosts;
 use std::net::SocketAddr;
 use uringmq_proto::body::route::{ClusterInfo, TopicRouteData};
@@ -24,10 +25,6 @@ fn route(namesrv: SocketAddr) -> Vec<String> {
 fn await_route(namesrv: SocketAddr, wanted: &[&dyn ToString]) {
     let wanted = Vec::from_iter(wanted.iter().map(|address| address.to_string()));
     assert!(eventually(|| route(namesrv) == wanted), "{:?}, not {wanted:?}", route(namesrv));
-}
-
-fn text(response: OwnedCommand) -> String {
-    String::from_utf8(response.body).unwrap()
 }
 
 fn update(broker: SocketAddr, line: &str) -> OwnedCommand {
@@ -86,7 +83,8 @@ fn a_group_with_names_fails_over_and_follows_a_name_to_its_new_ip_address() {
     await_send(group.brokers[0].addr, b"first");
     await_route(namesrv, &[&a, &b]);
     let names = format!("[\"{NAME}\"]");
-    let known = text(ok_at_leader(&mut group.controller(), CONTROLLER_GET_SYNC_STATE_DATA, &[], names.as_bytes()));
+    let response = ok_at_leader(&mut group.controller(), CONTROLLER_GET_SYNC_STATE_DATA, &[], names.as_bytes());
+    let known = String::from_utf8(response.body).unwrap();
     assert!(known.contains(&a) && known.contains(&b) && !known.contains("127.0.0.1"), "{known}");
 
     group.brokers[0].kill();
@@ -97,9 +95,7 @@ fn a_group_with_names_fails_over_and_follows_a_name_to_its_new_ip_address() {
     group.brokers[0].addr.set_ip([127, 0, 0, 2].into());
     group.brokers[0].start();
     group.in_sync(&[1, 2]);
-    let fields =
-        [("clusterName", "DefaultCluster"), ("brokerName", NAME), ("brokerId", "1"), ("designateElect", "true")];
-    assert!(eventually(|| group.controller().call(CONTROLLER_ELECT_MASTER, &fields, b"").code == 0));
+    assert!(eventually(|| group.designate(1).code == 0));
     await_route(namesrv, &[&a, &b]);
     await_send(group.brokers[1].addr, b"forwarded");
     group.await_copy(1, 0);
@@ -145,8 +141,8 @@ fn the_testcontainers_recipe_changes_the_route_and_keeps_the_socket() {
     set("brokerPermission", &6);
     assert!(said.contains(&format!("routes now name localhost:{mapped}")), "{said}");
     await_route(server.namesrv, &[&format!("localhost:{mapped}")]);
-    assert!(text(server.client().ok(GET_BROKER_CONFIG, &[], b"")).contains(&format!("\nlistenPort={mapped}\n")));
-    assert_eq!(text(server.namesrv_client().ok(GET_MISSING_BROKERS, &[], b"")), "[]");
+    assert!(server.client().text(GET_BROKER_CONFIG, &[]).contains(&format!("\nlistenPort={mapped}\n")));
+    assert_eq!(server.namesrv_client().text(GET_MISSING_BROKERS, &[]), "[]");
     check_gateway_and_console(&server);
 
     set("listenPort", &server.broker.port());
@@ -169,15 +165,12 @@ fn the_recipe_moves_no_replica_of_a_group() {
         await_send(master, b"x");
         await_route(namesrv, &[&master, &slave]);
     };
-    let mut pair = Pair::new("addresses-slip-pair", "", "");
-    pair.master.start();
-    pair.slave.start();
+    let pair = Pair::start("addresses-slip-pair", "", "");
     await_send(pair.master.addr, b"x");
     assert!(eventually(|| pair.slave.client().bounds("T", 0).1 > 0));
     check(pair.namesrv.addr, pair.master.addr, pair.slave.addr);
 
-    let group = Group::start("addresses-slip-group", 2, "allAckInSyncStateSet=true");
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("addresses-slip-group", 2, "allAckInSyncStateSet=true");
     check(group.servers[1].addr, group.brokers[0].addr, group.brokers[1].addr);
     group.elect(1);
     await_route(group.servers[1].addr, &[&group.brokers[1].addr, &group.brokers[0].addr]);
@@ -196,7 +189,7 @@ fn the_outside_port_gives_outside_addresses_in_every_response_and_through_a_fail
     let set = |broker, address| assert_eq!(update(broker, &format!("outsideAddress={address}")).code, 0);
     set(inside[0], a);
     await_route(outside, &[&a, &inside[1]]);
-    let doctor = || String::from_utf8(try_admin(group.servers[1].addr, "doctor").stdout).unwrap();
+    let doctor = || run_admin(group.servers[1].addr, "doctor").stdout;
     assert!(eventually(|| doctor().contains(&format!("has no outsideAddress, unlike {}", inside[0]))), "{}", doctor());
     set(inside[1], a);
     await_finding(inside[1], "outsideAddress", &inside[0].to_string());
@@ -208,8 +201,7 @@ fn the_outside_port_gives_outside_addresses_in_every_response_and_through_a_fail
 
     let is_outside =
         |text: &str| text.contains(&a.to_string()) && inside.iter().all(|it| !text.contains(&it.to_string()));
-    let ask =
-        |code| text(Client::connect(outside).ok(code, &[("clusterName", "DefaultCluster"), ("brokerName", NAME)], b""));
+    let ask = |code| Client::connect(outside).text(code, &[("clusterName", "DefaultCluster"), ("brokerName", NAME)]);
     for code in [GET_BROKER_CLUSTER_INFO, GET_BROKER_MEMBER_GROUP, GET_SYSTEM_TOPIC_LIST_FROM_NS] {
         assert!(is_outside(&ask(code)), "{}", ask(code));
     }

@@ -2,12 +2,11 @@
 mod doctor;
 mod retiring;
 
+use crate::common::tool::{Ran, run_admin};
 use crate::common::{Client, Node, Pair, eventually};
-use crate::operating::try_admin;
 use crate::security::{ACL, login};
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::process::Output;
 
 /// `uringmq admin` for one cluster and user.
 struct Admin {
@@ -26,27 +25,24 @@ impl Admin {
         Admin { namesrv: namesrv.addr, flags: format!("--json --credentials {}", file.display()) }
     }
 
-    fn run(&self, line: &str) -> Output {
-        try_admin(self.namesrv, &format!("{line} {}", self.flags))
+    fn run(&self, line: &str) -> Ran {
+        run_admin(self.namesrv, &format!("{line} {}", self.flags))
     }
 
     #[track_caller]
     fn ok(&self, line: &str) -> Value {
-        let output = self.run(line);
-        assert!(output.status.success(), "{line}: {output:?}");
-        serde_json::from_slice(&output.stdout).unwrap()
+        self.run(line).json()
     }
 
     #[track_caller]
     fn assert_fails(&self, line: &str, words: &str) {
-        let output = self.run(line);
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.code() == Some(1) && said.contains(words), "{line}: {said}");
+        let ran = self.run(line);
+        assert!(ran.code == Some(1) && ran.said().contains(words), "{ran:?}");
     }
 
     /// Runs the command that a finding or a remedy ends with.
     #[track_caller]
-    fn follow(&self, advice: &str) -> Output {
+    fn follow(&self, advice: &str) -> Ran {
         let command = advice.split_once("uringmq admin ").expect(advice).1;
         self.run(&command.split(" (").next().unwrap().replace('"', ""))
     }
@@ -54,8 +50,8 @@ impl Admin {
     /// The checks of `doctor` in this state, except for the host's disk.
     fn checks(&self, state: &str) -> Vec<String> {
         let output = self.run("doctor");
-        let checks: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!(output.status.success(), checks.iter().all(|check| check["state"] != "fail"));
+        let checks: Vec<Value> = serde_json::from_str(&output.stdout).unwrap();
+        assert_eq!(output.is_success(), checks.iter().all(|check| check["state"] != "fail"));
         let line = |check: &Value| ["subject", "finding"].map(|part| check[part].as_str().unwrap()).join(": ");
         let lines = checks.iter().filter(|check| check["state"] == state).map(line);
         lines.filter(|line| !line.contains("the disk of")).collect()

@@ -1,6 +1,7 @@
 //! `uringmq node`. Each test has a random loopback network, because nodes use the usual ports.
 use crate::common::findings::await_finding;
-use crate::common::{Running, Server, binary, eventually, needs, stays, test_dir, until, uringmq};
+use crate::common::tool::Run;
+use crate::common::{Running, Server, binary, copy_dir, eventually, needs, stays, test_dir, until, uringmq};
 use crate::controllers;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid};
@@ -72,10 +73,20 @@ impl Hosts {
         }
     }
 
-    fn start(&mut self, hosts: &[u8]) {
+    fn launch_all(&mut self, hosts: &[u8]) {
         for host in hosts {
             self.launch(*host);
         }
+    }
+
+    fn stop_all(&mut self, hosts: &[u8]) {
+        for host in hosts {
+            self.stop(*host);
+        }
+    }
+
+    fn start(&mut self, hosts: &[u8]) {
+        self.launch_all(hosts);
         self.await_ready(hosts);
     }
 
@@ -143,9 +154,8 @@ impl Hosts {
     fn await_failure(&self, line: &str, words: &str) -> String {
         let host = self.running.keys().next().unwrap();
         until(words, || {
-            let output = self.command(&format!("admin {line} -n @{host} {}", self.admin_flags)).output().unwrap();
-            let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            (!output.status.success() && said.contains(words)).then_some(said)
+            let ran = self.command(&format!("admin {line} -n @{host} {}", self.admin_flags)).run();
+            Some(ran.said()).filter(|said| !ran.is_success() && said.contains(words))
         })
     }
 
@@ -203,6 +213,7 @@ fn three_nodes_survive_a_wiped_master_and_a_kill_of_all() {
     for change in ["namesrvAddr -v @1:9876", "brokerName -v other", "enableControllerMode -v false"] {
         hosts.await_failure(&format!("updateBrokerConfig -b @1:10911 -k {change}"), "a node takes it from --peers");
     }
+    hosts.await_failure("updateBrokerConfig -b @1:10911 -k minInSyncReplicas -v 4", "exceeds the group's 3 nodes");
 
     let master = hosts.master();
     hosts.wipe(master);
@@ -323,11 +334,9 @@ fn a_standalone_store_becomes_the_first_master_even_if_it_starts_last() {
     assert!(lone.refusal().contains("start it with `uringmq node`"));
     fs::remove_file(lone.store().join("node.json")).unwrap();
     for host in ["2", "3"] {
-        crate::common::copy_dir(&lone.store(), &hosts.dir.join(host));
+        copy_dir(&lone.store(), &hosts.dir.join(host));
     }
-    for host in FIRST {
-        hosts.launch(host);
-    }
+    hosts.launch_all(&FIRST);
     hosts.await_log(1, "@2 and @3 each have a store");
     hosts.stop(3);
     hosts.wipe(2);
@@ -350,7 +359,7 @@ fn a_standalone_store_becomes_the_first_master_even_if_it_starts_last() {
 #[test]
 fn a_joined_group_has_the_users_and_outlives_the_first() {
     let mut hosts = Hosts::new("node-join");
-    assert!(hosts.command("admin secure --dir made --hosts @1 --nodes 127.0.0.0/8").output().unwrap().status.success());
+    hosts.command("admin secure --dir made --hosts @1 --nodes 127.0.0.0/8").run().succeeds();
     fs::rename(hosts.dir.join("made"), hosts.dir.join("security")).unwrap();
     hosts.node_flags = "--security security";
     hosts.admin_flags = "--tls-ca security/ca.pem --tls-hosts @1 --credentials security/tools.yml";
@@ -363,18 +372,12 @@ fn a_joined_group_has_the_users_and_outlives_the_first() {
     fs::write(hosts.dir.join("small.conf"), SMALL).unwrap();
 
     hosts.node_flags = "";
-    for host in SECOND {
-        hosts.launch(host);
-    }
+    hosts.launch_all(&SECOND);
     hosts.await_log(4, "all nodes need the same --security");
     assert!(!hosts.listens("@4:10911"));
-    for host in SECOND {
-        hosts.stop(host);
-    }
+    hosts.stop_all(&SECOND);
     hosts.node_flags = "--security security";
-    for host in SECOND {
-        hosts.launch(host);
-    }
+    hosts.launch_all(&SECOND);
     hosts.await_log(4, "controller assigned a role");
     let log = hosts.log(4);
     let (before_copy, _) = log.split_once("copied the cluster's users").unwrap();
@@ -383,13 +386,11 @@ fn a_joined_group_has_the_users_and_outlives_the_first() {
     hosts.await_ready(&SECOND);
     for namesrv in [1, 6] {
         let mut list = hosts.command(&format!("admin clusterList -n @{namesrv} {}", hosts.admin_flags));
-        assert!(eventually(|| String::from_utf8_lossy(&list.output().unwrap().stdout).matches(":10911").count() == 6));
+        assert!(eventually(|| list.run().stdout.matches(":10911").count() == 6));
     }
     hosts.admin("doctor");
 
-    for host in FIRST {
-        hosts.stop(host);
-    }
+    hosts.stop_all(&FIRST);
     hosts.node_flags = "--insecure";
     hosts.assert_refused(1, "--address @1 --peers @1,@2,@3", "group is secured");
     hosts.node_flags = "--security security";
@@ -404,12 +405,10 @@ fn a_joined_group_has_the_users_and_outlives_the_first() {
     hosts.launch(3);
     hosts.await_log(1, "copied the cluster's users");
     assert!(hosts.log(1).matches("founding the group name=\"broker-a\"").count() == 2);
-    for host in FIRST {
-        hosts.stop(host);
-    }
+    hosts.stop_all(&FIRST);
     assert!(eventually(|| fs::read_to_string(hosts.dir.join("5/nameServers")).unwrap().starts_with("[]")));
     let forget = format!("admin forgetBroker -b broker-a -n @4;@5;@6 {}", hosts.admin_flags);
-    assert!(hosts.command(&forget).output().unwrap().status.success());
+    hosts.command(&forget).run().succeeds();
     hosts.running.clear();
     hosts.wipe(4);
     hosts.start(&SECOND);
@@ -492,7 +491,7 @@ fn doctor_names_a_group_that_has_become_a_second_cluster() {
 fn a_new_security_directory_revokes_the_old_one() {
     let mut hosts = Hosts::new("node-new-secrets");
     for dir in ["old", "new"] {
-        assert!(hosts.command(&format!("admin secure --dir {dir} --hosts @1")).output().unwrap().status.success());
+        hosts.command(&format!("admin secure --dir {dir} --hosts @1")).run().succeeds();
     }
     // The file of a former `standalone` has a copy of the secrets.
     let old = fs::read_to_string(hosts.dir.join("old/security.conf")).unwrap();

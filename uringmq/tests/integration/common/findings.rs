@@ -7,9 +7,7 @@ use uringmq_proto::codes::request::GET_BROKER_RUNTIME_INFO;
 /// The broker's finding of this kind as `LEVEL: TEXT`; empty if it has none. Waits for a broker that is restarting.
 pub fn finding(broker: SocketAddr, kind: &str) -> String {
     let info: Value = until("the runtime info", || {
-        let mut client = Client::try_connect(broker)?;
-        let asked = client.ask(GET_BROKER_RUNTIME_INFO, 0, &[], b"");
-        let response = std::iter::from_fn(|| client.receive()).find(|response| response.opaque == asked)?;
+        let response = Client::try_connect(broker)?.try_call(GET_BROKER_RUNTIME_INFO, &[], b"")?;
         serde_json::from_slice(&response.body).ok()
     });
     info["table"][format!("finding.{kind}")].as_str().unwrap_or_default().to_owned()

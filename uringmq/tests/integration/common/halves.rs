@@ -1,5 +1,5 @@
 //! The requests of a transactional producer.
-use super::{Client, Message, now_ms, props};
+use super::{Client, Message, now_ms, number_field, props, send_ext, with_fields};
 use uringmq_proto::command::OwnedCommand;
 
 pub const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
@@ -26,20 +26,8 @@ pub fn try_send_half(
     pairs.extend(more);
     pairs.retain(|(_, value)| !value.is_empty());
     let (queue, born, text) = (queue.to_string(), now_ms().to_string(), props(&pairs));
-    let ext = [
-        ("a", group),
-        ("b", topic),
-        ("c", "TBW102"),
-        ("d", "4"),
-        ("e", queue.as_str()),
-        ("f", "4"), // `sysFlag`: a prepared transaction, as the Java client sets it
-        ("g", born.as_str()),
-        ("h", "7"),
-        ("i", text.as_str()),
-        ("j", "0"),
-        ("k", "false"),
-        ("m", "false"),
-    ];
+    // The `sysFlag` (`f`) marks a prepared transaction, as the Java client sets it.
+    let ext = with_fields(send_ext(topic, &queue, &text, "0"), &[("a", group), ("f", "4"), ("g", &born), ("h", "7")]);
     client.call(310, &ext, key.as_bytes())
 }
 
@@ -51,7 +39,7 @@ pub fn send_half(client: &mut Client, topic: &str, queue: i32, group: &str, key:
     assert_eq!(answer.get("transactionId"), Some(key));
     let id = answer.get("msgId").expect("an offset id");
     Half {
-        offset: answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset"),
+        offset: number_field(&answer, "queueOffset"),
         phy: i64::from_str_radix(&id[16..], 16).expect("the log offset"),
         key: key.to_owned(),
     }
@@ -103,10 +91,9 @@ pub fn next_check(client: &mut Client) -> (Half, Message) {
             continue;
         }
         assert_eq!((got.flag & 2, got.get("topic"), got.get("bname").is_some()), (2, Some(HALF), true), "{got:?}");
-        let number = |key| got.get(key).and_then(|text| text.parse().ok()).expect("a number");
         let half = Half {
-            offset: number("tranStateTableOffset"),
-            phy: number("commitLogOffset"),
+            offset: number_field(&got, "tranStateTableOffset"),
+            phy: number_field(&got, "commitLogOffset"),
             key: got.get("msgId").expect("the unique key").to_owned(),
         };
         let message = Message::all(&got.body).remove(0);

@@ -1,8 +1,6 @@
 //! Client requests for topics, messages and offsets.
-use super::client::Client;
-use super::wait::until;
+use super::{Client, eventually, now_ms, number_field, topic_ext, until, with_fields};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{self, BatchItem};
 use uringmq_proto::record::{self, Found};
@@ -31,6 +29,11 @@ impl Message {
         message::property(&self.properties, name)
     }
 
+    /// The body as text.
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
     /// Decodes all records in a response body and verifies their CRCs.
     pub fn all(mut bytes: &[u8]) -> Vec<Message> {
         let mut all = Vec::new();
@@ -55,6 +58,11 @@ impl Message {
         }
         all
     }
+}
+
+/// The bodies of these messages as text.
+pub fn texts(messages: &[Message]) -> Vec<String> {
+    messages.iter().map(Message::text).collect()
 }
 
 /// Encodes message properties in wire format, with a separator after the last property.
@@ -174,18 +182,7 @@ impl Client {
     }
 
     pub fn try_create_topic(&mut self, topic: &str, queues: i32) -> OwnedCommand {
-        let queues = queues.to_string();
-        let ext: [(&str, &str); 8] = [
-            ("topic", topic),
-            ("defaultTopic", "TBW102"),
-            ("readQueueNums", &queues),
-            ("writeQueueNums", &queues),
-            ("perm", "6"),
-            ("topicFilterType", "SINGLE_TAG"),
-            ("topicSysFlag", "0"),
-            ("order", "false"),
-        ];
-        self.call(17, &ext, b"")
+        self.call(17, &topic_ext(topic, &queues.to_string(), &[]), b"")
     }
 
     /// Creates a topic with `queue.type=BatchCQ`.
@@ -195,31 +192,19 @@ impl Client {
 
     /// Creates or updates a topic with these attributes, and asserts success.
     pub fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
-        let ext = [
-            ("topic", topic),
-            ("defaultTopic", "TBW102"),
-            ("readQueueNums", queues),
-            ("writeQueueNums", queues),
-            ("perm", "6"),
-            ("topicFilterType", "SINGLE_TAG"),
-            ("topicSysFlag", "0"),
-            ("order", "false"),
-            ("attributes", attributes),
-        ];
-        self.ok(17, &ext, b"");
+        self.ok(17, &topic_ext(topic, queues, &[("attributes", attributes)]), b"");
     }
 
     /// Sends a batch that has its own unique key, which a `BatchCQ` topic stores as one record. Returns the queue
     /// offset of the first message.
     pub fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
         let (queue, properties) = (queue.to_string(), props(&[("UNIQ_KEY", key), ("TAGS", "T")]));
-        let mut ext = send_ext(topic, &queue, &properties, "0");
-        ext.iter_mut().filter(|(name, _)| *name == "m").for_each(|(_, value)| *value = "true");
+        let ext = with_fields(send_ext(topic, &queue, &properties, "0"), &[("m", "true")]);
         let bodies: Vec<String> = (0..count).map(|n| format!("{key}/{n}")).collect();
         let items: Vec<(&[u8], &str)> = bodies.iter().map(|body| (body.as_bytes(), "")).collect();
         let answer = self.ok(320, &ext, &batch_of(&items));
         assert_eq!(answer.get("batchUniqId"), Some(key));
-        answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset")
+        number_field(&answer, "queueOffset")
     }
 
     /// Sends `DELETE_TOPIC_IN_BROKER` and asserts success.
@@ -236,13 +221,12 @@ impl Client {
 
     /// Sends one message. Returns `None` if the connection closes before the response arrives.
     pub fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
-        let opaque = self.ask(310, 0, &send_ext(topic, &queue.to_string(), "", "0"), body);
-        loop {
-            let answer = self.receive()?;
-            if answer.opaque == opaque {
-                return Some(Sent::of(answer));
-            }
-        }
+        self.try_call(310, &send_ext(topic, &queue.to_string(), "", "0"), body).map(Sent::of)
+    }
+
+    /// Sends one message without waiting for the response.
+    pub fn ask_send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) {
+        self.ask(310, 0, &send_ext(topic, &queue.to_string(), properties, "0"), body);
     }
 
     /// A send that must succeed.
@@ -276,15 +260,8 @@ impl Client {
 
     /// Sends `(body, properties)` pairs in one `SEND_BATCH_MESSAGE` request.
     pub fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
-        let mut ext = send_ext(topic, "", "", "0");
         let queue = queue.to_string();
-        for (key, value) in &mut ext {
-            match *key {
-                "e" => *value = &queue,
-                "m" => *value = "true",
-                _ => {}
-            };
-        }
+        let ext = with_fields(send_ext(topic, &queue, "", "0"), &[("m", "true")]);
         Sent::of(self.call(320, &ext, &batch_of(items)))
     }
 
@@ -347,14 +324,47 @@ impl Client {
         all
     }
 
+    /// All messages that a queue has now. None may have expired.
+    pub fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
+        let (_, end) = self.bounds(topic, queue);
+        self.pull_all(topic, queue, 0, end as usize)
+    }
+
+    /// Waits for a message with this body at or after `offset`, and returns its queue offset.
+    pub fn await_body(&mut self, topic: &str, queue: i32, mut offset: i64, body: &[u8]) -> i64 {
+        until(&format!("{:.60} in {topic}", String::from_utf8_lossy(body)), || {
+            let messages = self.pull(&Pull { suspend_ms: 1000, ..Pull::at(topic, queue, offset) }).messages;
+            offset += messages.len() as i64;
+            messages.iter().find(|message| message.body == body).map(|message| message.queue_offset)
+        })
+    }
+
+    /// Waits until the queue's maximum offset is at least `end`.
+    #[track_caller]
+    pub fn await_end(&mut self, topic: &str, queue: i32, end: i64) {
+        let has_all = eventually(|| self.bounds(topic, queue).1 >= end);
+        assert!(has_all, "queue {queue} of {topic} ends at {:?}, not at {end}", self.bounds(topic, queue));
+    }
+
     /// Returns the queue's minimum and maximum offsets.
     pub fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
         let ext: [(&str, &str); 2] = [("topic", topic), ("queueId", &queue.to_string())];
-        let mut ask = |code| {
-            let answer = self.ok(code, &ext, b"");
-            answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset")
-        };
+        let mut ask = |code| number_field(&self.ok(code, &ext, b""), "offset");
         (ask(31), ask(30))
+    }
+
+    /// Sends `CONSUMER_SEND_MSG_BACK` with this delay level and limit of retries, and asserts success.
+    pub fn send_back(&mut self, message: &Message, group: &str, level: &str, limit: &str) {
+        let ext: [(&str, &str); 7] = [
+            ("offset", &message.phy_offset.to_string()),
+            ("group", group),
+            ("delayLevel", level),
+            ("originMsgId", message.prop("UNIQ_KEY").unwrap_or_default()),
+            ("originTopic", &message.topic),
+            ("unitMode", "false"),
+            ("maxReconsumeTimes", limit),
+        ];
+        self.ok(36, &ext, b"");
     }
 
     /// Commits a consumer offset with `UPDATE_CONSUMER_OFFSET`.
@@ -380,7 +390,7 @@ impl Client {
         let answer =
             self.call(14, &[&[("consumerGroup", group), ("topic", topic), ("queueId", &queue)], more].concat(), b"");
         match answer.code {
-            0 => Some(answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset")),
+            0 => Some(number_field(&answer, "offset")),
             22 => None,
             other => panic!("code {other}: {:?}", answer.remark),
         }
@@ -392,8 +402,7 @@ impl Client {
         let mut ext: Vec<(&str, &str)> =
             vec![("topic", topic), ("queueId", &queue), ("timestamp", &time_ms), ("boundaryType", boundary)];
         ext.retain(|(_, value)| !value.is_empty());
-        let answer = self.ok(29, &ext, b"");
-        answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset")
+        number_field(&self.ok(29, &ext, b""), "offset")
     }
 
     /// Sends `QUERY_MESSAGE`, and returns the response code and the messages. `more` adds or overrides header fields.
@@ -401,11 +410,7 @@ impl Client {
         let end = i64::MAX.to_string();
         let mut ext: Vec<(&str, &str)> = vec![("topic", topic), ("key", key), ("maxNum", "32")];
         ext.extend([("beginTimestamp", "0"), ("endTimestamp", end.as_str())]);
-        for (name, value) in more {
-            ext.retain(|(known, _)| known != name);
-            ext.push((name, value));
-        }
-        let answer = self.call(12, &ext, b"");
+        let answer = self.call(12, &with_fields(ext, more), b"");
         let messages = if answer.code == 0 { Message::all(&answer.body) } else { Vec::new() };
         (answer.code, messages)
     }
@@ -424,16 +429,9 @@ impl Client {
     pub fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
         let (kind, text) = expression;
         let version = next_version();
-        let tags: Vec<String> = if kind == "TAG" && text != "*" {
-            text.split("||").map(|tag| format!("\"{}\"", tag.trim())).collect()
-        } else {
-            Vec::new()
-        };
-        let codes: Vec<String> = if kind == "TAG" && text != "*" {
-            text.split("||").map(|tag| message::java_hash(tag.trim(), 0).to_string()).collect()
-        } else {
-            Vec::new()
-        };
+        let names = text.split("||").map(str::trim).filter(|_| kind == "TAG" && text != "*");
+        let tags = Vec::from_iter(names.clone().map(|tag| format!("\"{tag}\"")));
+        let codes = Vec::from_iter(names.map(|tag| message::java_hash(tag, 0).to_string()));
         let subscription = |topic: &str, text: &str, kind: &str, tags: &str, codes: &str| {
             format!(
                 "{{\"topic\":\"{topic}\",\"subString\":\"{text}\",\"tagsSet\":[{tags}],\"codeSet\":[{codes}],\
@@ -454,7 +452,7 @@ impl Client {
 /// Returns a subscription version. It is the time in ms, as in real clients, but strictly increases with each call.
 fn next_version() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
+    let now_ms = now_ms() as u64;
     let before = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(now_ms.max(last + 1)));
     now_ms.max(before.expect("always some") + 1)
 }

@@ -4,7 +4,7 @@ use super::client::Client;
 use super::server::{Process, free_port, test_dir};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// A server process that keeps its address across restarts.
 pub struct Node {
@@ -20,6 +20,39 @@ impl Node {
         Node { process: Process::new(server, dir), conf, addr: SocketAddr::from(([127, 0, 0, 1], port)) }
     }
 
+    /// A stopped server on a free loopback port. Later lines of a configuration override earlier ones.
+    pub fn on_free_port(server: &'static str, dir: PathBuf, settings: &str) -> Self {
+        let port = free_port();
+        Node::new(server, dir, format!("bindAddress=127.0.0.1\nlistenPort={port}\n{settings}\n"), port)
+    }
+
+    /// A stopped broker with two shards and segments of 1 MiB.
+    pub fn broker(dir: PathBuf, settings: &str) -> Self {
+        let settings = format!(
+            "brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nstorePathRootDir={}\nmappedFileSizeCommitLog=1048576\n\
+             maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\nregisterNameServerPeriod=10000\n{settings}",
+            dir.join("store").display()
+        );
+        Node::on_free_port("broker", dir, &settings)
+    }
+
+    /// The stopped controller number `own` of the group `c`, whose members have these ports.
+    pub fn controller(dir: PathBuf, own: usize, ports: &[u16], settings: &str) -> Self {
+        let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}")));
+        let conf = format!(
+            "bindAddress=127.0.0.1\ncontrollerDLegerGroup=c\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{own}\n\
+             controllerStorePath={}\n{settings}\n",
+            peers.join(";"),
+            dir.join("store").display()
+        );
+        Node::new("controller", dir, conf, ports[own])
+    }
+
+    pub fn started(mut self) -> Self {
+        self.start();
+        self
+    }
+
     pub fn start(&mut self) {
         self.process.start(&self.conf).unwrap_or_else(|why| panic!("{why}"));
     }
@@ -27,6 +60,30 @@ impl Node {
     /// Starts the process without waiting until it is ready, which may never happen.
     pub fn launch(&mut self) {
         self.process.launch(&self.conf);
+    }
+
+    /// Stops the server, which must succeed, and starts it again.
+    pub fn restart(&mut self) {
+        self.stop_or_kill(true);
+        self.start();
+    }
+
+    /// Like `restart`, with a change of the configuration as by [`Self::set`].
+    pub fn restart_with(&mut self, before: &str, after: &str) {
+        self.set(before, after);
+        self.restart();
+    }
+
+    pub fn kill_and_start(&mut self) {
+        self.kill();
+        self.start();
+    }
+
+    /// Kills the slave of a [`Pair`] if it runs, and starts it as a master. Returns a new client.
+    pub fn promote(&mut self) -> Client {
+        self.set("brokerRole=SLAVE\nbrokerId=1", "");
+        self.kill_and_start();
+        self.client()
     }
 
     /// Replaces `before` with `after` in the configuration. The change takes effect at the next start.
@@ -37,6 +94,13 @@ impl Node {
 
     pub fn client(&self) -> Client {
         Client::connect(self.addr)
+    }
+
+    /// Creates a topic, and returns the client that did so.
+    pub fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
+        let mut client = self.client();
+        client.create_topic(topic, queues);
+        client
     }
 }
 
@@ -65,30 +129,25 @@ impl Pair {
     /// `of_master` for the master only.
     pub fn new(name: &str, both: &str, of_master: &str) -> Self {
         let dir = test_dir(name);
-        let (namesrv, master, slave) = (free_port(), free_port(), free_port());
-        let conf = |port: u16, store: &Path, more: &str| {
-            format!(
-                "brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\n\
-                 storePathRootDir={}\nbrokerName=pair\nmappedFileSizeCommitLog=1048576\nmaxHashSlotNum=10000\nmaxIndexNum=40000\n\
-                 warmAheadBytes=0\nshards=2\nregisterNameServerPeriod=10000\n{both}\n{more}\n",
-                store.display()
-            )
-        };
-        let at = |name: &str| dir.join(name);
-        let master_conf = conf(master, &at("master").join("store"), of_master);
-        let slave_conf = conf(slave, &at("slave").join("store"), "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true");
-        let mut pair = Pair {
-            master: Node::new("broker", at("master"), master_conf, master),
-            slave: Node::new("broker", at("slave"), slave_conf, slave),
-            namesrv: Node::new(
-                "namesrv",
-                at("namesrv"),
-                format!("listenPort={namesrv}\nbindAddress=127.0.0.1\n"),
-                namesrv,
-            ),
-            dir,
-        };
-        pair.namesrv.start();
+        let namesrv = Node::on_free_port("namesrv", dir.join("namesrv"), "").started();
+        let both = format!("namesrvAddr={}\nbrokerName=pair\n{both}", namesrv.addr);
+        let broker = |name: &str, own: &str| Node::broker(dir.join(name), &format!("{both}\n{own}"));
+        let master = broker("master", of_master);
+        let slave = broker("slave", "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true");
+        Pair { master, slave, namesrv, dir }
+    }
+
+    /// Like `new`, but also starts the master.
+    pub fn start_master(name: &str, both: &str, of_master: &str) -> Self {
+        let mut pair = Pair::new(name, both, of_master);
+        pair.master.start();
+        pair
+    }
+
+    /// Like `new`, but also starts the master and then the slave.
+    pub fn start(name: &str, both: &str, of_master: &str) -> Self {
+        let mut pair = Pair::start_master(name, both, of_master);
+        pair.slave.start();
         pair
     }
 }

@@ -1,6 +1,5 @@
 //! Client requests for POP and acknowledgement.
-use super::client::Client;
-use super::messages::Message;
+use super::{Client, Message, eventually, number_field};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::command::OwnedCommand;
@@ -63,7 +62,7 @@ pub struct Popped {
 
 impl Popped {
     pub fn body(&self) -> String {
-        String::from_utf8_lossy(&self.message.body).into_owned()
+        self.message.text()
     }
 }
 
@@ -194,8 +193,8 @@ impl Client {
         all
     }
 
-    /// Acknowledges a popped message with `ACK_MESSAGE`.
-    pub fn ack(&mut self, group: &str, popped: &Popped) -> OwnedCommand {
+    /// Sends a request that names a popped message. `more` holds additional header fields.
+    fn call_about(&mut self, code: i32, group: &str, popped: &Popped, more: &[(&str, &str)]) -> OwnedCommand {
         let (queue, offset) = (popped.queue.to_string(), popped.offset.to_string());
         let ext = [
             ("consumerGroup", group),
@@ -204,7 +203,12 @@ impl Client {
             ("extraInfo", &popped.handle),
             ("offset", &offset),
         ];
-        self.call(200_051, &ext, b"")
+        self.call(code, &[&ext[..], more].concat(), b"")
+    }
+
+    /// Acknowledges a popped message with `ACK_MESSAGE`.
+    pub fn ack(&mut self, group: &str, popped: &Popped) -> OwnedCommand {
+        self.call_about(200_051, group, popped, &[])
     }
 
     /// Like `ack`, but asserts success.
@@ -213,18 +217,24 @@ impl Client {
         assert_eq!(answer.code, 0, "{popped:?}: {:?}", answer.remark);
     }
 
+    /// Acknowledges each message with a request of its own, and asserts success.
+    pub fn ack_each<'a>(&mut self, group: &str, all: impl IntoIterator<Item = &'a Popped>) {
+        for popped in all {
+            self.acked(group, popped);
+        }
+    }
+
+    /// Sends `CHANGE_MESSAGE_INVISIBLETIME` for `ms`. `more` holds additional header fields.
+    pub fn try_change(&mut self, group: &str, popped: &Popped, ms: i64, more: &[(&str, &str)]) -> OwnedCommand {
+        let time = ms.to_string();
+        self.call_about(200_053, group, popped, &[&[("invisibleTime", time.as_str())][..], more].concat())
+    }
+
     /// Sends `CHANGE_MESSAGE_INVISIBLETIME`, and returns the message with its new receipt handle.
     pub fn change_invisible(&mut self, group: &str, popped: &Popped, invisible_ms: i64) -> Popped {
-        let (queue, offset, time) = (popped.queue.to_string(), popped.offset.to_string(), invisible_ms.to_string());
-        let ext = [
-            ("consumerGroup", group),
-            ("topic", popped.topic.as_str()),
-            ("queueId", &queue),
-            ("extraInfo", &popped.handle),
-            ("offset", &offset),
-            ("invisibleTime", &time),
-        ];
-        let answer = self.ok(200_053, &ext, b"");
+        let answer = self.try_change(group, popped, invisible_ms, &[]);
+        assert_eq!(answer.code, 0, "{popped:?}: {:?}", answer.remark);
+        let Popped { queue, offset, .. } = popped;
         let get = |key: &str| answer.get(key).unwrap_or_else(|| panic!("no {key}: {answer:?}"));
         let fields: Vec<&str> = popped.handle.split(' ').collect();
         let handle = format!(
@@ -260,6 +270,13 @@ impl Client {
     pub fn polling(&mut self, topic: &str, group: &str, queue: i32) -> i64 {
         let queue = queue.to_string();
         let answer = self.ok(200_055, &[("topic", topic), ("consumerGroup", group), ("queueId", &queue)], b"");
-        answer.get("pollingNum").and_then(|text| text.parse().ok()).expect("a number")
+        number_field(&answer, "pollingNum")
+    }
+
+    /// Waits until exactly `count` long polls are waiting.
+    #[track_caller]
+    pub fn await_polling(&mut self, topic: &str, group: &str, queue: i32, count: i64) {
+        let is_reached = eventually(|| self.polling(topic, group, queue) == count);
+        assert!(is_reached, "{} polls wait, not {count}", self.polling(topic, group, queue));
     }
 }

@@ -2,6 +2,7 @@
 use super::client::Client;
 use super::launch::{Running, binary, command, read_log};
 use super::messages::Pull;
+use super::wait::{CLUSTER_TIMEOUT, until, wait_for, within};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use std::process::ExitStatus;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::ThreadId;
+use uringmq_bench::Clock;
 
 /// The topic that `Server::check_healthy` sends to and pulls from.
 const HEALTH_TOPIC: &str = "healthy-client";
@@ -94,8 +96,45 @@ impl Process {
         read_log(&self.log_path())
     }
 
+    /// Waits until the log contains `text`.
+    #[track_caller]
+    pub fn await_log(&self, text: &str) {
+        assert!(within(CLUSTER_TIMEOUT, || self.log().contains(text)), "no {text:?} in {}", self.log());
+    }
+
     pub fn store(&self) -> PathBuf {
         self.dir.join("store")
+    }
+
+    /// The path of a file in the store's `config` directory.
+    pub fn table(&self, name: &str) -> PathBuf {
+        self.store().join("config").join(name)
+    }
+
+    /// Replaces `old`, which must occur, with `new` in a [`Self::table`].
+    pub fn edit_table(&self, name: &str, old: &str, new: &str) {
+        let text = std::fs::read_to_string(self.table(name)).expect(name);
+        assert!(text.contains(old), "{text}");
+        std::fs::write(self.table(name), text.replace(old, new)).expect(name);
+    }
+
+    /// Waits until a [`Self::table`] contains `text`, which then survives a kill. Returns the whole file.
+    pub fn await_saved(&self, name: &str, text: &str) -> String {
+        let read = || std::fs::read_to_string(self.table(name)).ok();
+        until(&format!("{text:?} in {name}"), || read().filter(|saved| saved.contains(text)))
+    }
+
+    /// Gives the process a clock that the test can set, from its next start on.
+    pub fn use_clock(&mut self) -> Clock {
+        let clock = Clock::make(&self.dir.join("clock")).expect("a clock");
+        self.through = clock.command_prefix();
+        clock
+    }
+
+    /// A memory size from `/proc/PID/status`, such as `VmRSS`.
+    pub fn memory_kib(&self, field: &str) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("its status");
+        status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1)?.parse().ok()).expect(field)
     }
 
     pub fn pid(&self) -> u32 {
@@ -116,6 +155,11 @@ impl Process {
     pub fn stop(&mut self) -> ExitStatus {
         self.child.take().expect("a live process").stop(Signal::SIGTERM).0
     }
+
+    /// Stops the process and asserts its success if `is_clean`. Otherwise kills it.
+    pub fn stop_or_kill(&mut self, is_clean: bool) {
+        if is_clean { assert!(self.stop().success(), "{}", self.log()) } else { self.kill() }
+    }
 }
 
 /// A `uringmq standalone` process on free ports, with its own directory. It is killed when the value is dropped.
@@ -131,7 +175,13 @@ pub struct Server {
 impl Server {
     /// Starts a server on an empty store. `settings` holds configuration lines that override the defaults for tests.
     pub fn start(name: &str, settings: &str) -> Self {
+        Server::start_through(Vec::new(), name, settings)
+    }
+
+    /// Like `start`, under a wrapper command: see [`Process::through`].
+    pub fn start_through(wrapper: Vec<String>, name: &str, settings: &str) -> Self {
         let mut server = Server::stopped(name, settings);
+        server.through = wrapper;
         server.start_stopped();
         server
     }
@@ -151,6 +201,24 @@ impl Server {
     /// Starts the stopped server on its existing store, on new ports.
     pub fn start_stopped(&mut self) {
         self.try_start().unwrap_or_else(|why| panic!("the server failed to start: {why}"));
+    }
+
+    /// Like `start_stopped`, but returns a new client.
+    pub fn resume(&mut self) -> Client {
+        self.start_stopped();
+        self.client()
+    }
+
+    /// Stops the server, which must succeed, and starts it again. Returns a new client.
+    pub fn restart(&mut self) -> Client {
+        self.stop_or_kill(true);
+        self.resume()
+    }
+
+    /// Kills the server and starts it again. Returns a new client.
+    pub fn kill_and_start(&mut self) -> Client {
+        self.kill();
+        self.resume()
     }
 
     /// Asserts that the server fails to start, and returns what that attempt logged.
@@ -178,8 +246,27 @@ impl Server {
         Client::connect(self.broker)
     }
 
+    /// Creates a topic, and returns the client that did so.
+    pub fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
+        let mut client = self.client();
+        client.create_topic(topic, queues);
+        client
+    }
+
+    /// Creates a topic, and returns the server with a client.
+    pub fn with_topic(self, topic: &str, queues: i32) -> (Self, Client) {
+        let client = self.client_with_topic(topic, queues);
+        (self, client)
+    }
+
     pub fn namesrv_client(&self) -> Client {
         Client::connect(self.namesrv)
+    }
+
+    /// Waits until the NameServer lists the broker. A start waits at most 1 s for that.
+    pub fn await_registration(&self) {
+        let port = format!(":{}\"", self.broker.port());
+        wait_for("the registration", || self.namesrv_client().text(106, &[]).contains(&port));
     }
 
     /// Asserts that the process has not panicked, that a new connection can send and pull, and that the NameServer

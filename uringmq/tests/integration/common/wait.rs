@@ -18,10 +18,14 @@ fn back_off(begun: Instant, least: Duration) {
 
 /// Polls until `holds` returns true. Returns false if the deadline passes first.
 #[must_use]
-pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
+pub fn eventually(holds: impl FnMut() -> bool) -> bool {
+    within(TIMEOUT, holds)
+}
+
+pub(super) fn within(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while !holds() {
-        if begun.elapsed() >= TIMEOUT {
+        if begun.elapsed() >= timeout {
             return false;
         }
         back_off(begun, POLL_INTERVAL);
@@ -30,7 +34,7 @@ pub fn eventually(mut holds: impl FnMut() -> bool) -> bool {
 }
 
 /// The timeout for conditions that involve several servers, such as an election.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `find` returns something. Panics with `what` if the deadline passes first.
@@ -43,6 +47,11 @@ pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
         assert!(begun.elapsed() < CLUSTER_TIMEOUT, "{what}: not within {CLUSTER_TIMEOUT:?}");
         back_off(begun, CLUSTER_POLL_INTERVAL);
     }
+}
+
+/// Like [`until`], for a condition.
+pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+    until(what, || holds().then_some(()));
 }
 
 /// How long `stays` polls. This exceeds the period of every background task that a test watches.

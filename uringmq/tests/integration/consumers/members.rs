@@ -6,8 +6,9 @@ mod strict;
 mod times;
 
 use crate::common::state::json_of;
-use crate::common::{Client, Pull, Server, props, until};
-use crate::operating::{Http, admin, try_admin};
+use crate::common::tool::run_admin;
+use crate::common::{Client, Pull, Server, props, texts, until};
+use crate::operating::{Http, admin};
 use serde_json::{Value, json};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
@@ -63,8 +64,7 @@ impl Member {
     /// Pulls a queue of `T` from its start with the registered filter. Returns the joined bodies, or the response code.
     fn pull(&mut self, queue: i32) -> Result<String, i32> {
         let pulled = self.client.pull(&Pull { group: "g", ..Pull::at("T", queue, 0).now().of("") });
-        let bodies = pulled.messages.iter().map(|message| String::from_utf8_lossy(&message.body));
-        if pulled.code == 0 { Ok(bodies.collect()) } else { Err(pulled.code) }
+        if pulled.code == 0 { Ok(texts(&pulled.messages).concat()) } else { Err(pulled.code) }
     }
 
     /// The ids among which this member would divide the queues.
@@ -81,8 +81,7 @@ impl Member {
 
 /// Creates `T` with two queues, and sends each a message for every letter of `tags`, as its tag and its body.
 fn fill(server: &Server, tags: &str) {
-    let mut client = server.client();
-    client.create_topic("T", 2);
+    let mut client = server.client_with_topic("T", 2);
     for (queue, tag) in (0..2).flat_map(|queue| tags.chars().map(move |tag| (queue, tag.to_string()))) {
         client.sent("T", queue, &props(&[("TAGS", &tag)]), tag.as_bytes());
     }
@@ -97,7 +96,7 @@ fn findings(server: &Server) -> String {
 
 /// The state of the check of `doctor` whose finding contains `text`.
 fn doctor_state(server: &Server, text: &str) -> Option<String> {
-    let checks: Vec<Value> = serde_json::from_slice(&try_admin(server.namesrv, "doctor --json").stdout).unwrap();
+    let checks: Vec<Value> = serde_json::from_str(&run_admin(server.namesrv, "doctor --json").stdout).unwrap();
     let check = checks.iter().find(|check| check["finding"].as_str().unwrap().contains(text))?;
     check["state"].as_str().map(str::to_owned)
 }
@@ -114,11 +113,11 @@ fn skipped(server: &Server) -> Option<f64> {
 #[track_caller]
 fn assert_named(server: &Server, cause: &str, state: &str, text: &str) {
     assert_eq!(conflicts(server, &[("consumer_group", "g"), ("cause", cause)]), Some(1.0));
-    let (found, warnings) = (findings(server), String::from_utf8(try_admin(server.namesrv, "lag").stderr).unwrap());
+    let (found, warnings) = (findings(server), run_admin(server.namesrv, "lag").stderr);
     assert_eq!(found.matches(text).count(), 1, "{found}");
     assert!(warnings.contains(text), "{warnings}");
     assert_eq!(doctor_state(server, text).as_deref(), Some(state));
-    until("the log line", || server.log().contains(text).then_some(()));
+    server.await_log(text);
 }
 
 #[track_caller]

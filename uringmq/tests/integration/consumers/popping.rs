@@ -4,9 +4,7 @@ mod attempts;
 mod progress;
 mod time;
 
-use crate::common::{Client, Pop, Popped};
-use uringmq_proto::codes::request;
-use uringmq_proto::command::OwnedCommand;
+use crate::common::{Client, Pop};
 
 /// One revive queue is processed in order, so a revived message proves that all earlier ones were revived.
 const SETTINGS: &str = "brokerName=broker-a\nreviveQueueNum=1\ntimerPrecisionMs=100\nenablePropertyFilter=true";
@@ -25,19 +23,4 @@ fn pop(topic: &str, count: i32) -> Pop<'_> {
 fn fill(client: &mut Client, topic: &str, queues: i32, each: usize) {
     client.create_topic(topic, queues);
     (0..queues).for_each(|queue| client.send_many(topic, queue, "", each));
-}
-
-/// Sends `CHANGE_MESSAGE_INVISIBLETIME` with the header field `flag` set to true.
-fn change_with(client: &mut Client, popped: &Popped, invisible_ms: i64, flag: &str) -> OwnedCommand {
-    let (queue, offset, time) = (popped.queue.to_string(), popped.offset.to_string(), invisible_ms.to_string());
-    let ext = [
-        ("consumerGroup", "g"),
-        ("topic", popped.topic.as_str()),
-        ("queueId", &queue),
-        ("extraInfo", &popped.handle),
-        ("offset", &offset),
-        ("invisibleTime", &time),
-        (flag, "true"),
-    ];
-    client.call(request::CHANGE_MESSAGE_INVISIBLETIME, &ext, b"")
 }

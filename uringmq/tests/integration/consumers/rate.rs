@@ -1,7 +1,7 @@
 //! The group attribute `consume.rate`. Only the ignored test has a lower bound on speed.
 mod load;
 
-use crate::common::{Client, Pop, Pull, Server, eventually, props, until};
+use crate::common::{Client, Pop, Pull, Server, eventually, props, wait_for};
 use crate::faults::lite;
 use crate::operating::admin;
 use serde_json::json;
@@ -9,8 +9,7 @@ use std::time::Instant;
 use uringmq_proto::codes::{request, response};
 
 fn set_rate(client: &mut Client, group: &str, rate: usize) {
-    let config = json!({"groupName": group, "attributes": {"+consume.rate": rate.to_string()}});
-    client.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], config.to_string().as_bytes());
+    client.update_group(json!({"groupName": group, "attributes": {"+consume.rate": rate.to_string()}}));
 }
 
 #[track_caller]
@@ -25,9 +24,7 @@ fn pull(topic: &str, queue: i32, offset: i64) -> Pull<'_> {
 
 /// Starts a broker whose topic `T` has 40 messages in queue 0, with group `g` limited to `rate`.
 fn start(name: &str, rate: usize) -> (Server, Client) {
-    let server = Server::start(name, "shards=2\nbrokerName=broker-a");
-    let mut client = server.client();
-    client.create_topic("T", 4);
+    let (server, mut client) = Server::start(name, "shards=2\nbrokerName=broker-a").with_topic("T", 4);
     client.send_many("T", 0, "", 40);
     set_rate(&mut client, "g", rate);
     (server, client)
@@ -39,7 +36,7 @@ fn exhausted(name: &str) -> (Server, Client) {
     client.create_batch_topic("B", "1");
     client.send_inner_batch("B", 0, "k", 1000);
     assert_eq!(client.pull(&pull("B", 0, 0)).next, 1000);
-    until("the limit as a cause", || names_limit(&server).then_some(()));
+    wait_for("the limit as a cause", || names_limit(&server));
     (server, client)
 }
 
@@ -79,9 +76,7 @@ fn waiting_pops_end_with_their_topic_or_broker_and_the_limit_survives_a_restart(
     let [_, waiting] = ["T", "Gone"].map(|topic| client.ask_pop(&Pop { poll_ms: 600_000, ..Pop::of(topic, "g") }));
     server.client().delete_topic("Gone");
     assert_eq!(client.popped(waiting, "g").code, response::TOPIC_NOT_EXIST);
-    assert!(server.stop().success());
-    server.start_stopped();
-    assert_eq!(server.client().pop(&Pop::of("T", "g")).bodies(), ["0"]);
+    assert_eq!(server.restart().pop(&Pop::of("T", "g")).bodies(), ["0"]);
 }
 
 #[test]
@@ -90,7 +85,7 @@ fn a_new_limit_applies_to_long_polls_that_began_before_it() {
     let pop = Pop { queue: 1, ..Pop::of("T", "g").held() };
     let mut members = [(); 3].map(|()| server.client());
     let waiting = members.each_mut().map(|member| member.ask_pop(&pop));
-    assert!(eventually(|| client.polling("T", "g", 1) == 3));
+    client.await_polling("T", "g", 1, 3);
     set_rate(&mut client, "g", 5);
     let begun = Instant::now();
     client.send_batch("T", 1, &[(&b"x"[..], ""); 10]);

@@ -6,13 +6,11 @@ use crate::common::{Server, eventually};
 use crate::faults::clock;
 use crate::grpc::relay::Relay;
 use crate::grpc::{
-    Grpc, ON, ask, ask_renewed, body, create_group, message, port_of, read_delivery, subscribing, system, wait,
+    Grpc, ON, ask, ask_renewed, body, message, port_of, read_delivery, renewed, subscribing, system, wait,
 };
-use crate::operating::Http;
 use serde_json::json;
 use uringmq_gateway::api::{
-    ClientType, Code, Duration, Message, NotifyClientTerminationRequest, ReceiveMessageRequest, Resource, Status,
-    SyncLiteSubscriptionRequest,
+    ClientType, Code, Duration, Message, ReceiveMessageRequest, Resource, Status, SyncLiteSubscriptionRequest,
 };
 
 /// Each names a topic of that type, and its group.
@@ -30,13 +28,10 @@ fn fill(server: &Server, retries: i32, count: usize) {
         server.client().create_topic_with(kind, "8", &format!("+message.type={kind}"));
         let attributes = if kind == "LITE" { json!({"+lite.bind.topic": kind}) } else { json!({}) };
         let is_ordered = kind != "NORMAL";
-        create_group(
-            server,
-            json!({
-                "groupName": kind, "consumeMessageOrderly": is_ordered, "retryMaxTimes": retries,
-                "attributes": attributes,
-            }),
-        );
+        server.client().update_group(json!({
+            "groupName": kind, "consumeMessageOrderly": is_ordered, "retryMaxTimes": retries,
+            "attributes": attributes,
+        }));
         producer.await_route(kind, 8);
         for nth in 0..count {
             producer.send(&message(kind, &nth.to_string(), |system| {
@@ -56,14 +51,6 @@ fn member(server: &Server, kind: &str) -> Grpc {
         assert_eq!(grpc.status("SyncLiteSubscription", &sync), Status::ok());
     }
     grpc
-}
-
-fn terminate(grpc: &Grpc) {
-    assert_eq!(grpc.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()), Status::ok());
-}
-
-fn renewed(server: &Server) -> usize {
-    Http::of(server).metric("uringmq_grpc_renewed_messages", &[]).unwrap() as usize
 }
 
 /// Receives and acknowledges `count` messages, and asserts that each is on its first attempt.
@@ -135,7 +122,7 @@ fn a_message_that_ends_a_second_consumer_has_had_an_attempt() {
         for (kind, grpc) in members {
             let got = grpc.receive_all(&ask_renewed(kind, kind), 1).remove(0);
             assert_eq!(system(&got).delivery_attempt(), attempt, "{kind}");
-            terminate(&grpc);
+            grpc.terminate();
         }
     }
 }
@@ -149,11 +136,11 @@ fn a_waiting_receive_gets_its_response_when_its_client_or_the_broker_ends() {
         let grpc = member(&server, kind);
         let request = ReceiveMessageRequest { long_polling_timeout: None, ..ask(kind, kind) };
         let call = wait(grpc.0.start("ReceiveMessage", &request)).unwrap();
-        assert!(eventually(|| server.client().polling(kind, kind, -1) == 1));
+        server.client().await_polling(kind, kind, -1, 1);
         if stops_broker {
             assert!(server.stop().success());
         } else {
-            terminate(&grpc);
+            grpc.terminate();
         }
         assert_eq!(wait(read_delivery(call)).0.code(), Code::MessageNotFound);
     }

@@ -2,8 +2,8 @@
 use crate::common::halves::{self, COMMIT, send_half};
 use crate::common::state::bodies;
 use crate::common::{Pull, eventually, props, test_dir};
+use crate::faults::clock;
 use crate::faults::full_disk::Disk;
-use crate::faults::{clock, retry};
 use crate::grpc::{Grpc, ON, ask, body, message};
 use uringmq_gateway::api::Code;
 
@@ -34,7 +34,7 @@ fn consumers_outlast_producers_on_a_disk_that_fills_up() {
     assert_eq!(grpc.ack("g", &received[0]), Code::Ok);
     halves::end(&mut client, "p", &half, COMMIT);
     let pulled = client.pull(&Pull::at("t", 0, 1)).messages.remove(0);
-    retry::send_back(&mut client, &pulled, "pullers", "-1", "16");
+    client.send_back(&pulled, "pullers", "-1", "16");
     assert_eq!(client.bounds("%DLQ%pullers", 0), (0, 1));
     clock.elapse(610).unwrap();
     let again = grpc.receive_all(&ask("g", "t"), 1).remove(0);
@@ -42,7 +42,7 @@ fn consumers_outlast_producers_on_a_disk_that_fills_up() {
     assert!(eventually(|| bodies(&mut client, "Later").len() == 3), "{:?}", bodies(&mut client, "Later"));
 
     disk.fill_to(99);
-    assert!(eventually(|| server.log().contains("disk full: pops, retries")));
+    server.await_log("disk full: pops, retries");
     assert_eq!(client.send("%DLQ%pullers", 0, "", b"refused").code, 14);
     disk.fill_to(0);
     assert!(eventually(|| client.send("Filler", 0, "", b"taken").code == 0));

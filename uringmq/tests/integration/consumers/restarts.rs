@@ -1,14 +1,12 @@
 //! What a lone broker keeps over a restart.
 use crate::common::halves::{self, COMMIT, HALF};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, log_records, queue_count, shards};
-use crate::common::{Client, Pop, Popped, Server, eventually, test_dir};
+use crate::common::{Client, Pop, Popped, Server, copy_dir, eventually, test_dir};
 use crate::failover::state::deliveries::{self, Deliveries};
 use crate::failover::state::holders::Holders;
 use crate::faults::full_disk::Disk;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::Command;
-use uringmq_proto::codes::request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 use uringmq_proto::names::{TRANS_CHECK_MAX_TIME_TOPIC, TRANS_CONSUMER};
 
@@ -17,36 +15,13 @@ const READERS: GroupQueue<'_> = GroupQueue { group: "readers", topic: "T", queue
 /// Starts a broker that saves no offsets periodically, with the topic and group of [`READERS`].
 fn start(name: &str, settings: &str) -> (Server, Client) {
     let server = Server::start(&format!("restarts-{name}"), &format!("{LOG_ONLY}\n{settings}"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
-    client.ok(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], br#"{"groupName":"readers"}"#);
+    let mut client = server.client_with_topic("T", 1);
+    client.create_group("readers");
     (server, client)
-}
-
-fn resume(server: &mut Server) -> Client {
-    server.start_stopped();
-    server.client()
-}
-
-fn after_kill(server: &mut Server) -> Client {
-    server.kill();
-    resume(server)
-}
-
-fn after_stop(server: &mut Server) -> Client {
-    assert!(server.stop().success());
-    resume(server)
 }
 
 fn config(server: &Server) -> PathBuf {
     server.store().join("config")
-}
-
-fn edit(server: &Server, file: &str, old: &str, new: &str) {
-    let path = config(server).join(file);
-    let text = std::fs::read_to_string(&path).expect("a table");
-    assert!(text.contains(old), "{text}");
-    std::fs::write(path, text.replace(old, new)).expect("written");
 }
 
 fn pop_in_order(client: &mut Client, attempt: &str) -> Option<Popped> {
@@ -59,8 +34,8 @@ fn an_acknowledged_fifo_message_neither_blocks_its_queue_nor_repeats_after_a_kil
     client.send_many("T", 0, "", 2);
     let first = pop_in_order(&mut client, "first").expect("a message");
     // The stop saves the batch as unacknowledged, as the periodic save does during a long job.
-    after_stop(&mut server).acked("readers", &first);
-    let next = pop_in_order(&mut after_kill(&mut server), "second");
+    server.restart().acked("readers", &first);
+    let next = pop_in_order(&mut server.kill_and_start(), "second");
     assert_eq!(next.map(|popped| popped.offset), Some(1));
 }
 
@@ -68,8 +43,8 @@ fn an_acknowledged_fifo_message_neither_blocks_its_queue_nor_repeats_after_a_kil
 fn locks_and_fifo_queues_keep_their_holders() {
     for count in [1, 8] {
         let (mut server, mut client) = start(&format!("holders-{count}"), &shards(count));
-        Holders::take(&mut client, "Killed").assert_kept(&mut after_kill(&mut server));
-        Holders::take(&mut server.client(), "Stopped").assert_kept(&mut after_stop(&mut server));
+        Holders::take(&mut client, "Killed").assert_kept(&mut server.kill_and_start());
+        Holders::take(&mut server.client(), "Stopped").assert_kept(&mut server.restart());
     }
 }
 
@@ -78,7 +53,7 @@ fn a_kill_repeats_no_timer_delayed_message_or_commit() {
     let (mut server, mut client) = start("deliveries", deliveries::SETTINGS);
     let mut deliveries = Deliveries::new(&mut client);
     deliveries.run(&mut client);
-    deliveries.assert_each_once(&mut after_kill(&mut server));
+    deliveries.assert_each_once(&mut server.kill_and_start());
 }
 
 #[test]
@@ -88,7 +63,7 @@ fn a_first_commit_inside_a_pull_survives_a_kill() {
         client.send_many("T", 0, "", 5);
         READERS.ask_committing_pull(&mut client, 3, 0);
         assert_success("the pull", client.receive().expect("a response"));
-        assert_eq!(READERS.offset(&mut after_kill(&mut server)), Some(3), "replicateState={logs_state}");
+        assert_eq!(READERS.offset(&mut server.kill_and_start()), Some(3), "replicateState={logs_state}");
     }
 }
 
@@ -111,7 +86,7 @@ fn a_commit_that_is_repeated_after_a_restart_is_stored_once() {
     assert!(eventually(|| client.stored_offset(TRANS_CONSUMER, HALF, 0) == Some(client.bounds(HALF, 0).1)));
     // The state log lists only the latest transactions. Without it, these count as old ones.
     server.settings.push_str("\nreplicateState=false");
-    let mut client = after_stop(&mut server);
+    let mut client = server.restart();
     for half in [discarded, checked, prompt, late] {
         halves::end(&mut client, "silent", &half, COMMIT);
     }
@@ -123,14 +98,14 @@ fn a_table_that_was_edited_after_a_kill_is_not_overwritten() {
     let (mut server, mut client) = start("edited", "");
     client.create_topic("Edited", 37);
     server.kill();
-    edit(&server, "topics.json", "QueueNums\":37", "QueueNums\":5");
-    let mut client = resume(&mut server);
+    server.edit_table("topics.json", "QueueNums\":37", "QueueNums\":5");
+    let mut client = server.resume();
     assert_eq!(queue_count(&mut client, "Edited"), Some(5));
     // The file is still the operator's, but it is now older than the log.
     for offset in [1, 2] {
         assert_success("a commit", READERS.commit(&mut client, offset));
     }
-    let mut client = after_kill(&mut server);
+    let mut client = server.kill_and_start();
     assert_eq!((queue_count(&mut client, "Edited"), READERS.offset(&mut client)), (Some(5), Some(2)));
 }
 
@@ -140,25 +115,25 @@ fn a_restored_config_directory_is_not_overwritten() {
     assert_success("a commit", READERS.commit(&mut client, 1));
     assert!(server.stop().success());
     let backup = server.dir.join("backup");
-    assert!(Command::new("cp").arg("-a").arg(config(&server)).arg(&backup).status().expect("cp").success());
-    assert_success("a commit", READERS.commit(&mut resume(&mut server), 2));
+    copy_dir(&config(&server), &backup);
+    assert_success("a commit", READERS.commit(&mut server.resume(), 2));
     assert!(server.stop().success());
     std::fs::remove_dir_all(config(&server)).expect("removed");
     std::fs::rename(backup, config(&server)).expect("restored");
-    assert_eq!(READERS.offset(&mut resume(&mut server)), Some(1));
-    assert_eq!(READERS.offset(&mut after_kill(&mut server)), Some(1));
+    assert_eq!(READERS.offset(&mut server.resume()), Some(1));
+    assert_eq!(READERS.offset(&mut server.kill_and_start()), Some(1));
 }
 
 #[test]
 fn a_run_without_the_state_log_outdates_its_records() {
     let (mut server, mut client) = start("interlude", "");
     assert!(READERS.lock(&mut client, "first"));
-    assert_success("a commit", READERS.commit(&mut after_stop(&mut server), 1));
+    assert_success("a commit", READERS.commit(&mut server.restart(), 1));
     server.settings.push_str("\nreplicateState=false");
-    assert_success("a commit", READERS.commit(&mut after_kill(&mut server), 2));
+    assert_success("a commit", READERS.commit(&mut server.kill_and_start(), 2));
     server.settings.push_str("\nreplicateState=true");
-    after_stop(&mut server);
-    let mut client = after_kill(&mut server);
+    server.restart();
+    let mut client = server.kill_and_start();
     assert_eq!(READERS.offset(&mut client), Some(2));
     assert!(READERS.lock(&mut client, "second"));
 }
@@ -176,7 +151,7 @@ fn state_outlives_the_segment_of_its_records() {
         client.sent("T", 0, "", &vec![7; 600_000]);
     }
     assert!(eventually(|| client.bounds("T", 0).0 > 0));
-    let mut client = after_kill(&mut server);
+    let mut client = server.kill_and_start();
     assert_eq!(READERS.offset(&mut client), Some(1));
     assert!(!READERS.lock(&mut client, "second"));
 }
@@ -184,10 +159,7 @@ fn state_outlives_the_segment_of_its_records() {
 #[test]
 fn consumers_and_operators_go_on_while_the_log_has_no_space() {
     let Some(disk) = Disk::mount(&test_dir("restarts-full-disk")) else { return };
-    let settings = format!(
-        "storePathRootDir={}\nmappedFileSizeCommitLog=4194304\ncleanResourceInterval=600000",
-        disk.0.join("store").display()
-    );
+    let settings = format!("{}\nmappedFileSizeCommitLog=4194304\ncleanResourceInterval=600000", disk.store_setting());
     let (mut server, mut client) = start("full", &settings);
     client.create_topic("Filler", 1);
     client.sent("T", 0, "", b"first");
@@ -204,7 +176,7 @@ fn consumers_and_operators_go_on_while_the_log_has_no_space() {
     client.acked("readers", &popped);
     client.delete_topic("Filler");
     assert!(server.log().contains("failed to write the state log"), "{}", server.log());
-    let mut client = after_kill(&mut server);
+    let mut client = server.kill_and_start();
     assert_eq!((queue_count(&mut client, "Filler"), READERS.offset(&mut client)), (None, Some(1)));
 }
 
@@ -213,13 +185,13 @@ fn a_broker_without_changes_adds_nothing_to_its_log() {
     let mut server = Server::start("restarts-idle", "");
     assert!(server.stop().success());
     assert_eq!(log_records(&server), []);
-    let mut client = resume(&mut server);
+    let mut client = server.resume();
     client.create_topic("T", 1);
     assert!(READERS.lock(&mut client, "first"));
     assert!(server.stop().success());
     let records = log_records(&server);
-    resume(&mut server);
-    assert!(READERS.lock(&mut after_kill(&mut server), "first"));
+    server.resume();
+    assert!(READERS.lock(&mut server.kill_and_start(), "first"));
     assert!(server.stop().success());
     assert_eq!(log_records(&server), records);
 }

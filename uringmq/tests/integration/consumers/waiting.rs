@@ -3,8 +3,7 @@ use crate::common::halves::{COMMIT, end, send_half, try_end};
 use crate::common::state::bodies;
 use crate::common::{Client, Message, Pop, eventually, longest_accepted, now_ms, props, stays};
 use crate::faults::clock;
-use crate::faults::retry::send_back;
-use crate::faults::timers::{await_pending_timers, statistic};
+use crate::faults::timers::await_pending_timers;
 
 const SETTINGS: &str =
     "brokerName=broker-a\nmessageDelayLevel=10m\nchannelExpiredTimeout=36000000000\ntransactionTimeOut=36000000";
@@ -22,8 +21,8 @@ fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Ve
     clock.elapse(601).unwrap();
     let due = await_all(client, topic, 2);
     for message in &due {
-        send_back(client, message, "g", "1", "16");
-        send_back(client, message, "g", "-1", "16");
+        client.send_back(message, "g", "1", "16");
+        client.send_back(message, "g", "-1", "16");
     }
     client.pop_all(&Pop::of(topic, "h"), 2);
     clock.elapse(1202).unwrap();
@@ -42,8 +41,7 @@ fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Ve
 #[test]
 fn full_properties_survive_every_copy() {
     let (server, clock) = clock::start("waiting-properties", &format!("{SETTINGS}\nshards=8"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     let longs =
         WAITS.map(|wait| longest_accepted(|long| client.send("T", 0, &props(&[wait, ("long", long)]), b"x").code));
     let stages = copies(&mut client, &clock, "T");
@@ -59,8 +57,7 @@ fn a_message_that_fills_a_segment_survives_every_copy() {
     const TOPIC: &str = "LongerThanTheSystemTopics";
     let (server, clock) =
         clock::start("waiting-segment", &format!("{SETTINGS}\nshards=1\nmappedFileSizeCommitLog=65536"));
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = server.client_with_topic(TOPIC, 1);
     let sizes = WAITS.map(|wait| {
         let is_taken = |bytes: &usize| client.send(TOPIC, 0, &props(&[wait]), &vec![7; *bytes]).code == 0;
         (65_000..65_400).rev().find(is_taken).expect("a body that fits")
@@ -73,8 +70,7 @@ fn a_message_that_fills_a_segment_survives_every_copy() {
 #[test]
 fn no_copy_reaches_a_recreated_topic() {
     let (server, clock) = clock::start("waiting-recreated", &format!("{SETTINGS}\nshards=8"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     client.sent("T", 0, "", b"pulled");
     let pulled = await_all(&mut client, "T", 1).remove(0);
     let half = send_half(&mut client, "T", 0, "p", "half", &[]);
@@ -83,8 +79,8 @@ fn no_copy_reaches_a_recreated_topic() {
     }
     client.delete_topic("T");
     client.create_topic("T", 1);
-    send_back(&mut client, &pulled, "g", "1", "16");
-    send_back(&mut client, &pulled, "g", "-1", "16");
+    client.send_back(&pulled, "g", "1", "16");
+    client.send_back(&pulled, "g", "-1", "16");
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, false).code, 17);
     for wait in WAITS {
         client.sent("T", 0, &props(&[wait]), b"new");
@@ -92,25 +88,24 @@ fn no_copy_reaches_a_recreated_topic() {
     clock.elapse(601).unwrap();
     await_all(&mut client, "T", 2);
     assert_eq!(bodies(&mut client, "T"), ["new", "new"]);
-    assert!(eventually(|| statistic(&mut client, "timerSkipped") == 20));
+    assert!(eventually(|| client.statistic::<i64>("timerSkipped") == 20));
     assert_eq!(["%RETRY%g", "%DLQ%g"].map(|topic| client.bounds(topic, 0).1), [0, 0]);
 }
 
 /// `timerStopEnqueue` keeps the cancellation off the wheel, as a slow disk or a backlog of timers would.
 fn cancels_while_enqueuing_lags(name: &str, cancel: fn(&mut Client, &[(&str, &str)])) {
     let (server, clock) = clock::start(name, &format!("{SETTINGS}\nshards=2"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     let date = (now_ms() + 600_000).to_string();
     for key in ["goes", "stays"] {
         client.sent("T", 0, &props(&[("UNIQ_KEY", key), ("TIMER_DELIVER_MS", &date)]), key.as_bytes());
     }
     await_pending_timers(&mut client, "T", 2);
-    client.ok(25, &[], b"timerStopEnqueue=true");
+    client.update_config("timerStopEnqueue=true");
     cancel(&mut client, &[("TIMER_DEL_UNIQKEY", "goes"), ("TIMER_DELIVER_MS", &date)]);
     clock.elapse(601).unwrap();
     assert!(stays(|| !bodies(&mut client, "T").contains(&"goes".to_owned())));
-    client.ok(25, &[], b"timerStopEnqueue=false");
+    client.update_config("timerStopEnqueue=false");
     assert_eq!(await_all(&mut client, "T", 1)[0].body, b"stays");
 }
 

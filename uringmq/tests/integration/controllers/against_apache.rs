@@ -1,17 +1,15 @@
 //! Sends the same requests to UringMQ's controller as to Apache's, whose responses are recorded in `apache-5.5.0.txt`.
 //! Codes, header fields and bodies are compared. Remarks are not, because their wording differs.
 use super::alone::NO_SCAN;
-use crate::common::{Client, Process, free_port, test_dir};
+use crate::common::{Client, Node, eventually, free_port, test_dir};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
 
 /// The environment variable with the address of a fresh Apache controller whose responses are to be recorded.
 const APACHE_KEY: &str = "CONTROLLER_OF_APACHE";
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn test_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/controllers").join(name)
@@ -63,16 +61,9 @@ impl Session {
         broker.ok(904, &fields, b"");
     }
 
-    fn until(&mut self, epoch: i32) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let now = self.client.ok(1004, &[("brokerName", "g")], b"");
-            if now.get("masterEpoch").is_some_and(|text| text.parse::<i32>().unwrap() >= epoch) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the master epoch is not {epoch}: {now:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+    fn await_epoch(&mut self, epoch: i32) {
+        let mut now = || self.client.ok(1004, &[("brokerName", "g")], b"").get("masterEpoch")?.parse::<i32>().ok();
+        assert!(eventually(|| now() >= Some(epoch)), "the master epoch is {:?}, not {epoch}", now());
     }
 
     fn request(&mut self, text: &str) -> String {
@@ -99,7 +90,7 @@ fn run_steps(addr: SocketAddr) -> Vec<(String, bool, String)> {
             ("!", _) => differs = true,
             ("beat", id) => session.beat(id),
             ("close", id) => drop(session.brokers.remove(id).expect("a broker with a connection")),
-            ("until", epoch) => session.until(epoch.parse().expect("a number")),
+            ("until", epoch) => session.await_epoch(epoch.parse().expect("a number")),
             _ => panic!("{line}"),
         }
     }
@@ -118,15 +109,9 @@ fn ours_answers_as_apaches() {
     if let Ok(addr) = std::env::var(APACHE_KEY) {
         record_apache(addr.parse().expect("host:port"));
     }
-    let port = free_port();
-    let mut controller = Process::new("controller", test_dir("controller-against-apache"));
-    let conf = format!(
-        "controllerDLegerGroup=g1\ncontrollerDLegerPeers=n0-127.0.0.1:{port}\ncontrollerDLegerSelfId=n0\n\
-         controllerStorePath={}\n{NO_SCAN}\n",
-        controller.store().display()
-    );
-    controller.start(&conf).expect("a controller");
-    let addr = SocketAddr::from(([127, 0, 0, 1], port));
+    let settings = format!("controllerDLegerGroup=g1\n{NO_SCAN}");
+    let controller = Node::controller(test_dir("controller-against-apache"), 0, &[free_port()], &settings).started();
+    let addr = controller.addr;
     super::await_leader(&[addr]);
     let text = std::fs::read_to_string(test_file("apache-5.5.0.txt")).expect("Apache's answers");
     let mut apaches = text.lines();

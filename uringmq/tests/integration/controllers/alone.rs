@@ -1,35 +1,24 @@
 //! Tests a single controller and its decisions about brokers. Plain connections stand in for the brokers.
-use super::{alter, apply_id, await_leader, beat, elect, state, until, view};
-use crate::common::{Client, Process, free_port, test_dir};
+use super::{alter, apply_id, await_leader, beat, elect, state, view};
+use crate::common::{Client, Node, Process, assert_remark, stays, test_dir, wait_for};
 use std::io::Read;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::time::Duration;
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
 
 const GROUP: &str = "broker-a";
 const LONG_MS: u64 = 600_000;
+const UNUSED: [&str; 3] = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"];
 /// Keeps the periodic scan from electing a master just before a test requests that election.
 pub(super) const NO_SCAN: &str = "scanInactiveMasterInterval=3600000";
 
-pub struct SingleController {
-    process: Process,
-    addr: SocketAddr,
-}
-
-pub fn start(name: &str, more: &str) -> SingleController {
-    let addr = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let mut process = Process::new("controller", test_dir(name));
-    let conf = format!("listenPort={}\ncontrollerStorePath={}\n{more}\n", addr.port(), process.store().display());
-    process.start(&conf).expect("a controller without peers");
-    await_leader(&[addr]);
-    SingleController { process, addr }
-}
-
-impl SingleController {
-    pub fn client(&self) -> Client {
-        Client::connect(self.addr)
-    }
+/// Starts a controller without peers, and waits until it leads.
+pub fn start(name: &str, more: &str) -> Node {
+    let node =
+        Node::on_free_port("controller", test_dir(name), &format!("controllerStorePath=store\n{more}")).started();
+    await_leader(&[node.addr]);
+    node
 }
 
 /// The port of a simulated broker, which receives `NOTIFY_BROKER_ROLE_CHANGED`.
@@ -57,7 +46,7 @@ impl NotificationListener {
 
 /// Registers brokers 1 (the master), 2 and 3, all in the SyncStateSet. Broker 2 has a longer log than broker 3.
 /// `master_ms` is the master's heartbeat timeout.
-fn register_group(alone: &SingleController, addresses: [&str; 3], master_ms: u64) -> (Client, [Client; 3]) {
+fn register_group(alone: &Node, addresses: [&str; 3], master_ms: u64) -> (Client, [Client; 3]) {
     let mut client = alone.client();
     let mut brokers = [alone.client(), alone.client(), alone.client()];
     for (n, address) in addresses.iter().enumerate() {
@@ -88,7 +77,7 @@ fn a_disconnected_master_is_replaced_by_the_replica_with_the_longest_log() {
         );
     }
     drop(one);
-    until("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
+    wait_for("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
     for listener in [&two, &three] {
         let notice = listener.next_notification();
         assert_eq!((notice.code, notice.flag), (1008, 2));
@@ -104,17 +93,17 @@ fn a_disconnected_master_is_replaced_by_the_replica_with_the_longest_log() {
     }
     // Closing a slave's connection triggers no election.
     drop(third);
-    until("3 is dead", || state(&mut client, GROUP).not_in_sync_replicas.iter().all(|one| !one.alive));
+    wait_for("3 is dead", || state(&mut client, GROUP).not_in_sync_replicas.iter().all(|one| !one.alive));
     assert_eq!(view(&mut client, GROUP), (Some(2), 2, vec![2], 3));
     // Once the master sends heartbeats on a second connection, closing the first does not mark it as dead.
     let mut again = alone.client();
     beat(&mut again, GROUP, 2, LONG_MS, 200);
     beat(&mut second, "other", 1, LONG_MS, 0);
     drop(second);
-    assert!(crate::common::stays(|| view(&mut client, GROUP) == (Some(2), 2, vec![2], 3)));
+    assert!(stays(|| view(&mut client, GROUP) == (Some(2), 2, vec![2], 3)));
     // With no live member of the SyncStateSet, the group has no master. The last member can be elected when it returns.
     drop(again);
-    until("no master", || view(&mut client, GROUP) == (None, 3, vec![2], 3));
+    wait_for("no master", || view(&mut client, GROUP) == (None, 3, vec![2], 3));
     let mut back = alone.client();
     beat(&mut back, GROUP, 2, LONG_MS, 200);
     assert_eq!(elect(&mut client, GROUP, 2), 0);
@@ -124,51 +113,49 @@ fn a_disconnected_master_is_replaced_by_the_replica_with_the_longest_log() {
 #[test]
 fn a_master_whose_heartbeat_times_out_is_replaced() {
     let alone = start("controller-silent", "scanNotActiveBrokerInterval=100\nnotifyBrokerRoleChanged=false");
-    let (mut client, _brokers) = register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], 300);
-    until("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
-    assert!(alone.process.log().contains("broker heartbeat timed out"));
+    let (mut client, _brokers) = register_group(&alone, UNUSED, 300);
+    wait_for("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
+    assert!(alone.log().contains("broker heartbeat timed out"));
 }
 
 #[test]
 fn a_returning_member_is_elected_without_an_election_request() {
     let alone = start("controller-back", "scanInactiveMasterInterval=100");
-    let (mut client, [one, two, three]) =
-        register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
+    let (mut client, [one, two, three]) = register_group(&alone, UNUSED, LONG_MS);
     drop((two, three));
-    until("only 1 is alive", || {
+    wait_for("only 1 is alive", || {
         state(&mut client, GROUP).in_sync_replicas.iter().all(|r| r.alive == (r.broker_id == 1))
     });
     drop(one);
-    until("no master", || view(&mut client, GROUP) == (None, 2, vec![1, 2, 3], 2));
+    wait_for("no master", || view(&mut client, GROUP) == (None, 2, vec![1, 2, 3], 2));
     let mut third = alone.client();
     beat(&mut third, GROUP, 3, LONG_MS, 100);
-    until("3 leads", || view(&mut client, GROUP).0 == Some(3));
+    wait_for("3 leads", || view(&mut client, GROUP).0 == Some(3));
 }
 
 #[test]
 fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
     let mut alone = start("controller-unclean", NO_SCAN);
-    let (mut client, [one, _second, _third]) =
-        register_group(&alone, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"], LONG_MS);
+    let (mut client, [one, _second, _third]) = register_group(&alone, UNUSED, LONG_MS);
     assert_eq!(alter(&mut client, GROUP, 1, (1, 2), &[1]), 0);
     drop(one);
-    until("no master", || view(&mut client, GROUP).0.is_none());
+    wait_for("no master", || view(&mut client, GROUP).0.is_none());
     assert_eq!(elect(&mut client, GROUP, 2), 2012, "what 2 does not have would be lost");
     assert_eq!(client.call(1009, &[], b"enableElectUncleanMaster=maybe").code, 1);
     assert_eq!(client.call(1009, &[], b"controllerDLegerPeers=n0-h:1").code, 16);
     client.ok(1009, &[], b"enableElectUncleanMaster=true");
     assert_eq!(elect(&mut client, GROUP, 3), 0);
     assert_eq!(view(&mut client, GROUP).0, Some(2), "the longer log, whoever asks");
-    let kept = std::fs::read_to_string(alone.process.dir.join("broker.conf")).unwrap();
+    let kept = std::fs::read_to_string(alone.conf_path()).unwrap();
     assert!(kept.lines().any(|line| line == "enableElectUncleanMaster=true"), "{kept}");
-    alone.process.kill();
-    alone.process.start(&kept).expect("it starts on what it wrote");
+    alone.kill();
+    Process::start(&mut alone, &kept).expect("it starts on what it wrote");
     await_leader(&[alone.addr]);
     let mut client = alone.client();
     assert_eq!(view(&mut client, GROUP).0, Some(2));
-    let config = String::from_utf8(client.ok(1010, &[], b"").body).unwrap();
+    let config = client.text(1010, &[]);
     assert!(config.contains("enableElectUncleanMaster=true"), "{config}");
-    assert!(alone.process.stop().success());
+    assert!(alone.stop().success());
 }
 
 /// A leader that restarts within its own Raft term leads at once. It must not respond from its snapshot before it has
@@ -176,7 +163,6 @@ fn unclean_elections_are_switched_on_at_run_time_and_the_switch_is_kept() {
 #[test]
 fn the_first_response_after_a_kill_reflects_all_committed_changes() {
     let mut alone = start("controller-first-answer", "controllerSnapshotEntries=30");
-    let conf = std::fs::read_to_string(alone.process.dir.join("broker.conf")).unwrap();
     let mut taken = 0;
     for _ in 0..6 {
         let mut client = alone.client();
@@ -184,10 +170,9 @@ fn the_first_response_after_a_kill_reflects_all_committed_changes() {
             taken += 1;
             apply_id(&mut client, GROUP, taken, &format!("127.0.0.1:{taken}"));
         }
-        alone.process.kill();
-        alone.process.start(&conf).expect("it starts again");
+        alone.kill_and_start();
         let mut client = alone.client();
-        until("an answer", || {
+        wait_for("an answer", || {
             let answer = client.call(1012, &[("clusterName", "c"), ("brokerName", GROUP)], b"");
             assert!([0, 1, 2007].contains(&answer.code), "{answer:?}");
             let next = answer.get("nextBrokerId").map(str::to_owned);
@@ -217,13 +202,11 @@ fn an_invalid_request_gets_a_remark_that_names_the_cause() {
         (61_001, vec![("group", "another"), ("to", "0")], "", "not controller n0 of another"),
         (61_001, vec![], "", "group is missing"),
     ] {
-        let answer = client.call(code, &fields, body.as_bytes());
-        assert_eq!(answer.code, 1, "{code} {want}: {answer:?}");
-        assert!(answer.remark.as_deref().unwrap_or_default().contains(want), "{want}: {answer:?}");
+        assert_remark(&client.call(code, &fields, body.as_bytes()), 1, want);
     }
     let mut broken = alone.client();
     broken.raw(b"GET / HTTP/1.1\r\n\r\n");
     assert_eq!(broken.receive(), None, "another protocol is closed");
     client.ok(1005, &[], b"");
-    assert!(!alone.process.log().contains("panic"));
+    assert!(!alone.log().contains("panic"));
 }

@@ -1,6 +1,6 @@
 //! Changes the controllers' Raft membership through `uringmq admin`. `failover/replacing.rs` does so with real brokers.
-use super::{admin, apply_id, await_leader, beat, has_one_id, until};
-use crate::common::{Client, Node, binary, eventually, free_port, test_dir};
+use super::{admin, apply_id, await_leader, beat, has_one_id};
+use crate::common::{Client, Node, binary, eventually, free_port, test_dir, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -191,7 +191,7 @@ fn a_controller_is_added_only_when_it_gets_heartbeats_from_the_live_brokers() {
     all.start(1, &[0, 1]);
     let add = format!("addController -p {}", all.peer(1));
     let refusal = || all.admin(0, &format!("{add} --wait 1")).unwrap_err();
-    until("the refusal", || refusal().contains("no heartbeats from 1 of the live brokers (deaf id 7)"));
+    wait_for("the refusal", || refusal().contains("no heartbeats from 1 of the live brokers (deaf id 7)"));
     assert_eq!(all.members(0), [0]);
 
     let mut second = Client::connect(all.addrs[&1]);
@@ -208,12 +208,9 @@ fn adding_a_controller_with_another_group_name_reports_the_mismatch() {
     let mut all = Controllers::new("members-misnamed", "");
     all.start(0, &[0]);
     all.leader(&[0]);
-    let (member, new) = (all.peer(0), all.peer(1));
-    let conf = format!(
-        "bindAddress=127.0.0.1\ncontrollerDLegerGroup=d\ncontrollerDLegerPeers={member};{new}\ncontrollerDLegerSelfId=n1\n\
-         controllerStorePath=store\n"
-    );
-    let mut misnamed = Node::new("controller", all.dir.join("n1"), conf, all.addrs[&1].port());
+    let new = all.peer(1);
+    let ports = [0, 1].map(|n| all.addrs[&n].port());
+    let mut misnamed = Node::controller(all.dir.join("n1"), 1, &ports, "controllerDLegerGroup=d");
     misnamed.launch();
     let refusal = || all.admin(0, &format!("addController --wait 1 -p {new}")).unwrap_err();
     assert!(eventually(|| refusal().contains("controllerDLegerGroup")), "{}", refusal());
@@ -255,8 +252,7 @@ fn a_single_controller_grows_once_it_has_an_address() {
     let (_, new) = (all.peer(0), all.peer(1));
     let port = all.addrs[&0].port();
     let conf = format!("bindAddress=127.0.0.1\nlistenPort={port}\ncontrollerStorePath=store\n");
-    let mut single = Node::new("controller", all.dir.join("n0"), conf, port);
-    single.start();
+    let mut single = Node::new("controller", all.dir.join("n0"), conf, port).started();
     apply_id(&mut all.client_of_leader(&[0]), "early", 1, "h:1");
     all.refuses(0, &format!("addController -p {new}"), "restart it with controllerDLegerGroup");
     single.kill();
@@ -289,6 +285,6 @@ fn the_next_leader_completes_an_interrupted_change() {
     for n in [leader, stays] {
         all.start(n, &[0, 1, 2]);
     }
-    until("the end of the change", || !all.members(stays).contains(&goes));
+    wait_for("the end of the change", || !all.members(stays).contains(&goes));
     assert!(all.knows(&[leader, stays], "before"));
 }

@@ -8,8 +8,9 @@ pub mod members;
 mod slow_connections;
 mod three;
 
-use crate::common::{Client, uringmq};
+use crate::common::{Client, Node, free_port, tool, until};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
 use uringmq_proto::codes::response::CONTROLLER_NOT_LEADER;
@@ -17,6 +18,12 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts a group of controllers, each in a subdirectory of `dir`.
+pub fn start_all(dir: &Path, count: usize, settings: &str) -> Vec<Node> {
+    let ports = Vec::from_iter((0..count).map(|_| free_port()));
+    (0..count).map(|n| Node::controller(dir.join(format!("n{n}")), n, &ports, settings).started()).collect()
+}
 
 /// Waits until all controllers in `addrs` report the same leader, which must be one of them. Returns its index.
 pub fn await_leader(addrs: &[SocketAddr]) -> usize {
@@ -48,7 +55,7 @@ fn call_leader(client: &mut Client, code: i32, fields: &[(&str, &str)], body: &[
     if response.code != CONTROLLER_NOT_LEADER {
         return response;
     }
-    crate::common::until("a response of the leader", || {
+    until("a response of the leader", || {
         let metadata = client.ok(1005, &[], b"");
         assert!(metadata.get("peers").is_some_and(|peers| peers.matches(';').count() > 1), "{response:?}");
         let leader = metadata.get("controllerLeaderAddress")?.parse().expect("an address");
@@ -71,12 +78,8 @@ fn has_one_id(client: &mut Client, group: &str) -> bool {
 
 /// Runs `uringmq admin` with `line` split at spaces. Returns its JSON output, or its standard error if it fails.
 pub fn admin(line: &str) -> Result<serde_json::Value, String> {
-    let output = uringmq().arg("admin").args(line.split(' ')).arg("--json").output().expect("the binary");
-    if output.status.success() {
-        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
-    } else {
-        Err(String::from_utf8_lossy(&output.stderr).into_owned())
-    }
+    let printed = tool::run(&format!("admin {line} --json")).into_result()?;
+    Ok(serde_json::from_str(&printed).expect("JSON"))
 }
 
 /// Sends one `BROKER_HEARTBEAT` on `client`'s connection. The broker then counts as alive for `timeout_ms`.
@@ -126,9 +129,4 @@ pub fn view(client: &mut Client, group: &str) -> (Option<i64>, i32, Vec<i64>, i3
     let info = state(client, group);
     let set = info.in_sync_replicas.iter().map(|one| one.broker_id).collect();
     (info.master_broker_id, info.master_epoch, set, info.sync_state_set_epoch)
-}
-
-/// Polls until `holds` returns true. Panics with `what` on timeout.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    crate::common::until(what, || holds().then_some(()));
 }

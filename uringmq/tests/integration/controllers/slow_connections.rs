@@ -1,6 +1,5 @@
 //! Tests controllers whose connections to each other take longer to open than Raft's request timeout.
-use super::until;
-use crate::common::{Client, Node, free_port, test_dir};
+use crate::common::{Client, Node, free_port, test_dir, wait_for};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 use std::{io, thread};
@@ -36,13 +35,9 @@ fn controllers_that_connect_slowly_write_and_read() {
     let ports = [(); 3].map(|()| free_port());
     let relays = ports.map(slow_relay);
     let all = [0, 1, 2].map(|own| {
-        let peers = [0, 1, 2].map(|n| format!("n{n}-127.0.0.1:{}", if n == own { ports[n] } else { relays[n].port() }));
-        let conf = format!(
-            "bindAddress=127.0.0.1\ncontrollerStorePath=store\ncontrollerDLegerGroup=slow\n\
-             controllerDLegerSelfId=n{own}\ncontrollerDLegerPeers={}\n",
-            peers.join(";")
-        );
-        let mut node = Node::new("controller", test_dir(&format!("controllers-slow-n{own}")), conf, ports[own]);
+        let mut peers = relays.map(|relay| relay.port());
+        peers[own] = ports[own];
+        let mut node = Node::controller(test_dir(&format!("controllers-slow-n{own}")), own, &peers, "");
         node.launch();
         node
     });
@@ -52,5 +47,5 @@ fn controllers_that_connect_slowly_write_and_read() {
         client.call(CONTROLLER_APPLY_BROKER_ID, &fields, b"");
         client.call(CONTROLLER_GET_NEXT_BROKER_ID, &fields, b"").get("nextBrokerId") == Some("2")
     };
-    until("a leader that serves", || all.iter().filter_map(|node| Client::try_connect(node.addr)).any(serves));
+    wait_for("a leader that serves", || all.iter().filter_map(|node| Client::try_connect(node.addr)).any(serves));
 }

@@ -1,7 +1,6 @@
 //! Three controllers: committed state survives any kill that leaves their files intact.
 use super::{alter, apply_id, await_leader, beat, elect, has_one_id, ok_at_leader, state, view};
-use crate::common::{Client, Process, eventually, free_port, test_dir};
-use std::collections::BTreeSet;
+use crate::common::{Client, Node, Process, assert_remark, eventually, free_port, test_dir, wait_for};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,37 +14,14 @@ const LONG_MS: u64 = 600_000;
 type Request<'a> = (i32, Vec<(&'a str, &'a str)>, &'a [u8]);
 
 struct Three {
-    all: Vec<Process>,
+    all: Vec<Node>,
     addrs: Vec<SocketAddr>,
-    more: &'static str,
 }
 
 impl Three {
-    fn start(name: &str, more: &'static str) -> Three {
-        let mut ports = BTreeSet::new();
-        while ports.len() < 3 {
-            ports.insert(free_port());
-        }
-        let addrs = ports.into_iter().map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
-        let all = (0..3).map(|n| Process::new("controller", test_dir(&format!("{name}-n{n}")))).collect();
-        let mut three = Three { all, addrs, more };
-        (0..3).for_each(|n| three.start_one(n));
-        three
-    }
-
-    fn conf(&self, n: usize) -> String {
-        let peers: Vec<String> = self.addrs.iter().enumerate().map(|(n, addr)| format!("n{n}-{addr}")).collect();
-        format!(
-            "controllerDLegerGroup=three\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{n}\ncontrollerStorePath={}\n{}\n",
-            peers.join(";"),
-            self.all[n].store().display(),
-            self.more
-        )
-    }
-
-    fn start_one(&mut self, n: usize) {
-        let conf = self.conf(n);
-        self.all[n].start(&conf).unwrap_or_else(|why| panic!("n{n}: {why}"));
+    fn start(name: &str, more: &str) -> Three {
+        let all = super::start_all(&test_dir(name), 3, more);
+        Three { addrs: all.iter().map(|node| node.addr).collect(), all }
     }
 
     fn running(&self) -> Vec<SocketAddr> {
@@ -57,10 +33,6 @@ impl Three {
         let running = self.running();
         let addr = running[await_leader(&running)];
         (self.addrs.iter().position(|one| *one == addr).expect("one of them"), Client::connect(addr))
-    }
-
-    fn client(&self, n: usize) -> Client {
-        Client::connect(self.addrs[n])
     }
 
     fn no_panic(&self) {
@@ -104,7 +76,7 @@ fn committed_state_survives_a_kill_of_the_leader_and_a_restart_of_all() {
     assert_eq!(alter(&mut client, GROUP, 1, (1, 2), &[1]), 0, "two of three go on");
     let decided = (Some(1), 1, vec![1], 3);
 
-    three.start_one(first);
+    three.all[first].start();
     three.all[second].kill();
     let (_, mut client) = three.leader();
     assert_eq!(view(&mut client, GROUP), decided, "the restarted controller has caught up");
@@ -112,7 +84,7 @@ fn committed_state_survives_a_kill_of_the_leader_and_a_restart_of_all() {
     // The controllers die first, because a leader would depose a master whose connection closes.
     (0..3).for_each(|n| three.all[n].kill());
     drop(held);
-    (0..3).for_each(|n| three.start_one(n));
+    (0..3).for_each(|n| three.all[n].start());
     let (_, mut client) = three.leader();
     assert_eq!(view(&mut client, GROUP), decided, "after a kill of all");
     assert_eq!(elect(&mut client, GROUP, 2), 2012, "2 is not in the set, and nobody has been heard of");
@@ -142,15 +114,12 @@ fn a_follower_rejects_requests_and_reports_the_leader() {
             (1013, vec![cluster, group, ("appliedBrokerId", "1"), ("registerCheckCode", "h:1;1")], b""),
         ];
         for (code, fields, body) in &requests {
-            let answer = client.call(*code, fields, body);
-            assert_eq!(answer.code, 2007, "{code}: {answer:?}");
-            let remark = answer.remark.unwrap_or_default();
-            assert!(remark.contains(&format!("the leader is n{leader}")), "{code}: {remark}");
+            assert_remark(&client.call(*code, fields, body), 2007, &format!("the leader is n{leader}"));
         }
         let metadata = client.ok(1005, &[], b"");
         let peers: String = three.addrs.iter().enumerate().map(|(n, addr)| format!("n{n}:{addr};")).collect();
         for (field, value) in [
-            ("group", "three".to_owned()),
+            ("group", "c".to_owned()),
             ("controllerLeaderId", format!("n{leader}")),
             ("controllerLeaderAddress", three.addrs[leader].to_string()),
             ("isLeader", "false".to_owned()),
@@ -158,8 +127,7 @@ fn a_follower_rejects_requests_and_reports_the_leader() {
         ] {
             assert_eq!(metadata.get(field), Some(value.as_str()), "{field}");
         }
-        let config = client.ok(1010, &[], b"");
-        assert!(String::from_utf8(config.body).unwrap().contains("controllerDLegerGroup=three"));
+        assert!(client.text(1010, &[]).lines().any(|line| line == "controllerDLegerGroup=c"));
     }
     three.no_panic();
 }
@@ -175,15 +143,15 @@ fn without_a_majority_nothing_is_decided() {
     }
     let fields =
         [("clusterName", "c"), ("brokerName", GROUP), ("appliedBrokerId", "2"), ("registerCheckCode", "h:2;1")];
-    let refused = three.client(leader).call(1013, &fields, b"");
+    let refused = three.all[leader].client().call(1013, &fields, b"");
     assert!([1, 2007].contains(&refused.code), "{refused:?}");
-    let read = three.client(leader).call(1004, &[("brokerName", GROUP)], b"");
+    let read = three.all[leader].client().call(1004, &[("brokerName", GROUP)], b"");
     assert!([1, 2007].contains(&read.code), "an old leader's state may be old: {read:?}");
-    super::until("the one that is left says that nobody leads", || {
-        let metadata = three.client(leader).ok(1005, &[], b"");
+    wait_for("the one that is left says that nobody leads", || {
+        let metadata = three.all[leader].client().ok(1005, &[], b"");
         metadata.get("isLeader") == Some("false") && metadata.get("controllerLeaderId").is_none()
     });
-    three.start_one(others[0]);
+    three.all[others[0]].start();
     let (_, mut client) = three.leader();
     assert_eq!(state(&mut client, GROUP).not_in_sync_replicas[0].broker_id, 1);
     apply_id(&mut client, GROUP, 2, "h:2");
@@ -196,12 +164,12 @@ fn a_restarted_leader_reports_no_leader_until_a_majority_responds() {
     let (leader, mut client) = three.leader();
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
     (0..3).for_each(|n| three.all[n].kill());
-    three.start_one(leader);
+    three.all[leader].start();
     // This read passes through Raft, so the node has restored its role when the response arrives.
-    assert_eq!(three.client(leader).call(1004, &[("brokerName", GROUP)], b"").code, 2007);
-    let metadata = three.client(leader).ok(1005, &[], b"");
+    assert_eq!(three.all[leader].client().call(1004, &[("brokerName", GROUP)], b"").code, 2007);
+    let metadata = three.all[leader].client().ok(1005, &[], b"");
     assert_eq!((metadata.get("isLeader"), metadata.get("controllerLeaderId")), (Some("false"), None));
-    three.start_one((leader + 1) % 3);
+    three.all[(leader + 1) % 3].start();
     assert_eq!(state(&mut three.leader().1, GROUP).not_in_sync_replicas[0].broker_id, 1);
     three.no_panic();
 }
@@ -223,14 +191,14 @@ fn a_controller_that_is_far_behind_gets_a_snapshot() {
     }
     let log = std::fs::metadata(three.all[leader].store().join(format!("uringmq-n{leader}/raft.log"))).unwrap().len();
     assert!(log < 100_000, "the log holds {log} bytes: it does not begin anew with snapshots");
-    three.start_one(away);
-    super::until("the snapshot at the one that was away", || {
+    three.all[away].start();
+    wait_for("the snapshot at the one that was away", || {
         let saved = snapshot(&three.all[away].store(), away);
         saved.is_some_and(|saved| saved["applied"]["state"]["groups"][GROUP]["next_id"].as_i64() >= Some(300))
     });
     (0..3).for_each(|n| three.all[n].kill());
-    three.start_one(away);
-    three.start_one(leader);
+    three.all[away].start();
+    three.all[leader].start();
     let (_, mut client) = three.leader();
     assert_eq!(state(&mut client, GROUP).not_in_sync_replicas.len(), 400);
     three.no_panic();
@@ -240,13 +208,13 @@ fn a_controller_that_is_far_behind_gets_a_snapshot() {
 fn the_files_of_a_group_are_refused_to_a_single_controller_and_to_a_second_process() {
     let mut three = Three::start("controllers-peers", "");
     three.leader();
-    let conf = three.conf(0);
+    let conf = std::fs::read_to_string(three.all[0].conf_path()).unwrap();
     three.all[0].kill();
     let single = format!("listenPort={}\ncontrollerStorePath=store\n", three.addrs[0].port());
-    let why = three.all[0].start(&single).expect_err("it starts");
+    let why = Process::start(&mut three.all[0], &single).expect_err("it starts");
     assert!(why.contains("controllerDLegerPeers names nobody") && why.contains("n0,n1,n2"), "{why}");
     let mut second = Process::new("controller", test_dir("controllers-peers-second"));
-    three.start_one(0);
+    three.all[0].start();
     let port = format!("{}", three.addrs[0].port());
     let why = second.start(&conf.replace(&port, &free_port().to_string())).expect_err("it starts");
     assert!(why.contains("is in use by another controller"), "{why}");
@@ -262,7 +230,7 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
     let wipe = |three: &mut Three, n: usize| {
         three.all[n].kill();
         std::fs::remove_dir_all(three.all[n].store()).unwrap();
-        three.start_one(n);
+        three.all[n].start();
     };
     let copies = |three: &Three, n: usize| three.all[n].log().matches("copying the newest log").count();
     // First wipe a follower, whose progress the leader remembers, and then the leader itself.
@@ -284,12 +252,12 @@ fn a_wiped_controller_copies_the_log_and_takes_part_again() {
     let keeper = (leader + 1) % 3;
     three.all[keeper].kill();
     wipe(&mut three, leader);
-    three.start_one(third);
-    assert!(eventually(|| three.all[leader].log().contains(&format!("waits for its peers: n{keeper} at"))));
+    three.all[third].start();
+    three.all[leader].await_log(&format!("waits for its peers: n{keeper} at"));
     for n in [leader, third] {
-        assert_eq!(three.client(n).ok(1005, &[], b"").get("isLeader"), Some("false"));
+        assert_eq!(three.all[n].client().ok(1005, &[], b"").get("isLeader"), Some("false"));
     }
-    three.start_one(keeper);
+    three.all[keeper].start();
     assert!(has_one_id(&mut three.leader().1, "without-the-third"));
     three.no_panic();
 }
@@ -301,7 +269,7 @@ fn a_majority_starts_a_new_group_and_logs_the_missing_controller() {
         one.kill();
         std::fs::remove_dir_all(one.store()).unwrap();
     }
-    (0..2).for_each(|n| three.start_one(n));
+    (0..2).for_each(|n| three.all[n].start());
     apply_id(&mut three.leader().1, GROUP, 1, "127.0.0.1:1");
     assert!(three.all[0].log().contains("a new group starts without n2 at"), "{}", three.all[0].log());
 }
@@ -312,7 +280,7 @@ fn the_first_election_takes_the_epoch_of_a_heartbeat_that_it_overtook() {
     let (leader, mut client) = three.leader();
     apply_id(&mut client, GROUP, 1, "127.0.0.1:1");
     let broker = [("clusterName", "c"), ("brokerName", GROUP), ("brokerId", "1")];
-    let mut electing = three.client(leader);
+    let mut electing = three.all[leader].client();
     let begun = Instant::now();
     let opaque = electing.ask(1002, 0, &broker, b"");
     // Wait for as many round trips to the followers as an election takes, but stay well within the 2 s for which the

@@ -43,9 +43,7 @@ fn a_send_that_overtakes_a_batch_with_a_resend_is_stored() {
     let [old, lamp] = ["old", "lamp"].map(|key| props(&[(DEDUP_KEY, key)]));
     client.sent(TOPIC, 0, &old, b"x");
     client.sent(TOPIC, 0, &lamp, b"on");
-    let mut ext = send_ext(TOPIC, "0", "", "0");
-    ext.retain(|(name, _)| *name != "m");
-    ext.push(("m", "true"));
+    let ext = with_fields(send_ext(TOPIC, "0", "", "0"), &[("m", "true")]);
     let items = batch_of(&[(b"x".as_slice(), old.as_str()), (b"off".as_slice(), lamp.as_str())]);
     let batch = json_frame(request::SEND_BATCH_MESSAGE, 1000, 0, &ext, &items);
     let single = json_frame(request::SEND_MESSAGE_V2, 1001, 0, &send_ext(TOPIC, "0", &lamp, "0"), b"on");

@@ -1,15 +1,9 @@
 //! A copy keeps the id and the key of its original, and is stored all the same.
 use super::*;
-use crate::faults::retry::send_back;
 use crate::operating::admin;
 
 /// One message that is known by its id, and one by its key.
 const NAMES: [&Pairs<'_>; 2] = [&[(UNIQ_KEY, "A")], &[(UNIQ_KEY, "B"), (DEDUP_KEY, "k")]];
-
-fn await_route(server: &Server, topic: &str) {
-    let route = || server.namesrv_client().call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"");
-    assert!(eventually(|| route().code == 0), "{topic}");
-}
 
 #[test]
 fn a_consumed_message_that_is_forwarded_is_stored_each_time() {
@@ -33,7 +27,7 @@ fn a_message_that_follows_a_copy_with_other_content_is_stored() {
     stored(&mut client, &[key, (DEDUP_STAMP, "copy")], "off");
     stored(&mut client, &[key], "on");
     stored(&mut client, &[key, (DEDUP_STAMP, "copy")], "off");
-    stored(&mut kill_and_start(&mut server), &[key], "on");
+    stored(&mut server.kill_and_start(), &[key], "on");
 }
 
 #[test]
@@ -44,11 +38,11 @@ fn the_tools_store_every_copy_whether_or_not_its_original_has_a_stamp() {
         let sent = NAMES.map(|properties| stored(&mut client, properties, "x"));
         client.create_topic_with(TOPIC, "1", WINDOW);
         for message in client.pull_all(TOPIC, 0, 0, 2) {
-            send_back(&mut client, &message, "g", "-1", "16");
-            send_back(&mut client, &message, "g", "-1", "16");
+            client.send_back(&message, "g", "-1", "16");
+            client.send_back(&message, "g", "-1", "16");
         }
-        await_route(&server, TOPIC);
-        await_route(&server, "%DLQ%g");
+        server.namesrv_client().await_route(TOPIC);
+        server.namesrv_client().await_route("%DLQ%g");
         let file = server.dir.join("export.jsonl");
         admin(server.namesrv, &format!("export -t T -o {}", file.display()));
         let ids = sent.each_ref().map(|response| response.get("msgId").unwrap()).join(",");

@@ -1,6 +1,7 @@
 //! Sends with the name and the body of a stored message, which differ in their user, their kind or their queue.
 use super::recovery::{LAMP, cause_lists};
 use super::*;
+use crate::common::topic_ext;
 use crate::grpc::{Grpc, ON, message, port_of};
 use crate::security::{add_user, login, secured};
 use serde_json::json;
@@ -71,7 +72,7 @@ fn a_message_with_a_key_is_also_the_latest_with_its_id() {
     on_off(&mut client, "listed");
     cause_lists(&mut client, 0);
     on_off(&mut client, "scanned");
-    client = kill_and_start(&mut server);
+    client = server.kill_and_start();
     on_off(&mut client, "running");
     for id in ["listed", "scanned", "running"] {
         stored(&mut client, &[(UNIQ_KEY, id)], "on");
@@ -79,16 +80,7 @@ fn a_message_with_a_key_is_also_the_latest_with_its_id() {
 }
 
 fn set_queues(client: &mut Client, code: i32, readable: &str, body: &str) {
-    let fields = [
-        ("topic", TOPIC),
-        ("defaultTopic", "TBW102"),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-        ("readQueueNums", readable),
-        ("writeQueueNums", "2"),
-        ("attributes", WINDOW),
-    ];
+    let fields = topic_ext(TOPIC, "2", &[("readQueueNums", readable), ("attributes", WINDOW)]);
     client.ok(code, &fields, body.as_bytes());
 }
 

@@ -60,7 +60,7 @@ fn a_start_forgets_what_precedes_a_damaged_message_and_says_so() {
     let (mut server, mut client) = start("gap", "");
     stored(&mut client, &[(DEDUP_KEY, "listed")], "on");
     cause_lists(&mut client, 0);
-    client = kill_and_start(&mut server);
+    client = server.kill_and_start();
     stored(&mut client, LAMP, "on");
     stored(&mut client, LAMP, "off");
     stored(&mut client, &[(DEDUP_KEY, "listed")], "off");
@@ -71,7 +71,7 @@ fn a_start_forgets_what_precedes_a_damaged_message_and_says_so() {
     stored(&mut server.client(), LAMP, "on");
     resent(&mut server.client(), &[(UNIQ_KEY, "A")], "x", &later);
     await_finding(server.broker, "dedupWindow", "and 1 more");
-    stored(&mut kill_and_start(&mut server), &[(DEDUP_KEY, "listed")], "on");
+    stored(&mut server.kill_and_start(), &[(DEDUP_KEY, "listed")], "on");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_recall_through_another_topic_frees_the_name_also_when_listed_or_scanned() {
     for key in ["running", "named", "committed"] {
         stored(&mut client, &timer("new", key, &date), "x");
     }
-    client = kill_and_start(&mut server);
+    client = server.kill_and_start();
     for key in ["listed", "scanned"] {
         stored(&mut client, &timer("new", key, &date), "x");
     }

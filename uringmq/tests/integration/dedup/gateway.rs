@@ -1,9 +1,9 @@
 //! Sends by gRPC, and topics on several broker groups.
 use super::*;
+use crate::common::tool::run_admin;
 use crate::common::{Node, until};
 use crate::faults::static_topic;
 use crate::grpc::{Grpc, ON, ask, message, system, unique};
-use crate::operating::try_admin;
 use crate::several::master;
 use uringmq_gateway::api::{Message, Timestamp};
 
@@ -18,9 +18,7 @@ fn count(mut client: Client) -> i64 {
 }
 
 fn second_group(server: &Server) -> Node {
-    let mut second = master(&server.dir, "second", &[server.namesrv.to_string()], ON);
-    second.start();
-    second
+    master(&server.dir, "second", &[server.namesrv.to_string()], ON).started()
 }
 
 #[test]
@@ -79,10 +77,7 @@ fn all_gateways_choose_the_same_group_until_it_stays_down() {
 fn update_topic_and_doctor_warn_while_several_groups_take_sends() {
     let (server, _) = start("warnings", "brokerName=broker-a");
     let second = second_group(&server);
-    let output = |line: &str| {
-        let output = try_admin(server.namesrv, line);
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
+    let output = |line: &str| run_admin(server.namesrv, line).said();
     assert!(eventually(|| output("doctor --json").contains("agrees with second")));
     for (flags, warns) in [("-t Other", false), ("-t T", true), ("-t T -p 4", false)] {
         for line in [&format!("updateTopic -b {} -a {WINDOW} {flags}", second.addr), "doctor --json"] {

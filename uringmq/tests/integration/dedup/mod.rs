@@ -11,7 +11,7 @@ mod responses;
 mod waiting;
 
 use crate::common::state::{bodies, shards};
-use crate::common::{Client, Server, eventually, props, send_ext};
+use crate::common::{Client, Server, eventually, props, send_ext, with_fields};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::prop::{self, DEDUP_KEY, DEDUP_STAMP, UNIQ_KEY};
@@ -33,18 +33,10 @@ fn start(name: &str, settings: &str) -> (Server, Client) {
     (server, client)
 }
 
-fn kill_and_start(server: &mut Server) -> Client {
-    server.kill();
-    server.start_stopped();
-    server.client()
-}
-
 /// Sends to queue 0 of [`TOPIC`], unless `fields` replaces those fields of the header.
 fn try_send(client: &mut Client, fields: &Pairs<'_>, properties: &Pairs<'_>, body: &str) -> OwnedCommand {
     let properties = props(properties);
-    let mut ext = send_ext(TOPIC, "0", &properties, "0");
-    ext.retain(|(name, _)| fields.iter().all(|(given, _)| given != name));
-    ext.extend_from_slice(fields);
+    let ext = with_fields(send_ext(TOPIC, "0", &properties, "0"), fields);
     client.call(request::SEND_MESSAGE_V2, &ext, body.as_bytes())
 }
 

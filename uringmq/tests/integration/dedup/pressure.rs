@@ -29,7 +29,7 @@ fn a_full_table_forgets_the_oldest_of_the_largest_topic_and_says_so() {
         assert!(covered(&server, "Flood").unwrap() < 3600.0);
         assert_eq!(covered(&server, TOPIC), Some(3600.0));
         assert!(Http::of(&server).metric("uringmq_memory_used_bytes", &[("pool", "send")]).unwrap() > 1.5e6);
-        client = kill_and_start(&mut server);
+        client = server.kill_and_start();
     }
     await_finding(server.broker, "dedupWindow", "topic Flood");
     clock.elapse(3600).unwrap();
@@ -44,18 +44,13 @@ fn a_failed_write_fails_its_twin_and_leaves_no_trace() {
         let Some(disk) = Disk::mount(&test_dir(&format!("dedup-full-disk-{number}"))) else { return };
         disk.fill_to(50);
         // The periodic check would refuse sends before a write fails.
-        let settings = format!("storePathRootDir={}/store\n{mode}\ncleanResourceInterval=600000", disk.0.display());
+        let settings = format!("{}\n{mode}\ncleanResourceInterval=600000", disk.store_setting());
         let (mut server, mut client) = start(&format!("failed-write-{number}"), &settings);
         let small = stored(&mut client, &[ID], "small");
         let large = "x".repeat(100 << 10);
         assert!((0..1000).any(|_| try_send(&mut client, &[], &[], &large).code != 0));
         for id in ["A", "B", "B"] {
-            client.ask(
-                request::SEND_MESSAGE_V2,
-                0,
-                &send_ext(TOPIC, "0", &props(&[(UNIQ_KEY, id)]), "0"),
-                large.as_bytes(),
-            );
+            client.ask_send(TOPIC, 0, &props(&[(UNIQ_KEY, id)]), large.as_bytes());
         }
         assert_eq!([(); 3].map(|()| client.receive().unwrap().code), [response::SERVICE_NOT_AVAILABLE; 3]);
         disk.fill_to(0);

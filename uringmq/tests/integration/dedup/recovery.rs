@@ -1,7 +1,8 @@
 //! A start loads the table from the lists in the commit log, and scans what they do not cover.
 use super::*;
+use crate::common::files::open;
 use crate::common::state::{LogRecord, log_records};
-use crate::common::{Process, until};
+use crate::common::{Process, wait_for};
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use crate::faults::clock;
@@ -20,7 +21,7 @@ pub fn send_keys(client: &mut Client, topic: &str, keys: Range<usize>) -> usize 
     let before = client.bounds(topic, 0).1;
     for batch in Vec::from_iter(keys.map(|key| props(&[(DEDUP_KEY, &key.to_string())]))).chunks(500) {
         let items = Vec::from_iter(batch.iter().map(|properties| (&b"x"[..], properties.as_str())));
-        until("a batch", || (client.send_batch(topic, 0, &items).code == 0).then_some(()));
+        wait_for("a batch", || client.send_batch(topic, 0, &items).code == 0);
     }
     (client.bounds(topic, 0).1 - before) as usize
 }
@@ -36,8 +37,7 @@ pub(super) fn is_list(record: &LogRecord) -> bool {
 }
 
 pub(super) fn write_log(broker: &Process, at: u64, bytes: &[u8]) {
-    let segment = std::fs::File::options().write(true).open(broker.store().join(format!("commitlog/{:020}", 0)));
-    segment.unwrap().write_all_at(bytes, at).unwrap();
+    open(&broker.store().join(format!("commitlog/{:020}", 0))).write_all_at(bytes, at).unwrap();
 }
 
 pub(super) fn damage(broker: &Process, record: &LogRecord) {
@@ -58,8 +58,8 @@ fn listed_and_unlisted_messages_are_known_after_two_kills() {
         stored(&mut client, LAMP, "on");
         cause_lists(&mut client, 0);
         let unlisted = stored(&mut client, LAMP, "off");
-        cause_lists(&mut kill_and_start(&mut server), 1);
-        let mut client = kill_and_start(&mut server);
+        cause_lists(&mut server.kill_and_start(), 1);
+        let mut client = server.kill_and_start();
         resent(&mut client, &[(UNIQ_KEY, "A")], "x", &listed);
         resent(&mut client, LAMP, "off", &unlisted);
         stored(&mut client, LAMP, "on");
@@ -72,14 +72,13 @@ fn listed_and_unlisted_messages_are_known_after_two_kills() {
 
 #[test]
 fn a_new_master_knows_the_listed_messages_of_the_former() {
-    let mut group = Group::start("dedup-inherited-lists", 2, &format!("{ALL_ACK}\nslaveTimeout=60000"));
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("dedup-inherited-lists", 2, &format!("{ALL_ACK}\nslaveTimeout=60000"));
     let (master, _) = group.master();
     cause_lists(&mut group.client_of_master(), 0);
     group.brokers[master].kill();
-    until("a new master", || group.try_master().filter(|(index, _)| *index != master));
+    group.await_other_master(master);
     let mut client = group.client_of_master();
-    until("a send", || (client.send(BUSY, 0, "", b"x").code == 0).then_some(()));
+    wait_for("a send", || client.send(BUSY, 0, "", b"x").code == 0);
     assert_eq!(send_keys(&mut client, BUSY, 0..MANY + 1), 1);
 }
 
@@ -93,8 +92,7 @@ fn a_damaged_list_loses_nothing_and_a_damaged_message_is_stored_again() {
     let records = log_records(&server);
     damage(&server, records.iter().find(|record| record.body == b"damaged").unwrap());
     damage(&server, records.iter().filter(|record| is_list(record) && record.body.len() > 1000).nth(1).unwrap());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(send_keys(&mut client, BUSY, 0..2 * MANY), 0);
     let second = stored(&mut client, &[(UNIQ_KEY, "A")], "damaged");
     resent(&mut client, &[(UNIQ_KEY, "A")], "damaged", &second);
@@ -115,7 +113,7 @@ fn a_message_from_before_a_pause_of_the_checks_or_a_deletion_is_not_known() {
         }
         client.create_topic_with(TOPIC, "2", &format!("{WINDOW},+dedup.by=ID"));
         cause_lists(&mut client, round);
-        client = kill_and_start(&mut server);
+        client = server.kill_and_start();
         stored(&mut client, id, &format!("on {round}"));
     }
 }

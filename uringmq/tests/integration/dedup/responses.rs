@@ -1,6 +1,6 @@
 //! The response to a resend promises no more than the first record has.
 use super::*;
-use crate::common::{Pair, stays, test_dir, until};
+use crate::common::{Pair, stays, test_dir, wait_for};
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use crate::faults::full_disk::{Disk, Frozen};
@@ -13,9 +13,9 @@ fn twins_in_flight_on_several_connections_get_one_response() {
     let mut clients = [(); 4].map(|()| server.client());
     for number in 0..50 {
         let properties = props(&[(UNIQ_KEY, &number.to_string())]);
-        for queue in ["0", "1"] {
+        for queue in [0, 1] {
             for client in &mut clients {
-                client.ask(request::SEND_MESSAGE_V2, 0, &send_ext(TOPIC, queue, &properties, "0"), b"x");
+                client.ask_send(TOPIC, queue, &properties, b"x");
             }
         }
         let all = Vec::from_iter(clients.iter_mut().flat_map(|client| [(); 2].map(|()| client.receive().unwrap())));
@@ -27,15 +27,15 @@ fn twins_in_flight_on_several_connections_get_one_response() {
 
 #[test]
 fn a_resend_fails_until_the_slave_has_the_first_record() {
-    let mut pair = Pair::new("dedup-unreplicated", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
-    pair.master.start();
+    let mut pair =
+        Pair::start_master("dedup-unreplicated", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
     let mut client = with_topic(pair.master.client());
     let first = stored(&mut client, &[ID, (prop::WAIT, "false")], "x");
     let second = try_send(&mut client, &[], &[ID], "x");
     assert_eq!(second.code, response::FLUSH_SLAVE_TIMEOUT);
     assert_eq!(second.get("msgId"), first.get("msgId"));
     pair.slave.start();
-    until("a confirmed resend", || (try_send(&mut client, &[], &[ID], "x").code == 0).then_some(()));
+    wait_for("a confirmed resend", || try_send(&mut client, &[], &[ID], "x").code == 0);
     assert_eq!(bodies(&mut client, TOPIC), ["x"]);
     await_bodies(&mut pair.slave.client(), &["x"]);
 }
@@ -43,8 +43,7 @@ fn a_resend_fails_until_the_slave_has_the_first_record() {
 #[test]
 fn a_resend_waits_for_the_sync_of_the_first_record() {
     let Some(disk) = Disk::mount(&test_dir("dedup-unsynced-disk")) else { return };
-    let settings =
-        format!("storePathRootDir={}/store\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000", disk.0.display());
+    let settings = format!("{}\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000", disk.store_setting());
     let (server, mut client) = start("unsynced", &settings);
     stored(&mut client, &[ID], "before");
     let frozen = Frozen::of(&disk);
@@ -59,17 +58,16 @@ fn a_resend_waits_for_the_sync_of_the_first_record() {
 
 #[test]
 fn a_resend_through_a_slave_or_to_the_next_master_gets_the_first_response() {
-    let mut group = Group::start("dedup-next-master", 2, &format!("{ALL_ACK}\nslaveTimeout=60000"));
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("dedup-next-master", 2, &format!("{ALL_ACK}\nslaveTimeout=60000"));
     let (master, _) = group.master();
     let first = stored(&mut with_topic(group.client_of_master()), &[ID], "x");
     let resend = |client: &mut Client| {
-        until("a resend", || (try_send(client, &[], &[ID], "x").code == 0).then_some(()));
+        wait_for("a resend", || try_send(client, &[], &[ID], "x").code == 0);
         resent(client, &[ID], "x", &first);
     };
     resend(&mut group.brokers[1 - master].client());
     group.brokers[master].kill();
-    until("a new master", || group.try_master().filter(|(index, _)| *index != master));
+    group.await_other_master(master);
     let mut client = group.client_of_master();
     resend(&mut client);
     await_bodies(&mut client, &["x"]);

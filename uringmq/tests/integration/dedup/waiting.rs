@@ -29,7 +29,7 @@ fn a_waiting_message_is_delivered_once_whether_it_is_resent_before_or_after_its_
     clock.elapse(700).unwrap();
     await_bodies(&mut server.client(), &["x"; 3]);
     resend_all(&mut server.client());
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     resend_all(&mut client);
     for message in client.pull_all(TOPIC, 0, 0, 3) {
         assert!(message.prop(DEDUP_STAMP).is_some_and(|stamp| !stamp.is_empty()), "{message:?}");
@@ -50,7 +50,7 @@ fn a_recall_frees_the_id_or_key_also_over_a_kill() {
         let second = stored(&mut client, properties, "x");
         recall(&mut client, &second);
         clock.elapse(begun_s + 10).unwrap();
-        client = kill_and_start(&mut server);
+        client = server.kill_and_start();
         let third = stored(&mut client, properties, "x");
         resent(&mut client, properties, "x", &third);
     }
@@ -72,7 +72,7 @@ fn twin_halves_are_delivered_once_if_either_is_committed() {
         }
         let twins = [(); 2].map(|()| send_half(&mut client, TOPIC, 0, "p", "killed", &[]));
         end(&mut client, "p", &twins[0], COMMIT);
-        let mut client = kill_and_start(&mut server);
+        let mut client = server.kill_and_start();
         let last = send_half(&mut client, TOPIC, 0, "p", "last", &[]);
         twins.iter().chain([&last]).for_each(|half| end(&mut client, "p", half, COMMIT));
         await_bodies(&mut client, &["both", "second", "first", "killed", "last"]);

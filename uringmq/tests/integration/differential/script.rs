@@ -25,12 +25,14 @@
 //!
 //! `@name` is a name private to the case. `\s` in a value is a space. A line that starts with `#` is a comment.
 use super::shown::{self, Names};
-use crate::common::{Client, Pull, eventually, lite, now_ms, popped_offsets, send_ext, stored_topic};
+use crate::common::{
+    Client, Pull, eventually, lite, now_ms, popped_offsets, props, send_ext, stored_topic, topic_ext, with_fields,
+};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
-use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item, push_property};
+use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item};
 
 const SETTLE_MAX: Duration = Duration::from_secs(10);
 
@@ -165,16 +167,7 @@ impl Run {
     }
 
     fn call(&mut self, line: &str, code: i32, fields: &[(&str, &str)], body: &[u8]) {
-        let client = self.client();
-        let opaque = client.ask(code, 0, fields, body);
-        // Skip any requests that the broker sends before the response.
-        let answer = loop {
-            match client.receive() {
-                Some(got) if got.opaque == opaque && got.flag & 1 != 0 => break Some(got),
-                Some(_) => {}
-                None => break None,
-            }
-        };
+        let answer = self.client().try_call(code, fields, body);
         let mut shown = answer.as_ref().map_or_else(|| "  closed\n".to_owned(), |answer| shown::answer(code, answer));
         if let Some(offset) = answer.as_ref().and_then(|answer| answer.get("queueOffset"))
             && [" f=4", " TRAN_MSG:true", " DELAY:"].iter().any(|mark| line.contains(mark))
@@ -190,29 +183,16 @@ impl Run {
     }
 
     fn topic(&mut self, name: &str, queues: &str, perm: &str, attributes: Option<&str>) {
-        let mut fields = vec![
-            ("topic", name),
-            ("defaultTopic", "TBW102"),
-            ("readQueueNums", queues),
-            ("writeQueueNums", queues),
-            ("perm", perm),
-            ("topicFilterType", "SINGLE_TAG"),
-            ("topicSysFlag", "0"),
-            ("order", "false"),
-        ];
+        let mut fields = topic_ext(name, queues, &[("perm", perm)]);
         fields.extend(attributes.map(|text| ("attributes", text)));
         self.client().ok(17, &fields, b"");
         if self.awaits_routes {
-            let mut namesrv = Client::connect(self.servers.namesrv);
-            assert!(eventually(|| namesrv.call(105, &[("topic", name)], b"").code == 0), "{name} has no route");
+            Client::connect(self.servers.namesrv).await_route(name);
         }
     }
 
     fn send(&mut self, line: &str, topic: &str, queue: &str, body: &str, more: &[&str]) {
-        let mut properties = String::new();
-        for (name, value) in pairs(more, ':') {
-            push_property(&mut properties, name, value);
-        }
+        let properties = props(&pairs(more, ':'));
         let mut fields = send_ext(topic, queue, &properties, "0");
         let code = overlaid(&mut fields, &pairs(more, '='), 310);
         self.call(line, code, &fields, body.as_bytes());
@@ -223,22 +203,11 @@ impl Run {
         for item in bodies.split(',') {
             let mut parts = item.split('/');
             let body = parts.next().unwrap_or_default().as_bytes();
-            let mut properties = String::new();
-            for (name, value) in parts.filter_map(|part| part.split_once(':')) {
-                push_property(&mut properties, name, value);
-            }
+            let properties = props(&Vec::from_iter(parts.filter_map(|part| part.split_once(':'))));
             push_batch_item(&mut encoded, &BatchItem { flag: 0, body, properties: &properties });
         }
-        let mut properties = String::new();
-        for (name, value) in pairs(more, ':') {
-            push_property(&mut properties, name, value);
-        }
-        let mut fields = send_ext(topic, queue, &properties, "0");
-        for (name, value) in &mut fields {
-            if *name == "m" {
-                *value = "true";
-            }
-        }
+        let properties = props(&pairs(more, ':'));
+        let mut fields = with_fields(send_ext(topic, queue, &properties, "0"), &[("m", "true")]);
         let code = overlaid(&mut fields, &pairs(more, '='), 320);
         self.call(line, code, &fields, &encoded);
     }

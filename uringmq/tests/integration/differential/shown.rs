@@ -167,12 +167,7 @@ fn masked(text: &str) -> String {
         out.push(c);
     }
     end(&mut digits, &mut out);
-    match out.find("127.0.0.1:") {
-        None => out,
-        Some(_) => {
-            let mut parts = out.split("127.0.0.1:");
-            let first = parts.next().unwrap_or_default().to_owned();
-            parts.fold(first, |text, part| text + "ADDRESS" + part.trim_start_matches(|c: char| c.is_ascii_digit()))
-        }
-    }
+    let mut parts = out.split("127.0.0.1:");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| text + "ADDRESS" + part.trim_start_matches(|c: char| c.is_ascii_digit()))
 }

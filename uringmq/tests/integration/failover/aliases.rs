@@ -3,8 +3,9 @@ use super::group::{Group, NAME};
 use super::{TOPIC, old_routes};
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::{bodies, json_of};
-use crate::common::{Client, Server, free_port, json_frame, props, send_ext, stays, until};
-use crate::operating::{admin, try_admin};
+use crate::common::tool::run_admin;
+use crate::common::{Client, Server, free_port, json_frame, props, send_ext, stays, topic_ext, until, wait_for};
+use crate::operating::admin;
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,9 +22,9 @@ fn start(name: &str, brokers: usize, more: &str) -> Group {
     let group = old_routes::start(name, brokers, more);
     group.client_of_master().create_topic_with(TOPIC, "3", ON);
     for broker in &group.brokers {
-        until("the attribute on every replica", || {
+        wait_for("the attribute on every replica", || {
             let config = json_of(&broker.client().call(GET_TOPIC_CONFIG, &[("topic", TOPIC)], b""));
-            (config["attributes"]["route.aliases"] == "true").then_some(())
+            config["attributes"]["route.aliases"] == "true"
         });
     }
     await_masters(&group, &[0, 1, brokers - 1]);
@@ -42,8 +43,8 @@ fn masters(route: &TopicRouteData) -> Vec<String> {
 
 fn await_masters(group: &Group, indexes: &[usize]) {
     let wanted = Vec::from_iter(indexes.iter().map(|index| group.brokers[*index].addr.to_string()));
-    until(&format!("a route to the brokers {indexes:?}"), || {
-        (masters(&route(&mut group.servers[1].client(), &[])) == wanted).then_some(())
+    wait_for(&format!("a route to the brokers {indexes:?}"), || {
+        masters(&route(&mut group.servers[1].client(), &[])) == wanted
     });
 }
 
@@ -59,11 +60,11 @@ fn the_queues_stay_the_same_and_an_old_alias_reaches_the_new_master() {
     }
 
     group.brokers[0].kill();
-    let master = until("another master", || group.try_master().map(|(index, _)| index).filter(|index| *index != 0));
+    let master = group.await_other_master(0).0;
     let slave = 3 - master;
     await_masters(&group, &[master, slave, slave]);
     assert_eq!(route(name_server, &[]).queue_datas, before);
-    until("a forwarded send", || (group.brokers[slave].client().send(TOPIC, 0, "", b"x").code == 0).then_some(()));
+    wait_for("a forwarded send", || group.brokers[slave].client().send(TOPIC, 0, "", b"x").code == 0);
     assert_eq!(bodies(&mut group.client_of_master(), TOPIC), ["x"]);
 
     group.client_of_master().create_topic_with(TOPIC, "3", "-route.aliases");
@@ -97,9 +98,7 @@ fn a_slave_that_hangs_or_does_not_forward_is_no_alias() {
     await_masters(&group, &[0, 1, 2]);
 
     assert_eq!(finding(group.brokers[2].addr, "routeAliases"), "");
-    assert!(group.brokers[2].stop().success());
-    group.brokers[2].set("bindAddress=", "forwardToMaster=false\nbindAddress=");
-    group.brokers[2].start();
+    group.brokers[2].restart_with("bindAddress=", "forwardToMaster=false\nbindAddress=");
     await_finding(group.brokers[2].addr, "routeAliases", "forwardToMaster=true");
     group.in_sync(&[1, 2, 3]);
     await_masters(&group, &[0, 1, 1]);
@@ -110,17 +109,16 @@ fn a_slave_that_hangs_or_does_not_forward_is_no_alias() {
     await_masters(&group, &[2]);
     await_finding(group.brokers[1].addr, "routeAliases", "the master is");
     group.client_of_master().delete_topic(TOPIC);
-    until("the end of the finding", || finding(group.brokers[2].addr, "routeAliases").is_empty().then_some(()));
+    wait_for("the end of the finding", || finding(group.brokers[2].addr, "routeAliases").is_empty());
 }
 
 #[test]
 fn only_the_sole_writable_group_has_aliases_and_outside_clients_get_their_outside_addresses() {
     let mut group = start("aliases-routes", 2, "");
     let outside = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    group.servers[1].kill();
     group.servers[1].set("bindAddress=", &format!("namesrvOutsidePort={}\nbindAddress=", outside.port()));
-    group.servers[1].start();
-    group.brokers[1].client().ok(UPDATE_BROKER_CONFIG, &[], b"outsideAddress=slave.invalid:1");
+    group.servers[1].kill_and_start();
+    group.brokers[1].client().update_config("outsideAddress=slave.invalid:1");
     until("the outside address", || {
         let found = masters(&route(&mut Client::try_connect(outside)?, &[]));
         (found.get(1..)? == ["slave.invalid:1"; 2]).then_some(())
@@ -128,7 +126,7 @@ fn only_the_sole_writable_group_has_aliases_and_outside_clients_get_their_outsid
 
     group.set_more("brokerName=other");
     group.add();
-    until("the topic", || (group.brokers[2].client().try_create_topic(TOPIC, 3).code == 0).then_some(()));
+    wait_for("the topic", || group.brokers[2].client().try_create_topic(TOPIC, 3).code == 0);
     await_masters(&group, &[0, 2]);
     let wipe = |name| group.servers[1].client().ok(WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", name)], b"");
     wipe("other");
@@ -170,7 +168,7 @@ fn an_alias_adds_nothing_to_the_results_of_tools_unless_it_has_no_master() {
     let alias = &mut group.brokers[1].client();
     let master = &mut group.brokers[0].client();
     alias.sent(TOPIC, 0, &props(&[("KEYS", "k")]), b"x");
-    master.heartbeat("g", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    master.subscribe("g", TOPIC);
     assert_eq!(master.commit("g", TOPIC, 0, 1).code, 0);
     until("the slave's index", || alias.query(TOPIC, "k", &[(NO_ALIASES, "true")]).1.pop());
     assert_eq!(alias.query(TOPIC, "k", &[]).0, QUERY_NOT_FOUND);
@@ -187,15 +185,7 @@ fn an_alias_adds_nothing_to_the_results_of_tools_unless_it_has_no_master() {
     assert_eq!(["topicRoute", "topicStatus", "queryMsgByKey -k k"].map(rows), [3, 3, 1]);
     admin(group.servers[1].addr, &format!("queryMsgByOffset -t {TOPIC} -b {NAME}~1 -i 0 -o 0"));
     assert!(master.try_create_topic(TOPIC, 4).remark.unwrap().contains("no dedup.window"));
-    let fields = [
-        ("topic", TOPIC),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", "4"),
-        ("writeQueueNums", "4"),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-    ];
+    let fields = topic_ext(TOPIC, "4", &[]);
     assert!(master.call(UPDATE_AND_CREATE_STATIC_TOPIC, &fields, b"").remark.unwrap().contains("a static topic"));
 
     group.servers[0].kill();
@@ -218,7 +208,7 @@ fn aliases_are_refused_where_they_would_do_harm_or_nothing() {
         (format!("-t T -a {ON}"), "enableControllerMode"),
         ("-t T -a +route.aliases=2".to_owned(), "boolean"),
     ] {
-        let output = try_admin(server.namesrv, &format!("updateTopic -c DefaultCluster {arguments}"));
-        assert!(!output.status.success() && format!("{output:?}").contains(cause), "{arguments}: {output:?}");
+        let output = run_admin(server.namesrv, &format!("updateTopic -c DefaultCluster {arguments}"));
+        assert!(!output.is_success() && output.said().contains(cause), "{output:?}");
     }
 }

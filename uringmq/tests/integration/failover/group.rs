@@ -1,5 +1,5 @@
 //! A broker group under one controller, with each broker in its own process.
-use crate::common::{Client, Node, free_port, test_dir, until};
+use crate::common::{Client, Node, free_port, test_dir, until, wait_for};
 use crate::controllers::{await_leader, ok_at_leader};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache, ReplicasInfo};
 use uringmq_proto::codes::request::VIEW_MESSAGE_BY_ID;
 use uringmq_proto::codes::response::SYSTEM_BUSY;
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 
 pub const NAME: &str = "group";
+/// The segment size of [`Node::broker`].
 pub const SEGMENT_BYTES: u64 = 1 << 20;
 
 pub struct Group {
@@ -29,26 +31,24 @@ impl Group {
         Group::start_with(name, count, more, "")
     }
 
+    /// Like `start`, but also waits until all brokers are in the SyncStateSet.
+    pub fn synced(name: &str, count: usize, more: &str) -> Self {
+        let group = Group::start(name, count, more);
+        group.in_sync(&Vec::from_iter(1..=count as i64));
+        group
+    }
+
     /// Like `start`; `of_all` holds settings for every server, including the controller and the NameServer.
     pub fn start_with(name: &str, count: usize, more: &str, of_all: &str) -> Self {
         let dir = test_dir(name);
-        let (controller, namesrv) = (free_port(), free_port());
-        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let store = dir.join("controller/store");
-        let of_controller = format!(
-            "controllerDLegerGroup=c\ncontrollerDLegerPeers=n0-127.0.0.1:{controller}\ncontrollerDLegerSelfId=n0\n\
-             controllerStorePath={}\nscanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500\n{of_all}",
-            store.display()
-        );
-        let of_namesrv = format!("listenPort={namesrv}\nbindAddress=127.0.0.1\n{of_all}");
-        let mut servers = vec![
-            Node::new("controller", dir.join("controller"), of_controller, controller),
-            Node::new("namesrv", dir.join("namesrv"), of_namesrv, namesrv),
+        let of_controller = format!("scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500\n{of_all}");
+        let servers = vec![
+            Node::controller(dir.join("controller"), 0, &[free_port()], &of_controller).started(),
+            Node::on_free_port("namesrv", dir.join("namesrv"), of_all).started(),
         ];
-        servers.iter_mut().for_each(Node::start);
         let mut group = Group {
-            controller: at(controller),
-            namesrv: at(namesrv),
+            controller: servers[0].addr,
+            namesrv: servers[1].addr,
             brokers: Vec::new(),
             servers,
             more: format!("{more}\n{of_all}"),
@@ -87,19 +87,12 @@ impl Group {
 
     pub fn add_stopped(&mut self) -> &mut Node {
         let dir = self.dir.as_ref().expect("no observer").join(format!("broker-{}", self.brokers.len()));
-        let port = free_port();
-        let conf = format!(
-            "enableControllerMode=true\ncontrollerAddr={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nbindAddress=127.0.0.1\n\
-             listenPort={port}\nnamesrvAddr={}\nstorePathRootDir={}\nbrokerName={NAME}\n\
-             mappedFileSizeCommitLog={SEGMENT_BYTES}\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\n\
-             registerNameServerPeriod=10000\nsyncBrokerMetadataPeriod=500\nbrokerHeartbeatInterval=300\nslaveReadEnable=true\n\
-             slaveTimeout=30000\n{}\n",
-            self.controller,
-            self.namesrv,
-            dir.join("store").display(),
-            self.more
+        let settings = format!(
+            "enableControllerMode=true\ncontrollerAddr={}\nnamesrvAddr={}\nbrokerName={NAME}\n\
+             syncBrokerMetadataPeriod=500\nbrokerHeartbeatInterval=300\nslaveReadEnable=true\nslaveTimeout=30000\n{}",
+            self.controller, self.namesrv, self.more
         );
-        self.brokers.push(Node::new("broker", dir, conf, port));
+        self.brokers.push(Node::broker(dir, &settings));
         self.brokers.last_mut().expect("just added")
     }
 
@@ -135,6 +128,11 @@ impl Group {
         until("a master", || self.try_master())
     }
 
+    /// Waits until a broker other than `brokers[old]` is elected. Returns its index and epoch.
+    pub fn await_other_master(&self, old: usize) -> (usize, i32) {
+        until("another master", || self.try_master().filter(|(new, _)| *new != old))
+    }
+
     /// The broker id that the controller assigned to `brokers[index]`.
     pub fn id_of(&self, index: usize) -> i64 {
         let info = self.info();
@@ -154,11 +152,16 @@ impl Group {
 
     /// Elects a broker as an operator would, as soon as the controller permits it.
     pub fn elect(&self, index: usize) {
-        let id = self.id_of(index).to_string();
+        let id = self.id_of(index);
+        wait_for("the election", || self.designate(id).code == 0);
+    }
+
+    /// Asks the controller once to elect the broker with this id.
+    pub fn designate(&self, id: i64) -> OwnedCommand {
+        let id = id.to_string();
         let fields =
             [("clusterName", "DefaultCluster"), ("brokerName", NAME), ("brokerId", &id), ("designateElect", "true")];
-        let mut controller = self.controller();
-        until("the election", || (controller.call(1002, &fields, b"").code == 0).then_some(()));
+        self.controller().call(1002, &fields, b"")
     }
 
     /// The broker ids in the SyncStateSet.
@@ -169,26 +172,31 @@ impl Group {
     /// Waits until the SyncStateSet consists of exactly these broker ids.
     pub fn in_sync(&self, ids: &[i64]) {
         let wanted: BTreeSet<i64> = ids.iter().copied().collect();
-        until(&format!("SyncStateSet {wanted:?}"), || (self.set() == wanted).then_some(()));
+        wait_for(&format!("SyncStateSet {wanted:?}"), || self.set() == wanted);
     }
 
     /// Waits until the elected broker reports that it is the master, and returns a client connected to it.
     pub fn client_of_master(&self) -> Client {
         until("a master that serves", || {
             let mut client = Client::try_connect(self.master_address()?)?;
-            let status = client.ask(907, 0, &[], b"");
-            let answer = std::iter::from_fn(|| client.receive()).find(|answer| answer.opaque == status)?;
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
-            text.contains("\"master\":true").then_some(client)
+            let status = client.try_call(907, &[], b"")?;
+            String::from_utf8_lossy(&status.body).contains("\"master\":true").then_some(client)
         })
+    }
+
+    /// Creates a topic at the master, and returns the client that did so.
+    pub fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
+        let mut client = self.client_of_master();
+        client.create_topic(topic, queues);
+        client
     }
 
     /// Waits until the elected broker has taken over; it refuses lookups until then. Before that, the SyncStateSet is
     /// the inherited one, and may have members that the master is about to remove.
     pub fn await_take_over(&self) {
         let fields = [("topic", "any"), ("offset", "0")];
-        until("the master's take-over", || {
-            (self.client_of_master().call(VIEW_MESSAGE_BY_ID, &fields, b"").code != SYSTEM_BUSY).then_some(())
+        wait_for("the master's take-over", || {
+            self.client_of_master().call(VIEW_MESSAGE_BY_ID, &fields, b"").code != SYSTEM_BUSY
         });
     }
 
@@ -199,9 +207,7 @@ impl Group {
     }
 
     fn epoch_cache(&self, index: usize) -> Option<EpochCache> {
-        let mut client = Client::try_connect(self.brokers[index].addr)?;
-        let asked = client.ask(1007, 0, &[], b"");
-        let answer = std::iter::from_fn(|| client.receive()).find(|answer| answer.opaque == asked)?;
+        let answer = Client::try_connect(self.brokers[index].addr)?.try_call(1007, &[], b"")?;
         assert_eq!(answer.code, 0, "{:?}", answer.remark);
         Some(fastjson::from_slice(&answer.body).expect("epochs"))
     }
@@ -214,7 +220,7 @@ impl Group {
     /// Waits until the log of `slave` is as long as that of `master` is now.
     pub fn await_copy(&self, slave: usize, master: usize) {
         let end = self.written(master);
-        until("the slave's copy of the log", || (self.written(slave) >= end).then_some(()));
+        wait_for("the slave's copy of the log", || self.written(slave) >= end);
     }
 
     /// Waits until all commit logs end at the same offset, and asserts that they are byte-identical. No client may send

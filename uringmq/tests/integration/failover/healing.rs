@@ -3,12 +3,11 @@
 use super::group::{Group, SEGMENT_BYTES};
 use super::old_routes::start;
 use super::{TOPIC, served};
+use crate::common::files::{flip, open};
 use crate::common::state::{GroupQueue, assert_success};
-use crate::common::{Message, Pair, Process, Pull, props, until};
+use crate::common::{Message, Pair, Process, Pull, props, wait_for};
 use crate::compaction::expire;
 use crate::operating::Http;
-use std::os::unix::fs::FileExt;
-use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 
 const COUNT: usize = 300;
 /// Byte offsets that fall inside a record's size field, magic code and body.
@@ -39,9 +38,8 @@ fn filled(name: &str, brokers: usize, padding: usize) -> (Group, Vec<Message>) {
 fn damage(broker: &Process, message: &Message, within: u64) {
     let at = message.phy_offset as u64 + within;
     let path = broker.store().join(format!("commitlog/{:020}", at - at % SEGMENT_BYTES));
-    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
-    file.read_exact_at(&mut byte, at % SEGMENT_BYTES).unwrap();
-    file.write_all_at(&[byte[0] ^ 2], at % SEGMENT_BYTES).and_then(|()| file.sync_all()).unwrap();
+    flip(&path, at % SEGMENT_BYTES, 2);
+    open(&path).sync_all().unwrap();
 }
 
 fn metric(broker: &Process, name: &str) -> usize {
@@ -52,11 +50,11 @@ fn metric(broker: &Process, name: &str) -> usize {
 /// may have an intact copy is down.
 fn assert_all_served(group: &Group, index: usize, messages: &[Message]) {
     let (mut client, mut bodies, mut next) = (group.brokers[index].client(), Vec::new(), 0);
-    until("the end of the queue", || {
+    wait_for("the end of the queue", || {
         let pulled = client.pull(&Pull::at(TOPIC, 0, next).now());
         next = next.max(pulled.next);
         bodies.extend(pulled.messages.into_iter().map(|message| message.body));
-        (next == COUNT as i64).then_some(())
+        next == COUNT as i64
     });
     assert!(bodies.iter().eq(messages.iter().map(|message| &message.body)), "{} of {}", bodies.len(), messages.len());
 }
@@ -79,12 +77,11 @@ fn a_hundred_damaged_places_are_repaired_by_reads_and_by_the_scrub() {
     assert_all_served(&group, master, &messages);
     assert!(metric(&group.brokers[master], "repaired_total") >= 13);
 
-    group
-        .brokers
-        .iter()
-        .for_each(|broker| drop(broker.client().ok(UPDATE_BROKER_CONFIG, &[], b"scrubIntervalSeconds=1")));
-    until("all repairs", || {
-        (group.brokers.iter().map(|broker| metric(broker, "repaired_total")).sum::<usize>() == 100).then_some(())
+    for broker in &group.brokers {
+        broker.client().update_config("scrubIntervalSeconds=1");
+    }
+    wait_for("all repairs", || {
+        group.brokers.iter().map(|broker| metric(broker, "repaired_total")).sum::<usize>() == 100
     });
     group.same_logs();
     group.add();
@@ -180,20 +177,13 @@ fn a_replica_behind_retention_starts_afresh_and_can_lead() {
 
 #[test]
 fn without_a_controller_a_slave_that_falls_behind_retention_is_disconnected() {
-    let mut pair = Pair::new(
-        "healing-behind",
-        "cleanResourceInterval=100",
-        "haFlowControlEnable=true\nmaxHaTransferByteInSecond=1000",
-    );
-    pair.master.start();
-    pair.slave.start();
+    let throttled = "haFlowControlEnable=true\nmaxHaTransferByteInSecond=1000";
+    let pair = Pair::start("healing-behind", "cleanResourceInterval=100", throttled);
     let mut client = pair.master.client();
     client.sent(TOPIC, 0, "", b"first");
-    until("the slave's copy", || (pair.slave.client().bounds(TOPIC, 0).1 == 1).then_some(()));
+    wait_for("the slave's copy", || pair.slave.client().bounds(TOPIC, 0).1 == 1);
     // The throttled slave would need a minute to copy these messages.
     (0..30).for_each(|_| drop(client.sent(TOPIC, 0, "", &vec![0; 500_000])));
     expire(&mut client, &pair.master.store());
-    until("both errors", || {
-        [&pair.master, &pair.slave].iter().all(|it| it.log().contains("too far behind")).then_some(())
-    });
+    wait_for("both errors", || [&pair.master, &pair.slave].iter().all(|it| it.log().contains("too far behind")));
 }

@@ -1,12 +1,13 @@
 //! Runs a test in namespaces of its own, where it may change addresses and mounts.
 use crate::common::needs;
+use crate::common::tool::Run;
 use std::process::Command;
 
 /// A second local address inside the test's network namespace.
 pub const OTHER_ADDRESS: &str = "192.0.2.1";
 
 pub fn run(words: &[&str]) {
-    assert!(Command::new(words[0]).args(&words[1..]).status().unwrap().success(), "{words:?}");
+    Command::new(words[0]).args(&words[1..]).run().succeeds();
 }
 
 /// Returns true inside the test's own network and mount namespaces. Otherwise reruns `test` in such namespaces, and
@@ -22,15 +23,10 @@ pub fn is_isolated(test: &str) -> bool {
         return false;
     };
     let mut run = Command::new(&unshare[0]);
-    run.args(&unshare[1..]);
-    let output = run
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", test])
-        .env(INSIDE, "1")
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    run.args(&unshare[1..]).arg(std::env::current_exe().unwrap());
+    let ran = run.args(["--exact", "--nocapture", test]).env(INSIDE, "1").run();
+    let said = ran.said();
+    assert!(ran.is_success() && said.contains("1 passed"), "{said}");
     said.lines().filter(|line| !line.starts_with("test result")).for_each(|line| println!("{line}"));
     false
 }

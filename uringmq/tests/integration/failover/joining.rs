@@ -1,7 +1,7 @@
 //! A replica is in the SyncStateSet only when it is able to lead.
 use super::group::Group;
 use super::{ALL_ACK, FLUSH_SLAVE_TIMEOUT, TOPIC, served};
-use crate::common::{Client, Pull, props, stays, until};
+use crate::common::{Client, Pull, props, stays, wait_for};
 use crate::compaction;
 use crate::operating::{Http, PROM};
 use serde_json::{Value, json};
@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 fn alone(name: &str, more: &str) -> (Group, Client) {
     let retention = "cleanResourceInterval=100\ndeleteWhen=;\ndeleteCommitLogFilesInterval=0\ndiskMaxUsedSpaceRatio=95";
     let group = Group::start(name, 1, &format!("{ALL_ACK}\n{retention}\n{more}"));
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, 1);
+    let mut client = group.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"first");
     (group, client)
 }
@@ -20,7 +19,7 @@ fn a_replica_that_is_elected_as_it_joins_has_all_tables() {
     let (mut group, mut client) = alone("failover-tables", "");
     let topic = |n| json!({"topicName": format!("t{n}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6});
     client.ok(18, &[], json!({"topicConfigList": Value::from_iter((0..600).map(topic))}).to_string().as_bytes());
-    client.ok(200, &[], br#"{"groupName":"readers"}"#);
+    client.create_group("readers");
     assert_eq!(client.commit("readers", TOPIC, 0, 1).code, 0);
     let count = |client: &mut Client| client.ok(21, &[], b"").get("totalTopicNum").expect("a count").to_owned();
     let before = count(&mut client);
@@ -57,17 +56,16 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
     for _ in 0..2 {
         group.await_copy(1, 0);
         assert!(stays(|| group.set().len() == 1));
-        until("the reason", || group.brokers[1].log().contains("stays out of the SyncStateSet").then_some(()));
+        group.brokers[1].await_log("stays out of the SyncStateSet");
         let (status, why) = Http::of(&group.brokers[1]).get("/readyz");
         assert!(status == 503 && why.contains("not in the SyncStateSet"), "{why}");
-        group.brokers[1].kill();
-        group.brokers[1].start();
+        group.brokers[1].kill_and_start();
     }
     client.sent(TOPIC, 0, "", &vec![7; 600_000]);
     group.await_copy(1, 0);
-    client.ok(25, &[], b"commitLogBytesMax=2097152");
+    client.update_config("commitLogBytesMax=2097152");
     group.in_sync(&[1, 2]);
-    until("readiness", || (Http::of(&group.brokers[1]).get("/readyz").0 == 200).then_some(()));
+    wait_for("readiness", || Http::of(&group.brokers[1]).get("/readyz").0 == 200);
     group.no_panic();
 }
 
@@ -79,7 +77,7 @@ fn a_replica_copies_queue_ends_while_a_dead_member_holds_the_confirm_offset_back
     group.add();
     group.in_sync(&[1, 2]);
     group.brokers[1].kill();
-    client.ok(25, &[], b"slaveTimeout=100");
+    client.update_config("slaveTimeout=100");
     assert_eq!(client.send("Filler", 0, "", b"unconfirmed").code, FLUSH_SLAVE_TIMEOUT);
     group.add();
     group.in_sync(&[1, 3]);
@@ -90,5 +88,5 @@ fn a_replica_copies_queue_ends_while_a_dead_member_holds_the_confirm_offset_back
 #[test]
 fn a_slave_is_ready_without_waiting_for_its_next_query_of_the_controller() {
     let group = super::old_routes::start("joining-ready", 2, "syncBrokerMetadataPeriod=600000");
-    until("readiness", || (Http::of(&group.brokers[1]).get("/readyz").0 == 200).then_some(()));
+    wait_for("readiness", || Http::of(&group.brokers[1]).get("/readyz").0 == 200);
 }

@@ -2,7 +2,8 @@
 //! format.
 use super::group::Group;
 use super::{FLUSH_SLAVE_TIMEOUT, QUEUES, TOPIC};
-use crate::common::{Client, until};
+use crate::common::{Client, until, wait_for};
+use crate::replication::known_faults::is_closed;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use uringmq_proto::body::stats::HaRuntimeInfo;
@@ -30,27 +31,12 @@ fn report(replica: &mut TcpStream, offset: i64) {
     replica.write_all(&frame).expect("sent");
 }
 
-/// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
-fn is_closed(replica: &mut TcpStream) -> bool {
-    let mut buffer = [0; 4096];
-    loop {
-        match replica.read(&mut buffer) {
-            Ok(0) => return true,
-            Ok(_) => {}
-            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(e) => return e.kind() == std::io::ErrorKind::ConnectionReset,
-        }
-    }
-}
-
 /// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
 fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
-    let group = Group::start("failover-h01", 1, "inSyncReplicas=2\nslaveTimeout=300");
-    group.in_sync(&[1]);
+    let group = Group::synced("failover-h01", 1, "inSyncReplicas=2\nslaveTimeout=300");
     let master = group.master_address().expect("a master");
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     let mut unacknowledged = |what: &str| {
         let sent = client.send(TOPIC, 0, "", b"nobody has it");
         assert_eq!(sent.code, FLUSH_SLAVE_TIMEOUT, "{what}: {sent:?}");
@@ -75,14 +61,13 @@ fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
 /// An idle replication connection must not be closed every `haHousekeepingInterval`.
 #[test]
 fn an_idle_pair_stays_connected() {
-    let group = Group::start("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=8000");
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("failover-h03", 2, "haSendHeartbeatInterval=100\nhaHousekeepingInterval=8000");
     let (master, _) = group.master();
     let mut at_slave = group.brokers[1 - master].client();
     let connected = || group.brokers[master].log().matches("a slave connected").count();
     let mut heard = || status(&mut at_slave).ha_client_runtime_info.map_or(0, |client| client.last_read_timestamp);
     let first = until("a first heartbeat", || Some(heard()).filter(|at| *at > 0));
     let before = connected();
-    until("heartbeats", || (heard() > first + 12_000).then_some(()));
+    wait_for("heartbeats", || heard() > first + 12_000);
     assert_eq!(connected(), before, "{}", group.brokers[master].log());
 }

@@ -13,18 +13,18 @@ pub mod state;
 mod unclean;
 mod unnoticed;
 
-use crate::common::state::{count_in_log, log_offset, log_records, records_in};
-use crate::common::{Client, Pull, props, stays, until};
+use crate::common::files::files_in;
+use crate::common::state::{assert_success, count_in_log, log_offset, log_records, records_in};
+use crate::common::{Client, Pull, props, stays, until, wait_for};
 use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SYSTEM_ERROR};
 
 const TOPIC: &str = "failover";
 const QUEUES: i32 = 4;
-const FLUSH_SLAVE_TIMEOUT: i32 = 12;
-const SYSTEM_ERROR: i32 = 1;
 pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
 /// Settings that keep a dead member in the SyncStateSet.
 const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
@@ -85,7 +85,8 @@ fn kills_of_masters_lose_nothing_that_was_acknowledged() {
 pub fn kill_masters_under_load(group: &mut Group) {
     group.in_sync(&[1, 2, 3]);
     group.client_of_master().create_topic(TOPIC, QUEUES);
-    let (end, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let end = Arc::new(AtomicBool::new(false));
+    let acknowledged = Arc::new(AtomicUsize::new(0));
     let sender = {
         let (controller, end, acknowledged) = (group.observer(), end.clone(), acknowledged.clone());
         let login = Client::login();
@@ -96,13 +97,13 @@ pub fn kill_masters_under_load(group: &mut Group) {
     };
     let more = |count: usize| {
         let from = acknowledged.load(Ordering::Relaxed);
-        until("more that is acknowledged", || (acknowledged.load(Ordering::Relaxed) >= from + count).then_some(()));
+        wait_for("more that is acknowledged", || acknowledged.load(Ordering::Relaxed) >= from + count);
     };
     for round in 0..3 {
         more(300);
         let (old, epoch) = group.master();
         group.brokers[old].kill();
-        let new = until("another master", || group.try_master().filter(|(new, _)| *new != old));
+        let new = group.await_other_master(old);
         assert!(new.1 > epoch, "round {round}: {new:?} after epoch {epoch}");
         more(100);
         group.brokers[old].start();
@@ -122,14 +123,12 @@ pub fn kill_masters_under_load(group: &mut Group) {
 #[test]
 fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     let more = format!("{ALL_ACK}\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
-    let mut group = Group::start("failover-cut", 3, &more);
-    group.in_sync(&[1, 2, 3]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut group = Group::synced("failover-cut", 3, &more);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     for n in 0..40 {
         client.sent(TOPIC, n % QUEUES, "", format!("before {n}").as_bytes());
     }
-    client.ok(25, &[], b"slaveTimeout=300");
+    client.update_config("slaveTimeout=300");
     let (old, _) = group.master();
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
     for n in &others {
@@ -150,17 +149,15 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     for n in &others {
         group.brokers[*n].launch();
     }
-    until("another master", || group.try_master().filter(|(new, _)| *new != old));
+    group.await_other_master(old);
     let mut client = group.client_of_master();
-    until("a message that is acknowledged", || (client.send(TOPIC, 0, "", b"after").code == 0).then_some(()));
+    wait_for("a message that is acknowledged", || client.send(TOPIC, 0, "", b"after").code == 0);
     group.brokers[old].start();
     group.in_sync(&[1, 2, 3]);
     group.same_logs();
     let log = group.brokers[old].log();
     assert!(log.contains("truncating this slave's commit log"), "{log}");
-    let kept: Vec<_> = std::fs::read_dir(group.brokers[old].store().join("cut")).expect("what was cut").collect();
-    assert_eq!(kept.len(), 1);
-    let kept = kept.into_iter().next().expect("one").expect("an entry").path();
+    let [kept]: [_; 1] = files_in(&group.brokers[old].store().join("cut")).try_into().expect("one file");
     let saved = records_in(&std::fs::read(&kept).expect("what was cut"));
     let range = saved[0].start..saved[saved.len() - 1].end;
     assert!(kept.ends_with(format!("{:020}-{:020}", range.start, range.end)), "{kept:?} has {range:?}");
@@ -180,18 +177,16 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
 #[test]
 fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() {
     let more = format!("{ALL_ACK}\n{NEVER_SHRINKS}\nflushDiskType=SYNC_FLUSH");
-    let mut group = Group::start("failover-unconfirmed", 3, &more);
-    group.in_sync(&[1, 2, 3]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut group = Group::synced("failover-unconfirmed", 3, &more);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     client.sent(TOPIC, 0, "", b"confirmed");
     let (master, _) = group.master();
     let (slave, away) = ((master + 1) % 3, (master + 2) % 3);
     let pull = |group: &Group| group.brokers[slave].client().pull(&Pull::at(TOPIC, 0, 0).now());
-    until("the slave serves", || (pull(&group).messages.len() == 1).then_some(()));
+    wait_for("the slave serves", || pull(&group).messages.len() == 1);
 
     group.brokers[away].kill();
-    client.ok(25, &[], b"slaveTimeout=300");
+    client.update_config("slaveTimeout=300");
     let unconfirmed = client.send(TOPIC, 0, &props(&[("KEYS", "open")]), b"unconfirmed");
     assert_eq!(unconfirmed.code, FLUSH_SLAVE_TIMEOUT);
     let offset = log_offset(&unconfirmed).to_string();
@@ -206,7 +201,7 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
     assert!(stays(|| shows_it(&group) == [false; 3]), "{:?}", shows_it(&group));
 
     group.brokers[away].start();
-    until("the confirmed message", || (shows_it(&group) == [true; 3]).then_some(()));
+    wait_for("the confirmed message", || shows_it(&group) == [true; 3]);
     group.no_panic();
 }
 
@@ -214,13 +209,11 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
 /// Returns that master's index and epoch.
 fn master_loses_log_tail(group: &mut Group) -> (usize, i32) {
     group.in_sync(&[1, 2]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     client.sent(TOPIC, 0, "", b"kept");
     group.same_logs();
     let (old, epoch) = group.master();
-    let topics = group.brokers[1 - old].store().join("config/topics.json");
-    until("the other one has the topic", || std::fs::read_to_string(&topics).ok().filter(|text| text.contains(TOPIC)));
+    group.brokers[1 - old].await_saved("topics.json", TOPIC);
     let lost = client.sent(TOPIC, 0, "", b"lost by the master");
     group.servers[0].kill();
     group.brokers[old].kill();
@@ -267,11 +260,9 @@ fn a_master_that_lost_its_log_tail_can_be_elected_by_an_operator_in_a_new_epoch(
 /// While the controller is down, there is no election and the master keeps serving.
 #[test]
 fn a_master_serves_while_the_controller_is_away_and_stays_master() {
-    let mut group = Group::start("failover-without", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("failover-without", 2, ALL_ACK);
     let before = group.master();
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     group.servers[0].kill();
     for n in 0..40 {
         client.sent(TOPIC, n % QUEUES, "", format!("{n}").as_bytes());
@@ -283,7 +274,7 @@ fn a_master_serves_while_the_controller_is_away_and_stays_master() {
     assert_eq!((0..QUEUES).map(|queue| served(&mut client, queue).len()).sum::<usize>(), 41);
     // Failover still works with the restarted controller.
     group.brokers[before.0].kill();
-    until("another master", || group.try_master().filter(|(new, _)| *new != before.0));
+    group.await_other_master(before.0);
     let mut client = group.client_of_master();
     assert_eq!((0..QUEUES).map(|queue| served(&mut client, queue).len()).sum::<usize>(), 41);
     group.no_panic();
@@ -291,24 +282,15 @@ fn a_master_serves_while_the_controller_is_away_and_stays_master() {
 
 #[test]
 fn an_operator_elects_another_master_without_a_process_restart() {
-    let group = Group::start("failover-move", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let group = Group::synced("failover-move", 2, ALL_ACK);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     for n in 0..20 {
         client.sent(TOPIC, n % QUEUES, &props(&[("KEYS", "moved")]), format!("{n}").as_bytes());
     }
     let pids: Vec<u32> = group.brokers.iter().map(|broker| broker.pid()).collect();
     for round in 0..2 {
         let (old, epoch) = group.master();
-        let target = group.id_of(1 - old);
-        let fields = [
-            ("clusterName", "DefaultCluster"),
-            ("brokerName", "group"),
-            ("brokerId", &target.to_string()),
-            ("designateElect", "true"),
-        ];
-        group.controller().ok(1002, &fields, b"");
+        assert_success("the election", group.designate(group.id_of(1 - old)));
         let (new, now) = group.master();
         assert!(new == 1 - old && now > epoch, "round {round}: {new} in epoch {now}");
         group.await_take_over();
@@ -318,9 +300,7 @@ fn an_operator_elects_another_master_without_a_process_restart() {
         let mut client = group.client_of_master();
         let sent = client.sent(TOPIC, 0, "", format!("after round {round}").as_bytes());
         assert_eq!(sent.queue_offset, 5 + round);
-        until("a forwarded send", || {
-            (group.brokers[old].client().send(TOPIC, 1, "", b"to the old one").code == 0).then_some(())
-        });
+        wait_for("a forwarded send", || group.brokers[old].client().send(TOPIC, 1, "", b"to the old one").code == 0);
     }
     assert_eq!(group.brokers.iter().map(|broker| broker.pid()).collect::<Vec<_>>(), pids);
     let mut client = group.client_of_master();
@@ -340,36 +320,33 @@ fn an_operator_elects_another_master_without_a_process_restart() {
 
 #[test]
 fn with_too_few_replicas_nothing_is_stored() {
-    let mut group = Group::start("failover-few", 1, &format!("{ALL_ACK}\nminInSyncReplicas=2\nslaveTimeout=300"));
-    group.in_sync(&[1]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut group = Group::synced("failover-few", 1, &format!("{ALL_ACK}\nminInSyncReplicas=2\nslaveTimeout=300"));
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     let refused = client.send(TOPIC, 0, "", b"alone");
     assert_eq!(refused.code, SYSTEM_ERROR, "{refused:?}");
     assert!(refused.remark.contains("minInSyncReplicas"), "{refused:?}");
     assert_eq!(client.bounds(TOPIC, 0), (0, 0));
     group.add();
     group.in_sync(&[1, 2]);
-    until("a message with two copies", || (client.send(TOPIC, 0, "", b"with another").code == 0).then_some(()));
+    wait_for("a message with two copies", || client.send(TOPIC, 0, "", b"with another").code == 0);
     group.no_panic();
 }
 
 #[test]
 fn the_sync_state_set_never_shrinks_below_its_minimum() {
     let more = format!("{ALL_ACK}\nminInSyncReplicas=2\ncheckSyncStateSetPeriod=100\nslaveTimeout=600000");
-    let mut group = Group::start("failover-minimum", 2, &more);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("failover-minimum", 2, &more);
     let mut client = group.client_of_master();
     // The master learns of the second member after the controller does.
-    until("a topic with two copies", || (client.try_create_topic(TOPIC, QUEUES).code == 0).then_some(()));
+    wait_for("a topic with two copies", || client.try_create_topic(TOPIC, QUEUES).code == 0);
     client.sent(TOPIC, 0, "", b"copied");
     let mut sender = group.client_of_master();
     group.brokers[1].signal("STOP");
     let waiting = std::thread::spawn(move || sender.send(TOPIC, 0, "", b"waits for a second copy").code);
-    until("the master's copy", || (count_in_log(&group.brokers[0], "waits for a second copy") > 0).then_some(()));
+    wait_for("the master's copy", || count_in_log(&group.brokers[0], "waits for a second copy") > 0);
     group.brokers[1].kill();
     let unwaited = props(&[("WAIT", "false")]);
-    until("a refusal", || client.send(TOPIC, 1, &unwaited, b"x").remark.contains("minInSyncReplicas").then_some(()));
+    wait_for("a refusal", || client.send(TOPIC, 1, &unwaited, b"x").remark.contains("minInSyncReplicas"));
     assert!(stays(|| !waiting.is_finished() && group.set().len() == 2), "{:?}", group.set());
 
     // A new replica takes the place of the dead one.
@@ -383,15 +360,13 @@ fn the_sync_state_set_never_shrinks_below_its_minimum() {
 #[test]
 fn a_dead_member_leaves_the_sync_state_set_and_a_learner_never_joins() {
     let more = format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300\nhaMaxTimeSlaveNotCatchup=3000");
-    let mut group = Group::start("failover-set", 2, &more);
-    group.in_sync(&[1, 2]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, QUEUES);
+    let mut group = Group::synced("failover-set", 2, &more);
+    let mut client = group.client_with_topic(TOPIC, QUEUES);
     client.sent(TOPIC, 0, "", b"with both");
     let (master, _) = group.master();
     let alone: BTreeSet<i64> = [group.id_of(master)].into();
     group.brokers[1 - master].kill();
-    until("the set without the other", || (group.set() == alone).then_some(()));
+    wait_for("the set without the other", || group.set() == alone);
     client.sent(TOPIC, 0, "", b"alone");
     group.brokers[1 - master].set(ALL_ACK, &format!("{ALL_ACK}\nasyncLearner=true"));
     group.brokers[1 - master].start();

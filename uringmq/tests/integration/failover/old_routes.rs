@@ -5,7 +5,7 @@ use super::unnoticed::assert_unnoticed;
 use super::{ALL_ACK, TOPIC};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{GroupQueue, assert_success, bodies};
-use crate::common::{Pop, Pull, json_frame, send_ext, until};
+use crate::common::{Pop, Pull, json_frame, send_ext, wait_for};
 use crate::failover::state::tables::as_root;
 use crate::operating::{Http, PROM};
 use crate::security::{ACL, add_user, login};
@@ -17,8 +17,7 @@ const READERS: GroupQueue<'_> = GroupQueue { group: "test-group", topic: TOPIC, 
 
 /// Starts an in-sync group whose first broker is the master, and creates the test topic.
 pub(super) fn start(name: &str, brokers: usize, more: &str) -> Group {
-    let group = Group::start(name, brokers, &format!("{PROM}{ALL_ACK}\n{more}"));
-    group.in_sync(&Vec::from_iter(1..=brokers as i64));
+    let group = Group::synced(name, brokers, &format!("{PROM}{ALL_ACK}\n{more}"));
     group.client_of_master().create_topic(TOPIC, 3);
     group
 }
@@ -29,7 +28,7 @@ fn a_slave_forwards_every_kind_of_write() {
     let (master, slave) = (&mut group.brokers[0].client(), &mut group.brokers[1].client());
     // The master must learn the subscription from a heartbeat that the slave received before it began to forward this
     // client's requests.
-    slave.heartbeat(READERS.group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    slave.subscribe(READERS.group, TOPIC);
     let held = slave.ask_pull(&Pull::at(TOPIC, 0, 0).of(""));
     group.brokers[1].client().ask(SEND_MESSAGE_V2, 2, &send_ext(TOPIC, "0", "", "0"), b"one-way");
     let first = slave.pulled(held).messages.remove(0);
@@ -48,7 +47,7 @@ fn a_slave_forwards_every_kind_of_write() {
     let offset = first.phy_offset.to_string();
     let fields = [("offset", &*offset), ("group", READERS.group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
     slave.ok(CONSUMER_SEND_MSG_BACK, &fields, b"");
-    until("the retry", || (master.bounds("%RETRY%test-group", 0).1 == 1).then_some(()));
+    wait_for("the retry", || master.bounds("%RETRY%test-group", 0).1 == 1);
     let forwarded = Http::of(&group.brokers[1]).metric("uringmq_replication_forwarded_requests_total", &[]);
     assert!(forwarded >= Some(11.0), "{forwarded:?}");
     group.no_panic();
@@ -101,15 +100,15 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
 fn elections_keep_connections_order_and_registrations() {
     let mut group = start("roles-elections", 3, "minInSyncReplicas=2");
     let mut consumer = group.brokers[1].client();
-    consumer.heartbeat(READERS.group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    consumer.subscribe(READERS.group, TOPIC);
     let mut name_server = group.servers[1].client();
     assert_unnoticed(&mut group, &[0, 1, 2], [1, 2, 0, 1], |group, next| {
         group.elect(next);
-        until("a full SyncStateSet", || {
+        wait_for("a full SyncStateSet", || {
             let route =
                 name_server.ok(GET_ROUTEINFO_BY_TOPIC, &[("topic", TOPIC), ("acceptStandardJsonOnly", "true")], b"");
             assert!(String::from_utf8_lossy(&route.body).contains("\"0\":"), "the route has no master");
-            (group.set().len() == 3).then_some(())
+            group.set().len() == 3
         });
     });
     consumer.ok(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", READERS.group)], b"");
@@ -129,9 +128,7 @@ fn a_stopping_master_hands_over_and_a_stopping_slave_leaves_the_set() {
 #[test]
 fn a_master_hands_over_to_a_replica_that_has_joined_since_its_last_periodic_heartbeat() {
     let mut group = start("roles-joiner", 2, "brokerHeartbeatInterval=200000\ncontrollerHeartBeatTimeoutMills=600000");
-    until("the master's new SyncStateSet", || {
-        group.brokers[0].log().contains("added a caught-up replica").then_some(())
-    });
+    group.brokers[0].await_log("added a caught-up replica");
     assert!(group.brokers[0].stop().success());
     assert!(!group.brokers[0].log().contains("failed to resign"), "{}", group.brokers[0].log());
     group.in_sync(&[2]);
@@ -142,6 +139,6 @@ fn a_master_serves_again_if_no_election_follows_prepare_hand_over() {
     let group = start("roles-no-election", 2, "");
     group.brokers[0].client().ok(PREPARE_HAND_OVER, &[], b"");
     let mut slave = group.brokers[1].client();
-    until("a forwarded send", || (slave.send(TOPIC, 0, "", b"x").code == 0).then_some(()));
+    wait_for("a forwarded send", || slave.send(TOPIC, 0, "", b"x").code == 0);
     assert_eq!(group.master().0, 0);
 }

@@ -2,7 +2,7 @@
 use super::group::{Group, NAME};
 use super::isolated::{is_isolated, run};
 use super::{ALL_ACK, QUEUES, TOPIC, served};
-use crate::common::{Client, test_dir, until};
+use crate::common::{Client, test_dir, until, wait_for};
 use crate::controllers::members::Controllers;
 use crate::controllers::{admin, state};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,24 +40,15 @@ fn while_sending(mut master: Client, work: impl FnOnce()) -> Vec<Vec<u8>> {
     })
 }
 
-fn start(name: &str, count: usize, more: &str) -> Group {
-    let group = Group::start(name, count, &format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300\n{more}"));
-    group.in_sync(&Vec::from_iter(1..=count as i64));
+fn start(name: &str) -> Group {
+    let group = Group::synced(name, 2, &format!("{ALL_ACK}\ncheckSyncStateSetPeriod=300"));
     group.client_of_master().create_topic(TOPIC, QUEUES);
     group
 }
 
-/// Kills the master, waits until another broker has taken over, and returns the index of the killed broker.
-fn fail_over(group: &mut Group) -> usize {
-    let (old, _) = group.master();
-    group.brokers[old].kill();
-    until("another master", || group.try_master().filter(|(new, _)| *new != old));
-    old
-}
-
 #[test]
 fn brokers_follow_the_controllers_until_none_of_the_configured_ones_is_left() {
-    let mut group = start("replacing-controllers", 2, "");
+    let mut group = start("replacing-controllers");
     let before = group.master();
     let mut all = Controllers::new("replacing-controllers-new", SCANS);
     all.addrs.insert(0, group.servers[0].addr);
@@ -70,7 +61,9 @@ fn brokers_follow_the_controllers_until_none_of_the_configured_ones_is_left() {
     });
     assert_eq!(group.master(), before, "no change of the controllers costs the group its master");
 
-    let old = fail_over(&mut group);
+    let (old, _) = before;
+    group.brokers[old].kill();
+    group.await_other_master(old);
     assert_eq!(served(&mut group.client_of_master(), 0), sent);
     group.brokers[old].start(); // its controllerAddr names only n0
     group.in_sync(&[1, 2]);
@@ -80,13 +73,13 @@ fn brokers_follow_the_controllers_until_none_of_the_configured_ones_is_left() {
 
 #[test]
 fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
-    let mut group = start("replacing-replicas", 2, "");
+    let mut group = start("replacing-replicas");
     let controller = group.servers[0].addr;
     let clean = |ids: &str| admin(&format!("cleanBrokerMetadata -a {controller} -bn {NAME} -b {ids}"));
     let mut client = group.client_of_master();
     let large = vec![b'x'; 400_000];
     (0..8).for_each(|_| drop(client.sent(TOPIC, 1, "", &large))); // several segments
-    client.ok(200, &[], br#"{"groupName":"billing"}"#);
+    client.create_group("billing");
     assert_eq!(client.commit("billing", TOPIC, 1, 5).code, 0);
     let sent = while_sending(client, || {
         group.add();
@@ -97,7 +90,7 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
         until("the removal of replica 2", || clean("2").ok());
         group.in_sync(&[1, 3]);
     });
-    until("the offsets", || (group.brokers[2].client().committed("billing", TOPIC, 1) == Some(5)).then_some(()));
+    wait_for("the offsets", || group.brokers[2].client().committed("billing", TOPIC, 1) == Some(5));
 
     admin(&format!("electMaster -a {controller} -b 3 -bn {NAME} -c DefaultCluster")).unwrap();
     group.in_sync(&[1, 3]);
@@ -119,7 +112,7 @@ fn a_replica_is_added_replaces_the_master_and_the_old_ones_are_removed() {
 
     // A removed replica returns under a new id.
     group.brokers[1].launch();
-    until("the advice", || group.brokers[1].log().contains("do not know broker id 2").then_some(()));
+    group.brokers[1].await_log("do not know broker id 2");
     group.brokers[1].kill();
     std::fs::remove_file(group.brokers[1].store().join("brokerIdentity")).unwrap();
     group.brokers[1].start();
@@ -160,14 +153,14 @@ fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
 
     resolve(&[10, 11, 12]);
     let listed = format!("127.0.0.10:{port};127.0.0.11:{port};127.0.0.12:{port}");
-    until("the next lookup", || group.brokers[0].log().contains(&listed).then_some(()));
+    group.brokers[0].await_log(&listed);
     resolve(&[]);
-    until("a failed lookup", || group.brokers[0].log().contains("keeping its last addresses").then_some(()));
+    group.brokers[0].await_log("keeping its last addresses");
     all.kill(first);
     let next = all.leader(&others);
     let await_heartbeat = |leader| {
         let mut client = Client::connect(leader);
-        until(&format!("a heartbeat at {leader}"), || state(&mut client, NAME).in_sync_replicas[0].alive.then_some(()));
+        wait_for(&format!("a heartbeat at {leader}"), || state(&mut client, NAME).in_sync_replicas[0].alive);
     };
     await_heartbeat(all.addrs[&next]);
 

@@ -2,7 +2,7 @@
 use super::group::Group;
 use super::isolated::{OTHER_ADDRESS, is_isolated, run};
 use super::{ALL_ACK, TOPIC, served};
-use crate::common::{send_ext, test_dir, until};
+use crate::common::{send_ext, test_dir, until, wait_for};
 use crate::faults::full_disk::{Disk, Frozen};
 use crate::operating::{Http, PROM};
 use std::time::Instant;
@@ -14,8 +14,7 @@ fn start(name: &str, of_master: &str) -> Group {
     group.set_more(&of_all);
     (0..2).for_each(|_| group.add());
     group.in_sync(&[1, 2, 3]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, 2);
+    let mut client = group.client_with_topic(TOPIC, 2);
     client.sent(TOPIC, 0, "", b"before");
     group
 }
@@ -24,8 +23,8 @@ fn start(name: &str, of_master: &str) -> Group {
 fn assert_replaced(group: &Group, fault: &str) {
     let (begun, mut client) = (Instant::now(), group.brokers[0].client());
     client.ask(SEND_MESSAGE_V2, 0, &send_ext(TOPIC, "1", "", "0"), b"in flight");
-    until("another master", || (group.master().0 != 0).then_some(()));
-    until("two members", || (group.set().len() >= 2).then_some(()));
+    group.await_other_master(0);
+    wait_for("two members", || group.set().len() >= 2);
     until("a send", || group.brokers[0].client().try_send(TOPIC, 1, b"after").filter(|sent| sent.code == 0));
     println!("{fault}: served again after {:?}", begun.elapsed());
     assert_eq!(served(&mut group.client_of_master(), 0), [b"before"]);

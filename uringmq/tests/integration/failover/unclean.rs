@@ -8,17 +8,14 @@ use serde_json::Value;
 /// Kills the controller and all brokers, and erases an acknowledged message from the second broker's log. Then restarts
 /// only the controller and that broker.
 fn short_member_starts_first(name: &str) -> Group {
-    let mut group = Group::start(name, 3, ALL_ACK);
-    group.in_sync(&[1, 2, 3]);
-    let mut client = group.client_of_master();
-    client.create_topic(TOPIC, 1);
+    let mut group = Group::synced(name, 3, ALL_ACK);
+    let mut client = group.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"kept");
     let lost = log_offset(&client.sent(TOPIC, 0, "", b"lost"));
     for broker in &group.brokers {
-        let saved = |file: &str| std::fs::read_to_string(broker.store().join("config").join(file)).ok();
-        until("the saved topic", || saved("topics.json").filter(|text| text.contains(TOPIC)));
+        broker.await_saved("topics.json", TOPIC);
         until("the saved confirm offset", || {
-            let state: Value = serde_json::from_str(&saved("replicaState.json")?).ok()?;
+            let state: Value = serde_json::from_slice(&std::fs::read(broker.table("replicaState.json")).ok()?).ok()?;
             state["confirmed"].as_u64().filter(|confirmed| *confirmed > lost)
         });
     }
@@ -33,7 +30,7 @@ fn short_member_starts_first(name: &str) -> Group {
 #[test]
 fn a_member_is_not_elected_after_an_unclean_stop_until_logs_can_be_compared() {
     let mut group = short_member_starts_first("failover-unverified");
-    until("a refused election", || group.servers[0].log().contains("may have lost messages").then_some(()));
+    group.servers[0].await_log("may have lost messages");
     assert!(stays(|| group.try_master().is_none_or(|(master, _)| master != 1)));
     group.brokers[2].launch();
     group.in_sync(&[2, 3]);
@@ -54,7 +51,7 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     group.client_of_master();
     for index in [0, 2] {
         group.brokers[index].start();
-        until("the refusal", || group.brokers[index].log().contains("lacks confirmed messages").then_some(()));
+        group.brokers[index].await_log("lacks confirmed messages");
         assert!(group.brokers[index].log().contains("The master may have newer messages"));
         assert_eq!([index, 1].map(|of| count_in_log(&group.brokers[of], "lost")), [1, 0]);
     }
@@ -66,7 +63,7 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     assert_eq!(count_in_log(&group.brokers[2], "lost"), 0);
 
     // The new master's state snapshot is confirmed data too, so truncating it also needs permission.
-    group.brokers[1].client().ok(25, &[], b"slaveTruncateBytesMax=1000000");
+    group.brokers[1].client().update_config("slaveTruncateBytesMax=1000000");
     group.controller().ok(1009, &[], b"enableElectUncleanMaster=true");
     group.elect(0);
     group.in_sync(&[1, 2, 3]);

@@ -4,7 +4,7 @@
 //! independently of the brokers. On a host that does not stall, no send may fail.
 use super::group::Group;
 use super::{TOPIC, served};
-use crate::common::{Client, send_ext, until};
+use crate::common::{Client, send_ext, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -89,7 +89,7 @@ fn produce(mut client: Client, queue: usize, acknowledged: &AtomicUsize, is_over
 fn await_service(acknowledged: &[AtomicUsize]) {
     for count in acknowledged {
         let before = count.load(Ordering::Relaxed);
-        until("an acknowledged send", || (count.load(Ordering::Relaxed) > before + WINDOW).then_some(()));
+        wait_for("an acknowledged send", || count.load(Ordering::Relaxed) > before + WINDOW);
     }
 }
 

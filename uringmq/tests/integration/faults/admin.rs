@@ -1,7 +1,7 @@
 //! Tests topic name validation, command-line flags and the latency statistics of the send path.
+use crate::common::tool::{Ran, Run};
 use crate::common::{Client, Pull, Server, Shared, eventually, test_dir, uringmq};
 use std::path::Path;
-use std::process::Output;
 use uringmq_proto::body::{self, stats::KvTable};
 
 static SERVER: Shared = Shared::new("faults-admin", "shards=2\nbrokerClusterName=TheCluster\nbrokerName=the-broker");
@@ -9,9 +9,8 @@ static SERVER: Shared = Shared::new("faults-admin", "shards=2\nbrokerClusterName
 #[test]
 fn topic_creation_and_sends_validate_names_alike() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("ordinary", 1); // ensures that `topics.json` exists
-    let table = || std::fs::read(server.store().join("config/topics.json")).expect("the table");
+    let mut client = server.client_with_topic("ordinary", 1); // ensures that `topics.json` exists
+    let table = || std::fs::read(server.table("topics.json")).expect("the table");
     let name = |bytes: usize| "n".repeat(bytes);
     let mut refused: Vec<String> = [
         "", " ", " a", "a ", "a b", "a\t", "a\n", "中", "a.b", "../x", "..", "/", "a/b", "a\\b", "a+b", "a:b", "\u{0}",
@@ -59,19 +58,14 @@ fn topic_creation_and_sends_validate_names_alike() {
     server.check_healthy("A01");
 }
 
-fn run(dir: &Path, args: &[&str]) -> Output {
-    uringmq().args(args).current_dir(dir).output().expect("the binary")
+fn run(dir: &Path, args: &[&str]) -> Ran {
+    uringmq().args(args).current_dir(dir).run()
 }
 
 /// Value of a key that `-p` printed.
-fn printed(output: &Output, key: &str) -> Option<String> {
-    let text = String::from_utf8_lossy(&output.stdout);
-    let mut pairs = text.lines().filter_map(|line| line.split_once('='));
+fn printed(output: &Ran, key: &str) -> Option<String> {
+    let mut pairs = output.stdout.lines().filter_map(|line| line.split_once('='));
     pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().to_owned())
-}
-
-fn output_text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 #[test]
@@ -88,7 +82,7 @@ fn flags_work_in_any_order() {
         let args: Vec<&str> =
             ["broker"].into_iter().chain(order.iter().flat_map(|n| flags[*n].iter().copied())).collect();
         let output = run(&dir, &args);
-        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
+        assert!(output.is_success(), "{args:?}: {}", output.said());
         assert_eq!(
             printed(&output, "namesrvAddr").as_deref(),
             Some("5.6.7.8:1;9.9.9.9:2"),
@@ -102,7 +96,7 @@ fn flags_work_in_any_order() {
     let from_file = run(&dir, &["broker", "-p", "-c", "b.conf"]);
     assert_eq!(printed(&from_file, "namesrvAddr").as_deref(), Some("1.2.3.4:9"));
     let defaults = run(&dir, &["broker", "-p"]);
-    assert_eq!(printed(&defaults, "listenPort").as_deref(), Some("10911"), "{}", output_text(&defaults));
+    assert_eq!(printed(&defaults, "listenPort").as_deref(), Some("10911"), "{}", defaults.said());
     std::fs::write(dir.join("n.conf"), "listenPort=12346\n").unwrap();
     for args in [["namesrv", "-c", "n.conf", "-p"], ["namesrv", "-p", "-c", "n.conf"]] {
         assert_eq!(printed(&run(&dir, &args), "listenPort").as_deref(), Some("12346"), "{args:?}");
@@ -126,23 +120,23 @@ fn unusable_configuration_files_fail_and_unknown_keys_only_warn() {
                     args.insert(1, "-p");
                 }
                 let output = run(&dir, &args);
-                let said = output_text(&output);
-                assert_eq!(output.status.code(), Some(1), "{args:?}: {said}");
+                let said = output.said();
+                assert_eq!(output.code, Some(1), "{args:?}: {said}");
                 assert!(said.contains(file) && !said.contains("panicked"), "{args:?}: {said}");
                 assert!(output.stdout.is_empty(), "{args:?}: nothing is ready or printed: {said}");
             }
         }
     }
-    let broken = output_text(&run(&dir, &["broker", "-c", "broken"]));
+    let broken = run(&dir, &["broker", "-c", "broken"]).said();
     assert!(broken.contains("listenPort") && broken.contains("line 1") && broken.contains("12a"), "{broken}");
     for server in ["broker", "namesrv"] {
         let empty = run(&dir, &[server, "-c", "empty", "-p"]);
-        assert!(empty.status.success() && printed(&empty, "listenPort").is_some(), "{}", output_text(&empty));
+        assert!(empty.is_success() && printed(&empty, "listenPort").is_some(), "{}", empty.said());
         let unknown = run(&dir, &[server, "-p", "-c", "unknown"]);
-        assert!(unknown.status.success(), "{}", output_text(&unknown));
+        assert!(unknown.is_success(), "{}", unknown.said());
         assert_eq!(printed(&unknown, "listenPort").as_deref(), Some("12347"));
-        let warned = String::from_utf8_lossy(&unknown.stderr).matches("noSuchKeyOfAnyBroker").count();
-        assert!((1..=3).contains(&warned), "warned of once: {}", output_text(&unknown));
+        let warned = unknown.stderr.matches("noSuchKeyOfAnyBroker").count();
+        assert!((1..=3).contains(&warned), "warned of once: {}", unknown.said());
     }
 }
 
@@ -159,8 +153,7 @@ fn stage_count(client: &mut Client, stage: &str, reset: &str) -> u64 {
 #[test]
 fn the_latency_stages_of_a_send_are_counted_and_can_be_reset() {
     let server = Server::start("faults-stages", "shards=2\nflushDiskType=SYNC_FLUSH");
-    let mut client = server.client();
-    client.create_topic("Staged", 1);
+    let mut client = server.client_with_topic("Staged", 1);
     let mut consumer = server.client();
     // A send may overtake the pull that was issued before it and then wakes no held pull, so retry.
     let woken = (0..1000).find(|n| {

@@ -1,4 +1,5 @@
 //! The key `ioBackend`: falling back to epoll and to buffered writes, and stores that move between the back ends.
+use crate::common::tool::Run;
 use crate::common::{Process, Server, binary, eventually, free_port, needs, test_dir};
 use crate::operating::{Http, PROM};
 use std::fs;
@@ -17,14 +18,12 @@ fn denied(choice: &str) -> Option<Vec<String>> {
 
 /// Runs the binary with `line` split at spaces. Returns its exit code and all its output.
 fn run(through: &[String], line: &str) -> (Option<i32>, String) {
-    let output = Command::new(&through[0]).args(&through[1..]).arg(binary()).args(line.split(' ')).output().unwrap();
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    let output = Command::new(&through[0]).args(&through[1..]).arg(binary()).args(line.split(' ')).run();
+    (output.code, output.said())
 }
 
 fn doctor(server: &Server) -> String {
-    // A start waits at most 1 s for the registration.
-    let cluster = || String::from_utf8(server.namesrv_client().ok(106, &[], b"").body).unwrap();
-    assert!(eventually(|| cluster().contains(&server.broker.to_string())));
+    server.await_registration();
     run(&with_backend("auto"), &format!("admin doctor -n {}", server.namesrv)).1
 }
 
@@ -41,9 +40,7 @@ fn rings_of(server: &Process) -> usize {
 #[test]
 fn where_io_uring_is_forbidden_the_broker_warns_once_and_serves() {
     let Some(through) = denied("auto") else { return };
-    let mut server = Server::stopped("backends-auto", &format!("{PROM}shards=2"));
-    server.through.clone_from(&through);
-    server.start_stopped();
+    let server = Server::start_through(through.clone(), "backends-auto", &format!("{PROM}shards=2"));
     server.check_healthy("a fallback to epoll");
     let log = server.log();
     let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("io_uring") || line.contains("locked")));
@@ -110,8 +107,7 @@ fn without_direct_io_writes_are_buffered_unless_io_uring_is_demanded() {
     let mut server = Server::stopped("backends-ramfs", &format!("{PROM}flushDiskType=SYNC_FLUSH"));
     for choice in ["auto", "epoll"] {
         server.through = [mounted.clone(), with_backend(choice)].concat();
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         (0..100).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
         assert_eq!(client.pull_all("T", 0, 0, 100).len(), 100);
         let http = Http::of(&server);
@@ -141,8 +137,7 @@ fn a_store_killed_under_either_back_end_opens_whole_under_the_other() {
     let mut sent = Vec::new();
     for choice in ["io_uring", "epoll", "io_uring", "epoll", "io_uring"] {
         server.through = with_backend(choice);
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         for _ in 0..40 {
             let body = vec![sent.len() as u8; 1000 + 301 * sent.len()];
             assert_eq!(client.sent("T", 0, "", &body).queue_offset, sent.len() as i64);
@@ -152,7 +147,7 @@ fn a_store_killed_under_either_back_end_opens_whole_under_the_other() {
         assert_eq!((rings_of(&server) > 0, backend_metric(&server, choice)), (choice == "io_uring", Some(2.0)));
         assert!(eventually(|| doctor(&server).contains(&format!("runs on {choice}"))));
         // Kill the broker with writes in flight.
-        (0..50).for_each(|_| _ = client.ask(310, 0, &crate::common::send_ext("T", "1", "", "0"), &[1; 50_000]));
+        (0..50).for_each(|_| client.ask_send("T", 1, "", &[1; 50_000]));
         server.kill();
     }
     assert!(!server.log().contains("using epoll"), "{}", server.log());

@@ -1,14 +1,13 @@
 //! Timers, delayed messages and half messages outlive their segment, but not their topic or group. The tests set the
 //! broker's clock forward to make them due.
 use super::full_disk::Disk;
-use super::retry::send_back;
 use super::timers::{TIMER, await_pending_timers};
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
 use crate::common::{
     Client, Message, Pair, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, test_dir, until,
+    wait_for,
 };
 use crate::operating::{Http, PROM};
-use std::ops::Range;
 use uringmq_bench::Clock;
 
 const TOPIC: &str = "Waits";
@@ -25,33 +24,13 @@ const CARRIED: &str = "uringmq_waiting_messages_carried_total";
 const DROPPED: &str = "uringmq_waiting_messages_dropped_total";
 
 fn start(name: &str, settings: &str) -> (Server, Clock, Client) {
-    let mut server = Server::stopped(&format!("carrying-{name}"), &format!("{SETTINGS}\n{PROM}{settings}"));
-    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    server.through = clock.command_prefix();
-    server.start_stopped();
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let (server, clock) = super::clock::start(&format!("carrying-{name}"), &format!("{SETTINGS}\n{PROM}{settings}"));
+    let client = server.client_with_topic(TOPIC, 1);
     (server, clock, client)
 }
 
-fn kill_and_start(server: &mut Server) -> Client {
-    server.kill();
-    server.start_stopped();
-    server.client()
-}
-
-fn set(client: &mut Client, setting: &str) {
-    client.ok(25, &[], setting.as_bytes());
-}
-
 fn limit_log(client: &mut Client, bytes: u64) {
-    set(client, &format!("commitLogBytesMax={bytes}"));
-}
-
-fn log_range(client: &mut Client) -> Range<u64> {
-    let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("JSON");
-    let number = |name: &str| info["table"][name].as_str().and_then(|text| text.parse().ok()).expect(name);
-    number("commitLogMinOffset")..number("commitLogMaxOffset")
+    client.update_config(&format!("commitLogBytesMax={bytes}"));
 }
 
 /// Sends at least `bytes` of filler messages to an unrelated topic.
@@ -68,12 +47,12 @@ fn expire_log(client: &mut Client) {
 /// Caps the commit log at `limit` bytes and sends filler until all current segments are deleted, then lifts the cap.
 /// The filler pauses while the log is larger than `bytes_max`.
 fn expire_log_within(client: &mut Client, limit: u64, bytes_max: u64) {
-    let before = log_range(client);
+    let before = client.log_range();
     limit_log(client, limit);
     let mut min = before.start;
     while min < before.end {
         min = until("a segment is deleted", || {
-            let log = log_range(client);
+            let log = client.log_range();
             if log.end - log.start < bytes_max {
                 fill(client, limit / 16);
             }
@@ -102,9 +81,9 @@ fn send_delayed(client: &mut Client, key: &str) {
 /// Sends a message with the body `key`, and has `group` send it back for a retry in one hour.
 fn fail_once(client: &mut Client, group: &str, key: &str) {
     let offset = client.sent("Failed", 0, &props(&[("UNIQ_KEY", key)]), key.as_bytes()).queue_offset;
-    client.heartbeat(group, "Failed", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe(group, "Failed");
     let message = client.pull_all("Failed", 0, offset, 1).remove(0);
-    send_back(client, &message, group, "3", "16");
+    client.send_back(&message, group, "3", "16");
 }
 
 fn recall(client: &mut Client, handle: &str) {
@@ -141,9 +120,7 @@ fn a_timer_before_the_saved_read_time_survives_a_kill() {
         "timerFlushIntervalMs=3600000\ntimerPrecisionMs=60000\ntimerRollWindowSlot=1000\ntimerStopDequeue=true";
     let (mut server, clock, _) = start("behind-saved", settings);
     clock.elapse(60 - now_ms() / 1000 % 60).expect("set");
-    assert!(server.stop().success());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     client.sent(TOPIC, 0, &props(&[("TIMER_DELAY_SEC", "1")]), b"early");
     await_pending_timers(&mut client, TOPIC, 1);
     server.kill();
@@ -165,7 +142,7 @@ fn timers_and_recalls_outlive_their_segments() {
     send_timer(&mut client, "c", due_ms);
     expire_log(&mut client);
     await_pending_timers(&mut client, TOPIC, 6);
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     assert_eq!(client.bounds(TOPIC, 0).1, 0);
     clock.elapse(3600).expect("set");
     assert_eq!(assert_receives(&mut client, TOPIC, ["a", "b", "c"]).prop("CARRIED_ORDER"), None);
@@ -194,9 +171,9 @@ fn waiting_messages_outlive_the_reserved_time() {
     let half = send_half(&mut client, TOPIC, 0, "p", "half", &[]);
     fill(&mut client, 3 * MIB);
     clock.elapse(25 * 3600).expect("set");
-    until("the first segment is deleted", || {
+    wait_for("the first segment is deleted", || {
         client.ok(329, &[], b"");
-        (log_range(&mut client).start > 0).then_some(())
+        client.log_range().start > 0
     });
     for kind in ["timer", "delay", "half"] {
         assert_metric(&server, CARRIED, kind, 1.0);
@@ -214,9 +191,7 @@ fn delayed_messages_and_retries_keep_their_time_and_order() {
     fail_once(&mut client, "g", "retry");
     clock.elapse(1800).expect("set");
     expire_log(&mut client);
-    assert!(server.stop().success());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     expire_log(&mut client);
     assert_eq!((client.bounds(TOPIC, 0).1, client.bounds("%RETRY%g", 0).1), (0, 0));
     clock.elapse(3600).expect("set");
@@ -236,11 +211,11 @@ fn without_timers_a_delayed_message_keeps_its_segment() {
     let (server, clock, mut client) = start("no-wheel", "shards=1\ntimerWheelEnable=false\ncommitLogBytesMax=3145728");
     send_delayed(&mut client, "delayed");
     fill(&mut client, 5 * MIB);
-    assert!(eventually(|| server.log().contains("the oldest segment is kept") || log_range(&mut client).start > 0));
-    assert_eq!(log_range(&mut client).start, 0);
+    assert!(eventually(|| server.log().contains("the oldest segment is kept") || client.log_range().start > 0));
+    assert_eq!(client.log_range().start, 0);
     clock.elapse(3600).expect("set");
     assert_receives(&mut client, TOPIC, ["delayed"]);
-    assert!(eventually(|| log_range(&mut client).start > 0));
+    assert!(eventually(|| client.log_range().start > 0));
 }
 
 #[test]
@@ -252,13 +227,13 @@ fn half_messages_are_ended_by_their_expired_offsets() {
     expire_log(&mut client);
     end(&mut client, "p", &rolled_back, ROLLBACK);
     expire_log(&mut client);
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     assert_eq!(try_end(&mut client, "q", &open, COMMIT, false).remark.as_deref(), Some("The producer group wrong"));
     end(&mut client, "p", &committed, COMMIT);
     try_end(&mut client, "p", &committed, COMMIT, false); // a duplicate commit must not deliver again
     let mut producer = server.client();
     join(&mut producer, "p");
-    set(&mut client, "transactionTimeOut=1\ntransactionCheckMax=100000");
+    client.update_config("transactionTimeOut=1\ntransactionCheckMax=100000");
     for times in ["1", "2"] {
         let (half, message) = next_check(&mut producer);
         assert_eq!((half.key.as_str(), message.prop("TRANSACTION_CHECK_TIMES")), ("open", Some(times)));
@@ -279,7 +254,7 @@ fn a_stop_or_kill_while_timers_are_copied_repeats_none() {
         if round % 2 == 1 {
             assert!(server.stop().success());
         }
-        client = kill_and_start(&mut server);
+        client = server.kill_and_start();
     }
     await_pending_timers(&mut client, TOPIC, 6000);
     clock.elapse(3600).expect("set");
@@ -294,7 +269,7 @@ fn timers_that_become_due_while_they_are_copied_are_delivered_once() {
     clock.elapse(3600).expect("set");
     limit_log(&mut client, 12 * MIB);
     assert!(eventually(|| client.bounds(TIMER, 0).1 > 5000));
-    set(&mut client, "timerStopDequeue=false");
+    client.update_config("timerStopDequeue=false");
     assert_receives(&mut client, TOPIC, 0..5000);
     await_pending_timers(&mut client, TOPIC, 0);
 }
@@ -308,17 +283,14 @@ fn a_clean_stop_within_a_slot_repeats_no_timer() {
     clock.elapse((slot_ms - now_ms()) / 1000 - 1).expect("set");
     assert!(eventually(|| client.bounds(TOPIC, 0).1 > 0));
     for _ in 0..2 {
-        assert!(server.stop().success());
-        server.start_stopped();
+        server.restart();
     }
     assert_receives(&mut server.client(), TOPIC, ["first", "last"]);
     await_pending_timers(&mut server.client(), TOPIC, 0);
 }
 
 fn assert_under_ceiling(server: &Server) {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("its status");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("its peak memory");
-    let peak_kib: u64 = peak.trim().trim_end_matches(" kB").parse().expect("a number");
+    let peak_kib = server.memory_kib("VmHWM");
     println!("peak memory: {} MiB", peak_kib >> 10);
     assert!(peak_kib << 10 < CEILING);
 }
@@ -329,20 +301,20 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     let (mut server, clock, mut client) = start(&format!("{thousands}k"), &settings);
     let (due_ms, limit) = (now_ms() + 10 * HOUR_MS, 2 * segment_bytes);
     (0..thousands).for_each(|nth| send_timers(&mut client, 1000, due_ms + 1000 * nth as i64));
-    let waiting_bytes = log_range(&mut client).end;
+    let waiting_bytes = client.log_range().end;
     assert!(waiting_bytes > limit);
     for _ in 0..3 {
         expire_log_within(&mut client, limit, 3 * waiting_bytes + limit);
     }
     await_pending_timers(&mut client, TOPIC, 1000 * thousands as i64);
     limit_log(&mut client, limit);
-    until("copying ends without traffic", || {
-        let log = log_range(&mut client);
-        stays(|| log_range(&mut client) == log).then_some(())
+    wait_for("copying ends without traffic", || {
+        let log = client.log_range();
+        stays(|| client.log_range() == log)
     });
     assert_under_ceiling(&server);
     // Restart, so that the caches cannot serve records of deleted segments.
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     clock.elapse(11 * 3600).expect("set");
     assert_receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
     assert_under_ceiling(&server);
@@ -372,10 +344,10 @@ fn send_waiting_messages(client: &mut Client) {
 fn a_nearly_full_disk_drops_no_waiting_message() {
     let (server, clock, mut client) = start("nearly-full", "shards=2\ncleanFileForciblyEnable=true");
     send_waiting_messages(&mut client);
-    set(&mut client, "diskFullFreeBytes=1000000000000000000");
-    assert!(eventually(|| server.log().contains("disk nearly full")));
+    client.update_config("diskFullFreeBytes=1000000000000000000");
+    server.await_log("disk nearly full");
     limit_log(&mut client, 2 * MIB);
-    assert!(eventually(|| log_range(&mut client).start > 0));
+    assert!(eventually(|| client.log_range().start > 0));
     assert_metric(&server, CARRIED, "half", 1.0);
     clock.elapse(3601).expect("set");
     assert_receives(&mut client, TOPIC, ["0", "1", "2", "a", "b"]);
@@ -384,17 +356,17 @@ fn a_nearly_full_disk_drops_no_waiting_message() {
 #[test]
 fn only_a_full_disk_drops_waiting_messages_and_reports_them() {
     let Some(disk) = Disk::mount(&test_dir("carrying-full-disk")) else { return };
-    let settings = format!("shards=2\nstorePathRootDir={}", disk.0.join("store").display());
+    let settings = format!("shards=2\n{}", disk.store_setting());
     let (server, _clock, mut client) = start("full", &settings);
     send_waiting_messages(&mut client);
     await_pending_timers(&mut client, TOPIC, 3);
     disk.fill_to(99);
-    assert!(eventually(|| server.log().contains("disk full: pops, retries")));
+    server.await_log("disk full: pops, retries");
     limit_log(&mut client, 2 * MIB);
-    assert!(eventually(|| server.log().contains("the oldest segment is kept") || log_range(&mut client).start > 0));
-    assert_eq!(log_range(&mut client).start, 0, "the size limit drops nothing");
-    set(&mut client, "cleanFileForciblyEnable=true");
-    assert!(eventually(|| log_range(&mut client).start >= 2 * MIB));
+    assert!(eventually(|| server.log().contains("the oldest segment is kept") || client.log_range().start > 0));
+    assert_eq!(client.log_range().start, 0, "the size limit drops nothing");
+    client.update_config("cleanFileForciblyEnable=true");
+    assert!(eventually(|| client.log_range().start >= 2 * MIB));
     for (kind, count) in [("timer", 3.0), ("delay", 2.0), ("half", 1.0)] {
         assert_metric(&server, DROPPED, kind, count);
     }
@@ -418,32 +390,29 @@ fn fail_over(name: &str, slave_expires: bool) {
     recall(&mut master, &handle);
     let half = send_half(&mut master, TOPIC, 0, "p", "half", &[]);
     let catch_up = |master: &mut Client, slave: &mut Client| {
-        until("the slave catches up", || (log_range(slave).end == log_range(master).end).then_some(()));
+        wait_for("the slave catches up", || slave.log_range().end == master.log_range().end);
     };
     catch_up(&mut master, &mut slave);
-    until("the slave has the topic", || (slave.call(351, &[("topic", TOPIC)], b"").code == 0).then_some(()));
+    wait_for("the slave has the topic", || slave.has_topic(TOPIC));
     fill(&mut master, 5 * MIB);
     catch_up(&mut master, &mut slave);
     if slave_expires {
         limit_log(&mut slave, 3 * MIB);
         let is_kept =
             || pair.slave.log().contains("the master has not carried the segment's waiting messages forward yet");
-        assert!(eventually(|| is_kept() || log_range(&mut slave).start > 0));
-        assert_eq!(log_range(&mut slave).start, 0);
+        assert!(eventually(|| is_kept() || slave.log_range().start > 0));
+        assert_eq!(slave.log_range().start, 0);
     }
     limit_log(&mut master, 3 * MIB);
-    assert!(eventually(|| log_range(&mut master).start > 0));
+    assert!(eventually(|| master.log_range().start > 0));
     limit_log(&mut master, 0);
     catch_up(&mut master, &mut slave);
-    assert!(eventually(|| (log_range(&mut slave).start > 0) == slave_expires));
+    assert!(eventually(|| (slave.log_range().start > 0) == slave_expires));
     pair.master.kill();
     assert!(pair.slave.stop().success());
-    let clock = Clock::make(&pair.slave.dir.join("clock")).expect("a clock");
+    let clock = pair.slave.use_clock();
     clock.elapse(3700).expect("set");
-    pair.slave.through = clock.command_prefix();
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
-    pair.slave.start();
-    let mut client = pair.slave.client();
+    let mut client = pair.slave.promote();
     assert_receives(&mut client, TOPIC, ["timer"]);
     end(&mut client, "p", &half, COMMIT);
     assert_receives(&mut client, TOPIC, ["timer", "half"]);
@@ -477,12 +446,11 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
         if expires {
             expire_log(&mut client);
         }
-        assert!(server.stop().success());
-        server.start_stopped();
+        server.restart();
         let (mut client, mut producer) = (server.client(), server.client());
         assert_ne!(try_end(&mut client, "p", &half, COMMIT, false).code, 0);
         join(&mut producer, "p");
-        set(&mut client, "transactionTimeOut=1");
+        client.update_config("transactionTimeOut=1");
         assert_eq!(next_check(&mut producer).0.key, "half");
         clock.elapse(62 * 3600).expect("set");
         assert_receives(&mut client, TOPIC, ["timer"]);

@@ -1,6 +1,5 @@
 //! Steps the wall clock while messages wait. Durations are unaffected, and dates follow the clock. A preloaded library
 //! shifts only the broker's view of the time, so nothing else on the machine is affected.
-use super::retry::send_back;
 use super::timers::await_pending_timers;
 use crate::common::halves::{COMMIT, HALF, end, join, next_check, send_half};
 use crate::common::state::bodies;
@@ -14,8 +13,7 @@ const SETTINGS: &str = "recallMessageEnable=true\nchannelExpiredTimeout=36000000
 /// Starts a server whose wall clock the test can set. A long delay then elapses exactly when the test wants it to.
 pub fn start(name: &str, settings: &str) -> (Server, Clock) {
     let mut server = Server::stopped(name, settings);
-    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
-    server.through = clock.command_prefix();
+    let clock = server.use_clock();
     server.start_stopped();
     (server, clock)
 }
@@ -76,14 +74,13 @@ fn durations_ignore(error: i64, shards: u32) {
         handles.push(send(&mut client, &format!("{when} recalled"), "TIMER_DELAY_MS", 1_800_000));
         let half = send_half(&mut client, "T", 0, "p", &format!("{when} commit"), &[("TIMER_DELAY_SEC", "1800")]);
         end(&mut client, "p", &half, COMMIT);
-        send_back(&mut client, &failed, "g", "16", "16");
+        client.send_back(&failed, "g", "16", "16");
     }
     recall(&mut client, &handles[0]);
     assert_delivered(&mut client, &[]);
     assert!(server.stop().success());
     clock.set(0).unwrap();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     recall(&mut client, &handles[1]);
     clock.elapse(1500).unwrap();
     assert_delivered(&mut client, &[]);
@@ -128,8 +125,7 @@ fn dates_follow_the_clock_both_ways_and_across_a_kill() {
     assert_delivered(&mut client, &["1st", "duration"]);
     server.kill();
     clock.set(-2 * HOUR).unwrap();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_delivered(&mut client, &["1st", "2nd", "duration"]);
     clock.set(0).unwrap();
     assert_delivered(&mut client, &["1st", "2nd", "3rd", "duration"]);
@@ -138,25 +134,19 @@ fn dates_follow_the_clock_both_ways_and_across_a_kill() {
 
 #[test]
 fn a_promoted_slave_with_another_clock_keeps_durations_and_follows_its_own_for_dates() {
-    let mut pair = Pair::new("clock-failover", SETTINGS, "");
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic("T", 1);
+    let mut pair = Pair::start("clock-failover", SETTINGS, "");
+    let mut client = pair.master.client_with_topic("T", 1);
     send(&mut client, "level", "DELAY", 16);
     send(&mut client, "timer", "TIMER_DELAY_SEC", 1800);
     send_date(&mut client, "date", 1800);
     client.sent("T", 0, "", b"copied");
     let mut slave = pair.slave.client();
-    assert!(eventually(|| slave.call(351, &[("topic", "T")], b"").code == 0 && slave.bounds("T", 0).1 == 1));
+    assert!(eventually(|| slave.has_topic("T") && slave.bounds("T", 0).1 == 1));
     pair.master.kill();
     assert!(pair.slave.stop().success());
-    let clock = Clock::make(&pair.slave.dir.join("clock")).unwrap();
+    let clock = pair.slave.use_clock();
     clock.set(HOUR).unwrap();
-    pair.slave.through = clock.command_prefix();
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
-    pair.slave.start();
-    let mut client = pair.slave.client();
+    let mut client = pair.slave.promote();
     assert_delivered(&mut client, &["copied", "date"]);
     clock.elapse(1800).unwrap();
     assert_delivered(&mut client, &["copied", "date", "level", "timer"]);
@@ -173,8 +163,7 @@ fn a_changed_level_gives_a_waiting_message_the_shorter_delay_also_after_a_step()
     assert!(server.stop().success());
     clock.set(0).unwrap();
     server.settings = server.settings.replace("2h 30m 30m", "30m 2h");
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     clock.elapse(1500).unwrap();
     assert_delivered(&mut client, &[]);
     clock.elapse(1800).unwrap();
@@ -193,8 +182,7 @@ fn the_polled_read_time_is_before_a_timer_from_a_clock_that_was_behind() {
     assert!(server.stop().success());
     assert!(server.log().contains("would shift the timers"));
     clock.set(0).unwrap();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     let mut read_ms = || i64::from_be_bytes(client.ok(60, &[], b"").body[..8].try_into().unwrap());
     assert!(stays(|| read_ms() < due_ms));
     clock.elapse(HOUR / 2 + 10).unwrap();

@@ -1,6 +1,7 @@
 //! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run
 //! time.
-use crate::common::{Client, Node, Pop, Server, free_port, needs, test_dir, uringmq};
+use crate::common::tool::Run;
+use crate::common::{Client, Node, Pop, Server, needs, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
@@ -9,9 +10,8 @@ use std::path::Path;
 /// and its standard error.
 fn print(dir: &Path, server: &str, bytes: impl AsRef<[u8]>) -> (bool, String, String) {
     fs::write(dir.join("my.conf"), bytes).unwrap();
-    let mut command = uringmq();
-    let output = command.args([server, "-p", "-c", "my.conf"]).current_dir(dir).env("HOME", dir).output().unwrap();
-    (output.status.success(), String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    let output = uringmq().args([server, "-p", "-c", "my.conf"]).current_dir(dir).env("HOME", dir).run();
+    (output.is_success(), output.stdout, output.stderr)
 }
 
 #[test]
@@ -128,16 +128,13 @@ const SERVERS: [(&str, i32, i32, &str, &str); 3] = [
 ];
 
 fn node(name: &str, server: &'static str) -> Node {
-    let port = free_port();
-    let conf = format!(
-        "# my comment\nlistenPort={port}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nstorePathRootDir=store\n\
-         mappedFileSizeCommitLog=1048576\nkvConfigPath=kv.json\ncontrollerStorePath=store\n"
-    );
-    Node::new(server, test_dir(&format!("{name}-{server}")), conf, port)
+    let settings = "# my comment\nbrokerIP1=127.0.0.1\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\n\
+                    kvConfigPath=kv.json\ncontrollerStorePath=store";
+    Node::on_free_port(server, test_dir(&format!("{name}-{server}")), settings)
 }
 
 fn shows(client: &mut Client, request: i32, line: &str) -> bool {
-    String::from_utf8(client.ok(request, &[], b"").body).unwrap().lines().any(|shown| shown == line)
+    client.text(request, &[]).lines().any(|shown| shown == line)
 }
 
 #[test]
@@ -195,8 +192,7 @@ fn an_update_of_a_mounted_file_is_saved_unless_the_mount_is_read_only() {
 #[test]
 fn running_values_are_shown_and_paths_are_never_changed_by_a_request() {
     for (server, update, show, switch, path) in SERVERS {
-        let mut node = node("config-running", server);
-        node.start();
+        let node = node("config-running", server).started();
         let (mut client, text) = (node.client(), fs::read_to_string(node.conf_path()).unwrap());
         for key in [path, "storePathRootDir", "storePathEpochFile"] {
             let refused = client.call(update, &[], format!("{switch}=false\n{key}=/elsewhere").as_bytes());
@@ -217,7 +213,7 @@ fn running_values_are_shown_and_paths_are_never_changed_by_a_request() {
 fn an_update_is_refused_if_the_next_start_would_be() {
     let server = Server::start("config-next-start", "");
     let mut client = server.client();
-    assert_eq!(client.ok(25, &[], b"flushDiskType=SYNC_FLUSH").remark.unwrap(), "waiting for a restart: flushDiskType");
+    assert_eq!(client.update_config("flushDiskType=SYNC_FLUSH"), "waiting for a restart: flushDiskType");
     assert!(shows(&mut client, 26, "flushDiskType=ASYNC_FLUSH"));
     for line in [
         "brokerRole=SLAVE",
@@ -231,7 +227,7 @@ fn an_update_is_refused_if_the_next_start_would_be() {
     ] {
         assert_eq!(client.call(25, &[], line.as_bytes()).code, 1, "{line}");
     }
-    client.ok(25, &[], b"brokerRole=SLAVE\nbrokerId=1");
+    client.update_config("brokerRole=SLAVE\nbrokerId=1");
     assert_eq!(client.call(25, &[], b"brokerId=0").code, 1, "with the role that waits");
     let refused = server.namesrv_client().call(318, &[], b"enableControllerInNamesrv=true");
     assert!(refused.remark.is_some_and(|remark| remark.contains("needs controllerDLegerPeers")));

@@ -1,6 +1,7 @@
 //! Durability properties that kill -9 cannot test: log writes bypass the page cache, and no acknowledgement precedes
 //! its write or, under SYNC_FLUSH, its sync. The tests inspect the real process under load: its open files and what its
 //! writer recorded.
+use crate::common::state::log_offset;
 use crate::common::{Client, Server, props, test_dir};
 use std::collections::HashMap;
 use std::path::Path;
@@ -97,11 +98,6 @@ fn verify_acknowledgements(ops: &[Op]) -> HashMap<u64, String> {
     acked
 }
 
-/// The commit log offset in the last 16 hex digits of a message id.
-fn position(msg_id: &str) -> u64 {
-    u64::from_str_radix(&msg_id[msg_id.len() - 16..], 16).expect("a message id")
-}
-
 /// Sends messages of varying size, every third with `WAIT=false`. Returns the commit log offset of each, and whether it
 /// had `WAIT=true`.
 fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> {
@@ -111,7 +107,7 @@ fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> 
         let waits_too = !(n + seed).is_multiple_of(3);
         let body = vec![b'd'; ((n * 7919 + seed * 104_729) % body_bytes_max) as usize + 1];
         let sent = client.sent(TOPIC, (n as i32) % QUEUES, &waits[usize::from(!waits_too)], &body);
-        acknowledged.push((position(&sent.msg_id), waits_too));
+        acknowledged.push((log_offset(&sent), waits_too));
     }
     acknowledged
 }
@@ -182,9 +178,7 @@ fn async_flush_syncs_by_bytes_too() {
     let log = test_dir("durability-log-bytes").join("operations");
     let settings =
         format!("flushIntervalCommitLog=3600000\nflushBytesCommitLog=100000\noperationLogPath={}", log.display());
-    let mut server = Server::start("durability-bytes", &settings);
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let (mut server, mut client) = Server::start("durability-bytes", &settings).with_topic(TOPIC, 1);
     for _ in 0..200 {
         client.sent(TOPIC, 0, "", &[b'd'; 10_000]);
     }

@@ -1,14 +1,13 @@
 //! Configuration keys in environment variables.
-use crate::common::{Server, test_dir, uringmq};
+use crate::common::tool::{Run, command};
+use crate::common::{Server, test_dir};
 
 /// Runs `server -p` with a file and these variables. Returns its exit code, its output and its log.
 fn print(name: &str, server: &str, file: &str, variables: &[(&str, &str)]) -> (Option<i32>, String, String) {
     let dir = test_dir(name);
     std::fs::write(dir.join("my.conf"), file).unwrap();
-    let mut command = uringmq();
-    let output = command.args(server.split(' ')).args(["-c", "my.conf", "-p"]).envs(variables.iter().copied());
-    let output = output.current_dir(dir).output().unwrap();
-    (output.status.code(), String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    let output = command(&format!("{server} -c my.conf -p")).envs(variables.iter().copied()).current_dir(dir).run();
+    (output.code, output.stdout, output.stderr)
 }
 
 #[test]
@@ -58,10 +57,9 @@ fn a_variable_that_names_no_key_only_causes_a_warning_and_is_not_shown() {
 
 #[test]
 fn an_update_says_that_the_environment_will_override_it() {
-    let mut server = Server::stopped("environment-update", "");
-    server.through = ["env", "URINGMQ_DELETE_FILE_BATCH_MAX=5"].map(str::to_owned).to_vec();
-    server.start_stopped();
-    let remark = server.client().ok(25, &[], b"deleteFileBatchMax=6").remark.unwrap_or_default();
+    let wrapper = ["env", "URINGMQ_DELETE_FILE_BATCH_MAX=5"].map(str::to_owned).to_vec();
+    let server = Server::start_through(wrapper, "environment-update", "");
+    let remark = server.client().update_config("deleteFileBatchMax=6");
     assert!(
         remark.contains("URINGMQ_DELETE_FILE_BATCH_MAX will override deleteFileBatchMax at the next start"),
         "{remark}"

@@ -1,17 +1,13 @@
 //! Consume queue extensions (`enableConsumeQueueExt`) and filter bitmaps (`enableCalcFilterBitMap`) must not change
 //! what consumers read.
-use crate::common::{Client, Message, Pull, Server, props, uringmq};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use crate::common::tool::{Run, command};
+use crate::common::{Client, Pull, Server, now_ms, props, texts, wait_for};
+use std::time::{Duration, Instant};
 
 const ON: &str = "enablePropertyFilter=true\nenableConsumeQueueExt=true\nenableCalcFilterBitMap=true\n\
                   mappedFileSizeConsumeQueue=400\nmappedFileSizeConsumeQueueExt=40960";
 pub const TOPIC: &str = "Numbers";
 const FROM_FIRST: &str = "CONSUME_FROM_FIRST_OFFSET";
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn bodies(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("text")).collect()
-}
 
 /// Sends each number as the body and as property `n`, tagged `even` or `odd`.
 fn send(client: &mut Client, queue: i32, numbers: std::ops::Range<i32>) {
@@ -25,24 +21,18 @@ fn send(client: &mut Client, queue: i32, numbers: std::ops::Range<i32>) {
 /// The `QUERY_CONSUME_QUEUE` response for the first 50 entries of queue 0, evaluated with the filter of `group`.
 pub fn query_queue(client: &mut Client, group: &str) -> serde_json::Value {
     let ext = [("topic", TOPIC), ("queueId", "0"), ("index", "0"), ("count", "50"), ("consumerGroup", group)];
-    serde_json::from_slice(&client.ok(321, &ext, b"").body).expect("JSON")
+    client.json(321, &ext)
 }
 
 /// Registers an SQL92 subscription and waits until the clock has passed the filter's `bornTime`, so that its bitmap
 /// applies to later messages.
 pub fn subscribe(client: &mut Client, group: &str, text: &str) {
     client.heartbeat(group, TOPIC, ("SQL92", text), FROM_FIRST);
-    let begun = Instant::now();
-    loop {
+    wait_for(&format!("the filter {text} applies"), || {
         let data = query_queue(client, group)["filterData"].as_str().expect("it is online").to_owned();
         let data: serde_json::Value = serde_json::from_str(&data).expect("its filter");
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
-        if data["expression"] == text && data["bornTime"].as_i64().expect("a time") < now_ms {
-            return;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{data} at {now_ms}");
-        crate::common::pause();
-    }
+        data["expression"] == text && data["bornTime"].as_i64().expect("a time") < now_ms()
+    });
 }
 
 /// The bodies that the group receives from a queue with its registered subscription.
@@ -56,7 +46,7 @@ fn pull_to_end(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
     loop {
         let pulled = client.pull(&pull);
         assert!(matches!(pulled.code, 0 | 20) && pulled.next > pull.offset, "{pulled:?}");
-        all.extend(bodies(&pulled.messages));
+        all.extend(texts(&pulled.messages));
         pull.offset = pulled.next;
         if pulled.next == pulled.max {
             return all;
@@ -65,18 +55,11 @@ fn pull_to_end(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
 }
 
 fn excluded_by_bitmap(client: &mut Client) -> u64 {
-    let table: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("JSON");
-    table["table"]["filterBitsExcluded"].as_str().and_then(|text| text.parse().ok()).expect("a number")
+    client.statistic("filterBitsExcluded")
 }
 
 fn numbers(range: std::ops::Range<i32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
-}
-
-fn check_store(server: &Server) {
-    let checked = uringmq().args(["store", "check"]).arg(server.store()).output();
-    let checked = checked.expect("it runs");
-    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }
 
 /// Checks three kinds of pull on each queue: by the group's registered filter, by tag, and by an unregistered SQL92
@@ -92,24 +75,11 @@ fn check_reads(client: &mut Client, count: i32) {
     }
 }
 
-/// Waits for the first message of the topic `Delayed` and returns its body.
-fn delivered(client: &mut Client) -> Vec<u8> {
-    let begun = Instant::now();
-    loop {
-        let pulled = client.pull(&Pull::at("Delayed", 0, 0));
-        if let Some(message) = pulled.messages.first() {
-            return message.body.clone();
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{pulled:?}");
-    }
-}
-
 #[test]
 fn pulls_use_the_filter_bitmaps_and_miss_no_match() {
     for shards in [1, 2, 4] {
         let mut server = Server::start(&format!("faults-extension-{shards}"), &format!("{ON}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_topic(TOPIC, 3);
+        let mut client = server.client_with_topic(TOPIC, 3);
         send(&mut client, 0, 0..1); // `subscribe` needs a non-empty queue for `QUERY_CONSUME_QUEUE`
         subscribe(&mut client, "first", "n < 3");
         send(&mut client, 0, 1..100);
@@ -127,12 +97,8 @@ fn pulls_use_the_filter_bitmaps_and_miss_no_match() {
         assert_eq!(received(&mut client, "later", 1), numbers(99..100), "another expression than its bits say");
         // Restart after a clean stop, and then after a kill.
         for (round, count) in [(0, 110), (1, 120)] {
-            match round {
-                0 => assert!(server.stop().success()),
-                _ => server.kill(),
-            }
-            server.start_stopped();
-            client = server.client();
+            server.stop_or_kill(round == 0);
+            client = server.resume();
             client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
             let before = excluded_by_bitmap(&mut client);
             check_reads(&mut client, count - 10);
@@ -141,7 +107,7 @@ fn pulls_use_the_filter_bitmaps_and_miss_no_match() {
             check_reads(&mut client, count);
         }
         assert!(server.stop().success());
-        check_store(&server);
+        command("store check").arg(server.store()).run().succeeds();
         server.start_stopped();
         server.check_healthy("bit maps");
     }
@@ -150,8 +116,7 @@ fn pulls_use_the_filter_bitmaps_and_miss_no_match() {
 #[test]
 fn a_store_with_extensions_is_read_without_them_too() {
     let mut server = Server::start("faults-extension-off", &format!("{ON}\nshards=2\nmessageDelayLevel=1s 3s"));
-    let mut client = server.client();
-    client.create_topic(TOPIC, 3);
+    let mut client = server.client_with_topic(TOPIC, 3);
     send(&mut client, 0, 0..1);
     subscribe(&mut client, "first", "n < 3");
     send(&mut client, 0, 1..60);
@@ -160,22 +125,20 @@ fn a_store_with_extensions_is_read_without_them_too() {
     let sent = Instant::now();
     client.sent("Delayed", 0, &props(&[("DELAY", "2")]), b"later");
     assert!(server.stop().success());
-    check_store(&server);
+    command("store check").arg(server.store()).run().succeeds();
     server.settings = server.settings.replace("enableConsumeQueueExt=true", "enableConsumeQueueExt=false");
-    server.start_stopped();
-    client = server.client();
+    client = server.resume();
     client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
     check_reads(&mut client, 60);
     (0..3).for_each(|queue| send(&mut client, queue, 60..70));
     check_reads(&mut client, 70);
-    let found = delivered(&mut client);
-    assert!(found == b"later" && sent.elapsed() >= Duration::from_secs(3), "{:?}", sent.elapsed());
+    assert_eq!(client.await_body("Delayed", 0, 0, b"later"), 0);
+    assert!(sent.elapsed() >= Duration::from_secs(3), "{:?}", sent.elapsed());
     // Without the extension files, every match is still delivered, but a tag pull may also return non-matching
     // messages.
     server.kill();
     std::fs::remove_dir_all(server.store().join("consumequeue_ext")).expect("the extensions");
-    server.start_stopped();
-    client = server.client();
+    client = server.resume();
     client.heartbeat("first", TOPIC, ("SQL92", "n < 3"), FROM_FIRST);
     for queue in 0..3 {
         assert_eq!(received(&mut client, "first", queue), numbers(0..3));
@@ -189,15 +152,13 @@ fn a_store_with_extensions_is_read_without_them_too() {
 #[test]
 fn a_delayed_message_without_its_extension_entry_is_not_early() {
     let mut server = Server::start("faults-extension-delay", &format!("{ON}\nshards=2\nmessageDelayLevel=1s 8s"));
-    let mut client = server.client();
-    client.create_topic("Delayed", 1);
+    let mut client = server.client_with_topic("Delayed", 1);
     let sent = Instant::now();
     client.sent("Delayed", 0, &props(&[("DELAY", "2")]), b"later");
     assert!(server.stop().success());
     std::fs::remove_dir_all(server.store().join("consumequeue_ext")).expect("the extensions");
-    server.start_stopped();
-    client = server.client();
-    let found = delivered(&mut client);
-    assert!(found == b"later" && sent.elapsed() >= Duration::from_secs(8), "{:?}", sent.elapsed());
+    client = server.resume();
+    assert_eq!(client.await_body("Delayed", 0, 0, b"later"), 0);
+    assert!(sent.elapsed() >= Duration::from_secs(8), "{:?}", sent.elapsed());
     server.check_healthy("a delay without its unit");
 }

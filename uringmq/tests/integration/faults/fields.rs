@@ -73,9 +73,19 @@ const fn message(code: i32, fields: &'static [Field]) -> Request {
     Request { body: "x", ..head(code, fields) }
 }
 
+// Fields that many requests have.
+const TOPIC: Field = must("topic", Text, "P");
+const QUEUE_ID: Field = must("queueId", Int, "0");
+const CONSUMER_GROUP: Field = must("consumerGroup", Text, "g");
+const GROUP: Field = must("group", Text, "g");
+const OFFSET: Field = must("offset", Long, "0");
+const HANDLE: Field = must("extraInfo", Text, "0 1 1 0 0 broker-a 0 0");
+const INVISIBLE_TIME: Field = must("invisibleTime", Long, "60000");
+const OPTIONAL_TOPIC: Field = may("topic", Text, "P");
+
 const LONG: &[Field] = &[
     must("producerGroup", Text, "g"),
-    must("topic", Text, "P"),
+    TOPIC,
     may("defaultTopic", Text, "TBW102"),
     must("defaultTopicQueueNums", Int, "4"),
     must("queueId", Int, "1"),
@@ -116,9 +126,9 @@ const CREATE: &[Field] = &[
     may("force", Bool, "false"),
 ];
 const PULL: &[Field] = &[
-    must("consumerGroup", Text, "g"),
-    must("topic", Text, "P"),
-    must("queueId", Int, "0"),
+    CONSUMER_GROUP,
+    TOPIC,
+    QUEUE_ID,
     must("queueOffset", Long, "0"),
     must("maxMsgNums", Int, "1"),
     must("sysFlag", Int, "4"),
@@ -132,7 +142,6 @@ const PULL: &[Field] = &[
 ];
 /// The maximum `pollTime` is valid, so the broker would hold the request and the test would get no response.
 const FOREVER: &[(&str, &str)] = &[("pollTime", "9223372036854775807")];
-const QUEUE: [Field; 2] = [must("topic", Text, "P"), must("queueId", Int, "0")];
 
 pub const BROKER: &[Request] = &[
     message(10, LONG),
@@ -144,7 +153,7 @@ pub const BROKER: &[Request] = &[
         body: "\0\0\0\x23\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0d\0\0\0\0\0\0\0\x01\0\0\0\0x\0\0",
         ..message(31044, LONG)
     },
-    Request { fields: &[must("topic", Text, "P")], ..with_body(31045, "{\"keys\":[\"k\"],\"withCoverage\":true}") },
+    Request { fields: &[TOPIC], ..with_body(31045, "{\"keys\":[\"k\"],\"withCoverage\":true}") },
     head(11, PULL),
     head(361, PULL),
     Request {
@@ -152,11 +161,11 @@ pub const BROKER: &[Request] = &[
         ..head(
             200050,
             &[
-                must("consumerGroup", Text, "g"),
-                must("topic", Text, "P"),
-                must("queueId", Int, "0"),
+                CONSUMER_GROUP,
+                TOPIC,
+                QUEUE_ID,
                 must("maxMsgNums", Int, "1"),
-                must("invisibleTime", Long, "60000"),
+                INVISIBLE_TIME,
                 must("pollTime", Long, "0"),
                 may("bornTime", Long, "0"),
                 must("initMode", Int, "0"),
@@ -167,45 +176,17 @@ pub const BROKER: &[Request] = &[
             ],
         )
     },
-    head(
-        200051,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("extraInfo", Text, "0 1 1 0 0 broker-a 0 0"),
-            must("offset", Long, "0"),
-        ],
-    ),
-    head(
-        200052,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("maxMsgNums", Int, "1"),
-        ],
-    ),
-    head(
-        200053,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("extraInfo", Text, "0 1 1 0 0 broker-a 0 0"),
-            must("offset", Long, "0"),
-            must("invisibleTime", Long, "60000"),
-            may("suspend", Bool, "false"),
-        ],
-    ),
+    head(200051, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, HANDLE, OFFSET]),
+    head(200052, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, must("maxMsgNums", Int, "1")]),
+    head(200053, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, HANDLE, OFFSET, INVISIBLE_TIME, may("suspend", Bool, "false")]),
     Request {
         skipped: FOREVER,
         ..head(
             200054,
             &[
-                must("consumerGroup", Text, "g"),
-                must("topic", Text, "P"),
-                must("queueId", Int, "0"),
+                CONSUMER_GROUP,
+                TOPIC,
+                QUEUE_ID,
                 must("pollTime", Long, "0"),
                 must("bornTime", Long, "0"),
                 may("order", Bool, "false"),
@@ -215,15 +196,15 @@ pub const BROKER: &[Request] = &[
             ],
         )
     },
-    head(200055, &[must("consumerGroup", Text, "g"), must("topic", Text, "P"), must("queueId", Int, "0")]),
+    head(200055, &[CONSUMER_GROUP, TOPIC, QUEUE_ID]),
     head(
         200070,
         &[
             must("clientId", Text, "c"),
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
+            CONSUMER_GROUP,
+            TOPIC,
             must("maxMsgNum", Int, "1"),
-            must("invisibleTime", Long, "60000"),
+            INVISIBLE_TIME,
             must("pollTime", Long, "0"),
             may("bornTime", Long, "0"),
             may("attemptId", Text, "a"),
@@ -231,23 +212,15 @@ pub const BROKER: &[Request] = &[
     ),
     with_body(200071, "{\"subscriptionSet\":[{}]}"),
     head(200074, &[]),
-    head(200075, &[must("topic", Text, "P")]),
+    head(200075, &[TOPIC]),
     head(200076, &[must("parentTopic", Text, "P"), must("liteTopic", Text, "a")]),
-    head(
-        200077,
-        &[
-            must("parentTopic", Text, "P"),
-            must("group", Text, "g"),
-            must("clientId", Text, "c"),
-            may("maxCount", Int, "1"),
-        ],
-    ),
-    head(200078, &[must("group", Text, "g"), may("liteTopic", Text, "a"), may("topK", Int, "1")]),
-    head(200079, &[must("group", Text, "g"), may("clientId", Text, "c")]),
+    head(200077, &[must("parentTopic", Text, "P"), GROUP, must("clientId", Text, "c"), may("maxCount", Int, "1")]),
+    head(200078, &[GROUP, may("liteTopic", Text, "a"), may("topK", Int, "1")]),
+    head(200079, &[GROUP, may("clientId", Text, "c")]),
     with_body(200151, "{\"bn\":\"broker-a\",\"as\":[]}"),
     with_body(34, "{\"clientID\":\"c\"}"),
     head(35, &[may("clientID", Text, "c"), may("producerGroup", Text, "g"), may("consumerGroup", Text, "g")]),
-    head(38, &[must("consumerGroup", Text, "g")]),
+    head(38, &[CONSUMER_GROUP]),
     head(
         37,
         &[
@@ -258,15 +231,15 @@ pub const BROKER: &[Request] = &[
             may("fromTransactionCheck", Bool, "true"),
             must("msgId", Text, "k"),
             may("transactionId", Text, "k"),
-            may("topic", Text, "P"),
+            OPTIONAL_TOPIC,
         ],
     ),
     head(60, &[]),
     head(61, &[]),
-    head(370, &[may("producerGroup", Text, "g"), must("topic", Text, "P"), must("recallHandle", Text, "x")]),
-    head(323, &[may("topic", Text, "P"), may("msgId", Text, "x")]),
+    head(370, &[may("producerGroup", Text, "g"), TOPIC, must("recallHandle", Text, "x")]),
+    head(323, &[OPTIONAL_TOPIC, may("msgId", Text, "x")]),
     with_body(46, "{\"clientId\":\"c\",\"group\":\"g\"}"),
-    head(203, &[must("consumerGroup", Text, "g")]),
+    head(203, &[CONSUMER_GROUP]),
     head(204, &[must("producerGroup", Text, "g")]),
     head(328, &[]),
     with_body(400, "{\"topic\":\"P\",\"consumerGroup\":\"g\",\"clientId\":\"c\",\"strategyName\":\"AVG\"}"),
@@ -279,21 +252,21 @@ pub const BROKER: &[Request] = &[
     with_body(18, "{\"topicConfigList\":[]}"),
     head(215, &[must("topic", Text, "P-gone")]),
     with_body(5002, r#"{"topicList":["P-gone"]}"#),
-    head(351, &[must("topic", Text, "P"), may("lo", Bool, "true")]),
+    head(351, &[TOPIC, may("lo", Bool, "true")]),
     head(21, &[may("topicSeq", Int, "0"), may("dataVersion", Text, ""), may("maxTopicNum", Int, "5")]),
     head(305, &[]),
     with_body(200, "{\"groupName\":\"g\"}"),
     with_body(225, "{\"groupConfigList\":[]}"),
     head(207, &[must("groupName", Text, "P-gone"), may("cleanOffset", Bool, "false")]),
     with_body(5003, r#"{"groupNameList":["P-gone"],"cleanOffset":true}"#),
-    head(352, &[must("group", Text, "g")]),
+    head(352, &[GROUP]),
     head(201, &[may("groupSeq", Int, "0"), may("dataVersion", Text, ""), may("maxGroupNum", Int, "5")]),
-    head(353, &[must("group", Text, "g"), must("topic", Text, "P"), may("readable", Bool, "true")]),
+    head(353, &[GROUP, TOPIC, may("readable", Bool, "true")]),
     head(
         36,
         &[
-            must("offset", Long, "0"),
-            must("group", Text, "g"),
+            OFFSET,
+            GROUP,
             must("delayLevel", Int, "18"),
             may("originMsgId", Text, ""),
             may("originTopic", Text, "P"),
@@ -301,62 +274,33 @@ pub const BROKER: &[Request] = &[
             may("maxReconsumeTimes", Int, "16"),
         ],
     ),
-    head(
-        14,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            may("setZeroIfNotFound", Bool, "true"),
-        ],
-    ),
-    head(
-        15,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("commitOffset", Long, "0"),
-        ],
-    ),
-    head(
-        29,
-        &[
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("timestamp", Long, "0"),
-            may("boundaryType", Text, "LOWER"),
-        ],
-    ),
-    head(30, &[must("topic", Text, "P"), must("queueId", Int, "0"), may("committed", Bool, "true")]),
-    head(31, &QUEUE),
-    head(32, &QUEUE),
+    head(14, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, may("setZeroIfNotFound", Bool, "true")]),
+    head(15, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, must("commitOffset", Long, "0")]),
+    head(29, &[TOPIC, QUEUE_ID, must("timestamp", Long, "0"), may("boundaryType", Text, "LOWER")]),
+    head(30, &[TOPIC, QUEUE_ID, may("committed", Bool, "true")]),
+    head(31, &[TOPIC, QUEUE_ID]),
+    head(32, &[TOPIC, QUEUE_ID]),
     head(43, &[]),
     head(
         222,
         &[
-            must("group", Text, "g"),
-            must("topic", Text, "P"),
+            GROUP,
+            TOPIC,
             must("timestamp", Long, "0"),
             may("isForce", Bool, "true"),
             may("queueId", Int, "0"),
             may("offset", Long, "0"),
         ],
     ),
-    head(308, &[may("filterGroups", Text, "x"), must("compareGroup", Text, "g"), must("topic", Text, "P")]),
+    head(308, &[may("filterGroups", Text, "x"), must("compareGroup", Text, "g"), TOPIC]),
     head(
         314,
-        &[
-            must("srcGroup", Text, "g"),
-            must("destGroup", Text, "h"),
-            may("topic", Text, "P"),
-            may("offline", Bool, "true"),
-        ],
+        &[must("srcGroup", Text, "g"), must("destGroup", Text, "h"), OPTIONAL_TOPIC, may("offline", Bool, "true")],
     ),
     head(
         12,
         &[
-            must("topic", Text, "P"),
+            TOPIC,
             must("key", Text, "k"),
             must("maxNum", Int, "1"),
             must("beginTimestamp", Long, "0"),
@@ -366,26 +310,17 @@ pub const BROKER: &[Request] = &[
             may("lastKey", Text, ""),
         ],
     ),
-    head(33, &[must("offset", Long, "0"), may("topic", Text, "P")]),
-    head(
-        321,
-        &[
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            must("index", Long, "0"),
-            must("count", Int, "1"),
-            may("consumerGroup", Text, "g"),
-        ],
-    ),
-    head(202, &[must("topic", Text, "P")]),
-    head(208, &[must("consumerGroup", Text, "g"), may("topic", Text, "P"), may("topicList", Text, "")]),
+    head(33, &[OFFSET, OPTIONAL_TOPIC]),
+    head(321, &[TOPIC, QUEUE_ID, must("index", Long, "0"), must("count", Int, "1"), may("consumerGroup", Text, "g")]),
+    head(202, &[TOPIC]),
+    head(208, &[CONSUMER_GROUP, OPTIONAL_TOPIC, may("topicList", Text, "")]),
     head(317, &[must("isOrder", Bool, "false")]),
-    head(303, &[must("topic", Text, "P"), must("group", Text, "g")]),
-    head(300, &[must("topic", Text, "P")]),
-    head(343, &[must("group", Text, "g")]),
-    head(345, &[must("topic", Text, "P"), must("group", Text, "g")]),
+    head(303, &[TOPIC, GROUP]),
+    head(300, &[TOPIC]),
+    head(343, &[GROUP]),
+    head(345, &[TOPIC, GROUP]),
     head(315, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
-    head(31000, &[may("topic", Text, "P"), may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
+    head(31000, &[OPTIONAL_TOPIC, may("consumerGroup", Text, "g"), may("nodeOnly", Bool, "false")]),
     // An unknown key only causes a warning, so this body changes no setting.
     Request { takes: BodyFormat::Lines, ..with_body(25, "someUnknownKey=1") },
     head(26, &[may("groupSettings", Text, "false"), may("withSources", Text, "false")]),
@@ -402,18 +337,12 @@ pub const BROKER: &[Request] = &[
     head(31043, &[]),
     head(
         31030,
-        &[
-            must("topic", Text, "x"),
-            must("queueId", Int, "0"),
-            must("offset", Long, "0"),
-            must("endOffset", Long, "1"),
-            must("lineage", Text, "x"),
-        ],
+        &[must("topic", Text, "x"), QUEUE_ID, OFFSET, must("endOffset", Long, "1"), must("lineage", Text, "x")],
     ),
     head(
         31005,
         &[
-            must("offset", Long, "0"),
+            OFFSET,
             must("length", Int, "0"),
             may("lineage", Text, "x"),
             may("crc", Long, "0"),
@@ -423,29 +352,13 @@ pub const BROKER: &[Request] = &[
     head(31006, &[may("draining", Bool, "false")]),
     head(31007, &[]),
     head(31008, &[must("action", Text, "verify")]),
-    head(31034, &[must("topic", Text, "P"), may("deletion", Long, "0")]),
-    head(31035, &[may("topic", Text, "P"), may("confirmed", Bool, "false")]),
+    head(31034, &[TOPIC, may("deletion", Long, "0")]),
+    head(31035, &[OPTIONAL_TOPIC, may("confirmed", Bool, "false")]),
     head(31009, &[may("consumerGroup", Text, "g")]),
-    head(
-        31022,
-        &[
-            must("topic", Text, "P"),
-            may("msgId", Text, "x"),
-            may("cursor", Text, "0:0"),
-            may("delayLevelsOnly", Bool, "false"),
-        ],
-    ),
-    head(
-        31023,
-        &[
-            must("consumerGroup", Text, "g"),
-            must("topic", Text, "P"),
-            must("queueId", Int, "0"),
-            may("offset", Long, "0"),
-        ],
-    ),
-    head(31024, &[must("group", Text, "g"), must("queueId", Int, "0"), may("from", Long, "0")]),
-    Request { fields: &[must("group", Text, "g"), must("queueId", Int, "0")], ..with_body(31025, "{\"ranges\":[]}") },
+    head(31022, &[TOPIC, may("msgId", Text, "x"), may("cursor", Text, "0:0"), may("delayLevelsOnly", Bool, "false")]),
+    head(31023, &[CONSUMER_GROUP, TOPIC, QUEUE_ID, may("offset", Long, "0")]),
+    head(31024, &[GROUP, QUEUE_ID, may("from", Long, "0")]),
+    Request { fields: &[GROUP, QUEUE_ID], ..with_body(31025, "{\"ranges\":[]}") },
     head(31026, &[must("statsName", Text, "TOPIC_PUT_NUMS"), must("statsKey", Text, "P")]),
     head(31027, &[must("clientAddress", Text, "127.0.0.1:1")]),
     head(907, &[]),
@@ -460,20 +373,20 @@ pub const BROKER: &[Request] = &[
     head(2003, &[]),
     head(2004, &[must("READ_AHEAD_MODE", Int, "0")]),
     head(200_056, &[]),
-    head(307, &[must("consumerGroup", Text, "g"), must("clientId", Text, "c"), may("jstackEnable", Bool, "false")]),
+    head(307, &[CONSUMER_GROUP, must("clientId", Text, "c"), may("jstackEnable", Bool, "false")]),
     head(
         309,
         &[
-            must("consumerGroup", Text, "g"),
+            CONSUMER_GROUP,
             may("clientId", Text, "c"),
             may("msgId", Text, "0"),
             may("brokerName", Text, "b"),
-            may("topic", Text, "P"),
+            OPTIONAL_TOPIC,
             may("topicSysFlag", Int, "0"),
             may("groupSysFlag", Int, "0"),
         ],
     ),
-    head(223, &[must("topic", Text, "P"), must("group", Text, "g"), may("clientAddr", Text, "")]),
+    head(223, &[TOPIC, GROUP, may("clientAddr", Text, "")]),
     // `bname` is listed so that the requests which test it create the user `u`, whom the later requests name.
     Request {
         fields: &[may("username", Text, "u"), may("bname", Text, "")],
@@ -520,7 +433,7 @@ pub const NAMESRV: &[Request] = &[
     head(101, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(102, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(219, &[must("namespace", Text, "n")]),
-    head(31020, &[may("topic", Text, "P")]),
+    head(31020, &[OPTIONAL_TOPIC]),
     head(31021, &[must("brokerName", Text, "gone")]),
     head(31040, &[]),
     // `REGISTER_BROKER` without a body refreshes a registration.
@@ -542,7 +455,7 @@ pub const NAMESRV: &[Request] = &[
     ),
     Request { fields: &[must("topic", Text, "Q")], ..with_body(217, "{\"queueDatas\":[],\"brokerDatas\":[]}") },
     head(216, &[must("topic", Text, "Q"), may("clusterName", Text, "strangers")]),
-    head(105, &[must("topic", Text, "P"), may("acceptStandardJsonOnly", Bool, "true")]),
+    head(105, &[TOPIC, may("acceptStandardJsonOnly", Bool, "true")]),
     head(106, &[]),
     head(901, &[must("clusterName", Text, "strangers"), must("brokerName", Text, "stranger")]),
     head(205, &[must("brokerName", Text, "stranger")]),

@@ -1,31 +1,21 @@
 //! Tests how the broker applies tag and SQL92 filters. The `filter` crate tests expression evaluation.
-use crate::common::{Client, Message, Pull, Server, Shared, props};
+use crate::common::{Client, Pull, Server, Shared, assert_remark, props, texts};
 
 static SERVER: Shared = Shared::new("faults-filter", "shards=2\nenablePropertyFilter=true\nfilterSupportRetry=true");
 const FROM_FIRST: &str = "CONSUME_FROM_FIRST_OFFSET";
-
-fn bodies(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("text")).collect()
-}
 
 /// Sends the numbers from 0 on, each with itself as property `n`.
 fn send_numbers(client: &mut Client, topic: &str, queue: i32, count: i32) {
     for n in 0..count {
         let text = n.to_string();
-        client.sent(
-            topic,
-            queue,
-            &props(&[("n", &text), ("TAGS", if n % 2 == 0 { "even" } else { "odd" })]),
-            text.as_bytes(),
-        );
+        let tag = if n % 2 == 0 { "even" } else { "odd" };
+        client.sent(topic, queue, &props(&[("n", &text), ("TAGS", tag)]), text.as_bytes());
     }
 }
 
 #[test]
 fn sql_expressions_are_refused_when_property_filters_are_disabled() {
-    let server = Server::start("faults-filter-off", "shards=2");
-    let mut client = server.client();
-    client.create_topic("Plain", 1);
+    let (server, mut client) = Server::start("faults-filter-off", "shards=2").with_topic("Plain", 1);
     client.sent("Plain", 0, &props(&[("TAGS", "A"), ("a", "6")]), b"x");
     let off = "The broker does not support consumer to filter message by SQL92";
     for text in ["a > 5", "a >"] {
@@ -45,8 +35,7 @@ fn sql_expressions_are_refused_when_property_filters_are_disabled() {
 #[test]
 fn bad_expressions_are_refused_when_they_are_checked() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Checked", 1);
+    let mut client = server.client_with_topic("Checked", 1);
     client.sent("Checked", 0, &props(&[("a", "6")]), b"x");
     for good in ["a > 5", "TRUE", "a IS NOT NULL AND (b BETWEEN 1 AND 2 OR c NOT IN ('x', 'y'))"] {
         assert_eq!(client.check_subscription("Checked", ("SQL92", good)).code, 0, "{good}");
@@ -63,8 +52,7 @@ fn bad_expressions_are_refused_when_they_are_checked() {
         ("XPATH", "a = 1", "expression type XPATH is unknown"),
     ] {
         let checked = client.check_subscription("Checked", (kind, bad));
-        let remark = checked.remark.unwrap_or_default();
-        assert!(checked.code == 23 && remark.contains(why), "{bad}: {} {remark}", checked.code);
+        assert_remark(&checked, 23, why);
         // A push consumer that subscribes anyway gets `FILTER_DATA_NOT_EXIST` for each pull, and the broker keeps
         // running.
         client.heartbeat("L01", "Checked", (kind, bad), FROM_FIRST);
@@ -84,8 +72,7 @@ fn bad_expressions_are_refused_when_they_are_checked() {
 #[test]
 fn tags_with_the_same_hash_reach_the_client_and_the_offset_advances() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("OneHash", 1);
+    let mut client = server.client_with_topic("OneHash", 1);
     for tag in ["BB", "Cc", "Aa"] {
         client.sent("OneHash", 0, &props(&[("TAGS", tag)]), tag.as_bytes());
     }
@@ -97,7 +84,7 @@ fn tags_with_the_same_hash_reach_the_client_and_the_offset_advances() {
         ("Dd", vec![]),
     ] {
         let pulled = client.pull(&Pull::at("OneHash", 0, 0).of(text));
-        assert_eq!(bodies(&pulled.messages), want, "{text}");
+        assert_eq!(texts(&pulled.messages), want, "{text}");
         assert_eq!((pulled.next, pulled.code), (4, if want.is_empty() { 20 } else { 0 }), "{text}");
     }
     assert_eq!(client.pull(&Pull::at("OneHash", 0, 0).of("||")).code, 23);
@@ -111,29 +98,26 @@ fn sql_expressions_filter_by_properties_from_the_cache_and_from_disk() {
     for shards in [1, 2, 4] {
         let settings = format!("shards={shards}\nenablePropertyFilter=true");
         let mut server = Server::start(&format!("faults-filtered-by-{shards}"), &settings);
-        let mut client = server.client();
-        client.create_topic("Numbers", 4);
+        let mut client = server.client_with_topic("Numbers", 4);
         (0..4).for_each(|queue| send_numbers(&mut client, "Numbers", queue, 40));
         for round in ["hot", "cold"] {
             for queue in 0..4 {
                 let pull = Pull::at("Numbers", queue, 0);
                 let pulled = client.pull(&pull.sql("n BETWEEN 7 AND 9 OR (n > 36 AND TAGS = 'even')"));
                 assert_eq!(
-                    (bodies(&pulled.messages), pulled.next),
+                    (texts(&pulled.messages), pulled.next),
                     (vec!["7".into(), "8".into(), "9".into(), "38".into()], 40)
                 );
                 let pulled = client.pull(&pull.sql("n > 100").now());
                 assert_eq!((pulled.code, pulled.next, pulled.max), (20, 40, 40), "{round}");
                 let pulled = client.pull(&Pull { count: 2, ..pull.sql("n >= 10") });
-                assert_eq!((bodies(&pulled.messages), pulled.next), (vec!["10".into(), "11".into()], 12), "{round}");
+                assert_eq!((texts(&pulled.messages), pulled.next), (vec!["10".into(), "11".into()], 12), "{round}");
                 client.heartbeat("by-beat", "Numbers", ("SQL92", "n < 2"), FROM_FIRST);
                 let own = Pull { group: "by-beat", ..pull.of("") };
-                assert_eq!(bodies(&client.pull(&own).messages), ["0", "1"], "{round}, {shards} shards");
+                assert_eq!(texts(&client.pull(&own).messages), ["0", "1"], "{round}, {shards} shards");
             }
             if round == "hot" {
-                assert!(server.stop().success());
-                server.start_stopped();
-                client = server.client();
+                client = server.restart();
             }
         }
         server.check_healthy("filtered pulls");
@@ -144,14 +128,11 @@ fn sql_expressions_filter_by_properties_from_the_cache_and_from_disk() {
 #[test]
 fn a_rare_match_is_found_by_following_the_offset() {
     let mut server = Server::start("faults-filter-rare", "shards=2\nenablePropertyFilter=true");
-    let mut client = server.client();
-    client.create_topic("Rare", 1);
+    let mut client = server.client_with_topic("Rare", 1);
     client.send_many("Rare", 0, &props(&[("n", "1")]), 3000);
     client.sent("Rare", 0, &props(&[("n", "2")]), b"the one");
     // A pull also ends where the queue's file does. Only a stop writes all entries at a known time.
-    assert!(server.stop().success());
-    server.start_stopped();
-    client = server.client();
+    client = server.restart();
     let (mut pull, mut rounds) = (Pull::at("Rare", 0, 0).sql("n = 2").now(), 0);
     let found = loop {
         let pulled = client.pull(&pull);
@@ -162,7 +143,7 @@ fn a_rare_match_is_found_by_following_the_offset() {
             break pulled;
         }
     };
-    assert_eq!((bodies(&found.messages), found.next, rounds), (vec!["the one".into()], 3001, 4));
+    assert_eq!((texts(&found.messages), found.next, rounds), (vec!["the one".into()], 3001, 4));
     server.check_healthy("F07");
 }
 
@@ -193,7 +174,7 @@ fn a_held_pull_waits_for_a_match() {
             pull.offset = pulled.next;
             asked = puller.ask_pull(&pull);
         };
-        assert_eq!((pulled.code, bodies(&pulled.messages)[0].as_str()), (0, "6"), "{pulled:?}");
+        assert_eq!((pulled.code, texts(&pulled.messages)[0].as_str()), (0, "6"), "{pulled:?}");
         assert!(pulled.next == 4 || pulled.next == 5, "{pulled:?}");
     }
     server.check_healthy("held pulls");
@@ -203,13 +184,12 @@ fn a_held_pull_waits_for_a_match() {
 #[test]
 fn retried_messages_are_filtered_with_filter_support_retry() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Origin", 1);
+    let mut client = server.client_with_topic("Origin", 1);
     client.heartbeat("retrying", "Origin", ("SQL92", "n > 5"), FROM_FIRST);
     for n in ["4", "6"] {
         client.sent("%RETRY%retrying", 0, &props(&[("n", n), ("RETRY_TOPIC", "Origin")]), n.as_bytes());
     }
     let own = Pull { group: "retrying", ..Pull::at("%RETRY%retrying", 0, 0).of("") };
-    assert_eq!(bodies(&client.pull(&own).messages), ["6"]);
+    assert_eq!(texts(&client.pull(&own).messages), ["6"]);
     server.check_healthy("filtered retries");
 }

@@ -1,6 +1,6 @@
 //! A full disk: sends are rejected with a clear remark, whether or not they wait for the flush. Reads continue, and the
 //! broker recovers automatically. Before rejecting sends it removes the oldest segments, unless that is disabled.
-use crate::common::{Pull, Server, eventually, needs, props, test_dir, until};
+use crate::common::{Client, Pull, Server, eventually, needs, props, test_dir, until};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,6 +35,11 @@ impl Disk {
         std::fs::File::create(&image).and_then(|f| f.set_len(DISK_BYTES)).expect("an image");
         assert!(Command::new("mkfs.ext4").args(["-q", "-F"]).args(options).arg(&image).status().unwrap().success());
         needs::permitted(&["mount", "-o", "loop", image.to_str().unwrap(), at.to_str().unwrap()]).then(|| Disk(at))
+    }
+
+    /// The setting that puts a store on this disk.
+    pub fn store_setting(&self) -> String {
+        format!("storePathRootDir={}/store", self.0.display())
     }
 
     /// Sizes a ballast file so that `percent` of the disk is used, or as little as possible.
@@ -82,13 +87,8 @@ fn refuses_and_recovers(flush: &str) {
     std::fs::write(&ballast, vec![1; BALLAST_BYTES]).expect("free space for the ballast");
     // Keep the periodic disk check from running: it would reject sends by the usage ratio before the disk is really
     // full.
-    let settings = format!(
-        "storePathRootDir={}\nflushDiskType={flush}\nshards=2\ncleanResourceInterval=600000",
-        disk.0.join("store").display()
-    );
-    let mut server = Server::start(&format!("full-disk-server-{flush}"), &settings);
-    let mut client = server.client();
-    client.create_topic("Full", 1);
+    let settings = format!("{}\nflushDiskType={flush}\nshards=2\ncleanResourceInterval=600000", disk.store_setting());
+    let (mut server, mut client) = Server::start(&format!("full-disk-server-{flush}"), &settings).with_topic("Full", 1);
     let waits = [props(&[("WAIT", "true")]), props(&[("WAIT", "false")])];
     let body = vec![7; BODY_BYTES];
     let mut stored = 0;
@@ -116,9 +116,7 @@ fn refuses_and_recovers(flush: &str) {
     }
     assert_eq!(client.pull_all("Full", 0, 0, stored).len(), stored);
     server.check_healthy("a full disk");
-    server.kill();
-    server.start_stopped();
-    assert_eq!(server.client().pull_all("Full", 0, 0, stored).len(), stored, "after kill -9");
+    assert_eq!(server.kill_and_start().pull_all("Full", 0, 0, stored).len(), stored, "after kill -9");
     drop(server);
     drop(disk);
 }
@@ -141,10 +139,7 @@ fn on_small_disk(name: &str, settings: &str) -> Option<(Server, Disk)> {
 /// Like `on_small_disk`, with `kept_percent` of the disk's blocks reserved for root.
 fn on_disk(name: &str, kept_percent: u8, settings: &str) -> Option<(Server, Disk)> {
     let disk = Disk::with_reserve(&test_dir(&format!("full-disk-{name}")), kept_percent)?;
-    let settings = format!(
-        "storePathRootDir={}\nmappedFileSizeCommitLog=2097152\nshards=2\n{settings}",
-        disk.0.join("store").display()
-    );
+    let settings = format!("{}\nmappedFileSizeCommitLog=2097152\nshards=2\n{settings}", disk.store_setting());
     Some((Server::start(&format!("full-disk-server-{name}"), &settings), disk))
 }
 
@@ -190,8 +185,7 @@ fn the_oldest_segment_is_deleted_when_the_next_one_cannot_be_created() {
 fn blocks_reserved_for_root_do_not_count_as_used() {
     let settings = "cleanFileForciblyEnable=true\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0";
     let Some((server, disk)) = on_disk("kept", 50, settings) else { return };
-    let mut client = server.client();
-    client.create_topic("Kept", 1);
+    let mut client = server.client_with_topic("Kept", 1);
     let body = vec![7; BODY_BYTES];
     (0..32).for_each(|n| assert_eq!(client.sent("Kept", 0, "", &body).queue_offset, n));
     let by_df = || {
@@ -203,10 +197,7 @@ fn blocks_reserved_for_root_do_not_count_as_used() {
     let mut seen = Vec::new();
     // Retry, because the next segment may be allocated between the broker's measurement and that of `df`.
     let agrees = (0..1000).any(|_| {
-        let reported = client.ok(28, &[], b"");
-        let table: serde_json::Value = serde_json::from_slice(&reported.body).expect("code 28");
-        let ratio = table["table"]["commitLogDiskRatio"].as_str().and_then(|text| text.parse::<f64>().ok());
-        seen.push((ratio.expect("a ratio") * 100.0, by_df()));
+        seen.push((client.statistic::<f64>("commitLogDiskRatio") * 100.0, by_df()));
         seen.last().is_some_and(|(reported, by_df)| (reported - by_df).abs() <= 1.0 && *by_df < 75.0)
     });
     assert!(agrees, "the reported ratio and df's: {seen:?}");
@@ -224,14 +215,12 @@ fn a_free_space_limit_refuses_sends_and_listed_topics_are_refused_earlier() {
     );
     let Some((server, disk)) = on_small_disk("bytes", &settings) else { return };
     let mut client = server.client();
-    client.must_succeed = true;
     for topic in &["Full", "Early"] {
         client.create_topic(topic, 1);
     }
     assert_eq!(client.sent("Early", 0, "", b"while there is room").code, 0);
-    client.must_succeed = false;
     let ballast = disk.0.join("ballast");
-    let refused = |topic: &str, client: &mut crate::common::Client, remark: &str| {
+    let refused = |topic: &str, client: &mut Client, remark: &str| {
         let found = until("a refusal", || Some(client.send(topic, 0, "", b"x")).filter(|sent| sent.code != 0));
         assert!(found.code == 14 && found.remark.contains(remark), "{}: {}", found.code, found.remark);
     };
@@ -286,15 +275,12 @@ fn starts_on_a_full_disk(clean: bool) {
     else {
         return;
     };
-    let mut client = server.client();
-    client.create_topic("Full", 4);
+    let mut client = server.client_with_topic("Full", 4);
     for queue in 0..4 {
         client.send_many("Full", queue, "", 200);
     }
     if clean {
-        assert!(server.stop().success());
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.restart();
         for queue in 0..4 {
             client.send_many("Full", queue, "", 100);
         }
@@ -309,8 +295,7 @@ fn starts_on_a_full_disk(clean: bool) {
     let ballast = fill(&disk);
     let mut large = 0;
     for round in 0..2 {
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         for queue in 0..4 {
             let all = client.pull_all("Full", queue, 0, if queue == 0 { count + large } else { count });
             assert!(all.iter().enumerate().all(|(n, m)| m.queue_offset == n as i64), "round {round}, queue {queue}");
@@ -328,9 +313,7 @@ fn starts_on_a_full_disk(clean: bool) {
     assert!(taken, "{}", server.log());
     assert_eq!(client.pull_all("Full", 1, count as i64, 1)[0].body, b"room again");
     server.check_healthy("a start on a full disk");
-    assert!(server.stop().success());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     for (queue, count) in [count + large, count + 1, count, count].into_iter().enumerate() {
         client.pull_all("Full", queue as i32, 0, count);
     }

@@ -1,13 +1,12 @@
 //! A new group receives the messages that are sent after its first request.
-use super::lifecycle::{SETTINGS, create_group, kill_and_start};
+use super::lifecycle::SETTINGS;
 use super::static_topic;
 use crate::common::{Client, Pop, Pull, Server, eventually};
 
 #[test]
 fn the_first_pop_fixes_the_start_in_queues_from_which_it_takes_nothing() {
     let server = Server::start("faults-group-start-pop", "shards=4\ninitPopOffsetByCheckMsgInMem=false");
-    let mut client = server.client();
-    client.create_topic("T", 8);
+    let mut client = server.client_with_topic("T", 8);
     let send_to_each = |count, end| {
         let mut client = server.client();
         for queue in 0..8 {
@@ -39,9 +38,7 @@ fn the_first_pop_fixes_the_start_in_queues_from_which_it_takes_nothing() {
 
 #[test]
 fn a_queue_that_was_never_written_starts_at_zero() {
-    let server = Server::start("faults-group-start-empty", "shards=2");
-    let mut client = server.client();
-    client.create_topic("T", 2);
+    let (_server, mut client) = Server::start("faults-group-start-empty", "shards=2").with_topic("T", 2);
     assert_eq!([0, 1, 2].map(|queue| client.committed("g", "T", queue)), [Some(0), Some(0), None]);
     assert_eq!((client.stored_offset("g", "T", 0), client.committed("g", "Missing", 0)), (None, None));
 }
@@ -62,27 +59,23 @@ fn fill(client: &mut Client, queue: i32) {
 
 #[test]
 fn a_groups_start_offset_survives_a_kill() {
-    let mut server = start("faults-group-start-kill");
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (mut server, mut client) = start("faults-group-start-kill").with_topic("T", 1);
     assert!(client.pop(&from_last("pops")).messages.is_empty());
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     fill(&mut client, 0);
     assert_eq!(client.pop(&from_last("pops")).messages.len(), 5);
-    create_group(&mut client, "pulls");
+    client.create_group("pulls");
     assert_eq!(client.commit("pulls", "T", 0, 5).code, 0);
-    assert_eq!(kill_and_start(&mut server).stored_offset("pulls", "T", 0), Some(5));
+    assert_eq!(server.kill_and_start().stored_offset("pulls", "T", 0), Some(5));
 }
 
 #[test]
 fn added_queues_are_consumed_from_their_start() {
-    let mut server = start("faults-group-start-resize");
-    let mut client = server.client();
-    client.create_topic("T", 1);
-    create_group(&mut client, "pulls");
+    let (mut server, mut client) = start("faults-group-start-resize").with_topic("T", 1);
+    client.create_group("pulls");
     assert!(client.pop(&from_last("pops")).messages.is_empty() && client.commit("pulls", "T", 0, 0).code == 0);
     client.create_topic("T", 3);
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     (1..3).for_each(|queue| fill(&mut client, queue));
     assert_eq!(["pops", "new"].map(|group| client.pop(&from_last(group)).messages.len()), [10, 2]);
     assert_eq!([1, 2].map(|queue| client.stored_offset("pulls", "T", queue)), [Some(0); 2]);
@@ -90,18 +83,16 @@ fn added_queues_are_consumed_from_their_start() {
 
 #[test]
 fn a_recreated_topic_is_consumed_from_its_start() {
-    let mut server = start("faults-group-start-recreated");
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (mut server, mut client) = start("faults-group-start-recreated").with_topic("T", 1);
     fill(&mut client, 0);
     for group in ["pops", "deleted", "cleaned", "pulls", "commits"] {
-        create_group(&mut client, group);
+        client.create_group(group);
         assert_eq!(client.commit(group, "T", 0, 3).code, 0);
     }
     client.delete_topic("T");
-    client.ok(207, &[("groupName", "deleted")], b"");
+    client.delete_group("deleted");
     client.ok(207, &[("groupName", "cleaned"), ("cleanOffset", "true")], b"");
-    let mut client = kill_and_start(&mut server);
+    let mut client = server.kill_and_start();
     client.create_topic("T", 1);
     fill(&mut client, 0);
     let popped = ["pops", "deleted", "cleaned", "new"].map(|group| client.pop(&from_last(group)).messages.len());

@@ -1,19 +1,27 @@
 //! Topics with queue.type=BatchCQ: multi-message records keep their offsets and are delivered whole. This holds across
 //! shutdowns, kill -9 and the loss of queue files, which are rebuilt from the log.
-use crate::common::{Client, Message, Pop, Pull, Sent, Server, batch_of, props, send_ext};
-use std::fs::{self, OpenOptions};
+use crate::common::files::{files_in, open};
+use crate::common::{Client, Message, Pop, Pull, Server, assert_remark, batch_of, props, send_ext, with_fields};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 const TOPIC: &str = "Batches";
 /// A batch consume queue file holds ten entries.
 const SETTINGS: &str =
     "mapperFileSizeBatchConsumeQueue=460\nmappedFileSizeConsumeQueue=400\nflushConsumerOffsetInterval=100";
 const ILLEGAL: i32 = 13;
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The records stored in a queue: the first queue offset and the message count of each.
 type Stored = Vec<(i64, usize)>;
+
+/// Starts a server on which [`TOPIC`] has one batch queue.
+fn start(name: &str, shards: usize, more: &str) -> (Server, Client) {
+    let server =
+        Server::start(&format!("inner-batch-{name}-{shards}"), &format!("{SETTINGS}\nshards={shards}\n{more}"));
+    let mut client = server.client();
+    client.create_batch_topic(TOPIC, "1");
+    (server, client)
+}
 
 /// Appends `records` records: batches of 1 to 7 messages, with a single message as every fourth record.
 fn fill(client: &mut Client, queue: i32, stored: &mut Stored, records: usize) {
@@ -55,11 +63,7 @@ fn read_all(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
 
 fn check(client: &mut Client, queue: i32, stored: &Stored) {
     let end = stored.last().map_or(0, |(at, count)| at + *count as i64);
-    let begun = Instant::now();
-    while client.bounds(TOPIC, queue).1 < end {
-        assert!(begun.elapsed() < TIMEOUT, "queue {queue} ends at {:?}, not at {end}", client.bounds(TOPIC, queue));
-        crate::common::pause();
-    }
+    client.await_end(TOPIC, queue, end);
     assert_eq!(client.bounds(TOPIC, queue), (0, end));
     let all = read_all(client, TOPIC, queue);
     let found: Stored = all.iter().map(|m| (m.queue_offset, count_of(m))).collect();
@@ -86,13 +90,8 @@ fn survives(clean: bool, shards: usize) {
             fill(&mut client, queue, stored, 25);
             check(&mut client, queue, stored);
         }
-        if clean {
-            assert!(server.stop().success());
-        } else {
-            server.kill();
-        }
-        server.start_stopped();
-        client = server.client();
+        server.stop_or_kill(clean);
+        client = server.resume();
         (0..).zip(&stored).for_each(|(queue, stored)| check(&mut client, queue, stored));
     }
     assert!(server.store().join("batchconsumequeue").join(TOPIC).join("1").is_dir());
@@ -117,19 +116,14 @@ fn batches_survive_kill_9() {
 #[test]
 fn lost_and_damaged_queue_files_are_built_again() {
     for shards in [1, 2] {
-        let mut server = Server::start(&format!("inner-batch-lost-{shards}"), &format!("{SETTINGS}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_batch_topic(TOPIC, "1");
+        let (mut server, mut client) = start("lost", shards, "");
         client.create_topic("Plain", 1);
         let (mut stored, mut plain) = (Stored::new(), 0);
         let damages: [fn(&Path); 6] = [
             |store| fs::remove_dir_all(store.join("batchconsumequeue")).expect("the batch queues"),
             |store| fs::remove_dir_all(store.join("consumequeue")).expect("the plain queues"),
             |store| fs::remove_file(first_file(store)).expect("the first file"),
-            |store| {
-                let file = OpenOptions::new().write(true).open(first_file(store)).expect("the first file");
-                file.set_len(100).expect("cut");
-            },
+            |store| open(&first_file(store)).set_len(100).expect("cut"),
             |store| {
                 let path = last_file(store);
                 let bytes = fs::metadata(&path).expect("a file").len() as usize;
@@ -147,9 +141,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
                 } else {
                     // Stop cleanly first, so that recovery takes the synced entries from the checkpoint instead of
                     // scanning the log for them.
-                    assert!(server.stop().success());
-                    server.start_stopped();
-                    client = server.client();
+                    client = server.restart();
                     fill(&mut client, 0, &mut stored, 2);
                     server.kill();
                 }
@@ -157,8 +149,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
                 if clean || n != 4 {
                     damage(&server.store());
                 }
-                server.start_stopped();
-                client = server.client();
+                client = server.resume();
                 check(&mut client, 0, &stored);
                 assert_eq!(client.pull_all("Plain", 0, 0, plain).len(), plain, "damage {n}, clean {clean}");
             }
@@ -168,11 +159,7 @@ fn lost_and_damaged_queue_files_are_built_again() {
 }
 
 fn queue_files(store: &Path) -> Vec<PathBuf> {
-    let dir = store.join("batchconsumequeue").join(TOPIC).join("0");
-    let mut files: Vec<PathBuf> =
-        fs::read_dir(dir).expect("a queue").map(|entry| entry.expect("a file").path()).collect();
-    files.sort();
-    files
+    files_in(&store.join("batchconsumequeue").join(TOPIC).join("0"))
 }
 
 fn first_file(store: &Path) -> PathBuf {
@@ -188,13 +175,9 @@ fn last_file(store: &Path) -> PathBuf {
 #[test]
 fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
     for shards in [1, 2] {
-        let settings = format!(
-            "{SETTINGS}\nshards={shards}\nmappedFileSizeCommitLog=1048576\ncommitLogBytesMax=3145728\ncleanResourceInterval=100\n\
-             deleteCommitLogFilesInterval=0"
-        );
-        let mut server = Server::start(&format!("inner-batch-retention-{shards}"), &settings);
-        let mut client = server.client();
-        client.create_batch_topic(TOPIC, "1");
+        let settings = "mappedFileSizeCommitLog=1048576\ncommitLogBytesMax=3145728\ncleanResourceInterval=100\n\
+                        deleteCommitLogFilesInterval=0";
+        let (mut server, mut client) = start("retention", shards, settings);
         client.create_topic("Filler", 1);
         let mut stored = Stored::new();
         while client.bounds(TOPIC, 0).0 == 0 {
@@ -203,13 +186,8 @@ fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
             assert!(stored.len() < 5000, "nothing is removed");
         }
         for clean in [true, false] {
-            if clean {
-                assert!(server.stop().success());
-            } else {
-                server.kill();
-            }
-            server.start_stopped();
-            client = server.client();
+            server.stop_or_kill(clean);
+            client = server.resume();
             let mut all = read_all(&mut client, TOPIC, 0);
             while client.bounds(TOPIC, 0).0 != all[0].queue_offset {
                 all = read_all(&mut client, TOPIC, 0);
@@ -231,27 +209,21 @@ fn a_queue_begins_at_a_whole_record_when_old_segments_go() {
 #[test]
 fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
     for shards in [1, 2] {
-        let mut server =
-            Server::start(&format!("inner-batch-delete-{shards}"), &format!("{SETTINGS}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_batch_topic(TOPIC, "1");
+        let (mut server, mut client) = start("delete", shards, "");
         fill(&mut client, 0, &mut Stored::new(), 12);
         client.delete_topic(TOPIC);
         let (batch, plain) = (server.store().join("batchconsumequeue"), server.store().join("consumequeue"));
         assert!(!batch.join(TOPIC).exists());
         client.create_topic(TOPIC, 1);
         client.send_many(TOPIC, 0, "", 7);
-        server.kill();
-        server.start_stopped();
-        client = server.client();
+        client = server.kill_and_start();
         assert_eq!(client.pull_all(TOPIC, 0, 0, 7).len(), 7);
         assert!(!batch.join(TOPIC).exists() && plain.join(TOPIC).exists());
         client.delete_topic(TOPIC);
         client.create_batch_topic(TOPIC, "1");
         let mut stored = Stored::new();
         fill(&mut client, 0, &mut stored, 12);
-        server.kill();
-        server.start_stopped();
+        server.kill_and_start();
         check(&mut server.client(), 0, &stored);
         assert!(batch.join(TOPIC).exists() && !plain.join(TOPIC).exists());
         server.check_healthy("a topic of another kind");
@@ -262,9 +234,7 @@ fn a_deleted_topic_may_come_back_with_the_other_kind_of_queues() {
 #[test]
 fn pops_advance_by_whole_records() {
     for shards in [1, 2] {
-        let mut server = Server::start(&format!("inner-batch-pop-{shards}"), &format!("{SETTINGS}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_batch_topic(TOPIC, "1");
+        let (mut server, mut client) = start("pop", shards, "");
         for n in 0..6 {
             client.send_inner_batch(TOPIC, 0, &format!("b{n}"), 5);
         }
@@ -280,9 +250,7 @@ fn pops_advance_by_whole_records() {
         let short = Pop { count: 5, invisible_ms: 1000, ..Pop::of(TOPIC, "poppers").held() };
         let lost = client.pop(&short);
         assert_eq!(lost.messages[0].message.queue_offset, 15);
-        server.kill();
-        server.start_stopped();
-        client = server.client();
+        client = server.kill_and_start();
         let rest = client.pop_all(&Pop { count: 32, invisible_ms: 60_000, ..Pop::of(TOPIC, "poppers").held() }, 3);
         let mut bodies: Vec<String> = rest.iter().map(|p| p.body()).collect();
         bodies.sort();
@@ -295,23 +263,8 @@ fn pops_advance_by_whole_records() {
 
 #[test]
 fn invalid_inner_batches_are_refused() {
-    let server = Server::start("inner-batch-refused", &format!("{SETTINGS}\nshards=2"));
-    let mut client = server.client();
-    client.create_batch_topic(TOPIC, "1");
+    let (server, mut client) = start("refused", 2, "");
     client.create_topic("Plain", 1);
-    let send = |client: &mut Client, topic: &str, flag: &str, properties: &[(&str, &str)]| -> Sent {
-        let text = props(properties);
-        let mut ext = send_ext(topic, "0", &text, "0");
-        ext.iter_mut().filter(|(name, _)| *name == "f").for_each(|(_, value)| *value = flag);
-        let answer = client.call(310, &ext, b"body");
-        Sent {
-            code: answer.code,
-            remark: answer.remark.unwrap_or_default(),
-            queue_offset: 0,
-            queue_id: 0,
-            msg_id: String::new(),
-        }
-    };
     for (topic, flag, properties, what) in [
         ("Plain", "128", &[("INNER_NUM", "2")][..], "queue.type"),
         ("Plain", "0", &[("INNER_NUM", "2")], "INNER_NUM"),
@@ -323,13 +276,12 @@ fn invalid_inner_batches_are_refused() {
         (TOPIC, "128", &[("INNER_NUM", "2"), ("TIMER_DELAY_SEC", "3")], "delayed"),
         (TOPIC, "128", &[("INNER_NUM", "2"), ("TRAN_MSG", "true")], "transactional"),
     ] {
-        let sent = send(&mut client, topic, flag, properties);
-        assert_eq!(sent.code, ILLEGAL, "{properties:?}: {}", sent.remark);
-        assert!(sent.remark.contains(what), "{properties:?}: {}", sent.remark);
+        let text = props(properties);
+        let ext = with_fields(send_ext(topic, "0", &text, "0"), &[("f", flag)]);
+        assert_remark(&client.call(310, &ext, b"body"), ILLEGAL, what);
     }
     let too_many: Vec<(&[u8], &str)> = vec![(b"x", ""); 32_768];
-    let mut ext = send_ext(TOPIC, "0", "UNIQ_KEY\u{1}k\u{2}", "0");
-    ext.iter_mut().filter(|(name, _)| *name == "m").for_each(|(_, value)| *value = "true");
+    let ext = with_fields(send_ext(TOPIC, "0", "UNIQ_KEY\u{1}k\u{2}", "0"), &[("m", "true")]);
     assert_eq!(client.call(320, &ext, &batch_of(&too_many)).code, ILLEGAL);
     assert_eq!(client.call(320, &ext, &batch_of(&too_many[1..])).code, 0, "as many as the entry's field can say");
     client.sent(TOPIC, 0, "", b"behind");

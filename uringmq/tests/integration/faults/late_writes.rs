@@ -1,6 +1,6 @@
 //! Kills a broker on a slow disk, so that its last writes are still in flight when the next broker process starts. They
 //! must not overwrite what the new process writes.
-use crate::common::{Client, Lack, Server, send_ext, skip};
+use crate::common::{Client, Lack, Server, skip};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -50,9 +50,8 @@ impl Drop for Throttle {
 /// Starts sends that are still being written when the broker is killed. The first is written alone, and the others are
 /// batched into one long write.
 fn leave_sends_in_flight(clients: &mut [Client]) {
-    let ext = send_ext(TOPIC, "0", "", "0");
     for client in clients {
-        client.ask(310, 0, &ext, &vec![b'x'; BODY_BYTES]);
+        client.ask_send(TOPIC, 0, "", &vec![b'x'; BODY_BYTES]);
     }
     std::thread::sleep(Duration::from_millis(600));
 }
@@ -61,16 +60,12 @@ fn leave_sends_in_flight(clients: &mut [Client]) {
 fn late_writes_of_a_killed_broker_do_not_overwrite_those_of_the_next() {
     let mut server = Server::start("late-writes", "shards=2\nwarmAheadBytes=4194304");
     let Some(slow) = Throttle::disk_of(&server.dir, "uringmq-late-writes") else { return };
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = server.client_with_topic(TOPIC, 1);
     client.send_many(TOPIC, 0, "", 100);
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| server.client()).collect();
     slow.put(server.pid());
     leave_sends_in_flight(&mut clients);
-    server.kill();
-
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     let (_, kept) = client.bounds(TOPIC, 0);
     assert!(kept >= 100, "{kept}");
     client.send_many(TOPIC, 0, "", SENDS_AFTER);
@@ -80,9 +75,7 @@ fn late_writes_of_a_killed_broker_do_not_overwrite_those_of_the_next() {
         assert_eq!(message.body, number.to_string().as_bytes());
     }
     // Restart, so that the messages come from disk instead of the tail cache, and recovery reports any damage.
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     assert_eq!(client.bounds(TOPIC, 0), (0, kept + SENDS_AFTER as i64));
     assert_eq!(client.pull_all(TOPIC, 0, kept, SENDS_AFTER).len(), SENDS_AFTER);
     assert!(!server.log().contains("damage"), "{}", server.log());

@@ -1,29 +1,10 @@
 //! Deletions and offset resets reach all state, and survive a kill.
-use super::retry::send_back;
 use crate::common::{Client, Message, Pair, Pull, Server, eventually, props, send_ext};
 
 const TOPIC_NOT_EXIST: i32 = 17;
 const OFFSET_MOVED: i32 = 21;
 /// No periodic save runs in the first 10 s, so only state that a request persisted before its response survives a kill.
 pub const SETTINGS: &str = "shards=4\nflushConsumerOffsetInterval=3600000";
-
-pub fn kill_and_start(server: &mut Server) -> Client {
-    server.kill();
-    server.start_stopped();
-    server.client()
-}
-
-pub fn create_group(client: &mut Client, group: &str) {
-    client.ok(200, &[], format!(r#"{{"groupName":"{group}"}}"#).as_bytes());
-}
-
-fn delete_group(client: &mut Client, group: &str) {
-    client.ok(207, &[("groupName", group)], b"");
-}
-
-fn reset(client: &mut Client, group: &str, time_ms: &str) {
-    client.ok(222, &[("topic", "T"), ("group", group), ("timestamp", time_ms), ("isForce", "true")], b"");
-}
 
 fn has_topic(client: &mut Client, topic: &str) -> bool {
     client.call(351, &[("topic", topic)], b"").code != TOPIC_NOT_EXIST
@@ -64,11 +45,11 @@ fn queries_find_no_message_of_a_deleted_topic() {
         assert_eq!([&old, &new].map(|message| found(&mut client, message)), [[false; 3], [true; 3]]);
     };
     check(client);
-    check(kill_and_start(&mut server));
+    check(server.kill_and_start());
     // Simulate a store from an earlier release, which has only `deletedTopics.json`.
     server.kill();
-    std::fs::remove_file(server.store().join("config/generations.json")).unwrap();
-    let _ = std::fs::remove_file(server.store().join("config/generations.json.bak"));
+    std::fs::remove_file(server.table("generations.json")).unwrap();
+    let _ = std::fs::remove_file(server.table("generations.json.bak"));
     server.settings.push_str("\nreplicateState=false");
     server.start_stopped();
     check(server.client());
@@ -88,8 +69,7 @@ fn queries_find_no_expired_message() {
 
 #[test]
 fn a_slave_learns_of_a_deletion_that_it_missed() {
-    let mut pair = Pair::new("lifecycle-slave", "slaveTablesPeriodMs=100", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("lifecycle-slave", "slaveTablesPeriodMs=100", "");
     let mut client = pair.master.client();
     let old = send_keyed(&mut client, "old");
     pair.slave.start();
@@ -119,13 +99,13 @@ fn modes_locks_and_filters_are_deleted_with_their_topic_or_group() {
         assert!(lock(&mut client, "old", (topic, group)));
     }
     let named_in = |text: Vec<u8>| pairs.map(|(_, group)| String::from_utf8_lossy(&text).contains(group));
-    let path = server.store().join("config/consumerFilter.json");
+    let path = server.table("consumerFilter.json");
     let filters = || named_in(std::fs::read(&path).unwrap_or_default());
     assert!(eventually(|| filters() == [true; 3]));
     client.delete_topic("Gone");
-    delete_group(&mut client, "second");
+    client.delete_group("second");
     assert_eq!(pairs.map(|pair| lock(&mut client, "new", pair)), [true, true, false]);
-    assert_eq!(named_in(kill_and_start(&mut server).ok(402, &[], b"").body), [false, false, true]);
+    assert_eq!(named_in(server.kill_and_start().ok(402, &[], b"").body), [false, false, true]);
     assert!(eventually(|| filters() == [false, false, true]));
 }
 
@@ -137,15 +117,15 @@ fn a_retry_topic_is_deleted_with_its_last_possible_owner() {
     let topics = [shared, "%RETRY%shop+eu_orders", "%RETRY%shop", "%RETRY%shop_eu", "%DLQ%shop"];
     topics.iter().chain(&["eu_orders", "orders", "eu"]).for_each(|topic| client.create_topic(topic, 1));
     for (group, topic) in [("shop", "eu_orders"), ("shop_eu", "orders")] {
-        create_group(&mut client, group);
+        client.create_group(group);
         assert_eq!([topic, shared].map(|topic| client.commit(group, topic, 0, 0).code), [0, 0]);
     }
     // This send creates the group that would pull the topic.
     client.sent(shared, 0, "", b"retry");
-    delete_group(&mut client, "shop_eu_orders");
+    client.delete_group("shop_eu_orders");
     let mut after = |code, field, name| {
         server.client().ok(code, &[(field, name)], b"");
-        let mut client = kill_and_start(&mut server);
+        let mut client = server.kill_and_start();
         let offsets = ["shop", "shop_eu"].map(|group| client.stored_offset(group, shared, 0));
         (topics.map(|topic| has_topic(&mut client, topic)), offsets)
     };
@@ -159,11 +139,11 @@ fn a_recreated_pull_group_gets_no_old_retry() {
     let server = Server::start("lifecycle-pull-retries", &format!("{SETTINGS}\nmessageDelayLevel=1s"));
     let mut client = server.client();
     let [arrived, waiting, new] = ["arrived", "waiting", "new"].map(|key| send_keyed(&mut client, key));
-    send_back(&mut client, &arrived, "g", "1", "16");
+    client.send_back(&arrived, "g", "1", "16");
     assert!(eventually(|| client.bounds("%RETRY%g", 0).1 == 1));
-    send_back(&mut client, &waiting, "g", "1", "16");
-    delete_group(&mut client, "g");
-    send_back(&mut client, &new, "g", "1", "16");
+    client.send_back(&waiting, "g", "1", "16");
+    client.delete_group("g");
+    client.send_back(&new, "g", "1", "16");
     assert!(eventually(|| client.bounds("%RETRY%g", 0).1 > 0));
     assert_eq!(client.pull(&Pull::at("%RETRY%g", 0, 0)).messages[0].prop("KEYS"), Some("new"));
 }
@@ -173,17 +153,15 @@ fn a_reset_outlasts_a_kill_and_a_consumer_that_keeps_running() {
     let mut server = Server::start("lifecycle-pending-reset", SETTINGS);
     let mut client = server.client();
     client.send_many("T", 0, "", 5);
-    create_group(&mut client, "g");
+    client.create_group("g");
     assert_eq!(client.commit("g", "T", 0, 5).code, 0);
-    reset(&mut client, "g", "0");
-    let mut client = kill_and_start(&mut server);
+    client.reset_offsets("g", "T", 0);
+    let mut client = server.kill_and_start();
     assert_eq!((client.commit("g", "T", 0, 5).code, client.stored_offset("g", "T", 0)), (0, Some(0)));
     let pull = Pull { group: "g", ..Pull::at("T", 0, 5).now() };
     let pulled = client.pull(&pull);
     assert_eq!((pulled.code, pulled.next), (OFFSET_MOVED, 0));
-    assert!(server.stop().success());
-    server.start_stopped();
-    assert_eq!(server.client().pull(&Pull { offset: 0, ..pull }).messages.len(), 5, "a reset is taken once");
+    assert_eq!(server.restart().pull(&Pull { offset: 0, ..pull }).messages.len(), 5, "a reset is taken once");
 }
 
 #[test]
@@ -191,27 +169,25 @@ fn cloned_offsets_outlast_a_kill() {
     let mut server = Server::start("lifecycle-clone", SETTINGS);
     let mut client = server.client();
     client.send_many("T", 0, "", 5);
-    create_group(&mut client, "g");
+    client.create_group("g");
     assert_eq!(client.commit("g", "T", 0, 3).code, 0);
     client.ok(314, &[("srcGroup", "g"), ("destGroup", "h"), ("offline", "true")], b"");
-    assert_eq!(kill_and_start(&mut server).stored_offset("h", "T", 0), Some(3));
+    assert_eq!(server.kill_and_start().stored_offset("h", "T", 0), Some(3));
 }
 
 #[test]
 fn removing_queues_with_unconsumed_messages_warns_and_a_skip_reaches_them() {
-    let server = Server::start("lifecycle-shrink", SETTINGS);
-    let mut client = server.client();
-    client.create_topic("T", 4);
+    let (server, mut client) = Server::start("lifecycle-shrink", SETTINGS).with_topic("T", 4);
     (0..4).for_each(|queue| client.send_many("T", queue, "", 5));
     for (group, queue, offset) in [("current", 2, 5), ("current", 3, 5), ("late", 2, 3)] {
-        create_group(&mut client, group);
+        client.create_group(group);
         assert_eq!(client.commit(group, "T", queue, offset).code, 0);
     }
     client.create_topic("T", 2);
     let warning = "removed queues have unconsumed messages";
-    assert!(eventually(|| server.log().contains("topic=T group=late messages=7")), "{}", server.log());
+    server.await_log("topic=T group=late messages=7");
     assert_eq!(server.log().matches(warning).count(), 1);
-    reset(&mut client, "late", "-1");
+    client.reset_offsets("late", "T", -1);
     assert_eq!([2, 3].map(|queue| client.stored_offset("late", "T", queue)), [Some(5); 2]);
 }
 
@@ -219,5 +195,5 @@ fn removing_queues_with_unconsumed_messages_warns_and_a_skip_reaches_them() {
 fn a_dead_letter_sent_to_the_retry_topic_outlasts_a_kill() {
     let mut server = Server::start("lifecycle-dead-letter", SETTINGS);
     server.client().ok(310, &send_ext("%RETRY%g", "0", "", "17"), b"tried too often");
-    assert_eq!(kill_and_start(&mut server).bounds("%DLQ%g", 0), (0, 1));
+    assert_eq!(server.kill_and_start().bounds("%DLQ%g", 0), (0, 1));
 }

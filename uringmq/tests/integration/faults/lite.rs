@@ -1,9 +1,8 @@
 //! Lite topics: order and offsets across shutdowns and kill -9 with any number of shards, long-polling pops, expiry,
 //! cleanup and limits.
 use super::clock;
-use super::restart::{wait_for_end, wait_for_persist};
 use crate::common::lite::{self, Who};
-use crate::common::{Client, Message, Server, props, send_ext};
+use crate::common::{Client, Message, Server, assert_remark, eventually, props, send_ext};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
@@ -41,7 +40,7 @@ pub fn of_lite(lite: &str) -> String {
 pub fn send(client: &mut Client, lites: &str, offset: i64) {
     for lite in lites.split(',') {
         client.sent("P", 0, &of_lite(lite), format!("{lite}{offset}").as_bytes());
-        wait_for_end(client, &lite_queue("P", lite), 0, offset + 1);
+        client.await_end(&lite_queue("P", lite), 0, offset + 1);
     }
 }
 
@@ -63,7 +62,7 @@ fn ack(client: &mut Client, popped: &OwnedCommand) -> Vec<String> {
     let one = |message: &Message| {
         let [name, offset] = ["__LITE_TOPIC", "INNER_MULTI_QUEUE_OFFSET"].map(|key| message.prop(key).expect(key));
         client.ok(200_051, &lite::ack_ext("P", "g", name, offset, &lite::handle(popped)), b"");
-        String::from_utf8_lossy(&message.body).into_owned()
+        message.text()
     };
     Message::all(&popped.body).iter().map(one).collect()
 }
@@ -81,15 +80,11 @@ pub fn consume(client: &mut Client, expected: &[&str]) {
 }
 
 pub fn broker_info(client: &mut Client) -> Value {
-    serde_json::from_slice(&client.ok(200_074, &[], b"").body).expect("JSON")
+    client.json(200_074, &[])
 }
 
 fn wait_for_count(client: &mut Client, member: &str, count: usize) {
-    let begun = Instant::now();
-    while broker_info(client)[member] != count {
-        assert!(begun.elapsed() < TIMEOUT, "{member} is not {count}: {}", broker_info(client));
-        crate::common::pause();
-    }
+    assert!(eventually(|| broker_info(client)[member] == count), "{member} is not {count}: {}", broker_info(client));
 }
 
 /// Waits until all offsets committed so far are on disk. Of two saves, only the second is sure to start after those
@@ -97,22 +92,8 @@ fn wait_for_count(client: &mut Client, member: &str, count: usize) {
 fn wait_for_save(server: &Server, client: &mut Client) {
     for mark in [777_777_001, 777_777_002] {
         client.commit("g", "P", 0, mark);
-        wait_for_persist(server, "lmqConsumerOffset.json", &mark.to_string());
+        server.await_saved("lmqConsumerOffset.json", &mark.to_string());
     }
-}
-
-fn restart(server: &mut Server, clean: bool) -> Client {
-    if clean {
-        assert!(server.stop().success());
-    } else {
-        server.kill();
-    }
-    server.start_stopped();
-    server.client()
-}
-
-fn refused(answer: &OwnedCommand, code: i32, text: &str) {
-    assert!(answer.code == code && answer.remark.as_ref().is_some_and(|remark| remark.contains(text)), "{answer:?}");
 }
 
 #[test]
@@ -128,7 +109,8 @@ fn only_unacknowledged_messages_are_redelivered_after_a_restart() {
             wait_for_save(&server, &mut client);
         }
         server.settings = format!("{SETTINGS}\nshards={then}");
-        let mut client = restart(&mut server, clean);
+        server.stop_or_kill(clean);
+        let mut client = server.resume();
         assert_eq!(client.committed("g", &lite_queue("P", "a"), 0), Some(1));
         send(&mut client, "a", 2);
         subscribe(&mut client, ME, LITES);
@@ -143,7 +125,7 @@ fn an_acknowledgement_from_before_a_restart_skips_no_message() {
     subscribe(&mut client, ME, "a");
     (0..3).for_each(|offset| send(&mut client, "a", offset));
     let handle = lite::handle(&pop(&mut client, ME, HELD));
-    let mut client = restart(&mut server, true);
+    let mut client = server.restart();
     for offset in ["0", "2"] {
         client.ok(200_051, &lite::ack_ext("P", "g", "a", offset, &handle), b"");
     }
@@ -170,7 +152,7 @@ fn a_reset_reaches_subscribers_and_outlives_a_kill() {
         consume(&mut client, &["a2"]);
         reset(&mut client, "1");
         wait_for_save(&server, &mut client);
-        let mut client = restart(&mut server, false);
+        let mut client = server.kill_and_start();
         subscribe(&mut client, ME, "a");
         consume(&mut client, &["a1", "a2"]);
     }
@@ -250,7 +232,7 @@ fn idle_lite_topics_expire_and_restart_at_offset_zero() {
         send(&mut client, "a", 0);
         consume(&mut client, &["a0", "d1"]);
         server.settings = format!("{SETTINGS}\nshards={shards}");
-        let mut client = restart(&mut server, false);
+        let mut client = server.kill_and_start();
         let ends = ["a", "b", "c", "d"].map(|lite| client.bounds(&lite_queue("P", lite), 0).1);
         assert_eq!((ends, client.bounds(&lite_queue("Lasting", "a"), 0).1), ([1, 0, 0, 2], 1));
         assert_eq!(client.committed("g", &lite_queue("P", "b"), 0), None);
@@ -313,7 +295,7 @@ fn nothing_stays_of_a_deleted_group_or_parent() {
         assert_eq!(counts(&mut client), [0, 0, 0]);
         assert!(!server.store().join("consumequeue").join(lite_queue("P", "a")).exists());
         send(&mut prepare(&server), "b", 0);
-        let mut client = restart(&mut server, false);
+        let mut client = server.kill_and_start();
         subscribe(&mut client, ME, LITES);
         consume(&mut client, &["b0"]);
     }
@@ -325,13 +307,13 @@ fn quotas_hold() {
         start("quota", 2, "maxLiteSubscriptionCount=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=2");
     subscribe(&mut client, ME, "a,b");
     for (action, lites) in [("PARTIAL_ADD", "c"), ("COMPLETE_ADD", "a,b,c")] {
-        refused(&change(&mut client, ME, action, lites), 2018, "3 lite subscriptions, limit 2");
+        assert_remark(&change(&mut client, ME, action, lites), 2018, "3 lite subscriptions, limit 2");
     }
     subscribe(&mut client, ME, "b,c");
     subscribe(&mut client, OTHER, "");
-    refused(&change(&mut client, ("P", "g", "third"), "COMPLETE_ADD", ""), 2018, "3 lite clients, limit 2");
+    assert_remark(&change(&mut client, ("P", "g", "third"), "COMPLETE_ADD", ""), 2018, "3 lite clients, limit 2");
     send(&mut client, "a,b", 0);
-    refused(&client.call(310, &send_ext("P", "0", &of_lite("c"), "0"), b"x"), 1, "maxLmqConsumeQueueNum");
+    assert_remark(&client.call(310, &send_ext("P", "0", &of_lite("c"), "0"), b"x"), 1, "maxLmqConsumeQueueNum");
     consume(&mut client, &["b0"]);
 }
 
@@ -340,22 +322,23 @@ fn invalid_names_and_numbers_are_refused() {
     let (mut server, mut client) = start("odd", 2, "");
     let longest = "x".repeat(255 - lite_queue("P", "").len());
     for lite in ["../../x", "a$b", "a@g", "a b", &format!("{longest}x")] {
-        refused(&client.call(310, &send_ext("P", "0", &of_lite(lite), "0"), b"x"), 13, "__LITE_TOPIC");
-        refused(&change(&mut client, ME, "PARTIAL_ADD", lite), 29, "liteTopicSet");
+        assert_remark(&client.call(310, &send_ext("P", "0", &of_lite(lite), "0"), b"x"), 13, "__LITE_TOPIC");
+        assert_remark(&change(&mut client, ME, "PARTIAL_ADD", lite), 29, "liteTopicSet");
     }
-    refused(&change(&mut client, ("P", "g", &"c".repeat(256)), "PARTIAL_ADD", "a"), 29, "limit 255");
-    refused(&change(&mut client, ME, "SOME_ADD", "a"), 1, "SOME_ADD");
+    assert_remark(&change(&mut client, ("P", "g", &"c".repeat(256)), "PARTIAL_ADD", "a"), 29, "limit 255");
+    assert_remark(&change(&mut client, ME, "SOME_ADD", "a"), 1, "SOME_ADD");
     let before_all = lite::change(ME, "PARTIAL_ADD", "a", Some("OFFSET:-1"));
-    refused(&client.call(200_071, &[], before_all.as_bytes()), 29, "offsetOption");
-    refused(&client.call(200_070, &lite::pop_ext(ME, "0", "1", "0"), b""), 29, "maxMsgNum");
-    refused(&client.call(200_070, &lite::pop_ext(ME, "1", "-1", "0"), b""), 29, "invisibleTime");
-    refused(&client.call(200_070, &lite::pop_ext(ME, "1", "1", HELD), &[0; 8192]), 29, "limit 8192");
+    assert_remark(&client.call(200_071, &[], before_all.as_bytes()), 29, "offsetOption");
+    assert_remark(&client.call(200_070, &lite::pop_ext(ME, "0", "1", "0"), b""), 29, "maxMsgNum");
+    assert_remark(&client.call(200_070, &lite::pop_ext(ME, "1", "-1", "0"), b""), 29, "invisibleTime");
+    assert_remark(&client.call(200_070, &lite::pop_ext(ME, "1", "1", HELD), &[0; 8192]), 29, "limit 8192");
     let many: Vec<Value> = (0..1025)
         .map(|n| json!({"action": "COMPLETE_ADD", "clientId": n.to_string(), "group": "g", "topic": "P"}))
         .collect();
-    refused(&client.call(200_071, &[], json!({"subscriptionSet": many}).to_string().as_bytes()), 29, "limit 1024");
+    let body = json!({"subscriptionSet": many}).to_string();
+    assert_remark(&client.call(200_071, &[], body.as_bytes()), 29, "limit 1024");
     send(&mut client, &longest, 0);
-    let mut client = restart(&mut server, true);
+    let mut client = server.restart();
     subscribe(&mut client, ME, &longest);
     let never = i64::MAX.to_string();
     let popped = client.call(200_070, &lite::pop_ext(ME, "1", &never, &never), b"");
@@ -394,9 +377,8 @@ fn waiting_messages_reach_lite_topics_that_a_restart_has_forgotten() {
     assert!(server.stop().success());
     std::thread::sleep(Duration::from_secs(2)); // so that all messages become due in one batch
     server.settings = server.settings.replace("timerStopDequeue=true", "");
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     halves::end(&mut client, "producers", &half, halves::COMMIT);
-    wait_for_end(&mut client, "P", 0, 81);
+    client.await_end("P", 0, 81);
     assert_eq!(["half", "timer", "level"].map(|lite| client.bounds(&lite_queue("P", lite), 0).1), [1, 40, 40]);
 }

@@ -1,13 +1,12 @@
 //! Light queues (LMQ): messages appear in them as well as in their own queues, with gapless offsets, across shutdowns
 //! and kill -9.
-use super::{clock, restart};
-use crate::common::{Client, Pop, Pull, Server, longest_accepted, props, uringmq};
-use std::time::{Duration, Instant};
-use uringmq_proto::message::parse_offset_id;
+use super::clock;
+use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
+use crate::common::tool::Run;
+use crate::common::{Client, Pop, Pull, Server, longest_accepted, props, texts, uringmq, wait_for};
 
 const SETTINGS: &str =
     "enableLmq=true\nenableMultiDispatch=true\nflushConsumerOffsetInterval=100\nmappedFileSizeConsumeQueue=400";
-const TIMEOUT: Duration = Duration::from_secs(60);
 const ILLEGAL: i32 = 13;
 
 /// The properties that dispatch a message to these comma-separated light queues.
@@ -15,25 +14,19 @@ fn dispatch_to(lights: &str) -> String {
     props(&[("INNER_MULTI_DISPATCH", lights), ("TAGS", "T")])
 }
 
-fn wait_for_end(client: &mut Client, light: &str, end: i64) {
-    restart::wait_for_end(client, light, 0, end);
-}
-
 /// Asserts that each light queue holds exactly the expected bodies, in order.
 fn check(client: &mut Client, expected: &[(&str, &Vec<String>)]) {
     for (light, bodies) in expected {
-        wait_for_end(client, light, bodies.len() as i64);
+        client.await_end(light, 0, bodies.len() as i64);
         assert_eq!(client.bounds(light, 0), (0, bodies.len() as i64), "{light}");
         let found = client.pull_all(light, 0, 0, bodies.len());
-        let found: Vec<String> = found.iter().map(|m| String::from_utf8_lossy(&m.body).into()).collect();
-        assert_eq!(&&found, bodies, "{light}");
+        assert_eq!(&&texts(&found), bodies, "{light}");
     }
 }
 
 fn survives(clean: bool, shards: usize) {
     let mut server = Server::start(&format!("lmq-{clean}-{shards}"), &format!("{SETTINGS}\nshards={shards}"));
-    let mut client = server.client();
-    client.create_topic("T", 3);
+    let mut client = server.client_with_topic("T", 3);
     client.create_topic("U", 1);
     let (mut a, mut b, mut c) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..3 {
@@ -61,23 +54,20 @@ fn survives(clean: bool, shards: usize) {
         if clean {
             assert!(server.stop().success());
         } else {
-            let table = server.store().join("config/lmqConsumerOffset.json");
-            let begun = Instant::now();
+            let table = server.table("lmqConsumerOffset.json");
             let rows = [format!("\"%LMQ%a@%LMQ%g\":{at}"), format!("\"T@%LMQ%g\":{{1:{at}")];
             let saved = |text: String| rows.iter().all(|row| text.contains(row));
-            while !std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect())) {
-                assert!(begun.elapsed() < TIMEOUT, "{} has not {at}", table.display());
-                crate::common::pause();
-            }
+            wait_for("the offsets are saved", || {
+                std::fs::read_to_string(&table).is_ok_and(|text| saved(text.split_whitespace().collect()))
+            });
             server.kill();
         }
-        server.start_stopped();
-        client = server.client();
+        client = server.resume();
         check(&mut client, &all);
         assert_eq!(client.committed("%LMQ%g", "%LMQ%a", 0), Some(at));
         assert_eq!(client.committed("%LMQ%g", "T", 1), Some(at));
     }
-    let tables = ["topics.json", "subscriptionGroup.json"].map(|name| server.store().join("config").join(name));
+    let tables = ["topics.json", "subscriptionGroup.json"].map(|name| server.table(name));
     for table in tables {
         assert!(!std::fs::read_to_string(&table).expect("a table").contains("%LMQ%"), "{}", table.display());
     }
@@ -102,22 +92,16 @@ fn light_queues_survive_kill_9() {
 fn light_queues_are_built_again_from_the_log() {
     for shards in [1, 2] {
         let mut server = Server::start(&format!("lmq-lost-{shards}"), &format!("{SETTINGS}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_topic("T", 1);
+        let mut client = server.client_with_topic("T", 1);
         let mut bodies = Vec::new();
         for clean in [false, true] {
             for n in 0..30 {
                 bodies.push(format!("{clean}-{n}"));
                 client.sent("T", 0, &dispatch_to("%LMQ%a"), bodies.last().expect("just pushed").as_bytes());
             }
-            if clean {
-                assert!(server.stop().success());
-            } else {
-                server.kill();
-            }
+            server.stop_or_kill(clean);
             std::fs::remove_dir_all(server.store().join("consumequeue")).expect("the queues");
-            server.start_stopped();
-            client = server.client();
+            client = server.resume();
             check(&mut client, &[("%LMQ%a", &bodies)]);
         }
         server.check_healthy("lost light queues");
@@ -145,9 +129,7 @@ fn a_reader_waits_for_a_light_queue_that_is_not_there_yet() {
 /// A light queue's name must not escape the consume queue directory, or create a directory that breaks the next start.
 #[test]
 fn invalid_light_queue_names_are_refused() {
-    let mut server = Server::start("lmq-names", &format!("{SETTINGS}\nshards=2"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (mut server, mut client) = Server::start("lmq-names", &format!("{SETTINGS}\nshards=2")).with_topic("T", 1);
     let long = format!("%LMQ%{}", "x".repeat(251));
     let names = ["%LMQ%a/1", "%LMQ%../../x", "%LMQ%", "%LMQ%$SYS%a", "%LMQ%a\nb", "%LMQ%a@%LMQ%b", "plain", &long];
     for lights in names.into_iter().chain(["%LMQ%a,%LMQ%a", "%LMQ%a,,%LMQ%b"]) {
@@ -157,11 +139,9 @@ fn invalid_light_queue_names_are_refused() {
     }
     assert_ne!(client.send("%LMQ%a", 0, "", b"x").code, 0, "messages of a light queue have a topic");
     client.sent("T", 0, &dispatch_to("%LMQ%a"), b"good");
-    wait_for_end(&mut client, "%LMQ%a", 1);
+    client.await_end("%LMQ%a", 0, 1);
     assert_eq!(client.bounds("T", 0), (0, 1));
-    server.kill();
-    server.start_stopped();
-    assert_eq!(server.client().pull_all("%LMQ%a", 0, 0, 1)[0].body, b"good");
+    assert_eq!(server.kill_and_start().pull_all("%LMQ%a", 0, 0, 1)[0].body, b"good");
     server.check_healthy("names of light queues");
 }
 
@@ -172,13 +152,9 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
     let lights = ["a%+%", "a%#%", "v1.2", "..", "a:b", "a", "a@g", "a b ", "温度", "\"{1:\\", "a$b", &longest]
         .map(|rest| format!("%LMQ%{rest}"));
     let groups = ["g", "%LMQ%dev.1", "%LMQ%GID@@@温度 1", &lights[11]];
-    let mut server = Server::start("lmq-mqtt", &format!("{SETTINGS}\nshards=2"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (mut server, mut client) = Server::start("lmq-mqtt", &format!("{SETTINGS}\nshards=2")).with_topic("T", 1);
     client.send_many("T", 0, &dispatch_to(&lights.join(",")), 5);
-    server.kill();
-    server.start_stopped();
-    client = server.client();
+    client = server.kill_and_start();
     client.ok(352, &[("group", "g")], b"");
     let rows = || lights.iter().flat_map(|light| (1..).zip(groups).map(move |(at, group)| (light.as_str(), group, at)));
     for (light, group, at) in rows().chain([("%LMQ%empty@x", groups[2], 0), ("T", groups[2], 3)]) {
@@ -206,12 +182,10 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
                 std::fs::remove_dir_all(server.store().join("consumequeue")).unwrap();
                 command.arg("-c").arg(server.conf_path());
             }
-            let output = command.output().unwrap();
-            assert!(output.status.success(), "{tool}: {output:?}");
+            command.run().succeeds();
         }
         assert!(lights.iter().all(|light| server.store().join("consumequeue").join(light).is_dir()));
-        server.start_stopped();
-        client = server.client();
+        client = server.resume();
         check(&mut client);
     }
     assert_eq!(client.pop(&Pop::of("%LMQ%v1.2", "g")).code, 29, "its retries would have no topic");
@@ -227,9 +201,7 @@ fn any_safe_file_name_works_over_restarts_and_a_rebuild() {
 /// Unless both `enableLmq` and `enableMultiDispatch` are set, `INNER_MULTI_DISPATCH` is an ordinary property.
 #[test]
 fn nothing_happens_where_light_queues_are_off() {
-    let server = Server::start("lmq-off", "enableLmq=true\nshards=2");
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (server, mut client) = Server::start("lmq-off", "enableLmq=true\nshards=2").with_topic("T", 1);
     client.sent("T", 0, &dispatch_to("%LMQ%a"), b"x");
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].prop("INNER_MULTI_QUEUE_OFFSET"), None);
     assert!(!server.store().join("consumequeue/%LMQ%a").exists());
@@ -239,40 +211,37 @@ fn nothing_happens_where_light_queues_are_off() {
 #[test]
 fn the_light_queue_quota_is_enforced_and_named_in_the_remark() {
     let settings = format!("{SETTINGS}\nshards=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=2");
-    let mut server = Server::start("lmq-quota", &settings);
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (mut server, mut client) = Server::start("lmq-quota", &settings).with_topic("T", 1);
     client.sent("T", 0, &dispatch_to("%LMQ%a,%LMQ%b"), b"x");
     let sent = client.send("T", 0, &dispatch_to("%LMQ%a,%LMQ%c"), b"x");
     assert_eq!(sent.code, 1, "{}", sent.remark);
     assert!(sent.remark.contains("maxLmqConsumeQueueNum") && sent.remark.contains('2'), "{}", sent.remark);
     client.sent("T", 0, &dispatch_to("%LMQ%b"), b"x");
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     assert_eq!(client.send("T", 0, &dispatch_to("%LMQ%c"), b"x").code, 1);
     client.delete_topic("%LMQ%a");
     client.sent("T", 0, &dispatch_to("%LMQ%c"), b"x");
     server.check_healthy("the quota of light queues");
 }
 
-/// A delayed message enters its light queues when it is delivered, even if the broker was killed in between.
+/// A delayed message enters its light queues when it is delivered, even if the broker was killed in between, and
+/// another queue has taken the place of an empty one in the quota.
 #[test]
 fn delayed_messages_enter_light_queues_on_delivery() {
     for shards in [1, 2] {
-        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=10m");
+        let quota = "enableLmqQuota=true\nmaxLmqConsumeQueueNum=2";
+        let settings = format!("{SETTINGS}\nshards={shards}\nmessageDelayLevel=10m\n{quota}");
         let (mut server, clock) = clock::start(&format!("lmq-delay-{shards}"), &settings);
-        let mut client = server.client();
-        client.create_topic("T", 1);
-        client.sent("T", 0, &(dispatch_to("%LMQ%a") + &props(&[("DELAY", "1")])), b"late");
+        let mut client = server.client_with_topic("T", 1);
+        client.sent("T", 0, &(dispatch_to("%LMQ%a,%LMQ%empty") + &props(&[("DELAY", "1")])), b"late");
         client.sent("T", 0, &dispatch_to("%LMQ%a"), b"now");
-        wait_for_end(&mut client, "%LMQ%a", 1);
+        client.await_end("%LMQ%a", 0, 1);
         assert_eq!(client.pull_all("%LMQ%a", 0, 0, 1)[0].body, b"now");
-        server.kill();
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.kill_and_start();
+        client.sent("T", 0, &dispatch_to("%LMQ%other"), b"x");
         clock.elapse(600).expect("set");
-        wait_for_end(&mut client, "%LMQ%a", 2);
+        client.await_end("%LMQ%empty", 0, 1);
+        client.await_end("%LMQ%a", 0, 2);
         assert_eq!(client.pull_all("%LMQ%a", 0, 1, 1)[0].body, b"late");
         server.check_healthy("delayed messages of light queues");
     }
@@ -281,14 +250,13 @@ fn delayed_messages_enter_light_queues_on_delivery() {
 #[test]
 fn waiting_messages_with_full_properties_enter_their_light_queues() {
     let server = Server::start("lmq-full", &format!("{SETTINGS}\nmessageDelayLevel=1s"));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     for (light, wait) in [("%LMQ%delay", ("DELAY", "1")), ("%LMQ%timer", ("TIMER_DELAY_MS", "2000"))] {
         let lights = dispatch_to(&format!("{light},%LMQ%b,%LMQ%c"));
         let mut send = |long: &str| client.send("T", 0, &(props(&[wait, ("long", long)]) + &lights), b"full").code;
         let long = longest_accepted(&mut send);
         assert_eq!(send(&format!("{long}x")), ILLEGAL);
-        wait_for_end(&mut client, light, 1);
+        client.await_end(light, 0, 1);
         assert_eq!(client.pull_all(light, 0, 0, 1)[0].prop("long"), Some(&*long));
     }
 }
@@ -307,38 +275,20 @@ fn a_timer_message_that_is_due_on_arrival_enters_its_light_queues() {
 #[test]
 fn a_half_message_comes_into_light_queues_once_it_is_committed() {
     let mut server = Server::start("lmq-half", &format!("{SETTINGS}\nshards=2\nflushDiskType=SYNC_FLUSH"));
-    let mut client = server.client();
-    client.create_topic("T", 2);
-    let half = |client: &mut Client, body: &str| {
-        let pairs = [("TRAN_MSG", "true"), ("PGROUP", "p"), ("INNER_MULTI_DISPATCH", "%LMQ%h,%LMQ%i")];
-        let sent = client.sent("T", 1, &props(&pairs), body.as_bytes());
-        let phy = parse_offset_id(&sent.msg_id).expect("an offset id").1.to_string();
-        (sent.queue_offset.to_string(), phy)
-    };
-    let end = |client: &mut Client, (offset, phy): &(String, String), how: &str| {
-        let fields = [
-            ("producerGroup", "p"),
-            ("tranStateTableOffset", offset.as_str()),
-            ("commitLogOffset", phy.as_str()),
-            ("commitOrRollback", how),
-            ("fromTransactionCheck", "false"),
-            ("msgId", "m"),
-        ];
-        client.ok(37, &fields, b"");
-    };
-    let (kept, dropped, late) = (half(&mut client, "kept"), half(&mut client, "dropped"), half(&mut client, "late"));
+    let mut client = server.client_with_topic("T", 2);
+    let lights = [("INNER_MULTI_DISPATCH", "%LMQ%h,%LMQ%i")];
+    let [kept, dropped, late] =
+        ["kept", "dropped", "late"].map(|key| send_half(&mut client, "T", 1, "p", key, &lights));
     client.sent("T", 0, &dispatch_to("%LMQ%h"), b"plain");
     let mut bodies = vec!["plain".to_owned()];
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &Vec::new())]);
-    end(&mut client, &kept, "8");
-    end(&mut client, &dropped, "12");
+    end(&mut client, "p", &kept, COMMIT);
+    end(&mut client, "p", &dropped, ROLLBACK);
     bodies.push("kept".to_owned());
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &vec!["kept".to_owned()])]);
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &vec!["kept".to_owned()])]);
-    end(&mut client, &late, "8");
+    end(&mut client, "p", &late, COMMIT);
     bodies.push("late".to_owned());
     check(&mut client, &[("%LMQ%h", &bodies), ("%LMQ%i", &vec!["kept".to_owned(), "late".to_owned()])]);
     server.check_healthy("halves and light queues");

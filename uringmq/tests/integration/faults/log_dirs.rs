@@ -1,5 +1,7 @@
 //! A commit log in several directories: full and missing disks, the store tools and the doctor.
 use super::full_disk::Disk;
+use crate::common::files::files_in;
+use crate::common::tool::Run;
 use crate::common::{Server, eventually, test_dir, uringmq};
 use serde_json::Value;
 use std::fs;
@@ -58,11 +60,8 @@ fn assert_all_there(server: &Server, count: usize) {
 }
 
 fn segments(dir: &Path) -> Vec<PathBuf> {
-    let all = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let mut segments: Vec<_> =
-        all.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("00")).collect();
-    segments.sort();
-    segments
+    let is_segment = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with("00");
+    files_in(dir).into_iter().filter(is_segment).collect()
 }
 
 fn logs(server: &Server, text: &str, dir: &Path) -> bool {
@@ -71,16 +70,15 @@ fn logs(server: &Server, text: &str, dir: &Path) -> bool {
 
 /// `commitLogDiskRatio` of the runtime info: overall, and of the two directories.
 fn ratios(server: &Server, dirs: &[PathBuf; 2]) -> [f64; 3] {
-    let info = server.client().call(request::GET_BROKER_RUNTIME_INFO, &[], b"");
-    let info: Value = serde_json::from_slice(&info.body).unwrap();
+    let info = server.client().json(request::GET_BROKER_RUNTIME_INFO, &[]);
     let ratio = |end: String| info["table"][format!("commitLogDiskRatio{end}")].as_str().unwrap().parse().unwrap();
     [String::new(), format!("_{}", dirs[0].display()), format!("_{}", dirs[1].display())].map(ratio)
 }
 
 /// Runs a command, and returns its exit code and its standard output followed by its standard error.
 fn run(command: &mut std::process::Command) -> (i32, String) {
-    let output = command.output().unwrap();
-    (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let output = command.run();
+    (output.code.unwrap(), output.said())
 }
 
 fn tool(server: &Server, words: &[&str]) -> (i32, String) {
@@ -171,8 +169,7 @@ fn a_directory_that_vanishes_is_reported_and_sends_go_on() {
     send(&server, 7..16);
     fs::rename(&away, &dirs[1]).unwrap();
     assert!(logs(&server, "directory is usable again", &dirs[1]), "{}", server.log());
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     assert_all_there(&server, 16);
 }
 
@@ -192,11 +189,10 @@ fn sends_are_refused_only_when_all_disks_are_full() {
     assert!(logs(&server, "writes are refused", &dirs[1]), "{}", server.log());
     assert_eq!(server.client().send(TOPIC, 0, "", b"refused").code, 14);
     fs::remove_file(ballast).unwrap();
-    assert!(eventually(|| server.log().contains("writes are accepted again")));
+    server.await_log("writes are accepted again");
     send(&server, 16..22);
     assert_eq!(dirs.each_ref().map(|dir| segments(dir).len()), [before[0] + 2, before[1] + 4]);
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     assert_all_there(&server, 22);
     drop(server);
 }

@@ -64,23 +64,18 @@ fn the_default_number_of_shards_follows_the_locked_memory() {
 fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
     const QUEUES: i32 = 5000;
     let Some(limited) = needs::wrapper("prlimit --nofile=4096") else { return };
-    let mut server = Server::stopped("machines-files", "shards=8");
-    server.through = limited;
-    server.start_stopped();
-    let mut client = server.client();
-    client.create_topic("Wide", QUEUES);
+    let mut server = Server::start_through(limited, "machines-files", "shards=8");
+    let mut client = server.client_with_topic("Wide", QUEUES);
     for queues in Vec::from_iter(0..QUEUES).chunks(250) {
         for queue in queues {
-            client.ask(310, 0, &crate::common::send_ext("Wide", &queue.to_string(), "", "0"), b"x");
+            client.ask_send("Wide", *queue, "", b"x");
         }
         for _ in queues {
             assert_eq!(client.receive().unwrap().code, 0);
         }
     }
-    assert!(server.stop().success());
-    server.start_stopped();
+    let mut client = server.restart();
     // After a restart, every pull has to read its consume queue file.
-    let mut client = server.client();
     client.pull(&Pull::at("Wide", 0, 0));
     (0..QUEUES).for_each(|queue| _ = client.ask_pull(&Pull::at("Wide", queue, 0)));
     (0..QUEUES).for_each(|_| assert_eq!(client.receive().unwrap().code, 0));
@@ -97,13 +92,8 @@ fn thousands_of_queues_leave_descriptors_for_clients_and_tables() {
 #[test]
 fn connections_beyond_the_budget_are_closed_and_logged() {
     let Some(limited) = needs::wrapper("prlimit --nofile=512") else { return };
-    let mut server = Server::stopped("machines-connections", "shards=1");
-    server.through = limited;
-    server.start_stopped();
-    let is_served = |client: &mut Client| {
-        client.ask(305, 0, &[], b"");
-        client.receive().is_some()
-    };
+    let server = Server::start_through(limited, "machines-connections", "shards=1");
+    let is_served = |client: &mut Client| client.try_call(305, &[], b"").is_some();
     let mut clients: Vec<Client> = (0..600).map(|_| server.client()).collect();
     let served = clients.iter_mut().map(is_served).filter(|served| *served).count();
     assert!((150..256).contains(&served), "{served}");
@@ -128,9 +118,7 @@ fn the_broker_starts_where_minor_zero_of_its_device_is_a_partition() {
 #[test]
 fn a_store_on_tmpfs_causes_a_warning() {
     let Some(mounted) = needs::mounts("mkdir store; mount -t tmpfs none store") else { return };
-    let mut server = Server::stopped("machines-tmpfs", "shards=1");
-    server.through = mounted;
-    server.start_stopped();
+    let server = Server::start_through(mounted, "machines-tmpfs", "shards=1");
     assert!(server.log().contains("store is in memory (tmpfs)"), "{}", server.log());
 }
 
@@ -139,14 +127,11 @@ fn a_store_on_tmpfs_causes_a_warning() {
 fn a_filesystem_without_fallocate_works() {
     let options = ["-O", "^extent,^64bit"];
     let Some(disk) = Disk::formatted(&test_dir("machines-ext3-disk"), &options) else { return };
-    let settings =
-        format!("storePathRootDir={}/store\nmappedFileSizeCommitLog=1048576\nwarmAheadBytes=65536", disk.0.display());
+    let settings = format!("{}\nmappedFileSizeCommitLog=1048576\nwarmAheadBytes=65536", disk.store_setting());
     let mut server = Server::start("machines-ext3", &settings);
     let mut client = server.client();
     (0..30).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
-    server.kill();
-    server.start_stopped();
-    assert_eq!(server.client().pull_all("T", 0, 0, 30).len(), 30);
+    assert_eq!(server.kill_and_start().pull_all("T", 0, 0, 30).len(), 30);
 }
 
 /// Each executor stalls after it has armed its first preemption timer of 100 ms, when nothing else could wake it.
@@ -158,9 +143,7 @@ fn a_server_starts_although_its_threads_stall() {
     }
     let stall = "-e trace=io_uring_enter -e inject=io_uring_enter:delay_exit=120000:when=1..4";
     let Some(through) = needs::wrapper(&format!("strace -D -f -q -o /dev/null {stall}")) else { return };
-    let mut server = Server::stopped("machines-stalls", "shards=2");
-    server.through = through;
-    server.start_stopped();
+    let server = Server::start_through(through, "machines-stalls", "shards=2");
     server.check_healthy("stalled threads");
 }
 
@@ -192,20 +175,18 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
         server.through.clone_from(&through);
         let tier = server.dir.join("tier");
         server.settings += &format!("\ntieredStoreUrl=file://{}\ntieredStoreGroupCommitTimeout=100", tier.display());
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         (0..15).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
         crate::tiering::await_upload(&mut client);
-        client.ok(25, &[], b"brokerIP2=localhost"); // a broker that expects replicas resolves it
+        client.update_config("brokerIP2=localhost"); // a broker that expects replicas resolves it
         client.delete_topic("T");
         server.namesrv_client().ok(100, &[("namespace", "n"), ("key", "k"), ("value", "v")], b"");
         server.check_healthy("a recovery");
         finish(&mut server);
     }
 
-    let port = free_port();
-    let conf = format!("listenPort={port}\nbindAddress=127.0.0.1\ncontrollerStorePath=store\n");
-    let mut controller = Node::new("controller", test_dir("machines-seccomp-controller"), conf, port);
+    let mut controller =
+        Node::on_free_port("controller", test_dir("machines-seccomp-controller"), "controllerStorePath=store");
     controller.through = through;
     controller.start();
     crate::controllers::await_leader(&[controller.addr]);

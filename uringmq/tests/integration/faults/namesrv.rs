@@ -77,17 +77,15 @@ fn a_full_registration_applies_after_a_single_topic_one_with_the_same_version() 
 #[test]
 fn unregistering_twice_is_harmless() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("N05", 1);
+    let mut client = server.client_with_topic("N05", 1);
     let leave = |client: &mut Client, id: &str, producer: Option<&str>, consumer: Option<&str>| {
         let mut ext = vec![("clientID", id)];
         ext.extend(producer.map(|group| ("producerGroup", group)));
         ext.extend(consumer.map(|group| ("consumerGroup", group)));
         client.ok(35, &ext, b"");
     };
-    client.heartbeat("n05", "N05", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
-    let members = client.ok(38, &[("consumerGroup", "n05")], b"");
-    assert!(String::from_utf8_lossy(&members.body).contains("client-of-n05"));
+    client.subscribe("n05", "N05");
+    assert!(client.text(38, &[("consumerGroup", "n05")]).contains("client-of-n05"));
     for _ in 0..2 {
         leave(&mut client, "client-of-n05", Some("p05"), Some("n05"));
         let left = client.call(38, &[("consumerGroup", "n05")], b"");
@@ -103,9 +101,8 @@ fn unregistering_twice_is_harmless() {
         leave(&mut client, id, producer, consumer);
     }
     // An unregistered client can register again.
-    client.heartbeat("n05", "N05", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
-    let members = client.ok(38, &[("consumerGroup", "n05")], b"");
-    assert!(String::from_utf8_lossy(&members.body).contains("client-of-n05"));
+    client.subscribe("n05", "N05");
+    assert!(client.text(38, &[("consumerGroup", "n05")]).contains("client-of-n05"));
     // A repeated `UNREGISTER_BROKER` at the NameServer is harmless too.
     let mut namesrv = server.namesrv_client();
     let ext = [("brokerName", "n05"), ("brokerAddr", "10.5.5.5:1"), ("clusterName", "strange"), ("brokerId", "0")];

@@ -1,30 +1,24 @@
 //! Tests queue offsets and consumer offsets. Uses three shards, so that queue owners and connections are on different
 //! shards.
-use crate::common::{Client, Message, Pull, Server, Shared, props, until};
+use crate::common::{Client, Message, Pull, Server, Shared, props, wait_for};
 use uringmq_proto::body;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::response as code;
 
 static SERVER: Shared = Shared::new("faults-offsets", "shards=3");
 
-fn create_group(client: &mut Client, group: &str) {
-    client.ok(200, &[], format!("{{\"groupName\":\"{group}\"}}").as_bytes());
-}
-
 #[test]
 fn a_correction_offset_query_changes_no_offset() {
-    let mut server = Server::start("faults-offsets-query", "shards=3");
-    let mut client = server.client();
-    client.create_topic("Asked", 2);
+    let (mut server, mut client) = Server::start("faults-offsets-query", "shards=3").with_topic("Asked", 2);
     client.send_many("Asked", 0, "", 10);
     client.pull_all("Asked", 0, 0, 10);
     for (group, offset) in [("g1", 3), ("g2", 7)] {
-        create_group(&mut client, group);
+        client.create_group(group);
         assert_eq!(client.commit(group, "Asked", 0, offset).code, 0);
     }
     let ask = |client: &mut Client, filter: &str| {
         let ext = [("filterGroups", filter), ("compareGroup", "g2"), ("topic", "Asked")];
-        String::from_utf8(client.ok(308, &ext, b"").body).expect("JSON")
+        client.text(308, &ext)
     };
     for filter in ["g1", "g2", "g1,g2", " g1 , g2 ", "stranger", ","] {
         ask(&mut client, filter);
@@ -34,13 +28,8 @@ fn a_correction_offset_query_changes_no_offset() {
     }
     assert!(ask(&mut client, "g2").contains(":3"), "the smallest offset of the groups that count");
     for clean in [true, false] {
-        if clean {
-            assert!(server.stop().success());
-        } else {
-            server.kill();
-        }
-        server.start_stopped();
-        let mut client = server.client();
+        server.stop_or_kill(clean);
+        let mut client = server.resume();
         for (group, offset) in [("g1", 3), ("g2", 7)] {
             assert_eq!(client.committed(group, "Asked", 0), Some(offset), "{group} after a restart");
         }
@@ -70,8 +59,7 @@ fn pull_around(client: &mut Client, topic: &str, (min, max): (i64, i64)) {
 #[test]
 fn pulls_beyond_the_ends_of_a_queue_get_a_corrected_offset() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Ends", 2);
+    let mut client = server.client_with_topic("Ends", 2);
     client.send_many("Ends", 0, "", 20);
     client.pull_all("Ends", 0, 0, 20);
     pull_around(&mut client, "Ends", (0, 20));
@@ -103,8 +91,7 @@ fn search_around(client: &mut Client, topic: &str, messages: &[Message]) {
 #[test]
 fn searches_and_resets_by_time_find_the_right_offset() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Times", 2);
+    let mut client = server.client_with_topic("Times", 2);
     for boundary in ["", "LOWER", "UPPER"] {
         for at in [i64::MIN, -1, 0, 1, i64::MAX] {
             assert_eq!(client.search("Times", 1, at, boundary), 0, "an empty queue");
@@ -116,11 +103,9 @@ fn searches_and_resets_by_time_find_the_right_offset() {
     // An offset reset to the present or to the end of the queue leaves no lag.
     for time in [i64::MAX, -1, all[11].store_timestamp_ms + 1] {
         let group = format!("f03-{time}");
-        create_group(&mut client, &group);
+        client.create_group(&group);
         assert_eq!(client.commit(&group, "Times", 0, 2).code, 0);
-        let ext: [(&str, &str); 4] =
-            [("group", &group), ("topic", "Times"), ("timestamp", &time.to_string()), ("isForce", "true")];
-        client.ok(222, &ext, b"");
+        client.reset_offsets(&group, "Times", time);
         let pulled = client.pull(&Pull { group: &group, ..Pull::at("Times", 0, 2).now() });
         assert_eq!(
             (pulled.code, pulled.next),
@@ -147,7 +132,7 @@ fn a_recreated_topic_begins_at_offset_zero() {
     let (mut client, mut waiting) = (server.client(), server.client());
     for round in 0..3 {
         client.create_topic("Anew", 1);
-        client.heartbeat("f05", "Anew", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+        client.subscribe("f05", "Anew");
         assert!(matches!(client.committed("f05", "Anew", 0), None | Some(0)), "round {round}: a stale offset");
         let pull = |at| Pull { group: "f05", suspend_ms: 600_000, ..Pull::at("Anew", 0, at) };
         if round == 0 {
@@ -179,25 +164,18 @@ fn a_recreated_topic_begins_at_offset_zero() {
 #[test]
 fn offsets_of_an_unknown_topic_are_deleted_when_it_is_created() {
     let mut server = Server::start("faults-offsets-ghost", "shards=3\nflushConsumerOffsetInterval=100");
-    let mut client = server.client();
-    client.create_topic("Known", 1);
-    create_group(&mut client, "f05");
+    let mut client = server.client_with_topic("Known", 1);
+    client.create_group("f05");
     assert_eq!(client.commit("f05", "Known", 0, 7).code, 0);
     assert!(server.stop().success());
-    let table = server.store().join("config/consumerOffset.json");
-    let text = std::fs::read_to_string(&table).expect("the offsets");
-    assert!(text.contains("\"Known@f05\""), "{text}");
-    std::fs::write(&table, text.replace("\"Known@f05\"", "\"Ghost@f05\"")).expect("written");
-    server.start_stopped();
-    let mut client = server.client();
+    server.edit_table("consumerOffset.json", "\"Known@f05\"", "\"Ghost@f05\"");
+    let mut client = server.resume();
     client.create_topic("Ghost", 1);
     assert_eq!(client.stored_offset("f05", "Ghost", 0), None);
     client.send_many("Ghost", 0, "", 3);
     client.pull_all("Ghost", 0, 0, 3);
     assert!(lags(&mut client, "f05", "Ghost").iter().all(|lag| (0..=3).contains(lag)));
-    assert!(server.stop().success());
-    server.start_stopped();
-    assert_eq!(server.client().committed("f05", "Ghost", 0), Some(0), "none is stored: the queue begins at 0");
+    assert_eq!(server.restart().committed("f05", "Ghost", 0), Some(0), "none is stored: the queue begins at 0");
     server.check_healthy("F05");
 }
 
@@ -208,17 +186,14 @@ const START_MODES: [&str; 3] = ["CONSUME_FROM_LAST_OFFSET", "CONSUME_FROM_FIRST_
 #[test]
 fn a_new_group_starts_at_offset_zero_while_the_first_message_exists() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Small", 1);
+    let mut client = server.client_with_topic("Small", 1);
     client.send_many("Small", 0, "", 10);
     client.pull_all("Small", 0, 0, 10);
     for mode in START_MODES {
         let group = format!("f06-{mode}");
         client.heartbeat(&group, "Small", ("TAG", "*"), mode);
         assert_eq!(client.committed(&group, "Small", 0), Some(0), "{mode}");
-        let ext: [(&str, &str); 4] =
-            [("consumerGroup", &group), ("topic", "Small"), ("queueId", "0"), ("setZeroIfNotFound", "false")];
-        assert_eq!(client.call(14, &ext, b"").code, code::QUERY_NOT_FOUND, "{mode}");
+        assert_eq!(client.stored_offset(&group, "Small", 0), None, "{mode}");
     }
     server.check_healthy("F06");
 }
@@ -228,15 +203,14 @@ fn a_new_group_starts_at_offset_zero_while_the_first_message_exists() {
 #[test]
 fn pulls_searches_and_new_groups_follow_the_deletion_of_the_first_segment() {
     let server = Server::start("faults-offsets-head", "shards=3\ncleanResourceInterval=200");
-    let mut client = server.client();
-    client.create_topic("Head", 2);
+    let mut client = server.client_with_topic("Head", 2);
     let body = vec![b'x'; 900 << 10];
     (0..14).for_each(|_| drop(client.sent("Head", 0, "", &body))); // a segment has 8 MiB
     client.pull_all("Head", 0, 0, 14);
-    client.ok(25, &[], b"fileReservedTime=0");
-    until("the first segment is deleted", || {
+    client.update_config("fileReservedTime=0");
+    wait_for("the first segment is deleted", || {
         client.ok(329, &[], b"");
-        (client.bounds("Head", 0).0 > 0).then_some(())
+        client.bounds("Head", 0).0 > 0
     });
     let (min, max) = client.bounds("Head", 0);
     assert!((1..14).contains(&min) && max == 14, "{min} {max}");
@@ -254,8 +228,7 @@ fn pulls_searches_and_new_groups_follow_the_deletion_of_the_first_segment() {
 #[test]
 fn following_the_next_offset_finds_a_rare_tag_match() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Rare", 1);
+    let mut client = server.client_with_topic("Rare", 1);
     let (other, wanted) = (props(&[("TAGS", "Other")]), props(&[("TAGS", "Wanted")]));
     let items: Vec<(&[u8], &str)> = vec![(b"no", &other); 1000];
     for _ in 0..100 {

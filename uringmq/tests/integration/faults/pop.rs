@@ -2,7 +2,7 @@
 //! kill -9. Also covers invalid parameters, long retry topic names, the in-flight threshold, and the header fields and
 //! receipt handles that clients depend on.
 use super::clock;
-use crate::common::{Client, Pop, Popped, Server, eventually, props};
+use crate::common::{Client, Pop, Popped, Server, now_ms, props};
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_bench::Clock;
 
@@ -52,8 +52,7 @@ fn retried(client: &mut Client, group: &str, topic: &str) -> i64 {
 /// Acknowledges half of the popped messages, and asserts that exactly the other half is redelivered, once, as retries.
 fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     let (server, clock) = start_with_clock(name, settings);
-    let mut client = server.client();
-    client.create_topic("popped", 4);
+    let mut client = server.client_with_topic("popped", 4);
     let sent = send(&mut client, "popped", 4, 40);
     let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("popped", "g") };
     let first = client.pop_all(&pop, 40);
@@ -61,9 +60,7 @@ fn unacked_messages_are_redelivered(name: &str, settings: &str) {
     assert_eq!(client.pop(&pop).code, 210, "all are invisible");
     let (acked, left): (Vec<Popped>, Vec<Popped>) =
         first.into_iter().partition(|popped| popped.message.queue_offset % 2 == 0);
-    for popped in &acked {
-        client.acked("g", popped);
-    }
+    client.ack_each("g", &acked);
     clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()));
@@ -137,9 +134,7 @@ fn groups_pop_independently_and_members_split_the_messages() {
 /// rejected.
 #[test]
 fn invalid_pops_are_refused() {
-    let server = start("pop-odd", "shards=2");
-    let mut client = server.client();
-    client.create_topic("odd", 1);
+    let (server, mut client) = start("pop-odd", "shards=2").with_topic("odd", 1);
     client.sent("odd", 0, "", b"x");
     let pop = Pop::of("odd", "g");
     for (odd, code) in [
@@ -164,9 +159,7 @@ fn invalid_pops_are_refused() {
 
 #[test]
 fn switched_off_timers_refuse_pops() {
-    let server = start("pop-off", "shards=1\ntimerWheelEnable=false");
-    let mut client = server.client();
-    client.create_topic("off", 1);
+    let (server, mut client) = start("pop-off", "shards=1\ntimerWheelEnable=false").with_topic("off", 1);
     let answer = client.pop(&Pop::of("off", "g"));
     assert!(answer.code == 1 && answer.remark.contains("timerWheelEnable"), "{answer:?}");
     server.check_healthy("no timers");
@@ -180,8 +173,7 @@ fn a_held_pop_is_answered_by_the_next_message() {
     sender.create_topic("held", 8);
     let pop = Pop { count: 1, ..Pop::of("held", "g") };
     let asked: Vec<i32> = waiters.iter_mut().map(|waiter| waiter.ask_pop(&pop.held())).collect();
-    let wait = eventually(|| sender.polling("held", "g", -1) == 3);
-    assert!(wait, "{} wait", sender.polling("held", "g", -1));
+    sender.await_polling("held", "g", -1, 3);
     for (number, queue) in [7, 2, 5].into_iter().enumerate() {
         sender.sent("held", queue, "", format!("m{number}").as_bytes());
     }
@@ -196,9 +188,9 @@ fn a_held_pop_is_answered_by_the_next_message() {
     // A held pop whose connection has closed must not consume the next message.
     let mut gone = server.client();
     gone.ask_pop(&pop.held());
-    assert!(eventually(|| sender.polling("held", "g", -1) == 1));
+    sender.await_polling("held", "g", -1, 1);
     drop(gone);
-    assert!(eventually(|| sender.polling("held", "g", -1) == 0));
+    sender.await_polling("held", "g", -1, 0);
     let left = waiters[0].ask_pop(&pop.held());
     sender.sent("held", 3, "", b"last");
     assert_eq!(waiters[0].popped(left, "g").bodies(), ["last"]);
@@ -214,10 +206,10 @@ fn long_polls_beyond_the_limit_get_polling_full() {
     for _ in 0..2 {
         waiter.ask_pop(&pop);
     }
-    assert!(eventually(|| client.polling("full", "g", -1) == 2));
+    client.await_polling("full", "g", -1, 2);
     assert_eq!(client.pop(&pop).code, 209);
     let ext = [("consumerGroup", "g"), ("topic", "full"), ("queueId", "-1"), ("pollTime", "60000")];
-    let born = crate::common::now_ms().to_string();
+    let born = now_ms().to_string();
     let answer = client.ok(200_054, &[&ext[..], &[("bornTime", &born)]].concat(), b"");
     assert_eq!((answer.get("hasMsg"), answer.get("pollingFull")), (Some("false"), Some("true")));
     assert_eq!(client.pop(&Pop::of("full", "h")).code, 210, "the polling limit is per group");
@@ -230,7 +222,7 @@ fn a_notification_waits_and_takes_nothing() {
     let server = start("pop-notify", "shards=2");
     let (mut client, mut waiter) = (server.client(), server.client());
     client.create_topic("noted", 2);
-    let born = crate::common::now_ms().to_string();
+    let born = now_ms().to_string();
     let ext = [
         ("consumerGroup", "g"),
         ("topic", "noted"),
@@ -239,7 +231,7 @@ fn a_notification_waits_and_takes_nothing() {
         ("bornTime", born.as_str()),
     ];
     let opaque = waiter.ask(200_054, 0, &ext, b"");
-    assert!(eventually(|| client.polling("noted", "g", -1) == 1));
+    client.await_polling("noted", "g", -1, 1);
     client.sent("noted", 1, "", b"x");
     assert_eq!(waiter.answer_to(opaque).get("hasMsg"), Some("true"));
     assert_eq!(client.pop(&Pop::of("noted", "g")).bodies(), ["x"]);
@@ -251,8 +243,7 @@ fn a_notification_waits_and_takes_nothing() {
 #[test]
 fn the_invisible_time_of_one_message_is_changed() {
     let (server, clock) = start_with_clock("pop-change", "shards=2");
-    let mut client = server.client();
-    client.create_topic("changed", 1);
+    let mut client = server.client_with_topic("changed", 1);
     send(&mut client, "changed", 1, 3);
     let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("changed", "g") };
     let first = client.pop_all(&pop, 3);
@@ -275,8 +266,7 @@ fn the_invisible_time_of_one_message_is_changed() {
 #[test]
 fn one_request_acknowledges_many() {
     let (server, clock) = start_with_clock("pop-batch", "shards=4");
-    let mut client = server.client();
-    client.create_topic("batched", 4);
+    let mut client = server.client_with_topic("batched", 4);
     send(&mut client, "batched", 4, 40);
     let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("batched", "g") };
     let (kept, acked): (Vec<Popped>, Vec<Popped>) =
@@ -316,43 +306,27 @@ fn the_longest_names_are_retried() {
 /// one.
 fn restarts_lose_and_repeat_nothing(name: &str, settings: &str, kill: bool) {
     let (mut server, clock) = start_with_clock(name, settings);
-    let again = |server: &mut Server| {
-        if kill {
-            server.kill();
-        } else {
-            assert!(server.stop().success());
-        }
-        server.start_stopped();
-    };
-    let mut client = server.client();
-    client.create_topic("kept", 4);
+    let again = if kill { Server::kill_and_start } else { Server::restart };
+    let mut client = server.client_with_topic("kept", 4);
     let sent = send(&mut client, "kept", 4, 60);
     let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of("kept", "g") };
     let mut first = client.pop_all(&pop, 30);
-    again(&mut server);
-    let mut client = server.client();
+    let mut client = again(&mut server);
     // Popped messages stay invisible after a restart.
     first.extend(client.pop_all(&pop, 60 - first.len()));
     assert_eq!((bodies(&first), first.len()), (sent, 60), "each once");
     let (acked, left): (Vec<Popped>, Vec<Popped>) = first.into_iter().partition(|popped| popped.offset % 3 != 0);
-    for popped in &acked {
-        client.acked("g", popped);
-    }
-    again(&mut server);
-    let mut client = server.client();
+    client.ack_each("g", &acked);
+    let mut client = again(&mut server);
     clock.elapse(INVISIBLE_S).expect("set");
     let second = client.pop_all(&pop, left.len());
     assert_eq!((bodies(&second), second.len()), (bodies(&left), left.len()), "each once");
-    for popped in &second {
-        client.acked("g", popped);
-    }
-    again(&mut server);
-    let mut client = server.client();
+    client.ack_each("g", &second);
+    let mut client = again(&mut server);
     clock.elapse(2 * INVISIBLE_S).expect("set");
     client.sent("kept", 0, "", b"last");
     let last = client.pop_all(&Pop { invisible_ms: 1500, ..pop }, 1);
-    again(&mut server);
-    let mut client = server.client();
+    let mut client = again(&mut server);
     let back = client.pop_all(&pop, 1);
     assert_eq!((last[0].body(), back[0].body()), ("last".to_owned(), "last".to_owned()));
     client.acked("g", &back[0]);
@@ -386,8 +360,7 @@ fn kills_lose_and_repeat_nothing_on_four_shards() {
 #[test]
 fn ordered_pops_keep_the_order_over_a_restart() {
     let (mut server, clock) = start_with_clock("pop-order", "shards=2");
-    let mut client = server.client();
-    client.create_topic("ordered", 2);
+    let mut client = server.client_with_topic("ordered", 2);
     send(&mut client, "ordered", 2, 12);
     let pop = Pop { count: 2, invisible_ms: INVISIBLE_MS, queue: 1, attempt: "one", ..Pop::of("ordered", "g") };
     let bodies = |popped: &[Popped]| popped.iter().map(Popped::body).collect::<Vec<_>>();
@@ -402,14 +375,12 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let first = client.pop(&pop).messages;
     client.acked("g", &first[0]);
     assert_eq!(client.committed("g", "ordered", 1), Some(1));
-    server.stop();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     assert_eq!(client.pop(&Pop { attempt: "two", ..pop }).code, 210, "the queue is still blocked");
     clock.elapse(INVISIBLE_S).expect("set");
     let answer = client.pop(&Pop { attempt: "two", ..pop }.held());
     assert_eq!((bodies(&answer.messages), answer.counts.as_str()), (vec!["m003".into()], "0 qo1%1 1;0 1 1"));
-    answer.messages.iter().for_each(|popped| client.acked("g", popped));
+    client.ack_each("g", &answer.messages);
     let rest = client.pop(&Pop { attempt: "three", count: 32, ..pop }).messages;
     assert_eq!(bodies(&rest), ["m005", "m007", "m009", "m011"]);
     // Acknowledging the batch unblocks the queue and wakes a held pop.
@@ -417,9 +388,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
     let opaque = waiter.ask_pop(&Pop { attempt: "four", ..pop }.held());
     client.sent("ordered", 1, "", b"more");
     let rest = client.pop(&Pop { attempt: "three", count: 4, ..pop }).messages;
-    for popped in &rest {
-        client.acked("g", popped);
-    }
+    client.ack_each("g", &rest);
     assert_eq!(waiter.popped(opaque, "g").bodies(), ["more"]);
     server.check_healthy("ordered pops");
 }
@@ -427,9 +396,7 @@ fn ordered_pops_keep_the_order_over_a_restart() {
 /// An offset reset also applies to a POP group.
 #[test]
 fn a_reset_moves_a_pop_group() {
-    let server = start("pop-reset", "shards=2");
-    let mut client = server.client();
-    client.create_topic("moved", 1);
+    let (server, mut client) = start("pop-reset", "shards=2").with_topic("moved", 1);
     let sent = send(&mut client, "moved", 1, 5);
     let pop = Pop::of("moved", "g");
     assert_eq!(bodies(&client.pop_all(&pop, 5)), sent);
@@ -452,9 +419,7 @@ fn a_reset_moves_a_pop_group() {
 /// after a restart.
 fn threshold_limits_messages_in_flight(name: &str, settings: &str) {
     let limits = "enablePopMessageThreshold=true\npopInflightMessageThreshold=1";
-    let mut server = start(name, &format!("{settings}\n{limits}"));
-    let mut client = server.client();
-    client.create_topic("limited", 1);
+    let (mut server, mut client) = start(name, &format!("{settings}\n{limits}")).with_topic("limited", 1);
     let sent = send(&mut client, "limited", 1, 12);
     let pop = Pop { count: 2, ..Pop::of("limited", "g") };
     let first = client.pop(&pop).messages;
@@ -476,27 +441,19 @@ fn threshold_limits_messages_in_flight(name: &str, settings: &str) {
     client.acked("g", &second[0]);
     let third = waiter.popped(opaque, "g").messages;
     assert_eq!(third.len(), 2, "an acknowledgement wakes the held pop");
-    for popped in [&second[1], &third[0], &third[1]] {
-        client.acked("g", popped);
-    }
+    client.ack_each("g", [&second[1], &third[0], &third[1]]);
     // These messages are never acknowledged. Their expiry alone must lower the in-flight count and wake the held pop.
     let left = client.pop(&Pop { invisible_ms: 1500, ..pop }).messages;
     let opaque = waiter.ask_pop(&pop.held());
     let fourth = waiter.popped(opaque, "g").messages;
     assert_eq!((left.len(), fourth.len()), (2, 2));
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     let mut seen: BTreeSet<String> = [first, second, third, fourth.clone()].concat().iter().map(Popped::body).collect();
-    for popped in &fourth {
-        client.acked("g", popped);
-    }
+    client.ack_each("g", &fourth);
     // Two messages remain that were never popped, and two that are redelivered.
     while seen.len() < sent.len() {
         let popped = client.pop(&pop.held()).messages;
-        for popped in &popped {
-            client.acked("g", popped);
-        }
+        client.ack_each("g", &popped);
         seen.extend(popped.iter().map(Popped::body));
     }
     assert_eq!(seen, sent);
@@ -523,7 +480,7 @@ fn priorities_come_first(name: &str, settings: &str) {
         let properties = props(&[("_SYS_MSG_PRIORITY_", &priority.to_string())]);
         let sent = client.sent("ranked", 0, &properties, format!("p{priority}").as_bytes());
         // The response to a send may precede the message's entry in its queue.
-        super::restart::wait_for_end(client, "ranked", sent.queue_id, sent.queue_offset + 1);
+        client.await_end("ranked", sent.queue_id, sent.queue_offset + 1);
         sent.queue_id
     };
     let queues: Vec<i32> = [2, 5, 0, 9, 3, 1, 4].into_iter().map(|priority| send(&mut client, priority)).collect();
@@ -533,9 +490,7 @@ fn priorities_come_first(name: &str, settings: &str) {
         (0..count).map(|_| client.pop(&pop.held()).messages[0].body()).collect()
     };
     assert_eq!(one_by_one(&mut client, 3), ["p5", "p9", "p4"]);
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     send(&mut client, 8);
     assert_eq!(one_by_one(&mut client, 5), ["p8", "p3", "p2", "p1", "p0"]);
     server.check_healthy(name);

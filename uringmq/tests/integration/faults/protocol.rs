@@ -1,6 +1,6 @@
 //! Tests how the broker and the NameServer handle malformed frames, headers and bodies.
 use super::fields::{BROKER, BodyFormat, Kind, NAMESRV, Request};
-use crate::common::{Client, Lease, Server, Shared, eventually, frame_of_parts, json_frame};
+use crate::common::{Client, Lease, Pull, Server, Shared, binary_frame, frame_of_parts, json_frame, props, send_ext};
 use std::net::SocketAddr;
 use uringmq_proto::command::OwnedCommand;
 
@@ -13,14 +13,11 @@ fn both(server: &Server) -> [(SocketAddr, &'static [Request]); 2] {
 
 /// Creates the topic `P`, which the request tables refer to, with a readable message in queue 0.
 fn make_topic(server: &Server) {
-    let mut client = server.client();
-    client.create_topic("P", 4);
+    let mut client = server.client_with_topic("P", 4);
     let sent = client.sent("P", 0, "", b"something");
     // Other tests on the shared server may have sent more messages, so check only the code.
-    assert_eq!(client.pull(&crate::common::Pull::at("P", 0, sent.queue_offset)).code, 0);
-    // A creation waits for the NameServer only for a limited time.
-    let mut namesrv = server.namesrv_client();
-    assert!(eventually(|| namesrv.call(105, &[("topic", "P")], b"").code == 0));
+    assert_eq!(client.pull(&Pull::at("P", 0, sent.queue_offset)).code, 0);
+    server.namesrv_client().await_route("P");
 }
 
 fn with_topic() -> Lease {
@@ -107,11 +104,8 @@ fn opaque_is_echoed_and_long_values_work() {
         for opaque in [i32::MIN, -1, 0, i32::MAX] {
             let mut client = server.client();
             let ext = [("topic", "P"), ("queueId", "0"), ("other", long.as_str())];
-            let frame = if binary {
-                crate::common::binary_frame(30, opaque, 0, &ext, b"")
-            } else {
-                json_frame(30, opaque, 0, &ext, b"")
-            };
+            let frame =
+                if binary { binary_frame(30, opaque, 0, &ext, b"") } else { json_frame(30, opaque, 0, &ext, b"") };
             client.raw(&frame);
             let answer = client.receive().expect("an answer");
             assert_eq!((answer.opaque, answer.code, answer.flag), (opaque, 0, 1), "{:?}", answer.remark);
@@ -156,7 +150,7 @@ fn other_protocols_are_closed_at_once_and_named() {
 fn nothing_is_kept_for_other_protocols() {
     let server = Server::start("faults-protocol-memory", "shards=2");
     server.check_healthy("the start");
-    let before = resident_kib(&server);
+    let before = server.memory_kib("VmRSS");
     let mut held: Vec<Client> = Vec::new();
     for _ in 0..400 {
         let mut stranger = Client::connect(server.broker);
@@ -164,18 +158,12 @@ fn nothing_is_kept_for_other_protocols() {
         assert_eq!(stranger.receive(), None);
         held.push(stranger);
     }
-    let grown = resident_kib(&server).saturating_sub(before);
+    let grown = server.memory_kib("VmRSS").saturating_sub(before);
     // Read as a frame length, the HTTP/2 preface announces 1.3 GB.
     assert!(grown < 32 << 10, "{grown} KiB for 400 connections");
     let lines = server.log().lines().filter(|line| line.contains("HTTP/2")).count();
     assert!((1..=400).contains(&lines), "{lines} lines for 400 connections");
     server.check_healthy("P04 memory");
-}
-
-fn resident_kib(server: &Server) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a figure");
-    line.split_whitespace().nth(1).and_then(|text| text.parse().ok()).expect("a number")
 }
 
 /// The code field of a binary header has 16 bits.
@@ -311,12 +299,10 @@ fn try_fields(client: &mut Client, request: &Request, binary: bool) {
 
 #[test]
 fn a_send_whose_keys_are_not_utf8_is_stored_with_replacement_characters() {
-    let server = Server::start("faults-protocol-gbk", "");
-    let mut client = server.client();
-    client.create_topic("Gbk", 1);
-    let properties = crate::common::props(&[("KEYS", "key-@@")]);
-    let ext = crate::common::send_ext("Gbk", "0", &properties, "0");
-    for (offset, frame_of) in [crate::common::json_frame, crate::common::binary_frame].into_iter().enumerate() {
+    let (_server, mut client) = Server::start("faults-protocol-gbk", "").with_topic("Gbk", 1);
+    let properties = props(&[("KEYS", "key-@@")]);
+    let ext = send_ext("Gbk", "0", &properties, "0");
+    for (offset, frame_of) in [json_frame, binary_frame].into_iter().enumerate() {
         let mut frame = frame_of(310, 1000, 0, &ext, b"body");
         let at = frame.windows(6).position(|bytes| bytes == b"key-@@").expect("the key");
         frame[at + 4..at + 6].copy_from_slice(b"\xD6\xD0"); // one character of GBK

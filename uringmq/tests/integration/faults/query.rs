@@ -1,5 +1,5 @@
 //! Tests message queries by key: hash collisions, extreme parameters, multiple keys and duplicate unique keys.
-use crate::common::{Client, Message, Shared, props, until};
+use crate::common::{Client, Message, Shared, props, texts, until};
 
 static SERVER: Shared = Shared::new("faults-query", "shards=2");
 
@@ -18,18 +18,14 @@ fn none(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) {
     assert_eq!((code, messages.len()), (22, 0), "{topic} {key:?} {more:?}");
 }
 
-fn bodies(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|m| String::from_utf8_lossy(&m.body).into_owned()).collect()
-}
-
 #[test]
 fn equal_hashes_of_topic_and_key_are_told_apart() {
     let server = SERVER.lease();
     let mut client = server.client();
     client.sent("AaTopic", 0, &props(&[("KEYS", "Aa")]), b"first");
     client.sent("BBTopic", 0, &props(&[("KEYS", "BB")]), b"second");
-    assert_eq!(bodies(&found(&mut client, "AaTopic", "Aa", &[], 1)), ["first"]);
-    assert_eq!(bodies(&found(&mut client, "BBTopic", "BB", &[], 1)), ["second"]);
+    assert_eq!(texts(&found(&mut client, "AaTopic", "Aa", &[], 1)), ["first"]);
+    assert_eq!(texts(&found(&mut client, "BBTopic", "BB", &[], 1)), ["second"]);
     for (topic, key) in [("AaTopic", "BB"), ("BBTopic", "Aa"), ("AaTopic", "AaTopic"), ("Aa", "Topic#Aa")] {
         none(&mut client, topic, key, &[]);
         none(&mut client, topic, key, &[UNIQUE]);
@@ -85,14 +81,14 @@ fn each_word_of_the_keys_finds_its_message_once() {
     }
     for more in [&[][..], &[("indexType", "K")]] {
         for (key, want) in [("k1", 0), ("k2", 0), ("lead", 1), ("trail", 2), ("a1", 3), ("a2", 3), ("UNIQ2", 2)] {
-            assert_eq!(bodies(&found(&mut client, "Words", key, more, 1)), [format!("UNIQ{want}")], "{key} {more:?}");
+            assert_eq!(texts(&found(&mut client, "Words", key, more, 1)), [format!("UNIQ{want}")], "{key} {more:?}");
         }
         for key in ["", "k1 k2", "k1 k2 k1", " lead", "k", "K1", "TheTag"] {
             none(&mut client, "Words", key, more);
         }
     }
     for more in [&[UNIQUE][..], &[("indexType", "U")], &[UNIQUE, ("indexType", "U")]] {
-        assert_eq!(bodies(&found(&mut client, "Words", "UNIQ0", more, 1)), ["UNIQ0"], "{more:?}");
+        assert_eq!(texts(&found(&mut client, "Words", "UNIQ0", more, 1)), ["UNIQ0"], "{more:?}");
         none(&mut client, "Words", "k1", more);
         none(&mut client, "Words", "", more);
     }
@@ -107,7 +103,7 @@ fn both_copies_of_a_unique_key_are_found() {
     client.sent("Twice", 0, &text, b"first try");
     client.sent("Twice", 3, &text, b"second try");
     for more in [&[UNIQUE][..], &[("indexType", "U")]] {
-        let mut both = bodies(&found(&mut client, "Twice", "7F0000010001TWICE", more, 2));
+        let mut both = texts(&found(&mut client, "Twice", "7F0000010001TWICE", more, 2));
         both.sort_unstable();
         assert_eq!(both, ["first try", "second try"], "{more:?}");
     }

@@ -1,5 +1,5 @@
 //! Requests with bad values are refused before anything is saved, and refusals are logged.
-use crate::common::{Pull, Server, props};
+use crate::common::{Pull, Server, props, send_ext, with_fields};
 
 #[test]
 fn a_pull_whose_filter_does_not_compile_gets_nothing() {
@@ -16,10 +16,8 @@ fn a_pull_whose_filter_does_not_compile_gets_nothing() {
 
 #[test]
 fn unknown_words_and_numbers_out_of_range_change_nothing() {
-    let server = Server::start("refusals-values", "");
-    let mut client = server.client();
-    client.create_topic("T", 2);
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    let (server, mut client) = Server::start("refusals-values", "").with_topic("T", 2);
+    client.create_group("g");
     client.ok(401, &[], br#"{"topic":"T","consumerGroup":"g","mode":"POP"}"#);
     assert_eq!(client.commit("g", "T", 0, 1).code, 0);
     let tables = || [21, 201, 402, 43].map(|code| server.client().ok(code, &[], b"").body);
@@ -84,7 +82,7 @@ fn a_subscription_filters_by_its_tags_whatever_hash_codes_the_client_sends() {
         let said =
             format!(r#"{{"groupName":"{group}","subscriptionDataSet":[{{"topic":"T","subString":"Wanted"{codes}}}]}}"#);
         client.ok(34, &[], format!(r#"{{"clientID":"c","consumerDataSet":[{said}]}}"#).as_bytes());
-        super::restart::wait_for_end(&mut client, "T", 0, 2);
+        client.await_end("T", 0, 2);
         let pulled = client.pull(&Pull { group, ..Pull::at("T", 0, 0).of("") });
         assert_eq!(pulled.messages.iter().map(|it| it.body.as_slice()).collect::<Vec<_>>(), [b"Wanted"], "{group}");
     }
@@ -97,8 +95,7 @@ fn no_built_in_template_creates_a_topic_when_automatic_creation_is_off() {
         let server = Server::start("refusals-templates", &format!("brokerName=b\nautoCreateTopicEnable={enabled}"));
         for template in ["TBW102", "DefaultCluster", "b"] {
             let topic = format!("From{template}");
-            let mut ext = crate::common::send_ext(&topic, "0", "", "0");
-            ext.iter_mut().find(|(name, _)| *name == "c").unwrap().1 = template;
+            let ext = with_fields(send_ext(&topic, "0", "", "0"), &[("c", template)]);
             assert_eq!(server.client().call(310, &ext, b"x").code, code, "{template}");
         }
     }

@@ -1,9 +1,9 @@
 //! Changing a setting or the store's layout must not hide stored data.
 use super::clock;
 use super::full_disk::Disk;
-use super::restart::wait_for_end;
 use crate::common::halves::{COMMIT, end, send_half};
-use crate::common::{Client, Pop, Pull, Server, props, test_dir, uringmq};
+use crate::common::tool::{Run, command};
+use crate::common::{Client, Pop, Pull, Server, props, test_dir};
 use std::fs;
 use std::process::Command;
 
@@ -34,8 +34,7 @@ fn a_missing_segment_costs_only_its_own_messages() {
         }
         let mut want: Vec<u8> = (0..20).chain(30..35).collect();
         for next in [35, 36] {
-            server.start_stopped();
-            let mut client = server.client();
+            let mut client = server.resume();
             assert_eq!(drain(&mut client, "T").iter().map(|body| body[0]).collect::<Vec<_>>(), want);
             assert_eq!(client.sent("T", 0, "", &[next]).queue_offset, i64::from(next));
             want.push(next);
@@ -61,11 +60,9 @@ fn a_log_that_was_moved_to_another_disk_is_found_through_its_symlink() {
         assert!(Command::new("mv").arg(server.store().join(name)).arg(&disk.0).status().unwrap().success());
         std::os::unix::fs::symlink(disk.0.join(name), server.store().join(name)).unwrap();
     }
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     (0..30).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
-    assert!(server.stop().success());
-    server.start_stopped();
+    server.restart();
     assert_eq!(drain(&mut server.client(), "T").len(), 31);
 }
 
@@ -75,24 +72,22 @@ fn tables_that_are_only_in_rocksdb_stop_the_start_and_fail_the_check() {
     for dir in ["config/rdb", "commitlog"] {
         fs::create_dir_all(server.store().join(dir)).unwrap();
     }
-    let checked = uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
-    assert_eq!(checked.status.code(), Some(1));
-    for said in [server.refusal(), String::from_utf8(checked.stdout).unwrap()] {
+    let checked = command("store check").arg(server.store()).run();
+    assert_eq!(checked.code, Some(1));
+    for said in [server.refusal(), checked.stdout] {
         assert!(said.contains("config/rdb") && said.contains("rocksDBConfigToJson"), "{said}");
     }
-    fs::write(server.store().join("config/topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
+    fs::write(server.table("topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
     server.start_stopped();
     assert!(server.log().contains("no consumerOffset.json beside it, so that table starts empty"), "{}", server.log());
 }
 
 #[test]
 fn a_pop_fits_a_frame_and_leaves_the_rest_visible() {
-    let server = Server::start("relayout-pop", "shards=2");
-    let mut client = server.client();
-    client.create_topic("Wide", 8);
+    let (_server, mut client) = Server::start("relayout-pop", "shards=2").with_topic("Wide", 8);
     for queue in 0..8 {
         client.sent("Wide", queue, "", &vec![7; 3 << 20]);
-        wait_for_end(&mut client, "Wide", queue, 1);
+        client.await_end("Wide", queue, 1);
     }
     let peek = [("consumerGroup", "g"), ("topic", "Wide"), ("queueId", "-1"), ("maxMsgNums", "32")];
     assert!(client.ok(200_052, &peek, b"").body.len() < 16 << 20);
@@ -128,8 +123,7 @@ fn nothing_is_hidden(name: &str, before: &str, change: &str) {
     assert!(server.stop().success());
 
     server.settings += &format!("\n{change}");
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(drain(&mut client, "Plain").len(), 30);
     assert_eq!(client.pull(&Pull::at("Plain", 0, 29).of("Tag")).messages.len(), 1);
     assert_eq!(client.query("Plain", "key", &[]).1.len(), 30);
@@ -137,13 +131,13 @@ fn nothing_is_hidden(name: &str, before: &str, change: &str) {
     end(&mut client, "p", &half, COMMIT);
     let is_renamed = change.contains("brokerClusterName");
     if !is_renamed {
-        popped[1..].iter().for_each(|popped| client.acked("g", popped));
+        client.ack_each("g", &popped[1..]);
     }
     assert_eq!([client.bounds("Delayed", 0).1, client.bounds("Timed", 0).1], [0, 0], "not before their time");
     clock.elapse(3610).expect("set");
     let retry = if server.settings.ends_with("V2=true") { "%RETRY%g+Plain" } else { "%RETRY%g_Plain" };
     for (topic, count) in [("Delayed", 1), ("Timed", 2), (retry, if is_renamed { 4 } else { 1 })] {
-        wait_for_end(&mut client, topic, 0, count);
+        client.await_end(topic, 0, count);
         assert_eq!(client.bounds(topic, 0).1, count, "{topic}");
     }
 }
@@ -182,8 +176,8 @@ fn retries_are_still_read_after_v2_retry_topics_are_disabled() {
     let mut client = server.client();
     client.sent("T", 0, "", b"x");
     client.pop_all(&Pop { invisible_ms: 1, ..Pop::of("T", "g") }, 1);
-    wait_for_end(&mut client, "%RETRY%g+T", 0, 1);
-    client.ok(25, &[], b"enableRetryTopicV2=false");
+    client.await_end("%RETRY%g+T", 0, 1);
+    client.update_config("enableRetryTopicV2=false");
     assert_eq!(client.pop(&Pop::of("T", "g")).bodies(), ["x"]);
 }
 
@@ -192,10 +186,9 @@ fn the_newest_offsets_count_however_often_light_queues_are_switched() {
     let mut server = Server::stopped("relayout-offsets", "");
     for (round, on) in [false, true, false, true].into_iter().enumerate() {
         server.settings = format!("enableLmq={on}\nenableMultiDispatch=true");
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         client.create_topic("T", 1);
-        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.create_group("g");
         assert_eq!(client.stored_offset("g", "T", 0), (round as i64).checked_sub(1).filter(|before| *before >= 0));
         assert_eq!(client.commit("g", "T", 0, round as i64).code, 0);
         assert!(server.stop().success());
@@ -208,14 +201,14 @@ fn the_timer_precision_changes_once_no_timer_is_pending() {
     for (round, precision) in [(1, "1000"), (2, "10")] {
         let mut client = server.client();
         client.sent("T", 0, &props(&[("TIMER_DELAY_MS", "50")]), b"x");
-        wait_for_end(&mut client, "T", 0, round);
+        client.await_end("T", 0, round);
         clock.elapse(60 * round).expect("set");
         client.sent("Later", 0, &props(&[("DELAY", "1")]), b"x");
-        wait_for_end(&mut client, "Later", 0, round);
+        client.await_end("Later", 0, round);
         assert!(server.stop().success());
         server.settings = format!("timerPrecisionMs={precision}");
         server.start_stopped();
-        let shown = String::from_utf8(server.client().ok(26, &[], b"").body).unwrap();
+        let shown = server.client().text(26, &[]);
         assert!(shown.contains(&format!("timerPrecisionMs={precision}\n")), "{}", server.log());
         assert_eq!(server.client().bounds("T", 0).1, round, "nothing is delivered again");
     }

@@ -1,32 +1,20 @@
 //! Topics, groups, committed offsets and pending delayed messages survive both a clean shutdown and kill -9.
 use super::clock;
-use crate::common::{Client, Server, eventually, props};
+use crate::common::files::edit_json;
+use crate::common::{Server, props, texts};
+use serde_json::json;
 use uringmq_proto::body;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 
 const SETTINGS: &str =
     "shards=3\nmessageDelayLevel=10m 20m 30m\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
 
-/// Waits until the queue's maximum offset is at least `end`.
-pub fn wait_for_end(client: &mut Client, topic: &str, queue: i32, end: i64) {
-    let has_all = eventually(|| client.bounds(topic, queue).1 >= end);
-    assert!(has_all, "queue {queue} of {topic} ends at {:?}, not at {end}", client.bounds(topic, queue));
-}
-
-/// Waits until the file `config/<table>` contains `text`, so that the value survives a kill.
-pub fn wait_for_persist(server: &Server, table: &str, text: &str) {
-    let path = server.store().join("config").join(table);
-    let is_saved = || std::fs::read_to_string(&path).is_ok_and(|now| now.contains(text));
-    assert!(eventually(is_saved), "{text} is not in {}", path.display());
-}
-
 fn survives(clean: bool) {
     // No message is due before the restart, because a kill may repeat a recent delivery.
     let (mut server, clock) = clock::start(&format!("restart-{clean}"), SETTINGS);
-    let mut client = server.client();
-    client.create_topic("Kept", 3);
+    let mut client = server.client_with_topic("Kept", 3);
     client.create_topic("Gone", 3);
-    client.ok(200, &[], br#"{"groupName":"kept-group","retryMaxTimes":7,"consumeBroadcastEnable":false}"#);
+    client.update_group(json!({"groupName": "kept-group", "retryMaxTimes": 7, "consumeBroadcastEnable": false}));
     for queue in 0..3 {
         client.send_many("Kept", queue, "", 100 + queue as usize);
         assert_eq!(client.commit("kept-group", "Kept", queue, 41 + i64::from(queue)).code, 0);
@@ -37,39 +25,28 @@ fn survives(clean: bool) {
         client.sent("Kept", 0, &props(&[("DELAY", level)]), level.as_bytes());
     }
     for row in ["0:41", "1:42", "2:43"] {
-        wait_for_persist(&server, "consumerOffset.json", row);
+        server.await_saved("consumerOffset.json", row);
     }
-    if clean {
-        assert!(server.stop().success());
-    } else {
-        server.kill();
-    }
-    server.start_stopped();
-
-    let mut client = server.client();
+    server.stop_or_kill(clean);
+    let mut client = server.resume();
     assert_eq!(client.bounds("Kept", 0), (0, 100), "no delayed message is early");
     clock.elapse(1800).expect("set");
-    wait_for_end(&mut client, "Kept", 0, 103);
+    client.await_end("Kept", 0, 103);
     for queue in 0..3 {
         let count = 100 + queue as usize;
         let mut messages = client.pull_all("Kept", queue, 0, if queue == 0 { 103 } else { count });
         let mut delayed: Vec<_> = messages.split_off(count).into_iter().map(|m| m.body).collect();
         delayed.sort();
         assert_eq!(delayed, if queue == 0 { vec![b"1", b"2", b"3"] } else { vec![] }, "each delayed message once");
-        let numbers: Vec<String> = messages.iter().map(|m| String::from_utf8_lossy(&m.body).into()).collect();
-        assert_eq!(numbers, (0..count).map(|n| n.to_string()).collect::<Vec<_>>());
+        assert_eq!(texts(&messages), (0..count).map(|n| n.to_string()).collect::<Vec<_>>());
         assert_eq!(client.committed("kept-group", "Kept", queue), Some(41 + i64::from(queue)));
     }
     let answer = client.ok(352, &[("group", "kept-group")], b"");
     let group: SubscriptionGroupConfig = body::parse(&answer.body).expect("a group");
     assert_eq!((group.retry_max_times, group.consume_broadcast_enable), (7, false));
-    assert_eq!(
-        client.call(30, &[("topic", "Gone"), ("queueId", "0")], b"").get("offset"),
-        Some("0"),
-        "deleted for good"
-    );
+    assert_eq!(client.bounds("Gone", 0).1, 0, "deleted for good");
     assert!(!server.store().join("consumequeue/Gone").exists(), "its queues are not built again from the log");
-    let topics = String::from_utf8(client.ok(21, &[], b"").body).expect("JSON");
+    let topics = client.text(21, &[]);
     assert!(topics.contains("\"Kept\"") && !topics.contains("\"Gone\""), "{topics}");
     server.check_healthy("a restart");
 }
@@ -95,11 +72,9 @@ fn queues_of_unknown_topics_are_cleaned_for_good() {
         client.send_many(topic, 0, "", 5);
     }
     assert!(server.stop().success());
-    let table = server.store().join("config/topics.json");
-    let text = std::fs::read(&table).expect("the table");
-    let mut topics: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
-    assert!(topics["topicConfigTable"].as_object_mut().expect("a table").remove("Lost").is_some());
-    std::fs::write(&table, topics.to_string()).expect("written");
+    edit_json(&server.table("topics.json"), |topics| {
+        assert!(topics["topicConfigTable"].as_object_mut().expect("a table").remove("Lost").is_some());
+    });
     server.start_stopped();
     let queues = server.store().join("consumequeue");
     assert!(queues.join("Lost").exists(), "it may be listed again one day");
@@ -120,7 +95,7 @@ fn queues_of_unknown_topics_are_cleaned_for_good() {
 fn a_server_keeps_running_after_sighup() {
     let mut server = Server::start("faults-restart-sighup", "");
     server.signal("HUP");
-    assert!(eventually(|| server.log().contains("ignoring SIGHUP")));
+    server.await_log("ignoring SIGHUP");
     server.check_healthy("SIGHUP");
     assert!(server.stop().success());
 }

@@ -1,29 +1,13 @@
 //! Tests consumer retries, dead letters and delay levels.
 use super::clock;
-use super::restart::wait_for_end;
-use crate::common::{Client, Message, Pull, Server, Shared, props, send_ext};
-use std::time::{Duration, Instant};
+use crate::common::{Client, Message, Pull, Server, Shared, number_field, props, send_ext};
 
 static SERVER: Shared = Shared::new("faults-retry", "shards=2\nenablePropertyFilter=true");
 
 /// Sends a message with `reconsumeTimes` set to `times`, and returns it as stored.
 fn send_retried(client: &mut Client, topic: &str, properties: &str, times: &str) -> Message {
     let answer = client.ok(310, &send_ext(topic, "0", properties, times), b"undigested");
-    let offset = answer.get("queueOffset").and_then(|text| text.parse().ok()).expect("an offset");
-    client.pull(&Pull::at(topic, 0, offset)).messages.remove(0)
-}
-
-pub fn send_back(client: &mut Client, message: &Message, group: &str, level: &str, limit: &str) {
-    let ext: [(&str, &str); 7] = [
-        ("offset", &message.phy_offset.to_string()),
-        ("group", group),
-        ("delayLevel", level),
-        ("originMsgId", message.prop("UNIQ_KEY").unwrap_or_default()),
-        ("originTopic", &message.topic),
-        ("unitMode", "false"),
-        ("maxReconsumeTimes", limit),
-    ];
-    client.ok(36, &ext, b"");
+    client.pull(&Pull::at(topic, 0, number_field(&answer, "queueOffset"))).messages.remove(0)
 }
 
 /// After its last attempt, a message goes to the dead-letter queue at once. The requested delay level 18 would take two
@@ -34,10 +18,10 @@ fn dead_letters_are_not_delayed() {
     let mut client = server.client();
     for (limit, times) in [("0", "0"), ("1", "1"), ("16", "16"), ("1", "16"), ("-1", "0")] {
         let group = format!("R01-{limit}-{times}");
-        client.heartbeat(&group, "Undigested", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+        client.subscribe(&group, "Undigested");
         let text = props(&[("UNIQ_KEY", &format!("UNIQ-{group}")), ("KEYS", "key"), ("DELAY", "0")]);
         let message = send_retried(&mut client, "Undigested", &text, times);
-        send_back(&mut client, &message, &group, "18", limit);
+        client.send_back(&message, &group, "18", limit);
         let dead = client.pull_all(&format!("%DLQ%{group}"), 0, 0, 1).remove(0);
         assert_eq!(dead.body, b"undigested");
         let delay = dead.prop("DELAY").map_or(0, |text| text.parse::<i32>().expect("a number"));
@@ -57,14 +41,13 @@ fn dead_letters_are_not_delayed() {
 #[test]
 fn a_message_that_matched_a_filter_is_delivered_as_a_retry() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Filtered", 1);
+    let mut client = server.client_with_topic("Filtered", 1);
     for (group, expression) in
         [("R03-tag", ("TAG", "TagA")), ("R03-tags", ("TAG", "TagA || TagB")), ("R03-sql", ("SQL92", "a > 5"))]
     {
         client.heartbeat(group, "Filtered", expression, "CONSUME_FROM_FIRST_OFFSET");
         let message = send_retried(&mut client, "Filtered", &props(&[("TAGS", "TagA"), ("a", "6")]), "0");
-        send_back(&mut client, &message, group, "1", "16"); // delay level 1 is 1 s
+        client.send_back(&message, group, "1", "16"); // delay level 1 is 1 s
         let retry = format!("%RETRY%{group}");
         // Pull with the group's registered subscription, as a push consumer does.
         let own = Pull { group, ..Pull::at(&retry, 0, 0).of("") };
@@ -83,28 +66,13 @@ fn a_message_that_matched_a_filter_is_delivered_as_a_retry() {
     server.check_healthy("R03");
 }
 
-/// Waits for a message with this body at or after offset `from`, and returns its queue offset.
-fn await_body(client: &mut Client, topic: &str, from: i64, body: &[u8]) -> i64 {
-    let began = Instant::now();
-    let mut at = from;
-    loop {
-        let pulled = client.pull(&Pull { suspend_ms: 1000, ..Pull::at(topic, 0, at) });
-        if let Some(found) = pulled.messages.iter().find(|m| m.body == body) {
-            return found.queue_offset;
-        }
-        at += pulled.messages.len() as i64;
-        assert!(began.elapsed() < Duration::from_secs(60), "{} bytes did not come to {topic}", body.len());
-    }
-}
-
 /// A message just under `maxMessageSize` grows when it is delayed or sent back. It must neither block its delay level
 /// nor be copied in an endless loop.
 #[test]
 fn a_message_near_the_size_limit_blocks_no_delay_level() {
     let mut server =
         Server::start("faults-retry-large", "shards=2\nmaxMessageSize=65536\nmessageDelayLevel=1s 2s 3s 4s");
-    let mut client = server.client();
-    client.create_topic("Large", 1);
+    let mut client = server.client_with_topic("Large", 1);
     let filler = "p".repeat(480);
     let (mut refused, mut stored) = (0, 0);
     for bytes in [64_000, 64_700, 65_000, 65_400, 65_536] {
@@ -118,24 +86,22 @@ fn a_message_near_the_size_limit_blocks_no_delay_level() {
     assert!(stored > 0, "{refused} refused");
     let small = props(&[("DELAY", "1")]);
     client.sent("Large", 0, &small, b"small behind the large");
-    await_body(&mut client, "Large", 0, b"small behind the large");
+    client.await_body("Large", 0, 0, b"small behind the large");
     let (_, delivered) = client.bounds("Large", 0);
     assert_eq!(delivered, stored + 1, "each that was accepted is delivered, once");
 
     // The same holds for a large message that a consumer sends back.
     let group = "S11";
-    client.heartbeat(group, "Large", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe(group, "Large");
     let large = client.pull(&Pull::at("Large", 0, 0)).messages.remove(0);
-    send_back(&mut client, &large, group, "1", "16");
+    client.send_back(&large, group, "1", "16");
     let retry = format!("%RETRY%{group}");
-    await_body(&mut client, &retry, 0, &large.body);
+    client.await_body(&retry, 0, 0, &large.body);
     client.sent("Large", 0, &small, b"small behind the retry");
-    await_body(&mut client, "Large", delivered, b"small behind the retry");
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    client.await_body("Large", 0, delivered, b"small behind the retry");
+    let mut client = server.kill_and_start();
     client.sent("Large", 0, &small, b"small after a restart");
-    let at = await_body(&mut client, "Large", delivered, b"small after a restart");
+    let at = client.await_body("Large", 0, delivered, b"small after a restart");
     // Delay offsets are saved periodically, so messages delivered before the kill may be delivered once more.
     assert!(at <= 2 * (delivered + 1), "no endless redelivery: offset {at} of {delivered}");
     server.check_healthy("S11");
@@ -145,15 +111,14 @@ fn a_message_near_the_size_limit_blocks_no_delay_level() {
 #[test]
 fn custom_delay_levels() {
     let (server, clock) = clock::start("faults-retry-levels", "shards=2\nmessageDelayLevel=1s 9m 5m");
-    let mut client = server.client();
-    client.create_topic("Levels", 1);
+    let mut client = server.client_with_topic("Levels", 1);
     for (level, body) in [("2", "nine minutes"), ("3", "five minutes"), ("18", "the last"), ("1", "soon")] {
         client.sent("Levels", 0, &props(&[("DELAY", level)]), body.as_bytes());
     }
     // Each step leaves the last seconds of a delay to real time, so that an early delivery shows.
     for (seconds, count) in [(0, 1), (297, 3), (535, 4)] {
         clock.elapse(seconds).expect("set");
-        wait_for_end(&mut client, "Levels", 0, count);
+        client.await_end("Levels", 0, count);
     }
     let all = client.pull_all("Levels", 0, 0, 4);
     let bodies: Vec<&[u8]> = all.iter().map(|message| message.body.as_slice()).collect();
@@ -187,24 +152,21 @@ fn retry_policies_of_groups_are_kept() {
     }
     for restarted in [false, true] {
         if restarted {
-            server.kill();
-            server.start_stopped();
+            server.kill_and_start();
         }
         let mut client = server.client();
         for (group, policy) in policies {
-            let config: serde_json::Value =
-                serde_json::from_slice(&client.ok(352, &[("group", group)], b"").body).expect("a group");
+            let config = client.json(352, &[("group", group)]);
             let want: serde_json::Value = serde_json::from_str(policy).expect("JSON");
             assert_eq!(config["groupRetryPolicy"], want, "{group}, restarted: {restarted}");
         }
     }
-    let mut client = server.client();
-    client.create_topic("Policies", 1);
+    let mut client = server.client_with_topic("Policies", 1);
     for (group, _) in policies {
-        client.heartbeat(group, "Policies", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+        client.subscribe(group, "Policies");
         let message = send_retried(&mut client, "Policies", "", "0");
-        send_back(&mut client, &message, group, "0", "16"); // the policy would delay this by an hour
-        await_body(&mut client, &format!("%RETRY%{group}"), 0, b"undigested");
+        client.send_back(&message, group, "0", "16"); // the policy would delay this by an hour
+        client.await_body(&format!("%RETRY%{group}"), 0, 0, b"undigested");
     }
     server.check_healthy("retry policies");
 }

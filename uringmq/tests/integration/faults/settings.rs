@@ -1,7 +1,8 @@
 //! A setting is either honoured or rejected, and changing one never hides stored data.
 use super::clock;
 use crate::common::halves::{self, COMMIT, Half};
-use crate::common::{Pop, Process, Server, free_port, props, test_dir, uringmq};
+use crate::common::tool::{Run, command};
+use crate::common::{Pop, Process, Server, free_port, props, test_dir};
 
 /// Configuration lines that ask for security but would not provide it, each with the text that the startup error must
 /// contain.
@@ -42,8 +43,7 @@ fn security_cannot_be_promised_at_run_time_and_does_not_concern_the_store_tools(
     assert!(server.stop().success());
     let conf = server.dir.join("broker.conf");
     std::fs::write(&conf, std::fs::read_to_string(&conf).unwrap() + &SECURITY.map(|row| row.0).join("\n")).unwrap();
-    let checked = uringmq().args(["store", "check"]).arg(server.store()).arg("-c").arg(conf).output().unwrap();
-    assert!(checked.status.success(), "{checked:?}");
+    command("store check").arg(server.store()).arg("-c").arg(conf).run().succeeds();
 }
 
 #[test]
@@ -65,13 +65,12 @@ fn lowering_max_message_size_loses_no_stored_message() {
     assert!(server.stop().success());
 
     server.settings += "\nmaxMessageSize=65536";
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(client.send("Plain", 0, "", &body).code, 13, "the limit holds for new messages");
     halves::end(&mut client, "producers", &half, COMMIT);
     clock.elapse(3610).expect("set");
     for topic in ["Plain", "Delayed", "Timed", "Half", "%RETRY%g_Plain"] {
-        super::restart::wait_for_end(&mut client, topic, 0, 1);
+        client.await_end(topic, 0, 1);
         assert!(client.pull_all(topic, 0, 0, 1)[0].body == body, "{topic}");
     }
     assert!(client.query("Plain", "large", &[]).1[0].body == body);

@@ -1,14 +1,10 @@
 //! Tests metadata files in `config/` that were corrupted or edited while the broker was stopped.
-use super::restart::wait_for_persist;
-use crate::common::{Client, Pull, Server, props};
+use crate::common::files::{flip, open};
+use crate::common::{Client, Pull, Server, copy_dir, now_ms, props};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 const SETTINGS: &str =
     "shards=2\nmessageDelayLevel=1s 2s\nflushConsumerOffsetInterval=100\nflushDelayOffsetInterval=100";
-/// The delay levels take seconds, but an overloaded machine may need far longer to deliver.
-const DELIVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Each metadata file, with a string in it whose first byte can have its lowest bit flipped without making the file
 /// unparsable.
@@ -19,45 +15,23 @@ const TABLES: [(&str, &str); 4] = [
     ("delayOffset.json", "2"),
 ];
 
-fn table(server: &Server, name: &str) -> PathBuf {
-    server.store().join("config").join(name)
-}
-
-fn copy_all(from: &Path, to: &Path) {
-    let _ = std::fs::remove_dir_all(to); // leftovers of the previous case
-    let copied = Command::new("cp").arg("-a").args([from, to]).status();
-    assert!(copied.expect("cp").success());
-}
-
 fn find(text: &[u8], needle: &str) -> usize {
     let found = text.windows(needle.len()).rposition(|at| at == needle.as_bytes());
     found.unwrap_or_else(|| panic!("no {needle} in {}", String::from_utf8_lossy(text)))
 }
 
 /// Simulates disk corruption: flips one bit of a file and keeps its modification time.
-fn flip(path: &Path, at: usize) {
+fn corrupt(path: &Path, at: usize) {
     let modified = std::fs::metadata(path).and_then(|m| m.modified()).expect("a time");
-    let mut text = std::fs::read(path).expect("a table");
-    text[at] ^= 1;
-    std::fs::write(path, text).expect("written");
-    let file = std::fs::File::options().write(true).open(path).expect("a table");
-    file.set_modified(modified).expect("the time it had");
+    flip(path, at as u64, 1);
+    open(path).set_modified(modified).expect("the time it had");
 }
 
 /// Sends a message with delay level 1 and waits for its delivery.
 fn deliver_delayed_message(client: &mut Client, body: &[u8]) {
     let end = client.bounds("Kept", 1).1;
     client.sent("Kept", 1, &props(&[("DELAY", "1")]), body);
-    let began = Instant::now();
-    let mut at = end;
-    loop {
-        let pulled = client.pull(&Pull { suspend_ms: 1000, ..Pull::at("Kept", 1, at) });
-        if pulled.messages.iter().any(|m| m.body == body) {
-            return;
-        }
-        at += pulled.messages.len() as i64; // older messages may be redelivered
-        assert!(began.elapsed() < DELIVERY_MAX, "{} did not come", String::from_utf8_lossy(body));
-    }
+    client.await_body("Kept", 1, end, body); // older messages may be redelivered before it
 }
 
 /// Saves two successive versions of each metadata file, so that the `.bak` files hold the first. Returns the stopped
@@ -67,16 +41,15 @@ fn prepared(name: &str) -> (Server, PathBuf) {
     let mut client = server.client();
     for (n, offset) in [41, 43].into_iter().enumerate() {
         client.create_topic(["Kept", "Later"][n], 2);
-        let group = format!(r#"{{"groupName":"{}"}}"#, ["kept-group", "later-group"][n]);
-        client.ok(200, &[], group.as_bytes());
+        client.create_group(["kept-group", "later-group"][n]);
         assert_eq!(client.commit("kept-group", "Kept", 0, offset).code, 0);
-        wait_for_persist(&server, "consumerOffset.json", &format!("0:{offset}"));
+        server.await_saved("consumerOffset.json", &format!("0:{offset}"));
         deliver_delayed_message(&mut client, b"one");
-        wait_for_persist(&server, "delayOffset.json", &format!("1:{}", n + 1));
+        server.await_saved("delayOffset.json", &format!("1:{}", n + 1));
     }
     assert!(server.stop().success());
     let saved = server.dir.join("saved");
-    copy_all(&server.store().join("config"), &saved);
+    copy_dir(&server.store().join("config"), &saved);
     (server, saved)
 }
 
@@ -84,9 +57,9 @@ fn prepared(name: &str) -> (Server, PathBuf) {
 /// messages.
 fn check(server: &Server, what: &str) {
     let mut client = server.client();
-    let topics = String::from_utf8(client.ok(21, &[], b"").body).expect("JSON");
+    let topics = client.text(21, &[]);
     assert!(topics.contains("\"Kept\""), "{what}: {topics}");
-    let groups = String::from_utf8(client.ok(201, &[], b"").body).expect("JSON");
+    let groups = client.text(201, &[]);
     assert!(groups.contains("\"kept-group\""), "{what}: {groups}");
     let committed = client.committed("kept-group", "Kept", 0);
     assert!(matches!(committed, Some(41 | 43)), "{what}: {committed:?}");
@@ -111,10 +84,10 @@ fn a_damaged_table_is_loaded_from_its_backup() {
             std::fs::write(path, [&text[..], b"}rubbish"].concat()).expect("written");
         }),
         ("missing", |path, _| std::fs::remove_file(path).expect("removed")),
-        ("a flipped bit", |path, needle| flip(path, find(&std::fs::read(path).expect("a table"), needle))),
+        ("a flipped bit", |path, needle| corrupt(path, find(&std::fs::read(path).expect("a table"), needle))),
     ];
     for (what, damage) in damages {
-        copy_all(&saved, &config);
+        copy_dir(&saved, &config);
         for (name, needle) in &TABLES {
             damage(&config.join(name), needle);
         }
@@ -123,7 +96,7 @@ fn a_damaged_table_is_loaded_from_its_backup() {
         server.kill();
     }
     // An intact main file is used even if its backup is corrupt or newer.
-    copy_all(&saved, &config);
+    copy_dir(&saved, &config);
     for (n, (name, _)) in TABLES.iter().enumerate() {
         std::fs::write(config.join(format!("{name}.bak")), ["{", "{}"][n % 2]).expect("written");
     }
@@ -137,10 +110,10 @@ fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
     let config = server.store().join("config");
     for (name, needle) in TABLES {
         for flipped in [false, true] {
-            copy_all(&saved, &config);
+            copy_dir(&saved, &config);
             for path in [config.join(name), config.join(format!("{name}.bak"))] {
                 if flipped && path.extension().is_none_or(|e| e != "bak") {
-                    flip(&path, find(&std::fs::read(&path).expect("a table"), needle));
+                    corrupt(&path, find(&std::fs::read(&path).expect("a table"), needle));
                 } else {
                     std::fs::write(path, b"{").expect("written");
                 }
@@ -156,9 +129,8 @@ fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
         std::fs::write(config.join(format!("{name}.bak")), b"").expect("written");
     }
     server.settings.push_str("\nstartWithoutBrokenTables=true\nreplicateState=false");
-    let restarted_ms = crate::common::now_ms();
-    server.start_stopped();
-    let mut client = server.client();
+    let restarted_ms = now_ms();
+    let mut client = server.resume();
     assert_eq!(client.stored_offset("kept-group", "Kept", 0), None, "the offsets are gone, as the operator said");
     client.create_topic("Kept", 2);
     // Without the delay offsets, both delayed messages may be delivered again, so check only the old copies.
@@ -173,10 +145,7 @@ fn a_damaged_table_and_backup_stop_the_start_and_are_named() {
 #[test]
 fn an_edited_table_is_used_with_a_warning() {
     let (mut server, _) = prepared("faults-state-edited");
-    let path = table(&server, "consumerOffset.json");
-    let text = std::fs::read_to_string(&path).expect("a table");
-    assert!(text.contains("43"), "{text}");
-    std::fs::write(&path, text.replace("43", "17")).expect("written"); // same length, but a new modification time
+    server.edit_table("consumerOffset.json", "43", "17"); // same length, but a new modification time
     server.start_stopped();
     assert_eq!(server.client().committed("kept-group", "Kept", 0), Some(17));
     let log = server.log();
@@ -200,7 +169,7 @@ fn delay_offsets_ahead_of_their_queue_stop_no_level() {
     let (mut server, saved) = prepared("faults-state-delay");
     let config = server.store().join("config");
     for offset in ["999999", "-5", "9223372036854775807"] {
-        copy_all(&saved, &config);
+        copy_dir(&saved, &config);
         let text =
             format!(r#"{{"dataVersion":{{"counter":1,"stateVersion":0,"timestamp":1}},"offsetTable":{{1:{offset}}}}}"#);
         std::fs::write(config.join("delayOffset.json"), text).expect("written");

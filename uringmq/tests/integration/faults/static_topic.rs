@@ -1,6 +1,8 @@
 //! Static topics: a logical queue made of several physical queues, across kill -9 and from any of four shards. Requests
 //! for data on another broker are forwarded to it.
-use crate::common::{Client, Pair, Pull, Server, eventually, now_ms};
+use crate::common::{Client, Pair, Pull, Server, eventually, now_ms, number_field, pause, texts, topic_ext};
+use serde_json::json;
+use std::collections::BTreeMap;
 
 const NOT_LEADER: i32 = 501;
 const OFFSET_MOVED: i32 = 21;
@@ -10,43 +12,23 @@ const GROUP: &str = "test-group";
 /// Sends `UPDATE_AND_CREATE_STATIC_TOPIC` and returns the response code. Each logical queue is a list of mapping items:
 /// broker name, physical queue id, first logical offset, and physical end offset or -1.
 pub fn create(client: &mut Client, topic: &str, epoch: i64, queues: &[&[(&str, i32, i64, i64)]]) -> i32 {
-    let hosted: Vec<String> = queues
-        .iter()
-        .enumerate()
-        .map(|(queue, items)| {
-            let items: Vec<String> = items
-                .iter()
-                .enumerate()
-                .map(|(generation, (broker, physical, logic, end))| {
-                    format!(
-                        r#"{{"bname":"{broker}","endOffset":{end},"gen":{generation},"logicOffset":{logic},"queueId":{physical},"startOffset":0,"timeOfEnd":-1,"timeOfStart":-1}}"#
-                    )
-                })
-                .collect();
-            format!(r#""{queue}":[{}]"#, items.join(","))
+    let item = |(generation, (broker, physical, logic, end)): (usize, &(&str, i32, i64, i64))| {
+        json!({
+            "bname": broker, "gen": generation, "queueId": physical, "logicOffset": logic,
+            "startOffset": 0, "endOffset": end, "timeOfStart": -1, "timeOfEnd": -1,
         })
-        .collect();
-    let body = format!(
-        r#"{{"bname":"broker-a","dirty":false,"epoch":{epoch},"hostedQueues":{{{}}},"scope":"__global__","topic":"{topic}","totalQueues":{}}}"#,
-        hosted.join(","),
-        queues.len()
-    );
-    let ext = [
-        ("topic", topic),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", "8"),
-        ("writeQueueNums", "8"),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("topicSysFlag", "0"),
-        ("order", "false"),
-    ];
-    client.call(513, &ext, body.as_bytes()).code
+    };
+    let lists = queues.iter().map(|items| Vec::from_iter(items.iter().enumerate().map(item)));
+    let body = json!({
+        "bname": "broker-a", "dirty": false, "epoch": epoch, "scope": "__global__", "topic": topic,
+        "hostedQueues": BTreeMap::from_iter(lists.enumerate()), "totalQueues": queues.len(),
+    });
+    client.call(513, &topic_ext(topic, "8", &[]), body.to_string().as_bytes()).code
 }
 
 fn offset(client: &mut Client, code: i32, ext: &[(&str, &str)]) -> Option<i64> {
     let answer = client.call(code, ext, b"");
-    (answer.code == 0).then(|| answer.get("offset").and_then(|text| text.parse().ok()).expect("an offset"))
+    (answer.code == 0).then(|| number_field(&answer, "offset"))
 }
 
 fn bounds(client: &mut Client, topic: &str) -> (Option<i64>, Option<i64>) {
@@ -57,20 +39,13 @@ fn bounds(client: &mut Client, topic: &str) -> (Option<i64>, Option<i64>) {
 /// Pulls logical queue 0, and returns the response code, the next offset and the bodies.
 fn pull(client: &mut Client, topic: &str, from: i64) -> (i32, i64, Vec<String>) {
     let pulled = client.pull(&Pull::at(topic, 0, from));
-    let bodies = pulled.messages.iter().map(|m| String::from_utf8_lossy(&m.body).into_owned()).collect();
-    (pulled.code, pulled.next, bodies)
-}
-
-fn connect(server: &Server) -> Client {
-    let mut client = server.client();
-    client.must_succeed = false;
-    client
+    (pulled.code, pulled.next, texts(&pulled.messages))
 }
 
 fn survives(shards: usize) {
     let settings = format!("brokerName=broker-a\nshards={shards}\nflushConsumerOffsetInterval=100");
     let mut server = Server::start(&format!("static-{shards}"), &settings);
-    let mut client = connect(&server);
+    let mut client = server.client();
     let topic = "mapped";
     assert_eq!(create(&mut client, topic, 1, &[&[("broker-a", 3, 0, -1)], &[("broker-a", 6, 0, -1)]]), 0);
     for n in 0..5 {
@@ -98,9 +73,7 @@ fn survives(shards: usize) {
         assert_eq!(client.commit(GROUP, topic, 0, 3).code, 0);
         assert_eq!(stored(&mut client), Some(3), "round {round}");
         if round == 0 {
-            server.kill();
-            server.start_stopped();
-            client = connect(&server);
+            client = server.kill_and_start();
         }
     }
     assert_eq!(client.commit(GROUP, topic, 0, 102).code, 0);
@@ -136,7 +109,6 @@ fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
         node.start();
     }
     let (mut a, mut b) = (pair.master.client(), pair.slave.client());
-    (a.must_succeed, b.must_succeed) = (false, false);
     let topic = "moved";
     assert_eq!(create(&mut a, topic, 1, &[&[("broker-a", 3, 0, -1)]]), 0);
     for n in 0..5 {
@@ -148,7 +120,7 @@ fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
     let moved: &[&[(&str, i32, i64, i64)]] = &[&[("broker-a", 3, 0, 5), ("broker-b", 1, 100, -1)]];
     assert_eq!((create(&mut a, topic, 2, moved), create(&mut b, topic, 2, moved)), (0, 0));
     while now_ms() <= moved_ms {
-        crate::common::pause();
+        pause();
     }
     assert_eq!(a.send(topic, 0, "", b"x").code, NOT_LEADER);
     for n in 100..103 {
@@ -183,7 +155,6 @@ fn reads_of_an_older_mapping_item_are_forwarded_to_its_broker() {
             assert_eq!(pull(&mut b, topic, 100), (0, 103, new.clone()));
             pair.master.start();
             a = pair.master.client();
-            a.must_succeed = false;
         }
     }
 }

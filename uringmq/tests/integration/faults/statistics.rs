@@ -1,7 +1,5 @@
 //! The broker's statistics match the load, however connections and queues are spread over three shards.
-use super::retry::send_back;
 use crate::common::{Client, Message, Pop, Pull, Server};
-use serde_json::Value;
 use uringmq_proto::body;
 use uringmq_proto::body::stats::{BrokerStatsData, ConsumeStats, TopicStatsTable};
 
@@ -15,7 +13,7 @@ fn sum(client: &mut Client, name: &str, key: &str) -> Option<i64> {
 }
 
 fn runtime_info(client: &mut Client) -> impl Fn(&str) -> String + use<> {
-    let info: Value = serde_json::from_slice(&client.ok(28, &[], b"").body).unwrap();
+    let info = client.json(28, &[]);
     move |key| info["table"][key].as_str().unwrap().to_owned()
 }
 
@@ -37,8 +35,8 @@ fn counts_equal_what_was_sent_and_consumed() {
     assert_ne!(client.send("T", 0, "", &vec![0; 5 << 20]).code, 0);
     assert_eq!(client.pull(&Pull { group: "few", count: 5, ..Pull::at("T", 0, 0) }).messages.len(), 5);
     client.pop_all(&Pop::of("T", "popping"), 36);
-    send_back(client, &messages[0], "few", "18", "16");
-    send_back(client, &messages[1], "few", "-1", "16");
+    client.send_back(&messages[0], "few", "18", "16");
+    client.send_back(&messages[1], "few", "-1", "16");
     for (name, key, expected) in [
         ("TOPIC_PUT_NUMS", "T", Some(36)),
         ("TOPIC_PUT_NUMS", "%DLQ%few", Some(1)),
@@ -61,9 +59,7 @@ fn counts_equal_what_was_sent_and_consumed() {
 
 #[test]
 fn rates_and_send_times_follow_the_load() {
-    let server = Server::start("statistics-rates", "shards=3");
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (_server, mut client) = Server::start("statistics-rates", "shards=3").with_topic("T", 1);
     assert_eq!(runtime_info(&mut client)("putLatency99"), "0.00");
     client.send_many("T", 0, "", 100);
     client.pull_all("T", 0, 0, 100);

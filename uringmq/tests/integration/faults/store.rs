@@ -1,4 +1,5 @@
 //! Tests the storage of batches and malformed properties, recovery from damaged files, and that reads create no queues.
+use crate::common::files::{files_in, flip, open, zero};
 use crate::common::{Client, Pull, Server, Shared, props};
 use std::path::{Path, PathBuf};
 use uringmq_proto::codes::response as code;
@@ -32,8 +33,7 @@ fn batch_properties_may_lack_their_last_separator() {
 #[test]
 fn malformed_properties_are_refused_or_stored_unchanged() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Odd", 1);
+    let mut client = server.client_with_topic("Odd", 1);
     for (name, value, refused) in [
         ("DELAY", "4x", true),
         ("DELAY", "", false),
@@ -79,8 +79,7 @@ fn mixed(seed: usize, n: usize, most: usize) -> Vec<u8> {
 #[test]
 fn batches_and_concurrent_single_sends_get_contiguous_offsets() {
     let server = SERVER.lease();
-    let mut client = server.client();
-    client.create_topic("Batches", 1);
+    let mut client = server.client_with_topic("Batches", 1);
     let mut other = server.client();
     let singles = std::thread::spawn(move || {
         let send = |n: u32| (other.sent("Batches", 0, "", format!("single {n}").as_bytes()).queue_offset, n);
@@ -110,35 +109,18 @@ fn batches_and_concurrent_single_sends_get_contiguous_offsets() {
     }
     for (offset, body) in &wanted {
         let one = client.pull(&Pull { count: 1, ..Pull::at("Batches", 0, *offset) });
-        assert!(
-            one.code == 0 && one.messages.len() == 1 && one.next == offset + 1,
-            "at {offset}: {} {}",
-            one.code,
-            one.next
-        );
+        assert_eq!((one.code, one.messages.len(), one.next), (0, 1, offset + 1), "at {offset}");
         assert!(one.messages[0].body == *body, "at {offset}");
     }
     server.check_healthy("S09");
 }
 
-/// The consume queue files of a topic's queue 0, sorted by offset.
-fn queue_files(store: &Path, topic: &str) -> Vec<PathBuf> {
-    let dir = store.join("consumequeue").join(topic).join("0");
-    let mut files: Vec<PathBuf> =
-        std::fs::read_dir(dir).expect("a queue").map(|entry| entry.expect("an entry").path()).collect();
-    files.sort_unstable();
-    files
-}
-
 #[test]
 fn damaged_queue_files_are_rebuilt() {
     let mut server = Server::start("faults-store-queues", "shards=2\nmappedFileSizeConsumeQueue=2000");
-    let mut client = server.client();
-    client.create_topic("Damaged", 1);
+    let mut client = server.client_with_topic("Damaged", 1);
     client.send_many("Damaged", 0, "", 250); // a queue file holds 100 entries
-    let truncate = |file: &Path, bytes: u64| {
-        std::fs::File::options().write(true).open(file).and_then(|file| file.set_len(bytes)).expect("truncated");
-    };
+    let truncate = |file: &Path, bytes: u64| open(file).set_len(bytes).expect("truncated");
     type Damage<'a> = (&'a str, &'a dyn Fn(&[PathBuf]));
     let damages: [Damage; 7] = [
         ("a next file of zeros", &|files| {
@@ -156,16 +138,11 @@ fn damaged_queue_files_are_rebuilt() {
     let mut count = 250;
     for clean in [true, false] {
         for (what, damage) in &damages {
-            if clean {
-                assert!(server.stop().success());
-            } else {
-                server.kill();
-            }
-            let files = queue_files(&server.store(), "Damaged");
+            server.stop_or_kill(clean);
+            let files = files_in(&server.store().join("consumequeue/Damaged/0"));
             assert!(!files.is_empty());
             damage(&files);
-            server.start_stopped();
-            let mut client = server.client();
+            let mut client = server.resume();
             let of = format!("{what}, stopped {}", if clean { "in order" } else { "by kill -9" });
             let all = client.pull_all("Damaged", 0, 0, count);
             assert!(all.iter().enumerate().all(|(n, m)| m.queue_offset == n as i64), "{of}");
@@ -181,9 +158,7 @@ fn damaged_queue_files_are_rebuilt() {
 
 #[test]
 fn light_queue_names_create_no_directory_when_light_queues_are_disabled() {
-    let mut server = Server::start("faults-store-light", "shards=2");
-    let mut client = server.client();
-    client.create_topic("Plain", 1);
+    let (mut server, mut client) = Server::start("faults-store-light", "shards=2").with_topic("Plain", 1);
     let before = names_below(&server.dir.join("store/consumequeue"));
     let long = "%LMQ%".to_owned() + &"x".repeat(300);
     // Light queues are disabled here, so `INNER_MULTI_DISPATCH` is an ordinary property. `lmq.rs` tests the enabled
@@ -198,9 +173,7 @@ fn light_queue_names_create_no_directory_when_light_queues_are_disabled() {
     assert!(after.iter().all(|name| before.contains(name) || !name.contains("LMQ")), "{after:?}");
     assert!(!server.dir.join("x").exists() && !server.dir.join("store/x").exists());
     assert_eq!(client.sent("Plain", 0, "", b"after").queue_offset, 5);
-    server.kill();
-    server.start_stopped();
-    assert_eq!(server.client().pull_all("Plain", 0, 0, 6)[5].body, b"after");
+    assert_eq!(server.kill_and_start().pull_all("Plain", 0, 0, 6)[5].body, b"after");
     server.check_healthy("S14");
 }
 
@@ -227,19 +200,12 @@ fn messages_sent_after_recovery_from_a_damaged_tail_are_kept() {
         let last = client.pull_all("Tail", 0, kept.len() as i64 - 1, 1)[0].phy_offset as u64;
         server.kill();
         let (path, at) = in_log(&server.store(), last);
-        let file = std::fs::File::options().read(true).write(true).open(path).expect("the log");
         let inside = at + 90 + round * 7919 % 190; // in the body, which has a checksum
-        use std::os::unix::fs::FileExt;
         match round % 3 {
-            0 => {
-                let mut byte = [0];
-                file.read_exact_at(&mut byte, inside).expect("a byte");
-                file.write_all_at(&[byte[0] ^ (1 << (round % 8))], inside).expect("flipped");
-            }
-            1 => file.write_all_at(&[0; 4096], at).expect("zeroed"),
-            _ => file.set_len(inside).expect("cut"),
+            0 => flip(&path, inside, 1 << (round % 8)),
+            1 => zero(&path, at, 4096),
+            _ => open(&path).set_len(inside).expect("cut"),
         }
-        drop(file);
         server.start_stopped();
         kept.pop();
         let mut client = server.client();
@@ -269,11 +235,9 @@ fn names_below(dir: &Path) -> Vec<String> {
 
 #[test]
 fn queries_for_unknown_topics_create_nothing() {
-    let server = Server::start("faults-store-unknown", "shards=2");
-    let mut client = server.client();
-    client.create_topic("Known", 4);
+    let (server, mut client) = Server::start("faults-store-unknown", "shards=2").with_topic("Known", 4);
     server.check_healthy("the start");
-    let topics = std::fs::read(server.store().join("config/topics.json")).expect("the table");
+    let topics = std::fs::read(server.table("topics.json")).expect("the table");
     for n in 0..2000 {
         let topic = format!("Nobody-{n}-{}", n * 7919 % 1000);
         for code in [29, 30, 31, 32] {
@@ -291,10 +255,10 @@ fn queries_for_unknown_topics_create_nothing() {
     assert_eq!(client.bounds("Known", 3), (0, 0));
     let names = names_below(&server.store());
     assert!(!names.iter().any(|name| name.contains("Nobody") || name == "Known"), "{names:?}");
-    let now = std::fs::read(server.store().join("config/topics.json")).expect("the table");
+    let now = std::fs::read(server.table("topics.json")).expect("the table");
     assert!(topics == now, "the table of topics changed");
-    assert!(!String::from_utf8_lossy(&client.ok(21, &[], b"").body).contains("Nobody"));
-    assert!(!String::from_utf8_lossy(&client.ok(28, &[], b"").body).contains("Nobody"));
+    assert!(!client.text(21, &[]).contains("Nobody"));
+    assert!(!client.text(28, &[]).contains("Nobody"));
     server.check_healthy("S16");
 }
 

@@ -1,7 +1,9 @@
 //! Tests timer messages, their limits and recalls. Messages are never delivered early, arrive in order of due time, and
 //! survive restarts and kill -9. An undeliverable message never blocks others.
 use super::clock;
-use crate::common::{Client, Message, Pull, Server, eventually, longest_accepted, now_ms, props, stays};
+use crate::common::{
+    Client, Message, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, texts, with_fields,
+};
 use nix::fcntl::{RenameFlags, renameat2};
 use std::io::Read;
 use uringmq_proto::command::OwnedCommand;
@@ -10,29 +12,11 @@ use uringmq_proto::recall;
 pub const TIMER: &str = "rmq_sys_wheel_timer";
 const RECALLS: &str = "recallMessageEnable=true";
 
-/// A pull of queue 0 that outlasts the longest delay of these tests by far.
-fn patient_pull(topic: &str) -> Pull<'_> {
-    Pull { suspend_ms: 50_000, ..Pull::at(topic, 0, 0) }
-}
-
 fn try_send(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) -> OwnedCommand {
     let mut pairs = vec![("UNIQ_KEY", key), ("TAGS", "TagA")];
     pairs.extend(more);
     let (born, text) = (now_ms().to_string(), props(&pairs));
-    let ext = [
-        ("a", "timer-producer"),
-        ("b", topic),
-        ("c", "TBW102"),
-        ("d", "4"),
-        ("e", "0"),
-        ("f", "0"),
-        ("g", born.as_str()),
-        ("h", "0"),
-        ("i", text.as_str()),
-        ("j", "0"),
-        ("k", "false"),
-        ("m", "false"),
-    ];
+    let ext = with_fields(send_ext(topic, "0", &text, "0"), &[("g", &born)]);
     client.call(310, &ext, key.as_bytes())
 }
 
@@ -44,22 +28,23 @@ fn send(client: &mut Client, topic: &str, key: &str, more: &[(&str, &str)]) -> O
     answer.get("recallHandle").map(str::to_owned)
 }
 
-fn keys(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
-}
-
-/// All messages currently in the topic's queue 0.
-fn all(client: &mut Client, topic: &str) -> Vec<Message> {
-    let max = client.bounds(topic, 0).1;
-    client.pull_all(topic, 0, 0, max as usize)
-}
-
 /// Pulls queue 0 from its start until at least `count` messages have arrived.
-fn wait_for(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::new(), patient_pull(topic));
-    while all.len() < count {
+fn await_count(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
+    pull_until(client, topic, |all| all.len() >= count)
+}
+
+/// Pulls queue 0 from its start until the last message received has the body `key`.
+fn await_last(client: &mut Client, topic: &str, key: &str) -> Vec<Message> {
+    pull_until(client, topic, |all| all.last().is_some_and(|last| last.text() == key))
+}
+
+fn pull_until(client: &mut Client, topic: &str, is_complete: impl Fn(&[Message]) -> bool) -> Vec<Message> {
+    // This pull outlasts the longest delay of these tests by far.
+    let mut pull = Pull { suspend_ms: 50_000, ..Pull::at(topic, 0, 0) };
+    let mut all = Vec::new();
+    while !is_complete(&all) {
         let pulled = client.pull(&pull);
-        assert_eq!(pulled.code, 0, "after {} of {count}: {pulled:?}", all.len());
+        assert_eq!(pulled.code, 0, "after {:?}: {pulled:?}", texts(&all));
         all.extend(pulled.messages);
         pull.offset = pulled.next;
     }
@@ -79,7 +64,7 @@ fn due_ms(waited: &Message, delivered: &Message, out_ms: i64) -> i64 {
 }
 
 fn check_times(client: &mut Client, delivered: &[Message]) {
-    let waited = all(client, TIMER);
+    let waited = client.stored_messages(TIMER, 0);
     for message in delivered {
         let key = message.prop("UNIQ_KEY").expect("a key");
         let before = waited.iter().find(|waited| waited.prop("UNIQ_KEY") == Some(key)).expect("it waited");
@@ -107,9 +92,7 @@ pub fn await_pending_timers(client: &mut Client, topic: &str, want: i64) {
 }
 
 fn each_comes_at_its_time(name: &str, settings: &str) {
-    let server = Server::start(name, settings);
-    let mut client = server.client();
-    client.create_topic("timed", 1);
+    let (server, mut client) = Server::start(name, settings).with_topic("timed", 1);
     // The expected order holds if the four sends take less than 4.8 s.
     let deliver = (now_ms() + 5700).to_string();
     for (key, property, value) in [
@@ -122,8 +105,8 @@ fn each_comes_at_its_time(name: &str, settings: &str) {
         let recall = recall::parse(&handle).expect("a handle");
         assert_eq!((recall.topic.as_str(), recall.uniq_key.as_str()), ("timed", key));
     }
-    let delivered = wait_for(&mut client, "timed", 4);
-    assert_eq!(keys(&delivered), ["first", "second", "third", "last"]);
+    let delivered = await_count(&mut client, "timed", 4);
+    assert_eq!(texts(&delivered), ["first", "second", "third", "last"]);
     check_times(&mut client, &delivered);
     server.check_healthy(name);
 }
@@ -147,9 +130,7 @@ fn each_message_comes_at_its_time_on_four_shards() {
 /// once. Neither is stored in the timer topic.
 #[test]
 fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
-    let server = Server::start("timers-odd", "shards=2");
-    let mut client = server.client();
-    client.create_topic("odd", 1);
+    let (server, mut client) = Server::start("timers-odd", "shards=2").with_topic("odd", 1);
     let (past, far) = ((now_ms() - 1).to_string(), (now_ms() + 259_260_000).to_string());
     let mut stored = 0;
     for (name, value, code) in [
@@ -190,12 +171,9 @@ fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
     assert_eq!((level.code, level.get("recallHandle")), (0, None));
     assert_eq!(client.bounds("SCHEDULE_TOPIC_XXXX", 17), (0, 1));
     // The limit that the rejections name is exactly the longest accepted delay, in seconds or in milliseconds.
-    for (n, (name, value)) in
-        [("TIMER_DELAY_SEC", "259199"), ("TIMER_DELAY_SEC", "259200"), ("TIMER_DELAY_MS", "259200000")]
-            .iter()
-            .enumerate()
+    for (name, value) in [("TIMER_DELAY_SEC", "259199"), ("TIMER_DELAY_SEC", "259200"), ("TIMER_DELAY_MS", "259200000")]
     {
-        send(&mut client, "odd", &format!("longest{n}"), &[(name, value)]);
+        send(&mut client, "odd", &format!("longest{value}"), &[(name, value)]);
     }
     assert_eq!(try_send(&mut client, "odd", "longer", &[("TIMER_DELAY_MS", "259200001")]).code, 13);
     assert_eq!(
@@ -208,9 +186,7 @@ fn invalid_times_are_refused_and_past_times_are_delivered_at_once() {
 
 #[test]
 fn switched_off_timers_are_refused() {
-    let server = Server::start("timers-off", "shards=1\ntimerWheelEnable=false");
-    let mut client = server.client();
-    client.create_topic("off", 1);
+    let (server, mut client) = Server::start("timers-off", "shards=1\ntimerWheelEnable=false").with_topic("off", 1);
     let answer = try_send(&mut client, "off", "k", &[("TIMER_DELAY_SEC", "1")]);
     assert_eq!(answer.code, 1);
     assert!(answer.remark.unwrap_or_default().starts_with("accurate timer message is not enabled"));
@@ -222,8 +198,7 @@ fn switched_off_timers_are_refused() {
 #[test]
 fn a_recalled_message_is_not_delivered() {
     let server = Server::start("timers-recall", &format!("shards=2\n{RECALLS}"));
-    let mut client = server.client();
-    client.create_topic("recalled", 1);
+    let mut client = server.client_with_topic("recalled", 1);
     client.create_topic("other", 1);
     let deliver = ((now_ms() / 1000 + 7) * 1000 + 500).to_string(); // the recalls must arrive before this
     let at = [("TIMER_DELIVER_MS", deliver.as_str())];
@@ -252,12 +227,12 @@ fn a_recalled_message_is_not_delivered() {
     }
     // Recalling a message that was never sent succeeds and has no effect.
     assert_eq!(call(&mut client, "recalled", &made("recalled", &broker, soon)).code, 0);
-    let delivered = wait_for(&mut client, "recalled", 1);
-    assert_eq!(keys(&delivered), ["stays"]);
+    let delivered = await_count(&mut client, "recalled", 1);
+    assert_eq!(texts(&delivered), ["stays"]);
     // A message in a later slot is delivered only after the recalled message's slot has been fully processed.
     send(&mut client, "recalled", "later", &[("TIMER_DELAY_MS", "1500")]);
     let pulled = client.pull(&Pull::at("recalled", 0, 1));
-    assert_eq!(keys(&pulled.messages), ["later"]);
+    assert_eq!(texts(&pulled.messages), ["later"]);
     assert_eq!(call(&mut client, "recalled", &handle).code, 604, "it is too late");
     await_pending_timers(&mut client, "recalled", 0);
     // The count stays at 0 while further slots are processed.
@@ -272,28 +247,25 @@ fn a_recalled_message_is_not_delivered() {
 #[test]
 fn an_acknowledged_recall_holds_although_it_reaches_the_wheel_late() {
     let (server, clock) = clock::start("timers-late-recall", &format!("shards=2\n{RECALLS}"));
-    let mut client = server.client();
-    client.create_topic("recalled", 1);
+    let mut client = server.client_with_topic("recalled", 1);
     let deliver = (now_ms() + 100_000).to_string();
     let at = [("TIMER_DELIVER_MS", deliver.as_str())];
     let handle = send(&mut client, "recalled", "goes", &at).expect("a handle");
     send(&mut client, "recalled", "stays", &at);
     await_pending_timers(&mut client, "recalled", 2);
-    client.ok(25, &[], b"timerStopEnqueue=true");
+    client.update_config("timerStopEnqueue=true");
     client.ok(370, &[("producerGroup", "p"), ("topic", "recalled"), ("recallHandle", &handle)], b"");
     clock.elapse(101).expect("set");
     // The timers are due. Give the broker time for a wrong delivery.
     std::thread::sleep(std::time::Duration::from_secs(2));
-    client.ok(25, &[], b"timerStopEnqueue=false");
+    client.update_config("timerStopEnqueue=false");
     send(&mut client, "recalled", "last", &[("TIMER_DELAY_MS", "1500")]);
-    assert_eq!(keys(&wait_for(&mut client, "recalled", 2)), ["stays", "last"]);
+    assert_eq!(texts(&await_count(&mut client, "recalled", 2)), ["stays", "last"]);
 }
 
 #[test]
 fn recalls_are_off_by_default() {
-    let server = Server::start("timers-no-recall", "shards=1");
-    let mut client = server.client();
-    client.create_topic("t", 1);
+    let (server, mut client) = Server::start("timers-no-recall", "shards=1").with_topic("t", 1);
     let answer = client.call(370, &[("topic", "t"), ("recallHandle", "x")], b"");
     assert_eq!(
         (answer.code, answer.remark.as_deref()),
@@ -307,51 +279,32 @@ fn recalls_are_off_by_default() {
 #[test]
 fn pending_timers_survive_restarts_and_kills() {
     for (name, settings) in [("timers-again-1", "shards=1"), ("timers-again-2", "shards=2\nflushDiskType=SYNC_FLUSH")] {
-        let mut server = Server::start(name, settings);
-        let mut client = server.client();
-        client.create_topic("again", 1);
+        let (mut server, mut client) = Server::start(name, settings).with_topic("again", 1);
         send(&mut client, "again", "done", &[("TIMER_DELAY_MS", "200")]);
         send(&mut client, "again", "while-away", &[("TIMER_DELAY_MS", "2600")]);
         send(&mut client, "again", "after", &[("TIMER_DELAY_SEC", "6")]);
         send(&mut client, "again", "much-later", &[("TIMER_DELAY_SEC", "7200")]);
         send(&mut client, "again", "rolls", &[("TIMER_DELAY_SEC", "200000")]);
         // Later messages may be due already on a slow machine. `check_times` verifies that none was early.
-        assert_eq!(keys(&wait_for(&mut client, "again", 1)[..1]), ["done"]);
-        server.stop();
-        server.start_stopped();
-        let mut client = server.client();
-        assert_eq!(keys(&wait_for(&mut client, "again", 2)[..2]), ["done", "while-away"]);
-        server.kill();
-        server.start_stopped();
-        let mut client = server.client();
-        let delivered = wait_until(&mut client, "again", "after");
+        assert_eq!(texts(&await_count(&mut client, "again", 1)[..1]), ["done"]);
+        let mut client = server.restart();
+        assert_eq!(texts(&await_count(&mut client, "again", 2)[..2]), ["done", "while-away"]);
+        let mut client = server.kill_and_start();
+        let delivered = await_last(&mut client, "again", "after");
         check_times(&mut client, &delivered);
         let done = delivered.iter().filter(|message| message.body == b"done").count();
         assert_eq!(done, 1, "a clean stop forgot nothing");
         // If the timer wheel file is lost, the pending timers are recovered from the timer log.
         server.stop();
         std::fs::remove_file(server.store().join("timerwheel")).expect("a wheel");
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         await_pending_timers(&mut client, "again", 2);
         send(&mut client, "again", "new", &[("TIMER_DELAY_MS", "100")]);
-        let delivered = wait_until(&mut client, "again", "new");
+        let delivered = await_last(&mut client, "again", "new");
         let far = |message: &&Message| matches!(message.body.as_slice(), b"much-later" | b"rolls");
         assert_eq!(delivered.iter().find(far).map(|message| &message.body), None);
         server.check_healthy(name);
     }
-}
-
-/// Pulls queue 0 from its start until the last message received has the body `key`.
-fn wait_until(client: &mut Client, topic: &str, key: &str) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::<Message>::new(), patient_pull(topic));
-    while all.last().is_none_or(|last| last.body != key.as_bytes()) {
-        let pulled = client.pull(&pull);
-        assert_eq!(pulled.code, 0, "after {:?}: {pulled:?}", keys(&all));
-        all.extend(pulled.messages);
-        pull.offset = pulled.next;
-    }
-    all
 }
 
 /// Kills the broker while timers are being delivered. Every acknowledged message must arrive, and none early.
@@ -367,13 +320,12 @@ fn no_acknowledged_message_is_lost_by_kills() {
             send(&mut client, "kills", &key, &[("TIMER_DELAY_MS", &delay)]);
             sent.push(key);
         }
-        server.kill();
-        server.start_stopped();
+        server.kill_and_start();
     }
     let mut client = server.client();
     send(&mut client, "kills", "last", &[("TIMER_DELAY_MS", "3000")]);
-    let delivered = wait_until(&mut client, "kills", "last");
-    let came: std::collections::HashSet<String> = keys(&delivered).into_iter().collect();
+    let delivered = await_last(&mut client, "kills", "last");
+    let came: std::collections::HashSet<String> = texts(&delivered).into_iter().collect();
     let lost: Vec<&String> = sent.iter().filter(|key| !came.contains(*key)).collect();
     assert!(lost.is_empty(), "{lost:?}");
     check_times(&mut client, &delivered);
@@ -383,23 +335,18 @@ fn no_acknowledged_message_is_lost_by_kills() {
 /// A timer message whose topic has been deleted is skipped.
 #[test]
 fn a_timer_of_a_deleted_topic_blocks_no_other_timer() {
-    let server = Server::start("timers-poison", "shards=2\ntimerStopDequeue=true");
-    let mut client = server.client();
-    client.create_topic("gone", 1);
+    let (server, mut client) = Server::start("timers-poison", "shards=2\ntimerStopDequeue=true").with_topic("gone", 1);
     client.create_topic("here", 1);
     send(&mut client, "gone", "poison", &[("TIMER_DELAY_MS", "1000")]);
     send(&mut client, "here", "sound", &[("TIMER_DELAY_MS", "1300")]);
     client.delete_topic("gone");
-    client.ok(25, &[], b"timerStopDequeue=false"); // nothing is delivered before the topic is deleted
-    assert_eq!(keys(&wait_for(&mut client, "here", 1)), ["sound"]);
+    client.update_config("timerStopDequeue=false"); // nothing is delivered before the topic is deleted
+    assert_eq!(texts(&await_count(&mut client, "here", 1)), ["sound"]);
     // If both timers are in one batch, the skip is counted after the delivery.
-    assert!(eventually(|| statistic(&mut client, "timerSkipped") > 0));
-    let info = client.ok(28, &[], b"").body;
-    let info: serde_json::Value = serde_json::from_slice(&info).expect("a table");
-    let statistic = |key: &str| info["table"][key].as_str().expect("text").to_owned();
-    assert_eq!((statistic("timerSkipped"), statistic("timerOffsetBehind")), ("1".into(), "0".into()));
+    assert!(eventually(|| client.statistic::<i64>("timerSkipped") > 0));
+    assert_eq!(["timerSkipped", "timerOffsetBehind"].map(|key| client.statistic::<i64>(key)), [1, 0]);
     for key in ["timerReadBehind", "timerCongestNum", "timerEnqueueTps", "timerDequeueTps"] {
-        assert!(statistic(key).parse::<f64>().is_ok(), "{key}");
+        assert!(client.statistic::<String>(key).parse::<f64>().is_ok(), "{key}");
     }
     server.check_healthy("a poison message");
 }
@@ -408,34 +355,30 @@ fn a_timer_of_a_deleted_topic_blocks_no_other_timer() {
 /// directly.
 #[test]
 fn a_delayed_message_without_a_topic_stops_no_level() {
-    let server = Server::start("timers-level-poison", "shards=2");
-    let mut client = server.client();
-    client.create_topic("gone", 1);
+    let (server, mut client) = Server::start("timers-level-poison", "shards=2").with_topic("gone", 1);
     client.create_topic("here", 1);
     for (topic, body) in [("gone", "poison"), ("here", "sound")] {
         client.sent(topic, 0, &props(&[("DELAY", "1")]), body.as_bytes());
     }
     client.delete_topic("gone");
-    assert_eq!(keys(&wait_for(&mut client, "here", 1)), ["sound"]);
+    assert_eq!(texts(&await_count(&mut client, "here", 1)), ["sound"]);
     for system in ["SCHEDULE_TOPIC_XXXX", TIMER, "RMQ_SYS_TRANS_HALF_TOPIC", "RMQ_SYS_TRANS_OP_HALF_TOPIC"] {
         for forged in [&[][..], &[("REAL_TOPIC", "here")], &[("REAL_TOPIC", "here"), ("REAL_QID", "-1")]] {
             assert_eq!(client.send(system, 0, &props(forged), b"forged").code, 16, "{system} {forged:?}");
         }
     }
     client.sent("here", 0, &props(&[("DELAY", "1")]), b"next");
-    assert_eq!(keys(&wait_for(&mut client, "here", 2)), ["sound", "next"]);
+    assert_eq!(texts(&await_count(&mut client, "here", 2)), ["sound", "next"]);
     server.check_healthy("a poisoned level");
 }
 
 #[test]
 fn a_timer_beyond_an_odd_roll_window_is_enqueued_again() {
-    let server = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=9");
-    let mut client = server.client();
-    client.create_topic("rolled", 1);
+    let (server, mut client) = Server::start("timers-roll", "shards=1\ntimerRollWindowSlot=9").with_topic("rolled", 1);
     send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "10700")]);
     send(&mut client, "rolled", "near", &[("TIMER_DELAY_MS", "2900")]);
-    let delivered = wait_for(&mut client, "rolled", 2);
-    assert_eq!(keys(&delivered), ["near", "far"]);
+    let delivered = await_count(&mut client, "rolled", 2);
+    assert_eq!(texts(&delivered), ["near", "far"]);
     assert_eq!((delivered[0].prop("TIMER_ROLL_TIMES"), delivered[1].prop("TIMER_ROLL_TIMES")), (None, Some("1")));
     check_times(&mut client, &delivered);
     await_pending_timers(&mut client, "rolled", 0);
@@ -445,15 +388,14 @@ fn a_timer_beyond_an_odd_roll_window_is_enqueued_again() {
 #[test]
 fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
     let server = Server::start("timers-roll-long", "shards=1\ntimerRollWindowSlot=8");
-    let mut client = server.client();
-    client.create_topic("rolled", 1);
+    let mut client = server.client_with_topic("rolled", 1);
     let long = longest_accepted(|long| {
         try_send(&mut client, "rolled", "far", &[("TIMER_DELAY_MS", "11700"), ("long", long)]).code
     });
     assert!(long.len() >= 32_500, "only {} bytes were accepted", long.len());
-    let delivered = wait_for(&mut client, "rolled", 1);
-    assert_eq!(keys(&delivered), ["far"]);
-    let stored = all(&mut client, TIMER);
+    let delivered = await_count(&mut client, "rolled", 1);
+    assert_eq!(texts(&delivered), ["far"]);
+    let stored = client.stored_messages(TIMER, 0);
     assert_eq!(stored.len(), 2, "the timer and its rolled copy");
     let out_ms = stored[0].prop("TIMER_OUT_MS").and_then(|text| text.parse().ok()).expect("a slot");
     assert!(delivered[0].store_timestamp_ms >= due_ms(&stored[0], &delivered[0], out_ms));
@@ -463,8 +405,7 @@ fn a_timer_whose_properties_are_at_the_limit_survives_a_roll() {
 #[test]
 fn a_full_timer_slot_rejects_sends() {
     let server = Server::start("timers-full", "shards=2\ntimerCongestNumEachSlot=3");
-    let mut client = server.client();
-    client.create_topic("full", 1);
+    let mut client = server.client_with_topic("full", 1);
     let deliver = (now_ms() + 3_600_000).to_string();
     // A message enters the timer wheel shortly after it is stored, so more than the limit may be accepted.
     let mut taken = 0;
@@ -478,11 +419,8 @@ fn a_full_timer_slot_rejects_sends() {
     };
     assert!(taken >= 3);
     let remark = refused.remark.unwrap_or_default();
-    assert!(
-        refused.code == 1 && remark.starts_with("timer message is under flow control"),
-        "{} {remark}",
-        refused.code
-    );
+    assert_eq!(refused.code, 1, "{remark}");
+    assert!(remark.starts_with("timer message is under flow control"), "{remark}");
     let other = (now_ms() + 1_800_000).to_string();
     send(&mut client, "full", "other-slot", &[("TIMER_DELIVER_MS", &other)]);
     server.check_healthy("a full slot");
@@ -492,16 +430,15 @@ fn a_full_timer_slot_rejects_sends() {
 #[test]
 fn the_timer_checkpoint_has_apaches_binary_layout() {
     let mut server = Server::start("timers-check", "shards=1\ntimerFlushIntervalMs=50");
-    let mut client = server.client();
-    client.create_topic("check", 1);
+    let mut client = server.client_with_topic("check", 1);
     for n in 0..3 {
         send(&mut client, "check", &n.to_string(), &[("TIMER_DELAY_SEC", "3600")]);
     }
     send(&mut client, "check", "now", &[("TIMER_DELAY_MS", "100")]);
-    wait_for(&mut client, "check", 1);
+    await_count(&mut client, "check", 1);
     await_pending_timers(&mut client, "check", 3);
     server.stop();
-    let bytes = std::fs::read(server.store().join("config/timercheck")).expect("the file");
+    let bytes = std::fs::read(server.table("timercheck")).expect("the file");
     let number = |field: usize| i64::from_be_bytes(bytes[field * 8..field * 8 + 8].try_into().expect("8 bytes"));
     assert_eq!((bytes.len(), number(1), number(2), number(3)), (4096, 4 * 52, 4, 4));
     assert!(number(0) % 1000 == 0 && number(6) > 0);
@@ -509,18 +446,11 @@ fn the_timer_checkpoint_has_apaches_binary_layout() {
     let mut unit_size = [0; 4];
     log.read_exact(&mut unit_size).expect("its first unit");
     assert_eq!((log.metadata().expect("its size").len(), unit_size), (104_857_600, [0, 0, 0, 52]));
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     let answered = client.ok(60, &[], b"").body;
     assert_eq!((answered.len(), &answered[8..32]), (56, &bytes[8..32]));
     assert_eq!(waiting(&mut client, "check"), 3);
     server.check_healthy("progress");
-}
-
-/// A numeric value from `GET_BROKER_RUNTIME_INFO`.
-pub fn statistic(client: &mut Client, key: &str) -> i64 {
-    let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).expect("a table");
-    info["table"][key].as_str().and_then(|text| text.parse().ok()).unwrap_or_else(|| panic!("no number {key}: {info}"))
 }
 
 /// Startup scans only the timer log entries after the last checkpoint, however many timers are pending. They are
@@ -528,8 +458,7 @@ pub fn statistic(client: &mut Client, key: &str) -> i64 {
 #[test]
 fn startup_does_not_scan_all_pending_timers() {
     let mut server = Server::start("timers-many", "shards=2\ntimerFlushIntervalMs=100");
-    let mut client = server.client();
-    client.create_topic("many", 1);
+    let mut client = server.client_with_topic("many", 1);
     let mut sent = 0;
     let mut some = |client: &mut Client, count: usize| {
         for _ in 0..count {
@@ -539,17 +468,13 @@ fn startup_does_not_scan_all_pending_timers() {
     };
     some(&mut client, 600);
     await_pending_timers(&mut client, "many", 600);
-    server.stop();
-    server.start_stopped();
-    let mut client = server.client();
-    assert_eq!(statistic(&mut client, "timerStartWalked"), 0, "after a clean stop");
+    let mut client = server.restart();
+    assert_eq!(client.statistic::<i64>("timerStartWalked"), 0, "after a clean stop");
     await_pending_timers(&mut client, "many", 600);
     some(&mut client, 20);
     await_pending_timers(&mut client, "many", 620);
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
-    let walked = statistic(&mut client, "timerStartWalked");
+    let mut client = server.kill_and_start();
+    let walked = client.statistic::<i64>("timerStartWalked");
     assert!((0..=40).contains(&walked), "{walked} units read, and 20 came after the clean stop");
     await_pending_timers(&mut client, "many", 620);
     // If the `timermetrics` file is lost, the counts of pending timers are rebuilt.
@@ -557,11 +482,10 @@ fn startup_does_not_scan_all_pending_timers() {
     for end in ["", ".bak", ".sum"] {
         drop(std::fs::remove_file(server.store().join(format!("config/timermetrics{end}"))));
     }
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     await_pending_timers(&mut client, "many", 620);
     send(&mut client, "many", "soon", &[("TIMER_DELAY_MS", "100")]);
-    assert_eq!(keys(&wait_for(&mut client, "many", 1)), ["soon"]);
+    assert_eq!(texts(&await_count(&mut client, "many", 1)), ["soon"]);
     server.check_healthy("many timers");
 }
 
@@ -577,11 +501,11 @@ fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
     std::fs::create_dir(&aside).unwrap();
     renameat2(None, &file, None, &aside, RenameFlags::RENAME_EXCHANGE).unwrap();
     clock.elapse(700).unwrap();
-    assert!(eventually(|| server.log().contains("failed to read the timer log")));
+    server.await_log("failed to read the timer log");
     // The outage lasts for many retries, and ends only after a shutdown.
     std::thread::sleep(std::time::Duration::from_secs(2));
     server.stop();
     std::fs::remove_dir(&file).and_then(|()| std::fs::rename(&aside, &file)).unwrap();
     server.start_stopped();
-    assert_eq!(keys(&wait_for(&mut server.client(), "unreadable", 1)), ["kept"]);
+    assert_eq!(texts(&await_count(&mut server.client(), "unreadable", 1)), ["kept"]);
 }

@@ -3,7 +3,7 @@
 use crate::common::halves::{
     COMMIT, HALF, Half, ROLLBACK, end, end_ext, join, next_check, send_half, try_end, try_send_half,
 };
-use crate::common::{Client, Message, Pull, Server, longest_accepted, props, stays};
+use crate::common::{Client, Message, Pull, Server, assert_remark, longest_accepted, props, stays, texts, wait_for};
 
 pub const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
@@ -12,6 +12,19 @@ const QUICK: &str = "transactionTimeOut=500\ntransactionCheckInterval=300\ntrans
                      flushConsumerOffsetInterval=1000";
 /// Settings under which no transaction is checked during a test.
 const SLOW: &str = "transactionTimeOut=3600000\ntransactionOpBatchInterval=100";
+
+/// Like [`QUICK`], but no half message is discarded during a test.
+fn patient() -> String {
+    QUICK.replace("CheckMax=3", "CheckMax=1000")
+}
+
+/// Starts a server with a topic of one queue. Returns a client, and a producer that gets the checks of the group `p`.
+fn start(name: &str, settings: &str, topic: &str) -> (Server, Client, Client) {
+    let (server, client) = Server::start(&format!("faults-transactions-{name}"), settings).with_topic(topic, 1);
+    let mut producer = server.client();
+    join(&mut producer, "p");
+    (server, client, producer)
+}
 
 /// Reads check requests until `key` has been checked `times` times. Returns the keys of all checks, in order.
 fn checks_until(client: &mut Client, key: &str, times: usize) -> Vec<String> {
@@ -22,32 +35,10 @@ fn checks_until(client: &mut Client, key: &str, times: usize) -> Vec<String> {
     asked
 }
 
-/// All messages currently in a queue.
-fn all(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
-    let max = client.bounds(topic, queue).1;
-    client.pull_all(topic, queue, 0, max as usize)
-}
-
-fn keys(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|m| String::from_utf8(m.body.clone()).expect("a key")).collect()
-}
-
 /// Waits for `count` discarded half messages in `TRANS_CHECK_MAX_TIME_TOPIC`, which is created with the first of them.
-fn discarded(client: &mut Client, count: usize) -> Vec<Message> {
-    let (mut all, mut pull) = (Vec::new(), Pull::at(DISCARD_TOPIC, 0, 0));
-    for _ in 0..1000 {
-        let pulled = client.pull(&pull);
-        all.extend(pulled.messages);
-        if all.len() >= count {
-            return all;
-        }
-        match pulled.code {
-            // `TOPIC_NOT_EXIST`: wait 100 ms with a pull of an empty topic.
-            17 => drop(client.pull(&Pull { suspend_ms: 100, ..Pull::at("Pause", 0, 0) })),
-            _ => pull.offset = pulled.next,
-        }
-    }
-    panic!("only {} of {count} were discarded", all.len());
+fn discarded(client: &mut Client, count: i64) -> Vec<Message> {
+    wait_for(&format!("{count} are discarded"), || client.bounds(DISCARD_TOPIC, 0).1 >= count);
+    client.stored_messages(DISCARD_TOPIC, 0)
 }
 
 /// Waits until op messages mark all of `halves` as ended. Returns the queue offsets that the op messages name.
@@ -71,15 +62,14 @@ fn await_ops(client: &mut Client, halves: &[Half]) -> Vec<i64> {
 fn a_half_message_is_visible_only_after_its_commit() {
     for shards in [1, 2, 4] {
         let server = Server::start(&format!("faults-transactions-{shards}"), &format!("{SLOW}\nshards={shards}"));
-        let mut client = server.client();
-        client.create_topic("Paid", 4);
+        let mut client = server.client_with_topic("Paid", 4);
         let halves: Vec<Half> =
             (0..8).map(|n| send_half(&mut client, "Paid", n % 4, "p", &format!("k{n}"), &[("a", "1")])).collect();
         assert_eq!(halves.iter().map(|half| half.offset).collect::<Vec<_>>(), (0..8).collect::<Vec<_>>());
         for queue in 0..4 {
             assert_eq!(client.bounds("Paid", queue), (0, 0), "nothing is seen of a half");
         }
-        let stored = all(&mut client, HALF, 0).remove(5);
+        let stored = client.stored_messages(HALF, 0).remove(5);
         for (name, value) in [
             ("REAL_TOPIC", "Paid"),
             ("REAL_QID", "1"),
@@ -99,9 +89,9 @@ fn a_half_message_is_visible_only_after_its_commit() {
                 2 => &["k2", "k6"],
                 _ => &[],
             };
-            assert_eq!(keys(&all(&mut client, "Paid", queue)), want, "{shards} shards, queue {queue}");
+            assert_eq!(texts(&client.stored_messages("Paid", queue)), want, "{shards} shards, queue {queue}");
         }
-        let paid = all(&mut client, "Paid", 2).remove(1);
+        let paid = client.stored_messages("Paid", 2).remove(1);
         assert_eq!((paid.sys_flag & 0xC, paid.prepared_transaction_offset, paid.flag), (8, halves[6].phy, 7));
         for (name, value) in [
             ("REAL_TOPIC", None),
@@ -125,9 +115,7 @@ fn a_half_message_is_visible_only_after_its_commit() {
 
 #[test]
 fn an_invalid_or_repeated_end_transaction_changes_nothing() {
-    let server = Server::start("faults-transactions-bad", SLOW);
-    let mut client = server.client();
-    client.create_topic("Bad", 1);
+    let (server, mut client) = Server::start("faults-transactions-bad", SLOW).with_topic("Bad", 1);
     let plain = client.sent("Bad", 0, "", b"plain");
     let half = send_half(&mut client, "Bad", 0, "p", "k", &[]);
     let plain_phy = i64::from_str_radix(&plain.msg_id[16..], 16).expect("an offset");
@@ -142,8 +130,7 @@ fn an_invalid_or_repeated_end_transaction_changes_nothing() {
         ("p", half.clone(), "-8", "commitOrRollback field wrong"),
     ] {
         let answer = try_end(&mut client, group, &named, how, false);
-        let remark = answer.remark.unwrap_or_default();
-        assert!(answer.code == 1 && remark.contains(want), "{group} {named:?} {how}: {} {remark}", answer.code);
+        assert_remark(&answer, 1, want);
     }
     // `END_TRANSACTION` with the outcome "unknown" gets no response, so the next response belongs to the next request.
     let numbers = [half.offset.to_string(), half.phy.to_string()];
@@ -153,7 +140,7 @@ fn an_invalid_or_repeated_end_transaction_changes_nothing() {
     for how in [COMMIT, COMMIT, ROLLBACK] {
         end(&mut client, "p", &half, how);
     }
-    assert_eq!(keys(&all(&mut client, "Bad", 0)), ["plain", "k"], "once");
+    assert_eq!(texts(&client.stored_messages("Bad", 0)), ["plain", "k"], "once");
     // A rollback is final too.
     let half = send_half(&mut client, "Bad", 0, "p", "k2", &[]);
     for how in [ROLLBACK, COMMIT] {
@@ -166,15 +153,10 @@ fn an_invalid_or_repeated_end_transaction_changes_nothing() {
 #[test]
 fn half_messages_are_refused_when_transactions_are_disabled() {
     let server = Server::start("faults-transactions-off", "rejectTransactionMessage=true");
-    let mut client = server.client();
-    client.create_topic("Off", 1);
+    let mut client = server.client_with_topic("Off", 1);
     let answer = try_send_half(&mut client, "Off", 0, "p", "k", &[]);
-    let remark = answer.remark.unwrap_or_default();
-    assert!(
-        answer.code == 16 && remark.ends_with("sending transaction message is forbidden"),
-        "{} {remark}",
-        answer.code
-    );
+    assert_eq!(answer.code, 16);
+    assert!(answer.remark.as_ref().unwrap().ends_with("sending transaction message is forbidden"), "{answer:?}");
     assert_eq!((client.bounds("Off", 0), client.bounds(HALF, 0)), ((0, 0), (0, 0)));
     assert_eq!(client.send(HALF, 0, "", b"x").code, 16, "only the broker writes there");
     server.check_healthy("refused halves");
@@ -183,13 +165,11 @@ fn half_messages_are_refused_when_transactions_are_disabled() {
 /// The delay starts at the commit, not when the half message is stored.
 #[test]
 fn a_committed_half_message_keeps_its_delay() {
-    let server = Server::start("faults-transactions-delay", SLOW);
-    let mut client = server.client();
-    client.create_topic("Later", 1);
+    let (server, mut client) = Server::start("faults-transactions-delay", SLOW).with_topic("Later", 1);
     assert_eq!(try_send_half(&mut client, "Later", 0, "p", "far", &[("TIMER_DELAY_SEC", "259201")]).code, 13);
     let half = send_half(&mut client, "Later", 0, "p", "k", &[("DELAY", "1")]);
     end(&mut client, "p", &half, COMMIT);
-    let committed = all(&mut client, "SCHEDULE_TOPIC_XXXX", 0).remove(0);
+    let committed = client.stored_messages("SCHEDULE_TOPIC_XXXX", 0).remove(0);
     let delivered = client.pull_all("Later", 0, 0, 1).remove(0);
     assert_eq!(delivered.body, b"k");
     assert!(delivered.store_timestamp_ms - committed.store_timestamp_ms >= 1000, "level 1 is a second");
@@ -200,19 +180,10 @@ fn a_committed_half_message_keeps_its_delay() {
 /// discarded, and `RESUME_CHECK_HALF_MESSAGE` restores it.
 #[test]
 fn immunity_uses_up_no_check_and_a_discarded_half_message_can_be_resumed() {
-    let server = Server::start("faults-transactions-immune", QUICK);
-    let (mut client, mut producer) = (server.client(), server.client());
-    client.create_topic("Immune", 1);
-    join(&mut producer, "p");
-    send_half(
-        &mut client,
-        "Immune",
-        0,
-        "p",
-        "k",
-        &[("CHECK_IMMUNITY_TIME_IN_SECONDS", "3"), ("TRANSACTION_CHECK_TIMES", "99")],
-    );
-    let born = all(&mut client, HALF, 0).remove(0).born_timestamp_ms;
+    let (server, mut client, mut producer) = start("immune", QUICK, "Immune");
+    let properties = [("CHECK_IMMUNITY_TIME_IN_SECONDS", "3"), ("TRANSACTION_CHECK_TIMES", "99")];
+    send_half(&mut client, "Immune", 0, "p", "k", &properties);
+    let born = client.stored_messages(HALF, 0).remove(0).born_timestamp_ms;
     for times in 1..=3 {
         let (half, message) = next_check(&mut producer);
         assert_eq!((half.key.as_str(), message.topic.as_str(), message.queue_id), ("k", "Immune", 0));
@@ -222,7 +193,6 @@ fn immunity_uses_up_no_check_and_a_discarded_half_message_can_be_resumed() {
         let late = try_end(&mut client, "p", &half, COMMIT, false);
         assert_eq!(late.code, 604, "{:?}", late.remark);
     }
-    client.create_topic("Pause", 1);
     let discarded = discarded(&mut client, 1).remove(0);
     assert_eq!((discarded.prop("REAL_TOPIC"), discarded.body.as_slice()), (Some("Immune"), &b"k"[..]));
     let id = format!("7F000001{:08X}{:016X}", server.broker.port(), discarded.phy_offset);
@@ -230,12 +200,12 @@ fn immunity_uses_up_no_check_and_a_discarded_half_message_can_be_resumed() {
         assert_eq!(client.call(323, &[("topic", "Immune"), ("msgId", bad)], b"").code, 1, "{bad}");
     }
     // Keep the resumed message from being discarded again before the commit.
-    client.ok(25, &[], b"transactionCheckMax=1000");
+    client.update_config("transactionCheckMax=1000");
     client.ok(323, &[("topic", "Immune"), ("msgId", &id)], b"");
     let (half, message) = next_check(&mut producer);
     assert_eq!(message.prop("TRANSACTION_CHECK_TIMES"), Some("1"));
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
-    assert_eq!(keys(&all(&mut client, "Immune", 0)), ["k"]);
+    assert_eq!(texts(&client.stored_messages("Immune", 0)), ["k"]);
     server.check_healthy("T01");
 }
 
@@ -243,10 +213,7 @@ fn immunity_uses_up_no_check_and_a_discarded_half_message_can_be_resumed() {
 #[test]
 fn bad_half_messages_are_discarded_and_good_ones_are_checked() {
     // The check limit is lowered only after the commits, so that no valid half message is discarded first.
-    let server = Server::start("faults-transactions-odd", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
-    let (mut client, mut producer) = (server.client(), server.client());
-    client.create_topic("Odd", 1);
-    join(&mut producer, "p");
+    let (server, mut client, mut producer) = start("odd", &patient(), "Odd");
     for (n, bad) in [
         [("CHECK_IMMUNITY_TIME_IN_SECONDS", "abc"), ("REAL_TOPIC", "")],
         [("REAL_TOPIC", "Elsewhere"), ("REAL_QID", "-1")],
@@ -269,15 +236,14 @@ fn bad_half_messages_are_discarded_and_good_ones_are_checked() {
             assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
         }
     }
-    let mut delivered = keys(&all(&mut client, "Odd", 0));
+    let mut delivered = texts(&client.stored_messages("Odd", 0));
     delivered.sort_unstable();
     assert_eq!(delivered, good.iter().map(|half| half.key.clone()).collect::<Vec<_>>());
-    client.ok(25, &[], b"transactionCheckMax=3");
+    client.update_config("transactionCheckMax=3");
     let mut silent = server.client();
     join(&mut silent, "nobody-is-there");
     // Every unresolved half message ends up in the discard topic; none is lost.
-    client.create_topic("Pause", 1);
-    let mut discarded = keys(&discarded(&mut client, 8));
+    let mut discarded = texts(&discarded(&mut client, 8));
     discarded.sort_unstable();
     assert_eq!(discarded, ["bad0", "bad1", "bad2", "bad3", "lost0", "lost1", "lost2", "lost3"]);
     server.check_healthy("T03");
@@ -290,8 +256,7 @@ fn ended_transactions_are_not_checked_after_a_restart() {
     let settings = QUICK.replace("TimeOut=500", "TimeOut=3000");
     let mut server = Server::start("faults-transactions-over", &format!("{settings}\nshards=2"));
     for (round, kill) in [false, true, true].into_iter().enumerate() {
-        let mut client = server.client();
-        client.create_topic(&format!("Over{round}"), 2);
+        let mut client = server.client_with_topic(&format!("Over{round}"), 2);
         let topic = format!("Over{round}");
         let mut ended = Vec::new();
         for n in 0..200 {
@@ -301,10 +266,8 @@ fn ended_transactions_are_not_checked_after_a_restart() {
         }
         if kill {
             await_ops(&mut client, &ended);
-            server.kill();
-        } else {
-            assert!(server.stop().success());
         }
+        server.stop_or_kill(!kill);
         server.start_stopped();
         let (mut client, mut producer) = (server.client(), server.client());
         join(&mut producer, "p");
@@ -320,16 +283,13 @@ fn ended_transactions_are_not_checked_after_a_restart() {
 
 #[test]
 fn a_half_message_with_full_properties_is_checked_and_committed() {
-    let server = Server::start("faults-transactions-full", &format!("{QUICK}\ntransactionCheckMax=1000"));
-    let (mut client, mut producer) = (server.client(), server.client());
-    client.create_topic("Full", 1);
-    join(&mut producer, "p");
+    let (_server, mut client, mut producer) = start("full", &format!("{QUICK}\ntransactionCheckMax=1000"), "Full");
     let long = longest_accepted(|long| try_send_half(&mut client, "Full", 0, "p", "k", &[("long", long)]).code);
     next_check(&mut producer);
     let (half, checked) = next_check(&mut producer);
     assert_eq!(checked.prop("TRANSACTION_CHECK_TIMES"), Some("2"));
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
-    let stored = all(&mut client, "Full", 0);
+    let stored = client.stored_messages("Full", 0);
     assert_eq!(Vec::from_iter(stored.iter().map(|message| message.prop("long"))), [Some(&*long)]);
 }
 
@@ -337,21 +297,18 @@ fn a_half_message_with_full_properties_is_checked_and_committed() {
 fn commits_that_meet_a_shutdown_are_stored_once() {
     let mut server = Server::start("faults-transactions-stop", &format!("{SLOW}\nshards=2"));
     for topic in ["Stop0", "Stop1", "Stop2"] {
-        let mut client = server.client();
-        client.create_topic(topic, 1);
+        let mut client = server.client_with_topic(topic, 1);
         let halves = Vec::from_iter((0..500).map(|n| send_half(&mut client, topic, 0, "p", &format!("{n:03}"), &[])));
         for half in &halves {
             let numbers = [half.offset.to_string(), half.phy.to_string()];
             client.ask(37, 0, &end_ext("p", half, COMMIT, "false", &numbers), b"");
         }
-        assert!(server.stop().success());
-        server.start_stopped();
+        let mut client = server.restart();
         // These stand for the producer's responses to the checks.
-        let mut client = server.client();
         for half in &halves {
             end(&mut client, "p", half, COMMIT);
         }
-        let mut stored = keys(&all(&mut client, topic, 0));
+        let mut stored = texts(&client.stored_messages(topic, 0));
         stored.sort();
         assert_eq!(stored, Vec::from_iter(halves.into_iter().map(|half| half.key)));
     }
@@ -361,10 +318,7 @@ fn commits_that_meet_a_shutdown_are_stored_once() {
 /// message once.
 #[test]
 fn any_copy_of_a_half_message_ends_its_transaction_once() {
-    let server = Server::start("faults-transactions-copies", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
-    let (mut client, mut producer) = (server.client(), server.client());
-    client.create_topic("Copies", 1);
-    join(&mut producer, "p");
+    let (server, mut client, mut producer) = start("copies", &patient(), "Copies");
     let first = send_half(&mut client, "Copies", 0, "p", "first", &[]);
     let newest = send_half(&mut client, "Copies", 0, "p", "newest", &[]);
     let never = send_half(&mut client, "Copies", 0, "p", "never", &[]);
@@ -390,27 +344,22 @@ fn any_copy_of_a_half_message_ends_its_transaction_once() {
     // Skip checks that were already in flight. After that, only the marker may be checked.
     checks_until(&mut producer, "marker", 2);
     assert_eq!(checks_until(&mut producer, "marker", 3), ["marker"; 3]);
-    assert_eq!(keys(&all(&mut client, "Copies", 0)), ["first", "newest"]);
+    assert_eq!(texts(&client.stored_messages("Copies", 0)), ["first", "newest"]);
     server.check_healthy("ended copies");
 }
 
 /// Kills the broker while checks keep copying half messages. No transaction may be lost or duplicated.
 #[test]
 fn open_transactions_survive_kill_9_without_duplicates() {
-    let mut server = Server::start(
-        "faults-transactions-killed",
-        &format!("{}\nshards=4", QUICK.replace("CheckMax=3", "CheckMax=1000")),
-    );
-    let mut client = server.client();
-    client.create_topic("Survives", 1);
+    let mut server = Server::start("faults-transactions-killed", &format!("{}\nshards=4", patient()));
+    let mut client = server.client_with_topic("Survives", 1);
     let halves: Vec<Half> =
         (0..20).map(|n| send_half(&mut client, "Survives", 0, "p", &format!("k{n}"), &[])).collect();
     for _ in 0..3 {
         let mut producer = server.client();
         join(&mut producer, "p");
         checks_until(&mut producer, "k7", 2); // so that the kill interrupts a round of checks
-        server.kill();
-        server.start_stopped();
+        server.kill_and_start();
     }
     let (mut client, mut producer) = (server.client(), server.client());
     for (n, half) in halves.iter().enumerate().take(10) {
@@ -427,7 +376,7 @@ fn open_transactions_survive_kill_9_without_duplicates() {
     send_half(&mut client, "Survives", 0, "p", "marker", &[]);
     checks_until(&mut producer, "marker", 1);
     assert_eq!(checks_until(&mut producer, "marker", 3), ["marker"; 3]);
-    let mut seen = keys(&all(&mut client, "Survives", 0));
+    let mut seen = texts(&client.stored_messages("Survives", 0));
     seen.sort_unstable();
     let mut want: Vec<String> = (0..20).filter(|n| *n >= 10 || n % 2 == 0).map(|n| format!("k{n}")).collect();
     want.sort_unstable();
@@ -438,7 +387,7 @@ fn open_transactions_survive_kill_9_without_duplicates() {
 /// Any live producer of the group can receive the check and end the transaction.
 #[test]
 fn another_producer_of_the_group_gets_the_check() {
-    let server = Server::start("faults-transactions-group", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
+    let server = Server::start("faults-transactions-group", &patient());
     let (mut client, mut gone, mut stays, mut stranger) =
         (server.client(), server.client(), server.client(), server.client());
     client.create_topic("Group", 1);
@@ -450,7 +399,7 @@ fn another_producer_of_the_group_gets_the_check() {
     drop(gone);
     let (half, _) = next_check(&mut stays);
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
-    assert_eq!(keys(&all(&mut client, "Group", 0)), ["k"]);
+    assert_eq!(texts(&client.stored_messages("Group", 0)), ["k"]);
     send_half(&mut client, "Group", 0, "other", "marker", &[]);
     assert_eq!(checks_until(&mut stranger, "marker", 1), ["marker"], "other groups get no check of k");
     server.check_healthy("checks of a group");
@@ -462,47 +411,40 @@ fn a_check_that_reaches_nobody_does_not_count() {
     let server = Server::start("faults-transactions-absent", settings);
     let (mut client, mut present, mut late) = (server.client(), server.client(), server.client());
     client.create_topic("Absent", 1);
-    client.create_topic("Pause", 1);
     // This message's born time is years in the past, as from a producer with a wrong clock.
     client.sent("Absent", 0, &props(&[("UNIQ_KEY", "k"), ("TRAN_MSG", "true"), ("PGROUP", "p")]), b"k");
     assert!(stays(|| client.bounds(HALF, 0).1 <= 1), "it is copied although nobody can be asked");
     join(&mut present, "q");
     send_half(&mut client, "Absent", 0, "q", "marker", &[]);
-    assert_eq!(keys(&discarded(&mut client, 1)), ["marker"]);
-    client.ok(25, &[], b"transactionCheckMax=100000");
+    assert_eq!(texts(&discarded(&mut client, 1)), ["marker"]);
+    client.update_config("transactionCheckMax=100000");
     join(&mut late, "p");
     let (half, message) = next_check(&mut late);
     assert_eq!((half.key.as_str(), message.prop("TRANSACTION_CHECK_TIMES")), ("k", Some("1")));
     assert_eq!(try_end(&mut client, "p", &half, COMMIT, true).code, 0);
-    assert_eq!(keys(&client.pull_all("Absent", 0, 0, 1)), ["k"]);
+    assert_eq!(texts(&client.pull_all("Absent", 0, 0, 1)), ["k"]);
 }
 
 #[test]
 fn a_commit_for_a_removed_queue_reaches_a_remaining_one() {
-    let server = Server::start("faults-transactions-shrunk", SLOW);
-    let mut client = server.client();
-    client.create_topic("Shrunk", 4);
+    let (_server, mut client) = Server::start("faults-transactions-shrunk", SLOW).with_topic("Shrunk", 4);
     let half = send_half(&mut client, "Shrunk", 3, "p", "k", &[]);
     client.create_topic("Shrunk", 2);
     end(&mut client, "p", &half, COMMIT);
-    assert_eq!(keys(&client.pull_all("Shrunk", 1, 0, 1)), ["k"]);
+    assert_eq!(texts(&client.pull_all("Shrunk", 1, 0, 1)), ["k"]);
 }
 
 #[test]
 fn a_late_commit_stores_only_a_discarded_half_message() {
-    let server = Server::start("faults-transactions-late", &QUICK.replace("CheckMax=3", "CheckMax=1000"));
-    let (mut client, mut producer) = (server.client(), server.client());
-    client.create_topic("Late", 1);
-    client.create_topic("Pause", 1);
-    join(&mut producer, "p");
+    let (_server, mut client, mut producer) = start("late", &patient(), "Late");
     let halves = ["committed", "rolled-back", "discarded"].map(|key| send_half(&mut client, "Late", 0, "p", key, &[]));
     let (checked, _) = next_check(&mut producer);
     end(&mut client, "p", &halves[0], COMMIT);
     end(&mut client, "p", &halves[1], ROLLBACK);
     checks_until(&mut producer, "discarded", 3);
-    client.ok(25, &[], b"transactionCheckMax=3");
-    assert_eq!(keys(&discarded(&mut client, 1)), ["discarded"]);
+    client.update_config("transactionCheckMax=3");
+    assert_eq!(texts(&discarded(&mut client, 1)), ["discarded"]);
     assert_eq!(try_end(&mut client, "p", &checked, COMMIT, true).code, 0);
     halves.iter().chain(&halves).for_each(|half| end(&mut client, "p", half, COMMIT));
-    assert_eq!(keys(&all(&mut client, "Late", 0)), ["committed", "discarded"]);
+    assert_eq!(texts(&client.stored_messages("Late", 0)), ["committed", "discarded"]);
 }

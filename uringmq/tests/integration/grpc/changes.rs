@@ -16,10 +16,10 @@ fn a_recreated_topic_takes_its_new_type_at_once() {
 fn a_raised_retry_limit_saves_a_message_from_the_dead_letters() {
     let (server, grpc) = serve("grpc-more-retries", "", &["t"]);
     let allow = |retries: i32| json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": retries});
-    create_group(&server, allow(0));
+    server.client().update_group(allow(0));
     grpc.send(&message("t", "x", |_| {}));
     let got = grpc.receive_all(&ask("o", "t"), 1).remove(0);
-    create_group(&server, allow(5));
+    server.client().update_group(allow(5));
     assert!(grpc.change("o", &got, 0).status.unwrap().is_ok());
     assert_eq!(system(&grpc.receive_all(&ask("o", "t"), 1)[0]).delivery_attempt(), 2);
 }
@@ -27,7 +27,7 @@ fn a_raised_retry_limit_saves_a_message_from_the_dead_letters() {
 #[test]
 fn the_first_receive_after_a_pause_follows_the_groups_new_order() {
     let (server, grpc) = serve("grpc-now-ordered", "", &["t:FIFO"]);
-    create_group(&server, json!({"groupName": "g", "consumeMessageOrderly": true}));
+    server.client().update_group(json!({"groupName": "g", "consumeMessageOrderly": true}));
     for text in ["0", "1"] {
         drop(grpc.send(&in_order(text)));
     }

@@ -44,8 +44,7 @@ fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
 fn routes_come_from_the_name_servers_of_an_address_server() {
     let dir = test_dir("grpc-address-server");
     let (mut names, server) = (name_servers(&dir), AddressServer::start());
-    let mut broker = master(&dir, "a", &[], &format!("{ON}{}", server.settings()));
-    broker.start();
+    let broker = master(&dir, "a", &[], &format!("{ON}{}", server.settings())).started();
     let grpc = Grpc::connect(&broker);
     for (node, topic) in names.iter_mut().zip(["t", "u"]) {
         server.list(node);
@@ -79,8 +78,7 @@ fn a_broker_whose_clock_differs_delivers_and_judges_handles_by_its_own_time() {
 fn a_server_that_vanishes_without_closing_its_connection_is_connected_again() {
     let server = Server::start("grpc-vanished", "");
     let relay = Relay::to(server.namesrv);
-    let mut gateway = master(&server.dir, "gateway", &[relay.address.to_string()], ON);
-    gateway.start();
+    let gateway = master(&server.dir, "gateway", &[relay.address.to_string()], ON).started();
     let grpc = Grpc::connect(&gateway);
     for topic in ["before", "after"] {
         server.client().create_topic(topic, 2);
@@ -144,8 +142,7 @@ fn kill_9_under_load_loses_nothing_acknowledged() {
     let acknowledged = under_load(&port, |count| {
         for _ in 0..4 {
             await_more(count);
-            server.kill();
-            server.start_stopped();
+            server.kill_and_start();
             *port.lock().unwrap() = port_of(&server);
         }
     });
@@ -154,11 +151,10 @@ fn kill_9_under_load_loses_nothing_acknowledged() {
 
 #[test]
 fn the_clients_of_a_slaves_gateway_ride_through_a_failover() {
-    let mut group = Group::start("grpc-failover", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("grpc-failover", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
     let (master, _) = group.master();
     group.client_of_master().create_topic("t", 2);
-    assert!(eventually(|| group.brokers[1 - master].client().call(351, &[("topic", "t")], b"").code == 0));
+    assert!(eventually(|| group.brokers[1 - master].client().has_topic("t")));
     let grpc = Grpc::connect(&group.brokers[1 - master]);
     grpc.await_route("t", 2);
     let port = Mutex::new(port_of(&group.brokers[1 - master]));
@@ -172,11 +168,9 @@ fn the_clients_of_a_slaves_gateway_ride_through_a_failover() {
 
 #[test]
 fn a_gateway_holds_a_send_until_there_is_a_master_again() {
-    let mut group = Group::start("grpc-hold", 2, "allAckInSyncStateSet=true");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("grpc-hold", 2, "allAckInSyncStateSet=true");
     group.client_of_master().create_topic("t", 2);
-    let mut gateway = master(&group.servers[1].dir, "gateway", &[group.servers[1].addr.to_string()], ON);
-    gateway.start();
+    let gateway = master(&group.servers[1].dir, "gateway", &[group.servers[1].addr.to_string()], ON).started();
     let grpc = Grpc::connect(&gateway);
     grpc.await_route("t", 2);
     group.brokers[0].kill();
@@ -215,8 +209,7 @@ fn a_gateway_that_is_cut_off_from_its_master_sends_clients_to_their_other_endpoi
 
 #[test]
 fn a_gateway_holds_an_acknowledgement_while_the_route_has_no_master() {
-    let mut group = Group::start("grpc-hold-ack", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("grpc-hold-ack", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
     group.client_of_master().create_topic("t", 2);
     let grpc = Grpc::connect(&group.brokers[1]);
     grpc.await_route("t", 2);

@@ -11,8 +11,7 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
     let grpc = Grpc::connect(&server);
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()).code(), Code::UnrecognizedClientType);
     let policy = json!({"type": "CUSTOMIZED", "customizedRetryPolicy": {"next": [100, 2500]}});
-    create_group(
-        &server,
+    server.client().update_group(
         json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": 4, "groupRetryPolicy": policy}),
     );
     let (_stream, first) = grpc.telemetry(subscribing(ClientType::PushConsumer, "o", "t"));
@@ -37,7 +36,7 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
     let info =
         server.client().ok(307, &[("consumerGroup", "o"), ("clientId", member["clientId"].as_str().unwrap())], b"");
     assert_eq!(serde_json::from_slice::<Value>(&info.body).unwrap()["subscriptionSet"][0]["topic"], "t");
-    assert_eq!(grpc.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()), Status::ok());
+    grpc.terminate();
     assert!(eventually(|| members().code == 206));
 
     let Some(Command::Settings(settings)) = Grpc::connect(&server).telemetry(publishing("t")).1.command else {
@@ -72,27 +71,31 @@ fn tags_are_compared_as_text_and_sql_by_the_broker() {
 #[test]
 fn a_message_that_has_used_up_its_attempts_is_a_dead_letter() {
     let (server, grpc) = serve("grpc-retry", "", &["t"]);
-    create_group(&server, json!({"groupName": "twice", "retryMaxTimes": 1}));
+    server.client().update_group(json!({"groupName": "twice", "retryMaxTimes": 1}));
     let id = grpc.send(&message("t", "poison", |_| {})).message_id;
-    for attempt in [1, 2] {
-        let got = grpc.receive_all(&ask("twice", "t"), 1).remove(0);
+    // The pause that a push consumer asks for after the last attempt is skipped.
+    for (attempt, pause_ms) in [(1, 100), (2, 3_600_000)] {
+        let got = grpc.receive_all(&ask_renewed("twice", "t"), 1).remove(0);
         assert_eq!((system(&got).delivery_attempt(), &got.topic), (attempt, &Resource::named("t")));
-        assert!(grpc.change("twice", &got, 100).status.unwrap().is_ok());
+        assert!(grpc.change("twice", &got, pause_ms).status.unwrap().is_ok());
     }
     assert!(eventually(|| {
         assert!(grpc.receive(&ask("twice", "t")).is_empty());
         !grpc.route("%DLQ%twice").message_queues.is_empty()
     }));
     // A group that reads the dead-letter topic gets the message, even if it allows no retries.
-    create_group(&server, json!({"groupName": "reader", "retryMaxTimes": 0}));
+    server.client().update_group(json!({"groupName": "reader", "retryMaxTimes": 0}));
     let dead = grpc.receive_all(&ask("reader", "%DLQ%twice"), 1).remove(0);
     assert_eq!(system(&dead).dead_letter_queue, Some(DeadLetterQueue { topic: "t".into(), message_id: id }));
+    assert_eq!(system(&dead).delivery_attempt(), 3, "after two failures");
+    let failures = server.client().ok(315, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@twice")], b"");
+    assert_eq!(serde_json::from_slice::<Value>(&failures.body).unwrap()["statsDay"]["sum"], 2);
 }
 
 #[test]
 fn an_ordered_group_gets_no_further_message_until_it_has_settled_the_last() {
     let (server, grpc) = serve("grpc-fifo", "", &["t:FIFO"]);
-    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true}));
+    server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true}));
     for text in ["0", "1", "2"] {
         grpc.send(&in_order(text));
     }
@@ -156,10 +159,7 @@ fn the_messages_of_a_push_consumer_that_has_gone_come_back_before_their_time() {
         let id = other.send(&message("t", "x", |_| {})).message_id;
         grpc.receive_all(&ask_renewed("g", "t"), 1);
         if says_so {
-            assert_eq!(
-                grpc.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()),
-                Status::ok()
-            );
+            grpc.terminate();
         }
         drop((grpc, stream));
         let again = other.receive_all(&ask("g", "t"), 1).remove(0);
@@ -173,7 +173,7 @@ fn a_long_poll_gets_a_new_message_and_a_cancelled_one_gives_it_back() {
     let held = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_ms(20_000)), ..ask("g", "t") };
     let hold = || {
         let stream = wait(grpc.0.start("ReceiveMessage", &held)).unwrap();
-        assert!(eventually(|| server.client().polling("t", "g", -1) == 1));
+        server.client().await_polling("t", "g", -1, 1);
         stream
     };
     let stream = hold();
@@ -184,7 +184,7 @@ fn a_long_poll_gets_a_new_message_and_a_cancelled_one_gives_it_back() {
     // Once this call returns, the gateway has seen the cancellation.
     grpc.route("t");
     grpc.send(&message("t", "unseen", |_| {}));
-    assert!(eventually(|| server.client().polling("t", "g", -1) == 0));
+    server.client().await_polling("t", "g", -1, 0);
     let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
     assert_eq!((body(&got), system(&got).delivery_attempt()), ("unseen", 1));
 }
@@ -208,7 +208,7 @@ fn refusals_contain_the_texts_that_programs_match() {
 #[test]
 fn only_the_failed_message_of_an_ordered_batch_comes_again_and_is_a_dead_letter() {
     let (server, grpc) = serve("grpc-fifo-batch", "", &["t:FIFO"]);
-    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": 1}));
+    server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true, "retryMaxTimes": 1}));
     for text in ["0", "1", "2"] {
         drop(grpc.send(&in_order(text)));
     }
@@ -228,7 +228,7 @@ fn only_the_failed_message_of_an_ordered_batch_comes_again_and_is_a_dead_letter(
 #[test]
 fn a_dead_letter_is_accepted_with_an_expired_handle() {
     let (server, grpc) = serve("grpc-late-forward", "", &["t:FIFO"]);
-    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true}));
+    server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true}));
     grpc.send(&in_order("poison"));
     for group in ["g", "o"] {
         let brief = ReceiveMessageRequest { invisible_duration: Some(Duration::of_ms(0)), ..ask(group, "t") };
@@ -243,7 +243,7 @@ fn a_dead_letter_is_accepted_with_an_expired_handle() {
 #[test]
 fn an_ordered_push_consumer_of_1024_queues_has_calls_left_and_reaches_every_queue() {
     let (server, grpc) = serve("grpc-many-queues", "", &[]);
-    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true}));
+    server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true}));
     server.client().create_topic("t", 1024);
     grpc.await_route("t", 1024);
     let _stream = grpc.telemetry(subscribing(ClientType::PushConsumer, "o", "t"));

@@ -1,7 +1,6 @@
 //! Tests access control, TLS and the memory limit on the gRPC port.
 use super::*;
 use crate::common::Pair;
-use crate::operating::Http;
 use crate::security::{ACL, add_user, login, secured};
 use uringmq_proto::codes::{request, response};
 use uringmq_security::signature::Credentials;
@@ -52,8 +51,7 @@ fn every_method(grpc: &Grpc, handle: &str) -> Vec<(&'static str, Code)> {
 
 #[test]
 fn an_empty_slave_reports_a_temporary_error_until_it_has_the_users() {
-    let mut pair = Pair::new("grpc-empty-slave", &format!("{ACL}\n{ON}"), "");
-    pair.master.start();
+    let mut pair = Pair::start_master("grpc-empty-slave", &format!("{ACL}\n{ON}"), "");
     add_user(&mut login(pair.master.addr, "root"), "alice", &["Cluster:* Get"]);
     pair.master.kill();
     pair.slave.start();
@@ -62,7 +60,7 @@ fn an_empty_slave_reports_a_temporary_error_until_it_has_the_users() {
     assert_eq!(by_remoting("alice"), response::SERVICE_NOT_AVAILABLE);
     assert_eq!(by_grpc("alice-s3cret"), Code::InternalServerError);
     pair.master.start();
-    assert!(crate::common::eventually(|| by_remoting("nobody") == response::NO_PERMISSION));
+    assert!(eventually(|| by_remoting("nobody") == response::NO_PERMISSION));
     assert_eq!(by_remoting("alice"), response::SUCCESS);
     assert_eq!(by_grpc("wrong"), Code::Unauthorized);
 }
@@ -161,7 +159,7 @@ fn a_consumer_that_does_not_read_loses_its_connection_and_no_message() {
     let one =
         ReceiveMessageRequest { batch_size: 1, invisible_duration: Some(Duration::of_ms(10_000)), ..ask("g", "t") };
     let _unread = [(); 5].map(|()| wait(stalled.0.start("ReceiveMessage", &one)).unwrap());
-    assert!(eventually(|| server.log().contains("closed a gRPC connection that does not read")), "{}", server.log());
+    server.await_log("closed a gRPC connection that does not read");
     let mut ids = std::collections::BTreeSet::new();
     assert!(eventually(|| {
         ids.extend(grpc.try_receive(&ask("g", "t")).1.iter().map(|got| system(got).message_id.clone()));

@@ -1,6 +1,6 @@
 //! Tests gRPC sends of every message type, and messages that cross between gRPC and remoting clients.
 use super::*;
-use crate::common::{Pull, props, send_ext};
+use crate::common::{Pull, props, send_ext, with_fields};
 use std::io::Write;
 
 #[test]
@@ -55,8 +55,7 @@ fn a_compressed_body_is_readable_by_the_other_protocol() {
     let (text, mut remoting) = ("abc".repeat(10_000), server.client());
     let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), Default::default());
     zlib.write_all(text.as_bytes()).unwrap();
-    let mut ext = send_ext("t", "0", "", "0");
-    ext.iter_mut().filter(|field| field.0 == "f").for_each(|field| field.1 = "769");
+    let ext = with_fields(send_ext("t", "0", "", "0"), &[("f", "769")]);
     remoting.ok(310, &ext, &zlib.finish().unwrap());
     let got = grpc.receive_all(&ask("g", "t"), 1).remove(0);
     assert_eq!((body(&got), system(&got).body_encoding()), (&*text, Encoding::Identity));
@@ -157,8 +156,7 @@ fn end(grpc: &Grpc, id: &str, resolution: TransactionResolution, source: Transac
 fn a_transaction_can_be_ended_after_a_restart() {
     let (mut server, grpc) = serve("grpc-transaction", "transactionTimeOut=3600000", &["t:TRANSACTION"]);
     let [rolled_back, committed] = ["rolled back", "committed"].map(|text| grpc.send(&half(text)).transaction_id);
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     let grpc = Grpc::connect(&server);
     grpc.await_route("t", 2);
     assert_eq!(

@@ -12,6 +12,7 @@ mod telemetry;
 mod wire;
 
 use crate::common::{Process, Server, eventually};
+use crate::operating::Http;
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -86,8 +87,9 @@ pub fn in_order(text: &str) -> Message {
     message("t", text, |s| s.message_group = Some("order-7".into()))
 }
 
-pub fn create_group(server: &Server, config: serde_json::Value) {
-    server.client().ok(200, &[], config.to_string().as_bytes());
+/// The number of messages that the gateway renews for push consumers.
+pub fn renewed(server: &Server) -> usize {
+    Http::of(server).metric("uringmq_grpc_renewed_messages", &[]).unwrap() as usize
 }
 
 pub fn publishing(topic: &str) -> Settings {
@@ -124,6 +126,10 @@ impl Grpc {
     pub fn status(&self, method: &str, request: &impl prost::Message) -> Status {
         let first = wait(async { self.0.start(method, request).await?.next::<StatusResponse>().await });
         first.unwrap().unwrap().status.unwrap()
+    }
+
+    pub fn terminate(&self) {
+        assert_eq!(self.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()), Status::ok());
     }
 
     pub fn route(&self, topic: &str) -> QueryRouteResponse {
@@ -172,11 +178,8 @@ impl Grpc {
     pub fn ack(&self, group: &str, message: &Message) -> Code {
         let SystemProperties { message_id, receipt_handle, lite_topic, .. } = system(message).clone();
         let entries = vec![AckMessageEntry { message_id, receipt_handle: receipt_handle.unwrap(), lite_topic }];
-        self.status(
-            "AckMessage",
-            &AckMessageRequest { group: Resource::named(group), topic: message.topic.clone(), entries },
-        )
-        .code()
+        let request = AckMessageRequest { group: Resource::named(group), topic: message.topic.clone(), entries };
+        self.status("AckMessage", &request).code()
     }
 
     pub fn change(&self, group: &str, message: &Message, invisible_ms: i64) -> ChangeInvisibleDurationResponse {

@@ -1,7 +1,7 @@
 //! Tests the gRPC listener: its defaults, routes, invalid calls, metrics and the load generator.
 use super::*;
-use crate::common::{free_port, test_dir, uringmq};
-use crate::operating::Http;
+use crate::common::tool::{Run, command, run};
+use crate::common::{free_port, test_dir};
 use crate::several::master;
 
 #[test]
@@ -20,7 +20,7 @@ fn a_port_in_use_stops_a_broker_and_only_warns_in_standalone() {
         .any(|line| line.starts_with("uringmq broker: ") && line.ends_with("(grpcPort)"))));
 
     for (server, wanted) in [("standalone", "\ngrpcPort=8081\n"), ("broker", "\ngrpcPort=-1\n")] {
-        let printed = String::from_utf8(uringmq().args([server, "-p"]).output().unwrap().stdout).unwrap();
+        let printed = command(server).arg("-p").run().stdout;
         assert!(printed.contains(wanted), "{server}: {printed}");
     }
 }
@@ -123,9 +123,8 @@ fn the_load_generator_sends_receives_and_idles() {
     let server = Server::start("grpc-bench", ON);
     let target = format!("{},{},{}", port_of(&server), server.broker, server.pid());
     for (more, wanted) in [("--conns=2", "median, "), ("--idle=20", "20 idle consumers: ")] {
-        let output =
-            uringmq().args(["bench", "grpc", "--server", &target, "--warmup=0", "--secs=0.3", more]).output().unwrap();
-        assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(wanted), "{output:?}");
+        let printed = run(&format!("bench grpc --server {target} --warmup=0 --secs=0.3 {more}")).succeeds();
+        assert!(printed.contains(wanted), "{printed}");
     }
     assert!(server.client().bounds("BenchGrpc", 0).1 > 0);
 }

@@ -1,16 +1,11 @@
 //! Tests the automatic renewal of a push consumer's receipt handles, with several gateways and changing connections.
 use super::relay::Relay;
 use super::*;
-use crate::operating::Http;
 use crate::several::master;
 use serde_json::json;
 
 /// Long enough that a message stays invisible even if its renewal is 8 s late.
 const INVISIBLE_MS: i64 = 12_000;
-
-fn renewed(server: &Server) -> usize {
-    Http::of(server).metric("uringmq_grpc_renewed_messages", &[]).unwrap() as usize
-}
 
 /// Waits until the broker has redelivered every message that becomes visible within `INVISIBLE_MS`. It does so by
 /// waiting for a later redelivery on the topic `witness`.
@@ -25,9 +20,8 @@ fn outlast_invisible_time(grpc: &Grpc) {
 fn a_message_that_is_settled_at_another_gateway_stays_settled() {
     let settings = format!("defaultInvisibleTimeMills={INVISIBLE_MS}");
     let (server, first) = serve("grpc-two-gateways", &settings, &["t:FIFO", "witness"]);
-    create_group(&server, json!({"groupName": "o", "consumeMessageOrderly": true}));
-    let mut other = master(&server.dir, "other", &[server.namesrv.to_string()], ON);
-    other.start();
+    server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true}));
+    let other = master(&server.dir, "other", &[server.namesrv.to_string()], ON).started();
     let second = first.again_at(port_of(&other));
     (0..4).for_each(|nth| drop(first.send(&in_order(&nth.to_string()))));
     let held = ["g", "o"].map(|group| (group, first.receive_all(&ask_renewed(group, "t"), 4)));

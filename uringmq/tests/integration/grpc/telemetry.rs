@@ -16,7 +16,7 @@ fn checks_are_not_used_up_while_a_producer_has_no_stream() {
     grpc.send(&half("open"));
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
     // Many check intervals pass before this warning is logged.
-    assert!(eventually(|| server.log().contains(WARNING)));
+    server.await_log(WARNING);
     assert!(!server.log().contains("discarding half message"), "{}", server.log());
 
     // The check must arrive even if the producer's settings do not list the topic that it sent to.

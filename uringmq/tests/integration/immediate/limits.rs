@@ -1,8 +1,9 @@
 //! Tests runtime changes of the limits on topics, groups, queues and sends, and of the properties that the broker adds
 //! to a message.
 use super::Key;
-use crate::common::{Client, Pair, Pop, Pull, Server, eventually, free_port, send_ext, stays};
+use crate::common::{Client, Pair, Pop, Pull, Server, eventually, free_port, send_ext, stays, until};
 use crate::faults::full_disk::Frozen;
+use serde_json::json;
 
 probes! { BROKER:
     message_size => "maxMessageSize",
@@ -24,7 +25,7 @@ fn outside_address(key: &Key) {
     let port = free_port();
     let server = Server::start(&key.dir(), &format!("namesrvOutsidePort={port}\nforceRegister=false"));
     let mut outside = Client::connect(([127, 0, 0, 1], port).into());
-    let mut is_listed = || String::from_utf8_lossy(&outside.ok(106, &[], b"").body).contains("mq.test:1");
+    let mut is_listed = || outside.text(106, &[]).contains("mq.test:1");
     key.set(&mut server.client(), "mq.test:1");
     assert!(eventually(&mut is_listed));
     key.set(&mut server.client(), "");
@@ -40,9 +41,7 @@ fn beat(client: &mut Client, role: &str, group: &str) -> Option<String> {
 }
 
 fn topic_count(key: &Key) {
-    let server = Server::start(&key.dir(), "");
-    let mut client = server.client();
-    client.create_topic("Before", 1);
+    let (_server, mut client) = Server::start(&key.dir(), "").with_topic("Before", 1);
     let count: usize = client.ok(21, &[], b"").get("totalTopicNum").unwrap().parse().unwrap();
     key.set(&mut client, &(count + 1).to_string());
     client.create_topic("Last", 1);
@@ -55,9 +54,7 @@ fn topic_count(key: &Key) {
 }
 
 fn group_count(key: &Key) {
-    let server = Server::start(&key.dir(), "");
-    let mut client = server.client();
-    client.create_topic("Read", 1);
+    let (_server, mut client) = Server::start(&key.dir(), "").with_topic("Read", 1);
     assert_eq!([beat(&mut client, "consumer", "before"), beat(&mut client, "producer", "before")], [None, None]);
     key.set(&mut client, "1");
     assert_eq!([beat(&mut client, "consumer", "before"), beat(&mut client, "producer", "before")], [None, None]);
@@ -66,13 +63,12 @@ fn group_count(key: &Key) {
     assert_names(key, client.call(200, &[], br#"{"groupName":"after"}"#).remark);
     let pull = client.ask_pull(&Pull::at("Read", 0, 0));
     assert_names(key, client.answer_to(pull).remark);
-    client.ok(200, &[], br#"{"groupName":"before","retryMaxTimes":3}"#);
+    client.update_group(json!({"groupName": "before", "retryMaxTimes": 3}));
 }
 
 fn queue_count(key: &Key) {
     let server = Server::start(&key.dir(), "enableLmq=true\nenableMultiDispatch=true");
-    let mut client = server.client();
-    client.create_topic("Wide", 5000);
+    let mut client = server.client_with_topic("Wide", 5000);
     key.set(&mut client, "5000");
     assert_names(key, client.try_create_topic("More", 1).remark);
     assert_names(key, client.try_create_topic("Wide", 5001).remark);
@@ -116,17 +112,13 @@ fn message_size(key: &Key) {
     // shard.
     key.set(&mut client, "134217728");
     client.sent("Huge", 0, "", &huge);
-    assert!(server.stop().success());
-    server.start_stopped(); // `maxMessageSize` is 65536 again
-    let mut client = server.client();
+    let mut client = server.restart(); // `maxMessageSize` is 65536 again
     assert!(client.pull_all("Huge", 0, 0, 1)[0].body == huge);
     assert!(client.pop_all(&Pop::of("Huge", "g"), 1)[0].message.body == huge);
 }
 
 fn topic_length(key: &Key) {
-    let server = Server::start(&key.dir(), "");
-    let mut client = server.client();
-    client.create_topic("ElevenChars", 1);
+    let (_server, mut client) = Server::start(&key.dir(), "").with_topic("ElevenChars", 1);
     key.set(&mut client, "5");
     let (created, sent) = (client.try_create_topic("Twelve-Chars", 1), client.send("Twelve-Chars", 0, "", b"x"));
     assert!(created.code == 29 && created.remark.unwrap().contains("5 (maxTopicLength)"));
@@ -157,9 +149,9 @@ fn trace(key: &Key) {
 fn flush_timeout(key: &Key) {
     let Some(disk) = key.disk() else { return };
     let settings = format!(
-        "storePathRootDir={}/store\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000\n\
+        "{}\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000\n\
          brokerRole=SYNC_MASTER\nslaveTimeout=3600000",
-        disk.0.display()
+        disk.store_setting()
     );
     let server = Server::start(&key.dir(), &settings);
     let (mut client, mut admin) = (server.client(), server.client());
@@ -179,13 +171,8 @@ fn flush_timeout(key: &Key) {
 }
 
 fn slow_requests(key: &Key) {
-    let mut pair = Pair::new(
-        &key.dir(),
-        "slowRequestMillis=0",
-        "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2\nslaveTimeout=300",
-    );
-    pair.master.start();
-    pair.slave.start();
+    let of_master = "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2\nslaveTimeout=300";
+    let pair = Pair::start(&key.dir(), "slowRequestMillis=0", of_master);
     let mut client = pair.master.client();
     assert!(eventually(|| client.send("Slow", 0, "", b"x").code == 0));
     pair.slave.signal("STOP");
@@ -193,15 +180,8 @@ fn slow_requests(key: &Key) {
     assert!(stays(|| !pair.master.log().contains("slow send")));
     key.set(&mut client, "200");
     assert_eq!(client.send("Slow", 0, "", b"x").code, 12);
-    let line = || {
-        pair.master
-            .log()
-            .lines()
-            .find(|line| line.contains("slow send") && line.contains("response_ms"))
-            .map(str::to_owned)
-    };
-    assert!(eventually(|| line().is_some()));
-    let line = line().unwrap();
+    let is_wanted = |line: &&str| line.contains("slow send") && line.contains("response_ms");
+    let line = until("a slow send is logged", || pair.master.log().lines().find(is_wanted).map(str::to_owned));
     let part = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok()).expect(name);
     assert!(line.contains("topic=Slow") && (300..=part("total_ms=")).contains(&part("slaves_ms=")), "{line}");
 }

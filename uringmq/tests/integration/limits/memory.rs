@@ -2,7 +2,9 @@
 //! partly read requests, 6 MiB for responses, 4 MiB for sends, and 2 MiB each for requests in progress and held
 //! requests.
 use crate::common::state::GroupQueue;
-use crate::common::{Client, Message, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, send_ext, stays};
+use crate::common::{
+    Client, Message, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, props, send_ext, stays,
+};
 use std::io::Write;
 use uringmq_proto::command::OwnedCommand;
 
@@ -11,20 +13,13 @@ const MIB: usize = 1 << 20;
 
 /// The value `memory.<name>` from `GET_BROKER_RUNTIME_INFO`.
 fn memory(client: &mut Client, name: &str) -> usize {
-    let info: serde_json::Value = serde_json::from_slice(&client.ok(28, &[], b"").body).unwrap();
-    info["table"][format!("memory.{name}")].as_str().unwrap().parse().unwrap()
+    client.statistic(&format!("memory.{name}"))
 }
 
 /// Waits until a memory pool is nearly empty. It may not reach 0, because other shards report their usage in steps of
 /// 64 KiB.
 fn is_freed(client: &mut Client, name: &str) -> bool {
     eventually(|| memory(client, name) <= 128 << 10)
-}
-
-fn peak_mib(server: &Server) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() >> 10
 }
 
 fn is_busy(answer: &OwnedCommand, resource: &str) -> bool {
@@ -38,21 +33,17 @@ fn stalled_consumers(name: &str, ask: impl Fn(&mut Client, usize, &Message)) {
     let (mut healthy, body) = (server.client(), vec![7; MIB]);
     (0..16).for_each(|_| drop(healthy.sent("Large", 0, "", &body)));
     let messages = healthy.pull_all("Large", 0, 0, 16);
-    let (before, mut stalled) = (peak_mib(&server), [(); 24].map(|()| server.client()));
+    let (before, mut stalled) = (server.memory_kib("VmHWM"), [(); 24].map(|()| server.client()));
     for (nth, client) in stalled.iter_mut().enumerate() {
         for message in &messages {
             ask(client, nth, message);
         }
     }
-    assert!(
-        eventually(|| server.log().contains("responses, and memory is short; connection closed")),
-        "{}",
-        server.log()
-    );
+    server.await_log("responses, and memory is short; connection closed");
     let mut newcomer = server.client();
     let sent = newcomer.sent("Large", 0, "", &body);
     assert!(newcomer.pull_all("Large", 0, sent.queue_offset, 1)[0].body == body);
-    let grown = peak_mib(&server) - before;
+    let grown = (server.memory_kib("VmHWM") - before) >> 10;
     assert!(grown < 64, "{grown} MiB more for 384 MiB of unread responses");
     drop(stalled);
     assert!(is_freed(&mut newcomer, "responseBytes") && is_freed(&mut newcomer, "workBytes"));
@@ -107,7 +98,7 @@ fn producers_that_stop_in_a_frame_keep_nobody_waiting() {
         for client in &begun[..4] {
             scope.spawn(|| (&client.stream).write_all(&frame[1000..frame.len() - 1]));
         }
-        assert!(eventually(|| server.log().contains("unread requests, and memory is short; connection closed")));
+        server.await_log("unread requests, and memory is short; connection closed");
         healthy.sent("Large", 0, "", &vec![3; MIB]);
         for client in &begun {
             _ = client.stream.shutdown(std::net::Shutdown::Both);
@@ -140,16 +131,14 @@ fn without_a_shortage_a_stalled_connection_lasts_until_the_idle_time() {
     let mut writer = server.client();
     writer.write(&json_frame(310, 1, 0, &[], &[0; 500])[..100]);
     for line in ["has not read its responses for 2000 ms", "has not completed a frame in 2000 ms"] {
-        assert!(eventually(|| server.log().contains(line)), "{}", server.log());
+        server.await_log(line);
     }
 }
 
 /// A master whose sends wait for a stopped slave.
 fn stuck_master(name: &str, settings: &str) -> (Pair, Client) {
-    let mut pair =
-        Pair::new(name, "", &format!("brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=3600000\n{settings}"));
-    pair.master.start();
-    pair.slave.start();
+    let pair =
+        Pair::start(name, "", &format!("brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=3600000\n{settings}"));
     let mut client = pair.master.client();
     assert!(eventually(|| client.send("Flood", 0, "", b"first").code == 0));
     pair.slave.signal("STOP");
@@ -160,7 +149,7 @@ fn stuck_master(name: &str, settings: &str) -> (Pair, Client) {
 /// other requests on that connection still succeed.
 fn flood(name: &str, settings: &str, count: usize, resource: &str) {
     let (pair, mut client) = stuck_master(name, settings);
-    (0..count).for_each(|_| _ = client.ask(310, 0, &send_ext("Flood", "0", "", "0"), &vec![6; MIB / 4]));
+    (0..count).for_each(|_| client.ask_send("Flood", 0, "", &vec![6; MIB / 4]));
     let marker = client.ask(30, 0, &[("topic", "Flood"), ("queueId", "0")], b"");
     let refused: Vec<OwnedCommand> =
         std::iter::from_fn(|| client.receive().filter(|answer| answer.opaque != marker)).collect();
@@ -185,7 +174,7 @@ fn sends_beyond_the_memory_are_refused_while_other_requests_pass() {
 fn unwritten_index_items_count_as_sends_until_they_are_written() {
     let server = Server::start("limits-unwritten", SMALLEST);
     let (mut client, mut most) = (server.client(), 0);
-    let keys = crate::common::props(&[("KEYS", &Vec::from_iter((0..2000).map(|key| format!("k{key}"))).join(" "))]);
+    let keys = props(&[("KEYS", &Vec::from_iter((0..2000).map(|key| format!("k{key}"))).join(" "))]);
     for _ in 0..100 {
         assert!(eventually(|| client.send("T", 0, &keys, b"x").code == 0));
         most = most.max(memory(&mut client, "sendBytes"));
@@ -218,12 +207,13 @@ fn the_connection_that_holds_the_most_pulls_is_refused_first() {
 #[test]
 fn connections_beyond_the_limit_are_closed() {
     let server = Server::start("limits-connections", "maxConnections=4");
-    // The broker's connection to the NameServer in the same process counts toward the limit.
-    assert!(eventually(|| server.log().contains(" registered")), "{}", server.log());
+    // The broker's connection to the NameServer in the same process counts toward the limit. So would that of
+    // `await_registration`.
+    server.await_log(" registered");
     let mut clients = [(); 4].map(|()| server.client());
-    let served = clients.each_mut().map(|client| (client.ask(26, 0, &[], b""), client.receive().is_some()).1);
+    let served = clients.each_mut().map(|client| client.try_call(26, &[], b"").is_some());
     assert_eq!(served, [true, true, true, false]);
-    assert!(eventually(|| server.log().contains("maxConnections allows 4 connections")));
+    server.await_log("maxConnections allows 4 connections");
 }
 
 #[test]

@@ -2,28 +2,16 @@
 mod memory;
 pub mod tables;
 
-use crate::common::{binary, test_dir};
-use std::process::Command;
+use crate::common::test_dir;
+use crate::common::tool::{Run, command};
 
 #[test]
 fn the_benchmark_runs_every_case() {
     let dir = test_dir("limits-bench");
-    let small = ["--entries", "30,300", "--stalled", "4", "--conns", "100", "--secs", "1", "--size", "100"];
-    let settings = [
-        "mappedFileSizeCommitLog=8388608",
-        "maxHashSlotNum=10000",
-        "maxIndexNum=400000",
-        "cleanFileForciblyEnable=false",
-    ];
-    let mut command = Command::new(binary());
-    command
-        .args(["bench", "limits", "--dir"])
-        .arg(&dir)
-        .args(small)
-        .args(settings.iter().flat_map(|line| ["--set", line]));
-    let output = command.output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    let small = "--entries 30,300 --stalled 4 --conns 100 --secs 1 --size 100";
+    let settings = "--set mappedFileSizeCommitLog=8388608 --set maxHashSlotNum=10000 --set maxIndexNum=400000 \
+                    --set cleanFileForciblyEnable=false";
+    let text = command(&format!("bench limits {small} {settings} --dir")).arg(&dir).run().succeeds();
     let cases: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
     let twice = ["producers", "topics", "groups", "light-queues"].into_iter().flat_map(|case| [case; 2]);
     assert_eq!(cases, ["consumers"].into_iter().chain(twice).chain(["routes", "overload"]).collect::<Vec<_>>());

@@ -1,11 +1,10 @@
 //! Tests large topic and group tables: their journals, split registration with the NameServer, list responses, and
 //! copying to a slave.
-use crate::common::{Client, Pair, Server, binary, eventually};
+use crate::common::tool::{Run, command};
+use crate::common::{Client, Pair, Server, eventually};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::parse;
@@ -34,12 +33,8 @@ fn groups(client: &mut Client) -> SubscriptionGroupWrapper {
     parse(&client.ok(201, &[], b"").body).unwrap()
 }
 
-fn config(server: &Server, file: &str) -> PathBuf {
-    server.store().join("config").join(file)
-}
-
 fn journals(server: &Server) -> [bool; 2] {
-    ["topics.json.journal", "subscriptionGroup.json.journal"].map(|file| config(server, file).exists())
+    ["topics.json.journal", "subscriptionGroup.json.journal"].map(|file| server.table(file).exists())
 }
 
 /// Grows the topic and group tables until changes are journaled, and then applies every kind of change.
@@ -48,7 +43,7 @@ pub fn change_tables(client: &mut Client) {
     create_groups(client, &names("g", 300, 3));
     client.delete_topic("T001");
     client.create_topic("T002", 9);
-    client.ok(207, &[("groupName", "g001")], b"");
+    client.delete_group("g001");
     client.ok(353, &[("group", "g002"), ("topic", "T002"), ("readable", "false")], b"");
     client.create_batch_topic("Batched", "1");
     client.send_inner_batch("Batched", 0, "key", 3);
@@ -57,7 +52,7 @@ pub fn change_tables(client: &mut Client) {
 
 /// Whether the last changes of [`change_tables`] are only in the journals.
 pub fn has_journaled_changes(server: &Server) -> bool {
-    journals(server) == [true; 2] && !fs::read_to_string(config(server, "topics.json")).unwrap().contains("Auto")
+    journals(server) == [true; 2] && !fs::read_to_string(server.table("topics.json")).unwrap().contains("Auto")
 }
 
 /// A server that was killed with changes of every kind in both journals.
@@ -87,14 +82,13 @@ fn verify_tables(topics: &TopicConfigSerializeWrapper, groups: &SubscriptionGrou
 }
 
 fn verify_files(server: &Server) {
-    let text = |file| fs::read(config(server, file)).unwrap();
+    let text = |file| fs::read(server.table(file)).unwrap();
     verify_tables(&parse(&text("topics.json")).unwrap(), &parse(&text("subscriptionGroup.json")).unwrap());
 }
 
 /// Starts the server, which must serve the changes of [`change_tables`] and merge its journals into the JSON files.
 pub fn verify(server: &mut Server) {
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     verify_tables(&topics(&mut client), &groups(&mut client));
     assert_eq!(client.pull_all("Auto", 0, 0, 1)[0].body, b"acknowledged");
     assert_eq!(client.bounds("Batched", 0), (0, 3));
@@ -106,7 +100,7 @@ pub fn verify(server: &mut Server) {
 fn journaled_changes_survive_a_kill_and_are_merged_while_the_broker_runs() {
     let mut server = killed("limits-journal");
     verify(&mut server);
-    let has = |server: &Server, name| fs::read_to_string(config(server, "topics.json")).unwrap().contains(name);
+    let has = |server: &Server, name| fs::read_to_string(server.table("topics.json")).unwrap().contains(name);
     server.client().create_topic("Folded", 1);
     assert!(eventually(|| has(&server, "Folded") && journals(&server) == [false; 2]));
     server.client().create_topic("Stopped", 1);
@@ -126,11 +120,8 @@ fn journals_of_format_1_are_replayed() {
 #[test]
 fn store_replay_merges_the_journals() {
     let server = killed("limits-journal-tool");
-    let output = Command::new(binary()).args(["store", "replay"]).arg(server.store()).output().unwrap();
-    assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("topics.json: wrote"),
-        "{output:?}"
-    );
+    let printed = command("store replay").arg(server.store()).run().succeeds();
+    assert!(printed.contains("topics.json: wrote"), "{printed}");
     assert_eq!(journals(&server), [false; 2]);
     verify_files(&server);
 }
@@ -139,13 +130,11 @@ fn store_replay_merges_the_journals() {
 fn a_journal_is_not_replayed_over_a_table_that_another_broker_wrote_since() {
     let mut server = killed("limits-journal-outdated");
     let later = json!({"dataVersion": {"counter": 1, "timestamp": i64::MAX}, "topicConfigTable": {"Theirs": {}}});
-    fs::write(config(&server, "topics.json"), later.to_string()).unwrap();
+    fs::write(server.table("topics.json"), later.to_string()).unwrap();
     server.start_stopped();
     let table = topics(&mut server.client()).topic_config_table;
     assert!(table.contains_key("Theirs") && !table.contains_key("Auto"));
-    assert!(
-        server.log().contains("newer than its journal") && config(&server, "topics.json.journal.outdated").exists()
-    );
+    assert!(server.log().contains("newer than its journal") && server.table("topics.json.journal.outdated").exists());
 }
 
 #[test]
@@ -153,8 +142,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
     let mut server = Server::start("limits-parts", "");
     let all = names("T", 2500, 4);
     create_topics(&mut server.client(), &all);
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     let mut namesrv = server.namesrv_client();
     let mut all_have = |perm: i32| {
         all.iter().step_by(100).chain(all.last()).all(|topic| {
@@ -163,7 +151,7 @@ fn a_table_is_registered_in_parts_and_known_topics_follow_a_change_of_permission
         })
     };
     assert!(eventually(|| all_have(6)));
-    server.client().ok(25, &[], b"brokerPermission=4");
+    server.client().update_config("brokerPermission=4");
     assert!(eventually(|| all_have(4)));
 }
 
@@ -209,7 +197,7 @@ fn tables_beyond_a_frame_are_listed_and_copied() {
         if nth % 10 == 1 {
             master.create_topic("Changing", nth % 7 + 1);
         }
-        slave.call(351, &[("topic", "Changing")], b"").code == 0
+        slave.has_topic("Changing")
     }));
     assert!(patiently(&mut || slave.committed(&all_groups[COUNT - 1], &all_topics[COUNT - 1], 0) == Some(0)));
     let has_all = |listed: BTreeSet<&String>, all: &[String]| all.iter().all(|name| listed.contains(name));

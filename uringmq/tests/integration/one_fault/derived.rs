@@ -3,38 +3,22 @@ mod compacted;
 mod queues;
 mod timers;
 
-use crate::common::{Client, Message, Pull, Server, until};
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use crate::common::files::files_in;
+use crate::common::{Client, Message, Pull, Server, texts, until};
 use std::path::{Path, PathBuf};
 use uringmq_proto::codes::response;
 
 const SCRUB: &str = "scrubIntervalSeconds=1\nscrubBytesPerSecond=1000000000";
 
 fn first_file(store: &Path, dir: &str) -> PathBuf {
-    fs::read_dir(store.join(dir)).expect(dir).map(|entry| entry.unwrap().path()).min().expect(dir)
-}
-
-fn open(path: &Path) -> File {
-    File::options().read(true).write(true).open(path).unwrap()
-}
-
-fn flip(path: &Path, at: u64) {
-    let (file, mut byte) = (open(path), [0]);
-    file.read_exact_at(&mut byte, at).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
-}
-
-fn zero(path: &Path, at: u64, bytes: usize) {
-    open(path).write_all_at(&vec![0; bytes], at).unwrap();
+    files_in(&store.join(dir)).into_iter().next().expect(dir)
 }
 
 /// Stops the server, lets `damage` change its store, and starts it.
 fn restart(server: &mut Server, damage: impl FnOnce(&Path)) -> Client {
     assert!(server.stop().success());
     damage(&server.store());
-    server.start_stopped();
-    server.client()
+    server.resume()
 }
 
 /// Consumes a queue as a client does: it retries after an error, and otherwise continues where the broker says.
@@ -50,7 +34,7 @@ fn consume(client: &mut Client, mut pull: Pull<'_>) -> Vec<Message> {
 }
 
 fn bodies_of(client: &mut Client, pull: Pull<'_>) -> Vec<String> {
-    consume(client, pull).iter().map(|message| String::from_utf8_lossy(&message.body).into()).collect()
+    texts(&consume(client, pull))
 }
 
 fn bodies(client: &mut Client, topic: &str) -> Vec<String> {

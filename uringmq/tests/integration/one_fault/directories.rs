@@ -7,16 +7,13 @@ use crate::replication::WAITING;
 use crate::replication::state::start_slave;
 use crate::replication::truncation::ahead;
 use crate::security::{ACL, add_user, login};
-use uringmq_proto::codes::request::{
-    AUTH_DELETE_USER, GET_BROKER_CONFIG, GET_SUBSCRIPTIONGROUP_CONFIG, UPDATE_BROKER_CONFIG,
-};
+use uringmq_proto::codes::request::{AUTH_DELETE_USER, GET_BROKER_CONFIG, GET_SUBSCRIPTIONGROUP_CONFIG};
 use uringmq_proto::codes::response::{NO_PERMISSION, SUCCESS};
 
 #[test]
 fn a_master_on_an_old_store_takes_messages_tables_and_users_from_its_slave() {
     let _root = as_root();
-    let mut pair = Pair::new("old-store", ACL, WAITING);
-    pair.master.start();
+    let mut pair = Pair::start_master("old-store", ACL, WAITING);
     start_slave(&mut pair);
     add_user(&mut pair.master.client(), "revoked", &["Topic:* Pub"]);
     await_finding(pair.master.addr, "commitLog", "known peers: 1");
@@ -24,8 +21,7 @@ fn a_master_on_an_old_store_takes_messages_tables_and_users_from_its_slave() {
     let old = pair.master.dir.join("old");
     copy_dir(&pair.master.store(), &old);
     pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic("Later", 1);
+    let mut client = pair.master.client_with_topic("Later", 1);
     client.send_many("Later", 0, "", 5);
     client.ok(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")], b"");
     assert_eq!(client.commit("readers", "Later", 0, 3).code, SUCCESS);
@@ -81,8 +77,7 @@ fn a_lone_broker_rebuilds_lost_tables_and_reports_an_old_log() {
 
 #[test]
 fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
-    let mut group = Group::start("old-controllers", 2, "");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("old-controllers", 2, "");
     let (files, old) = (group.servers[0].store(), group.servers[0].dir.join("old"));
     group.servers[0].signal("STOP");
     copy_dir(&files, &old);
@@ -94,7 +89,7 @@ fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
     copy_dir(&old, &files);
     group.start_controller();
     group.brokers[1].launch();
-    assert!(eventually(|| group.servers[0].log().contains("learning the group again")), "{}", group.servers[0].log());
+    group.servers[0].await_log("learning the group again");
     group.brokers[0].start();
     group.in_sync(&[1, 2]);
     let bounds = || group.client_of_master().bounds("T", 0);
@@ -105,13 +100,13 @@ fn restored_controllers_do_not_elect_a_replica_that_stopped_early() {
 fn the_config_directory_of_another_group_is_refused_and_never_sets_the_retention() {
     let [mut own, mut other] = ["own-config", "foreign-config"].map(|name| Server::start(name, ""));
     for hours in 1..6 {
-        other.client().ok(UPDATE_BROKER_CONFIG, &[], format!("fileReservedTime={hours}").as_bytes());
+        other.client().update_config(&format!("fileReservedTime={hours}"));
     }
     assert!(own.stop().success() && other.stop().success());
     copy_dir(&other.store().join("config"), &own.store().join("config"));
     assert!(own.refusal().contains("config/ is from the group with the id"));
-    std::fs::remove_file(own.store().join("config/groupId")).unwrap();
+    std::fs::remove_file(own.table("groupId")).unwrap();
     own.start_stopped();
-    let settings = String::from_utf8(own.client().ok(GET_BROKER_CONFIG, &[], b"").body).unwrap();
+    let settings = own.client().text(GET_BROKER_CONFIG, &[]);
     assert!(settings.lines().any(|line| line == "fileReservedTime=72"), "{settings}");
 }

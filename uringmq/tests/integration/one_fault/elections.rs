@@ -1,7 +1,7 @@
 //! One bad member of three does not stop the other two.
 use crate::common::findings::await_finding;
 use crate::common::state::{bodies, log_offset};
-use crate::common::{Client, free_port, stays, test_dir, until};
+use crate::common::{Client, assert_remark, free_port, stays, test_dir, until, wait_for, with_fields};
 use crate::controllers::ok_at_leader;
 use crate::failover::ALL_ACK;
 use crate::failover::group::{Group, NAME};
@@ -51,24 +51,6 @@ fn assert_serves_without_loss(group: &Group) {
     group.no_panic();
 }
 
-fn call(controller: &mut Client, code: i32, fields: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
-    controller.call(code, &[&GROUP, fields].concat(), body)
-}
-
-fn designate(group: &Group, id: &str) -> OwnedCommand {
-    call(
-        &mut group.controller(),
-        request::CONTROLLER_ELECT_MASTER,
-        &[("brokerId", id), ("designateElect", "true")],
-        b"",
-    )
-}
-
-fn assert_refused(election: OwnedCommand, why: &str) {
-    assert_eq!(election.code, response::CONTROLLER_ELECT_MASTER_FAILED, "{election:?}");
-    assert!(election.remark.as_ref().is_some_and(|remark| remark.contains(why)), "{election:?}");
-}
-
 #[test]
 fn a_winner_that_cannot_start_as_master_is_replaced() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -82,7 +64,7 @@ fn a_winner_that_cannot_start_as_master_is_replaced() {
 fn a_winner_that_nobody_can_follow_is_replaced_and_rejoins() {
     let group = start("winner-refuses", ["", "nodeAddresses=192.0.2.1", ""]);
     group.elect(1);
-    until("the next election", || (group.master().0 != 1).then_some(()));
+    group.await_other_master(1);
     group.in_sync(&[1, 2, 3]);
     assert_serves_without_loss(&group);
     group.same_logs();
@@ -114,7 +96,7 @@ fn a_silent_member_is_passed_over_in_a_handover() {
     let mut group = start("silent-successor", ["haMaxTimeSlaveNotCatchup=600000", preferred, ""]);
     group.brokers[1].signal("STOP");
     assert!(stays(|| group.set().len() == 3));
-    assert_refused(designate(&group, "2"), "does not respond");
+    assert_remark(&group.designate(2), response::CONTROLLER_ELECT_MASTER_FAILED, "does not respond");
     group.brokers[0].stop();
     group.brokers[0].start();
     group.in_sync(&[1, 3]);
@@ -128,7 +110,7 @@ fn a_master_with_a_full_disk_hands_over_and_stays_out_while_it_is_incomplete() {
     let mut group = start("full-master", [&format!("{store}\ncleanResourceInterval=200"), "", ""]);
     (0..3).for_each(|_| _ = group.client_of_master().sent(TOPIC, 1, "", &vec![7; 600_000]));
     disk.fill_to(93);
-    until("another master", || (group.master().0 != 0).then_some(()));
+    group.await_other_master(0);
     assert_serves_without_loss(&group);
 
     group.in_sync(&[1, 2, 3]);
@@ -167,10 +149,10 @@ fn a_broker_that_keeps_pausing_is_replaced_as_master_and_left_out_as_slave() {
         sleep(Duration::from_millis(300));
         group.brokers[0].signal("STOP");
     };
-    until("another master", || {
+    wait_for("another master", || {
         run_briefly();
         sleep(Duration::from_secs(4));
-        (group.master().0 != 0).then_some(())
+        group.master().0 != 0
     });
     for _ in 0..5 {
         run_briefly();
@@ -183,11 +165,10 @@ fn a_broker_that_keeps_pausing_is_replaced_as_master_and_left_out_as_slave() {
 #[test]
 fn a_member_that_restarts_without_controllers_follows_its_master_again() {
     let mut group = start("no-controllers", [""; 3]);
-    let hint = group.brokers[1].store().join("config/lastMaster.json");
-    until("the saved master", || hint.exists().then_some(()));
+    let hint = group.brokers[1].table("lastMaster.json");
+    wait_for("the saved master", || hint.exists());
     group.servers[0].kill();
-    group.brokers[1].kill();
-    group.brokers[1].start();
+    group.brokers[1].kill_and_start();
     until("a send", || group.brokers[0].client().try_send(TOPIC, 0, b"after").filter(|sent| sent.code == 0));
     group.start_controller();
     group.in_sync(&[1, 2, 3]);
@@ -204,17 +185,17 @@ fn register_members(group: &Group) -> [Client; 3] {
         assert_eq!(beat(&mut client, id, None).code, 0);
         client
     });
-    assert_eq!(designate(group, "1").code, 0);
-    let (fields, set) =
-        ([("masterBrokerId", "1"), ("masterEpoch", "1")], br#"{"syncStateSet":[1,2,3],"syncStateSetEpoch":1}"#);
-    assert_eq!(call(&mut members[0], request::CONTROLLER_ALTER_SYNC_STATE_SET, &fields, set).code, 0);
+    assert_eq!(group.designate(1).code, 0);
+    let fields = [GROUP, [("masterBrokerId", "1"), ("masterEpoch", "1")]].concat();
+    let set = br#"{"syncStateSet":[1,2,3],"syncStateSetEpoch":1}"#;
+    assert_eq!(members[0].call(request::CONTROLLER_ALTER_SYNC_STATE_SET, &fields, set).code, 0);
     members
 }
 
 fn beat(member: &mut Client, id: &str, standing: Option<&str>) -> OwnedCommand {
     let mut fields = vec![("brokerId", id), ("brokerAddr", "unused"), ("heartbeatTimeoutMills", "600000")];
     fields.extend(standing.map(|standing| ("standing", standing)));
-    call(member, request::BROKER_HEARTBEAT, &fields, b"")
+    member.call(request::BROKER_HEARTBEAT, &with_fields(fields, &GROUP), b"")
 }
 
 /// The master's id and the SyncStateSet, as brokers get them.
@@ -232,7 +213,7 @@ fn an_incomplete_member_leads_only_if_no_complete_one_can() {
     let [mut first, mut second, mut third] = register_members(&group);
     assert!(beat(&mut first, "1", Some(&" ".repeat(1025))).remark.unwrap().contains("standing has 1025 bytes"));
     beat(&mut second, "2", INCOMPLETE);
-    assert_refused(designate(&group, "2"), "it is incomplete");
+    assert_remark(&group.designate(2), response::CONTROLLER_ELECT_MASTER_FAILED, "it is incomplete");
 
     beat(&mut first, "1", Some(r#"{"isIncomplete":true,"wantsRelief":true,"awaitsAll":true,"ledEpoch":1}"#));
     let mut master_after = |of_third| {
@@ -241,7 +222,7 @@ fn an_incomplete_member_leads_only_if_no_complete_one_can() {
         view(&group).0
     };
     assert!(stays(|| master_after(r#"{"isImpaired":true}"#) == "1"), "no member is better off");
-    until("the relief", || (master_after(r#"{"ledEpoch":2}"#) == "3").then_some(()));
+    wait_for("the relief", || master_after(r#"{"ledEpoch":2}"#) == "3");
 
     group.servers[0].kill();
     group.start_controller();

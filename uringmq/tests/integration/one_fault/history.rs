@@ -1,18 +1,18 @@
 //! Every member has the whole commit log, whatever happens to one disk or one segment.
+use crate::common::files::open;
 use crate::common::findings::{await_finding, finding};
-use crate::common::state::{count_in_log, json_of};
-use crate::common::{Client, Node, Pair, Pull, props, stays, test_dir, until};
+use crate::common::state::count_in_log;
+use crate::common::{Client, Node, Pair, Pull, props, stays, test_dir, until, wait_for};
 use crate::failover::group::{Group, SEGMENT_BYTES};
 use crate::faults::full_disk::Disk;
+use crate::replication::WAITING;
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
-use uringmq_proto::codes::request::{GET_BROKER_RUNTIME_INFO, UPDATE_BROKER_CONFIG};
 
 const TOPIC: &str = "History";
 const RETENTION: &str = "cleanResourceInterval=100\ndeleteWhen=;\ndeleteCommitLogFilesInterval=0";
 const THREE: &str = "allAckInSyncStateSet=true\nminInSyncReplicas=2\ninSyncReplicas=2";
-const SYNC: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
 const FULL: &str = "diskFullFreeBytes=1000000000000000000";
 const NOT_FULL: &str = "diskFullFreeBytes=0";
 /// So many messages fill three segments and half of the fourth.
@@ -40,7 +40,7 @@ fn send(client: &mut Client, numbers: Range<usize>) {
 }
 
 fn assert_serves(client: &mut Client, count: usize) {
-    until("the whole queue", || (client.bounds(TOPIC, 0) == (0, count as i64)).then_some(()));
+    wait_for("the whole queue", || client.bounds(TOPIC, 0) == (0, count as i64));
     let bodies = client.pull_all(TOPIC, 0, 0, count).into_iter().map(|message| message.body);
     assert!(bodies.eq((0..count).map(body)));
     for n in [0, count / 2, count - 1] {
@@ -48,17 +48,12 @@ fn assert_serves(client: &mut Client, count: usize) {
     }
 }
 
-fn set(node: &Node, setting: &str) {
-    node.client().ok(UPDATE_BROKER_CONFIG, &[], setting.as_bytes());
-}
-
 fn segment(node: &Node, index: u64) -> PathBuf {
     node.store().join(format!("commitlog/{:020}", index * SEGMENT_BYTES))
 }
 
 fn await_first_segment(node: &Node, index: u64) {
-    let start = || json_of(&node.client().ok(GET_BROKER_RUNTIME_INFO, &[], b""))["table"]["commitLogMinOffset"].clone();
-    until("the start of the log", || (start().as_str() == Some(&(index * SEGMENT_BYTES).to_string())).then_some(()));
+    wait_for("the start of the log", || node.client().log_range().start == index * SEGMENT_BYTES);
 }
 
 fn await_whole(node: &Node, peers: usize) {
@@ -72,7 +67,7 @@ fn inflict(node: &Node, index: u64, fault: Fault) -> Vec<u8> {
     let before = bytes[..if index == LAST { 500_000 } else { bytes.len() }].to_vec();
     match fault {
         Deleted => fs::remove_file(path).unwrap(),
-        Truncated => fs::File::options().write(true).open(path).unwrap().set_len(kept as u64).unwrap(),
+        Truncated => open(&path).set_len(kept as u64).unwrap(),
         RolledBack => {
             let mut end = 0;
             while end < kept {
@@ -91,19 +86,16 @@ fn await_restored(node: &Node, index: u64, before: &[u8]) {
 }
 
 fn filled_group(name: &str) -> Group {
-    let group = Group::start(name, 3, &format!("{RETENTION}\n{THREE}"));
-    group.in_sync(&[1, 2, 3]);
+    let group = Group::synced(name, 3, &format!("{RETENTION}\n{THREE}"));
     group.brokers.iter().for_each(|broker| await_whole(broker, 2));
     let mut client = group.client_of_master();
-    until("a master that takes sends", || (client.send("Probe", 0, "", b"x").code == 0).then_some(()));
+    wait_for("a master that takes sends", || client.send("Probe", 0, "", b"x").code == 0);
     send(&mut client, 0..COUNT);
     group
 }
 
 fn filled_pair(name: &str, count: usize, more: &str) -> Pair {
-    let mut pair = Pair::new(name, &format!("{RETENTION}\n{more}"), SYNC);
-    pair.master.start();
-    pair.slave.start();
+    let pair = Pair::start(name, &format!("{RETENTION}\n{more}"), WAITING);
     send(&mut pair.master.client(), 0..count);
     for node in [&pair.master, &pair.slave] {
         await_whole(node, 1);
@@ -115,26 +107,22 @@ fn filled_pair(name: &str, count: usize, more: &str) -> Pair {
 fn a_full_disk_of_one_member_costs_no_message() {
     let group = filled_group("history-full");
     let all_have_first = || group.brokers.iter().all(|broker| segment(broker, FIRST).exists());
-    set(&group.brokers[1], FULL);
+    group.brokers[1].client().update_config(FULL);
     await_finding(group.brokers[1].addr, "diskFull", "this slave");
     assert!(stays(all_have_first));
-    set(&group.brokers[1], NOT_FULL);
-    until("space", || finding(group.brokers[1].addr, "diskFull").is_empty().then_some(()));
+    group.brokers[1].client().update_config(NOT_FULL);
+    wait_for("space", || finding(group.brokers[1].addr, "diskFull").is_empty());
     group.elect(1);
     group.await_take_over();
     assert_serves(&mut group.client_of_master(), COUNT);
 
     group.in_sync(&[1, 2, 3]);
-    set(&group.brokers[1], FULL);
-    until("another master", || group.try_master().filter(|(master, _)| *master != 1));
+    group.brokers[1].client().update_config(FULL);
+    group.await_other_master(1);
     assert_serves(&mut group.client_of_master(), COUNT);
     assert!(all_have_first());
 
-    group.client_of_master().ok(
-        UPDATE_BROKER_CONFIG,
-        &[],
-        format!("commitLogBytesMax={}", 3 * SEGMENT_BYTES).as_bytes(),
-    );
+    group.client_of_master().update_config(&format!("commitLogBytesMax={}", 3 * SEGMENT_BYTES));
     for broker in &group.brokers {
         await_finding(broker.addr, "commitLog", &format!("every segment from {SEGMENT_BYTES} on"));
     }
@@ -144,16 +132,16 @@ fn a_full_disk_of_one_member_costs_no_message() {
 #[test]
 fn a_slave_keeps_what_its_full_master_deletes_until_both_are_full() {
     let pair = filled_pair("history-forced", COUNT, "");
-    set(&pair.master, FULL);
+    pair.master.client().update_config(FULL);
     await_first_segment(&pair.master, LAST);
     await_finding(pair.master.addr, "commitLog", "free disk space");
     assert_serves(&mut pair.slave.client(), COUNT);
-    set(&pair.master, NOT_FULL);
+    pair.master.client().update_config(NOT_FULL);
     await_whole(&pair.master, 1);
     assert_serves(&mut pair.master.client(), COUNT);
 
     for node in [&pair.slave, &pair.master] {
-        set(node, FULL);
+        node.client().update_config(FULL);
     }
     for node in [&pair.master, &pair.slave] {
         await_finding(node.addr, "commitLog", &format!("every segment from {} on", LAST * SEGMENT_BYTES));
@@ -162,8 +150,7 @@ fn a_slave_keeps_what_its_full_master_deletes_until_both_are_full() {
 
 #[test]
 fn an_empty_slave_gets_the_whole_log_without_a_controller() {
-    let mut pair = Pair::new("history-empty", RETENTION, "");
-    pair.master.start();
+    let mut pair = Pair::start_master("history-empty", RETENTION, "");
     send(&mut pair.master.client(), 0..COUNT);
     pair.slave.start();
     assert_serves(&mut pair.slave.client(), COUNT);
@@ -171,17 +158,16 @@ fn an_empty_slave_gets_the_whole_log_without_a_controller() {
 
     pair.slave.kill();
     fs::remove_dir_all(pair.slave.store()).unwrap();
-    set(&pair.master, &format!("commitLogBytesMax={}", 3 * SEGMENT_BYTES));
+    pair.master.client().update_config(&format!("commitLogBytesMax={}", 3 * SEGMENT_BYTES));
     await_first_segment(&pair.master, MIDDLE);
     pair.slave.start();
-    until("what the master has", || (pair.slave.client().bounds(TOPIC, 0) == (10, COUNT as i64)).then_some(()));
+    wait_for("what the master has", || pair.slave.client().bounds(TOPIC, 0) == (10, COUNT as i64));
     assert_eq!(count_in_log(&pair.slave, "restarting"), 0);
 }
 
 #[test]
 fn a_slave_fetches_older_segments_unless_it_has_its_own_retention() {
-    let mut pair = Pair::new("history-older", "syncFromLastFile=true\nshards=8", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("history-older", "syncFromLastFile=true\nshards=8", "");
     let mut client = pair.master.client();
     for topic in ["Idle", "Recreated"] {
         _ = client.sent(topic, 0, "", b"old");
@@ -190,7 +176,7 @@ fn a_slave_fetches_older_segments_unless_it_has_its_own_retention() {
     client.create_topic("Recreated", 1);
     send(&mut client, 0..COUNT);
     pair.slave.start();
-    until("the end of the idle queue", || (pair.slave.client().bounds("Idle", 0) == (1, 1)).then_some(()));
+    wait_for("the end of the idle queue", || pair.slave.client().bounds("Idle", 0) == (1, 1));
     await_finding(pair.slave.addr, "commitLog", &format!("from {} on; known peers: 1", LAST * SEGMENT_BYTES));
 
     pair.slave.stop();
@@ -254,7 +240,7 @@ fn a_master_that_has_lost_a_segment_heals_and_leads_again() {
             // Recovery then reads the whole log, and must not take the zeros for its end.
             fs::remove_dir_all(group.brokers[0].store().join("consumequeue")).unwrap();
         }
-        until("another master", || group.try_master().filter(|(master, _)| *master != 0));
+        group.await_other_master(0);
         group.brokers[0].start();
         await_restored(&group.brokers[0], index, &before);
         await_whole(&group.brokers[0], 2);
@@ -284,7 +270,7 @@ fn a_master_waits_for_the_slave_that_has_what_it_lost() {
     pair.slave.stop();
     inflict(&pair.master, LAST, RolledBack);
     pair.master.launch();
-    until("the refusal", || pair.master.log().contains("start a slave first").then_some(()));
+    pair.master.await_log("start a slave first");
     pair.master.kill();
     pair.slave.start();
     pair.master.start();
@@ -340,7 +326,7 @@ fn a_slave_without_space_keeps_its_log_and_catches_up_later() {
     send(&mut pair.master.client(), 0..COUNT);
     assert_serves(&mut pair.slave.client(), COUNT);
     disk.fill_to(99);
-    until("the spent reserve", || pair.slave.log().contains("disk full: pops").then_some(()));
+    pair.slave.await_log("disk full: pops");
     send(&mut pair.master.client(), COUNT..2 * COUNT);
     await_finding(pair.slave.addr, "diskFull", "this slave");
     assert!(stays(|| pair.slave.client().bounds(TOPIC, 0) == (0, COUNT as i64)));

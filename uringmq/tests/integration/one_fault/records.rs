@@ -1,10 +1,12 @@
 //! A damaged record is repaired, or reported and withheld, whichever of its bytes is damaged.
+use crate::common::files::open;
 use crate::common::findings::{await_finding, finding};
-use crate::common::{Client, Message, Pair, Pop, Process, Pull, Server, longest_accepted, props, until, uringmq};
+use crate::common::tool::Run;
+use crate::common::{Client, Message, Pair, Pop, Process, Pull, Server, longest_accepted, props, tool, wait_for};
 use crate::failover::group::{Group, SEGMENT_BYTES};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use uringmq_proto::codes::request::{READ_COMMIT_LOG, UPDATE_BROKER_CONFIG, VIEW_MESSAGE_BY_ID};
+use uringmq_proto::codes::request::{READ_COMMIT_LOG, VIEW_MESSAGE_BY_ID};
 use uringmq_proto::record::{self, SEAL_BYTES};
 
 const TOPIC: &str = "Payments";
@@ -23,7 +25,7 @@ fn pay(client: &mut Client, count: usize) -> Vec<Message> {
 }
 
 fn first_segment(broker: &Process) -> File {
-    File::options().read(true).write(true).open(broker.store().join(format!("commitlog/{:020}", 0))).unwrap()
+    open(&broker.store().join(format!("commitlog/{:020}", 0)))
 }
 
 fn stored(broker: &Process, message: &Message) -> Vec<u8> {
@@ -47,12 +49,12 @@ fn raise_amount(record: &mut [u8]) {
 /// Returns the queue offsets that a consumer gets, and asserts that no amount has changed.
 fn consumed(client: &mut Client, end: i64) -> Vec<i64> {
     let (mut offsets, mut next) = (Vec::new(), 0);
-    until("the end of the queue", || {
+    wait_for("the end of the queue", || {
         let pulled = client.pull(&Pull::at(TOPIC, 0, next).now());
         next = next.max(pulled.next);
         assert!(pulled.messages.iter().all(|it| it.prop("amount") == Some("100")), "{:?}", pulled.messages);
         offsets.extend(pulled.messages.iter().map(|it| it.queue_offset));
-        (next == end).then_some(())
+        next == end
     });
     offsets
 }
@@ -65,9 +67,8 @@ fn a_lone_broker_withholds_and_reports_damage_outside_the_body() {
     assert!(server.stop().success());
     edit(&server, &messages[1], raise_amount);
     edit(&server, &messages[3], |record| record[QUEUE_OFFSET] ^= 32);
-    let check = uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
-    let said = String::from_utf8_lossy(&check.stdout);
-    assert!(!check.status.success() && said.contains("record checksum"), "{said}");
+    let check = tool::command("store check").arg(server.store()).run();
+    assert!(!check.is_success() && check.stdout.contains("record checksum"), "{check:?}");
 
     server.start_stopped();
     await_finding(server.broker, DAMAGED, &format!("places: 2, the first at offset {}", messages[1].phy_offset));
@@ -85,8 +86,7 @@ fn a_lone_broker_withholds_and_reports_damage_outside_the_body() {
 
 #[test]
 fn damage_reaches_no_new_replica_and_two_equal_copies_do_not_outvote_the_good_one() {
-    let mut group = Group::start("records-group", 2, "scrubIntervalSeconds=1\nscrubBytesPerSecond=0");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("records-group", 2, "scrubIntervalSeconds=1\nscrubBytesPerSecond=0");
     let messages = pay(&mut group.client_of_master(), 60);
     let good = Vec::from_iter(messages.iter().map(|message| stored(&group.brokers[0], message)));
     // The change of role empties the caches.
@@ -101,23 +101,20 @@ fn damage_reaches_no_new_replica_and_two_equal_copies_do_not_outvote_the_good_on
 
     group.brokers[1..].iter().for_each(|broker| edit(broker, &messages[10], raise_amount));
     for broker in &group.brokers {
-        broker.client().ok(UPDATE_BROKER_CONFIG, &[], b"scrubBytesPerSecond=10000000");
+        broker.client().update_config("scrubBytesPerSecond=10000000");
         await_finding(broker.addr, "logScrub", "the last scrub");
         let is_good = || messages.iter().zip(&good).all(|(message, good)| stored(broker, message) == *good);
-        until("the repair", || (is_good() && finding(broker.addr, DAMAGED).is_empty()).then_some(()));
+        wait_for("the repair", || is_good() && finding(broker.addr, DAMAGED).is_empty());
     }
     group.no_panic();
 }
 
 #[test]
 fn replicas_repair_each_other_while_the_nameserver_is_down() {
-    let mut pair = Pair::new("records-no-namesrv", "", "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("records-no-namesrv", "", "");
     let messages = pay(&mut pair.master.client(), 4);
-    until("the slave's copy", || (pair.slave.client().bounds(TOPIC, 1).1 == 1).then_some(()));
-    let position = || std::fs::read_to_string(pair.master.store().join("config/stateLog.json")).ok();
-    until("the slave's join", || position().filter(|text| text.contains(r#""isAlone":false"#)));
+    wait_for("the slave's copy", || pair.slave.client().bounds(TOPIC, 1).1 == 1);
+    pair.master.await_saved("stateLog.json", r#""isAlone":false"#);
     pair.namesrv.kill();
     assert!(pair.master.stop().success());
     edit(&pair.master, &messages[1], |record| record[BODY] ^= 1);
@@ -133,8 +130,7 @@ fn replicas_repair_each_other_while_the_nameserver_is_down() {
 
 #[test]
 fn a_slave_says_that_it_cannot_copy_damage_and_continues_once_the_segment_is_restored() {
-    let mut pair = Pair::new("records-only-copy", "", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("records-only-copy", "", "");
     let messages = pay(&mut pair.master.client(), 3);
     assert!(pair.master.stop().success());
     let good = stored(&pair.master, &messages[1]);
@@ -147,7 +143,7 @@ fn a_slave_says_that_it_cannot_copy_damage_and_continues_once_the_segment_is_res
     edit(&pair.master, &messages[1], |record| record.copy_from_slice(&good));
     assert_eq!(consumed(&mut pair.slave.client(), 3), [0, 1, 2]);
     for (broker, kind) in [(&pair.master, DAMAGED), (&pair.slave, "refusedRecord")] {
-        until(kind, || finding(broker.addr, kind).is_empty().then_some(()));
+        wait_for(kind, || finding(broker.addr, kind).is_empty());
     }
 }
 
@@ -179,8 +175,7 @@ fn apaches_property_is_appended_and_a_stale_one_is_damage_only_if_verification_i
 #[test]
 fn checksums_lower_no_limit() {
     let server = Server::start("records-limits", SEGMENTS);
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = server.client_with_topic(TOPIC, 1);
     let overhead = record::RECORD_BYTES_MIN + TOPIC.len();
     let segment = SEGMENT_BYTES as usize - record::BLANK_BYTES_MIN;
     let full = props(&[("a", &"x".repeat(record::PROPERTIES_BYTES_MAX - 3))]);
@@ -189,7 +184,7 @@ fn checksums_lower_no_limit() {
     for items in &batches {
         assert_eq!(client.send_batch(TOPIC, 0, items).code, 0);
     }
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"maxMessageSize=2000");
+    client.update_config("maxMessageSize=2000");
     let body = vec![1; 1000 - overhead];
     assert_eq!(client.send_batch(TOPIC, 0, &[(&body, ""), (&body, "")]).code, 0);
     let messages = client.pull_all(TOPIC, 0, 0, 6);

@@ -1,11 +1,12 @@
 //! Settings that belong to the group, and the configuration that a change of role keeps.
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::bodies;
-use crate::common::{Client, Node, Pair, Server, eventually, props, stays, test_dir, until};
+use crate::common::tool::run_admin;
+use crate::common::{Client, Node, Pair, Server, eventually, props, stays, test_dir, until, wait_for};
 use crate::failover::group::Group;
-use crate::operating::{admin, try_admin};
+use crate::operating::admin;
 use crate::security::SecuritySetup;
-use crate::tiering::{self, fill, log_range};
+use crate::tiering::{self, fill};
 use std::fs;
 use uringmq_proto::codes::request::{GET_BROKER_CONFIG, UPDATE_BROKER_CONFIG};
 use uringmq_proto::codes::response::FLUSH_SLAVE_TIMEOUT;
@@ -21,29 +22,17 @@ const FILL_BYTES: u64 = 4_200_000;
 const FILLED: usize = 42;
 
 fn value(client: &mut Client, key: &str) -> String {
-    let body = client.ok(GET_BROKER_CONFIG, &[("withSources", "true")], b"").body;
-    let pairs = properties::parse(&String::from_utf8_lossy(&body)).unwrap();
+    let pairs = properties::parse(&client.text(GET_BROKER_CONFIG, &[("withSources", "true")])).unwrap();
     pairs.into_iter().find(|pair| pair.key == key).expect(key).value
 }
 
 fn await_value(node: &Node, key: &str, wanted: &str) {
-    until(&format!("{key}={wanted}"), || (value(&mut node.client(), key) == wanted).then_some(()));
-}
-
-/// Returns the remark.
-fn update(client: &mut Client, text: &str) -> String {
-    client.ok(UPDATE_BROKER_CONFIG, &[], text.as_bytes()).remark.unwrap_or_default()
-}
-
-fn restart_with(node: &mut Node, before: &str, after: &str) {
-    assert!(node.stop().success());
-    node.set(before, after);
-    node.start();
+    wait_for(&format!("{key}={wanted}"), || value(&mut node.client(), key) == wanted);
 }
 
 #[track_caller]
 fn assert_nothing_expires(client: &mut Client) {
-    assert!(stays(|| log_range(client).start == 0));
+    assert!(stays(|| client.log_range().start == 0));
     assert_eq!(client.pull_all("Filler", 0, 0, FILLED).len(), FILLED);
 }
 
@@ -54,14 +43,14 @@ fn an_elected_slave_has_the_groups_retention_quorum_and_delays() {
     group.add();
     group.in_sync(&[1, 2]);
     let mut client = group.client_of_master();
-    until("two members", || (client.send("Ready", 0, "", b"x").code == 0).then_some(()));
-    update(&mut client, "commitLogBytesMax=1000000000");
+    wait_for("two members", || client.send("Ready", 0, "", b"x").code == 0);
+    client.update_config("commitLogBytesMax=1000000000");
     client.sent("Delayed", 0, &props(&[("DELAY", "1")]), b"an hour");
     fill(&mut client, FILL_BYTES);
 
     await_finding(group.brokers[0].addr, "acknowledgements", "Fine: ");
     await_finding(group.brokers[1].addr, "acknowledgements", "Warning: the group's settings apply, but its own file");
-    let doctor = || String::from_utf8(try_admin(group.servers[1].addr, "doctor").stdout).unwrap();
+    let doctor = || run_admin(group.servers[1].addr, "doctor").stdout;
     let differs = format!("maxMessageSize is \"200000\" at {}, but", group.brokers[1].addr);
     assert!(eventually(|| doctor().contains(&differs)), "{}", doctor());
 
@@ -71,7 +60,7 @@ fn an_elected_slave_has_the_groups_retention_quorum_and_delays() {
     let values = [CAP, "allAckInSyncStateSet", "minInSyncReplicas"].map(|key| value(&mut client, key));
     assert_eq!(values, ["1000000000", "true", "2"]);
     let short = props(&[("DELAY", "2")]);
-    until("two members", || (client.send("Delayed", 0, &short, b"two seconds").code == 0).then_some(()));
+    wait_for("two members", || client.send("Delayed", 0, &short, b"two seconds").code == 0);
     assert!(eventually(|| bodies(&mut client, "Delayed").contains(&"two seconds".to_owned())));
     assert_eq!(bodies(&mut client, "Delayed"), ["two seconds"]);
     assert_nothing_expires(&mut client);
@@ -87,7 +76,7 @@ fn a_role_change_keeps_the_running_configuration_and_certificates() {
     group.in_sync(&[1, 2]);
     let files = Vec::from_iter(group.brokers.iter().map(|broker| fs::read_to_string(broker.conf_path()).unwrap()));
     let mut client = group.client_of_master();
-    update(&mut client, "commitLogBytesMax=0\nregionId=changed\nmaxConnections=777");
+    client.update_config("commitLogBytesMax=0\nregionId=changed\nmaxConnections=777");
     fill(&mut client, FILL_BYTES);
     fs::write(group.brokers[0].conf_path(), &files[0]).unwrap();
     fs::write(group.brokers[1].conf_path(), format!("{}\nfileReservedTime=72h\n", files[1])).unwrap();
@@ -109,12 +98,25 @@ fn a_role_change_keeps_the_running_configuration_and_certificates() {
     group.no_panic();
 }
 
+#[test]
+fn a_new_and_invalid_acl_file_does_not_stop_a_role_change() {
+    let home = test_dir("settings-acl-home");
+    let files = home.join("conf/acl");
+    fs::create_dir_all(&files).unwrap();
+    fs::write(files.join("old.yml"), "globalWhiteRemoteAddresses: [127.0.0.1]").unwrap();
+    let group = Group::synced("settings-acl", 2, &format!("aclEnable=true\nrocketmqHome={}", home.display()));
+    fs::write(files.join("new.yml"), "accounts: [").unwrap();
+    fs::remove_file(files.join("old.yml")).unwrap();
+    group.elect(1);
+    await_value_after_restart(&group.brokers[0], "brokerRole=SLAVE");
+    await_value_after_restart(&group.brokers[1], "brokerRole=SYNC_MASTER");
+}
+
 /// Waits for a line of the configuration. A change of role closes TLS connections, so any request may fail meanwhile.
 fn await_value_after_restart(node: &Node, line: &str) {
     until(line, || {
-        let mut client = Client::try_connect(node.addr)?;
-        client.ask(GET_BROKER_CONFIG, 0, &[], b"");
-        String::from_utf8_lossy(&client.receive()?.body).contains(line).then_some(())
+        let response = Client::try_connect(node.addr)?.try_call(GET_BROKER_CONFIG, &[], b"")?;
+        String::from_utf8_lossy(&response.body).contains(line).then_some(())
     });
 }
 
@@ -123,7 +125,7 @@ fn a_lone_broker_keeps_a_change_with_a_stale_file_and_without_either_copy() {
     let mut server = Server::start("settings-lone", &format!("{SMALL_CAP}\nshards=8"));
     let copies = ["groupSettings.json", "config/groupSettings.json"].map(|name| server.store().join(name));
     let old = fs::read(&copies[0]).unwrap();
-    update(&mut server.client(), "commitLogBytesMax=1000000000");
+    server.client().update_config("commitLogBytesMax=1000000000");
     fill(&mut server.client(), FILL_BYTES);
     server.settings = format!("{SMALL_CAP}\nshards=1");
     let altered = fs::read_to_string(&copies[0]).unwrap().replace("1000000000", "0000000001").into_bytes();
@@ -140,26 +142,24 @@ fn a_lone_broker_keeps_a_change_with_a_stale_file_and_without_either_copy() {
     let sources = [CAP, "shards", "regionId"].map(|key| &shown[server.broker.to_string()][format!("{key}.source")]);
     assert_eq!(sources, ["the group, from updateBrokerConfig", "this broker's configuration", "the default"]);
 
-    server.kill();
     server.settings += "\ncommitLogBytesMax=3145728";
-    server.start_stopped();
-    assert!(eventually(|| log_range(&mut server.client()).start > 0), "a lone broker's edit counts at once");
+    server.kill_and_start();
+    assert!(eventually(|| server.client().log_range().start > 0), "a lone broker's edit counts at once");
 }
 
 #[test]
 fn an_edit_that_keeps_less_waits_for_every_member() {
-    let mut pair = Pair::new("settings-edits", "fileReservedTime=72", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("settings-edits", "fileReservedTime=72", "");
     assert!(finding(pair.master.addr, "acknowledgements").starts_with("Fine: this broker has no slave"));
     pair.slave.start();
     await_finding(pair.master.addr, "acknowledgements", "Warning: no message waits for a slave");
     await_finding(pair.slave.addr, "groupSettings", "Fine: ");
-    restart_with(&mut pair.slave, "Time=72", "Time=168");
+    pair.slave.restart_with("Time=72", "Time=168");
     await_value(&pair.master, HOURS, "168");
     await_value(&pair.slave, HOURS, "168");
 
     assert!(pair.slave.stop().success());
-    restart_with(&mut pair.master, "Time=72", "Time=24");
+    pair.master.restart_with("Time=72", "Time=24");
     await_finding(pair.master.addr, "groupSettings", &format!("waits for the same edit at {}", pair.slave.addr));
     assert_eq!(value(&mut pair.master.client(), HOURS), "168");
     pair.slave.set("Time=168", "Time=24");
@@ -167,28 +167,28 @@ fn an_edit_that_keeps_less_waits_for_every_member() {
     await_value(&pair.slave, HOURS, "24");
 
     let remark =
-        update(&mut pair.slave.client(), "fileReservedTime=1\ninSyncReplicas=9\ntieredStoreFileReservedTime=99");
+        pair.slave.client().update_config("fileReservedTime=1\ninSyncReplicas=9\ntieredStoreFileReservedTime=99");
     assert!(remark.contains("this broker is a slave"), "{remark}");
     for node in [&pair.master, &pair.slave] {
         await_value(node, "tieredStoreFileReservedTime", "99");
         assert_eq!([HOURS, "inSyncReplicas"].map(|key| value(&mut node.client(), key)), ["24", "1"]);
     }
-    update(&mut pair.master.client(), "fileReservedTime=1\ninSyncReplicas=1");
+    pair.master.client().update_config("fileReservedTime=1\ninSyncReplicas=1");
     await_value(&pair.slave, HOURS, "1");
     await_finding(pair.master.addr, "groupSettings", "Fine: ");
 }
 
 #[test]
 fn without_its_slave_a_master_promises_no_longer_retention_but_lowers_its_quorum() {
-    let mut pair = Pair::new("settings-unconfirmed", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=200");
-    pair.master.start();
-    pair.slave.start();
-    assert!(eventually(|| pair.slave.log().contains("installed the master's snapshot")));
+    let mut pair =
+        Pair::start("settings-unconfirmed", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=200");
+    pair.slave.await_log("installed the master's snapshot");
     pair.slave.kill();
     let mut client = pair.master.client();
     assert_eq!(client.call(UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=168").code, FLUSH_SLAVE_TIMEOUT);
-    assert!(update(&mut client, "fileReservedTime=100").contains("not replicated yet"));
-    update(&mut client, "inSyncReplicas=1");
+    assert!(client.update_config("fileReservedTime=100").contains("not replicated yet"));
+    assert!(client.update_config("inSyncReplicas=4").contains("sends fail"));
+    assert!(!client.update_config("inSyncReplicas=1").contains("sends fail"));
     client.sent("T", 0, "", b"one copy");
     pair.slave.start();
     await_value(&pair.slave, HOURS, "100");
@@ -199,16 +199,14 @@ fn default_settings_cause_a_warning_and_a_learner_keeps_its_retention() {
     let mut group = Group::start("settings-learner", 1, "");
     let warning = "an election can lose acknowledged messages";
     assert!(group.brokers[0].log().lines().any(|line| line.contains("WARN") && line.contains(warning)));
-    assert!(eventually(
-        || String::from_utf8_lossy(&try_admin(group.servers[1].addr, "doctor").stdout).contains(warning)
-    ));
+    assert!(eventually(|| run_admin(group.servers[1].addr, "doctor").stdout.contains(warning)));
     group.set_more("asyncLearner=true\nfileReservedTime=9000");
     group.add();
-    update(&mut group.client_of_master(), "fileReservedTime=100\ntieredStoreFileReservedTime=100");
+    group.client_of_master().update_config("fileReservedTime=100\ntieredStoreFileReservedTime=100");
     let learner = &mut group.brokers[1];
     await_value(learner, "tieredStoreFileReservedTime", "100");
     assert_eq!(value(&mut learner.client(), HOURS), "9000");
-    restart_with(learner, "Time=9000", "Time=5");
+    learner.restart_with("Time=9000", "Time=5");
     assert_eq!(value(&mut learner.client(), HOURS), "5");
 }
 
@@ -216,7 +214,7 @@ fn default_settings_cause_a_warning_and_a_learner_keeps_its_retention() {
 fn a_restore_with_the_deployed_file_keeps_the_tiers_retention() {
     let (mut server, clock, mut client) = tiering::start_with_clock("settings-restore", "");
     let deployed = fs::read(server.conf_path()).unwrap();
-    update(&mut client, "tieredStoreFileReservedTime=8760");
+    client.update_config("tieredStoreFileReservedTime=8760");
     let sent = tiering::send(&mut client, "T", 0..10);
     tiering::await_snapshot(&mut client);
     server.kill();

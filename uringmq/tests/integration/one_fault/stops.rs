@@ -1,5 +1,5 @@
 //! A planned stop loses nothing in any mode, and is never ignored.
-use crate::common::{Client, Node, Pair, eventually, stays, until};
+use crate::common::{Client, Node, Pair, eventually, stays, wait_for};
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use std::time::Duration;
@@ -46,11 +46,9 @@ fn a_master_with_default_settings_leaves_no_successor_that_lacks_its_messages() 
 
 #[test]
 fn an_asynchronous_master_gives_its_slave_the_whole_log_before_it_stops() {
-    let mut pair = Pair::new("stop-pair", "haHousekeepingInterval=600000", "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("stop-pair", "haHousekeepingInterval=600000", "");
     pair.master.client().sent(TOPIC, 0, "", b"first");
-    until("the first copy", || (pair.slave.client().bounds(TOPIC, 0).1 == 1).then_some(()));
+    wait_for("the first copy", || pair.slave.client().bounds(TOPIC, 0).1 == 1);
     pair.slave.signal("STOP");
     send_backlog(&mut pair.master.client());
     pair.master.signal("TERM");

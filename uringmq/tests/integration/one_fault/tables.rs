@@ -1,7 +1,7 @@
 //! One small file of a stopped broker is damaged, lost or replaced by an earlier copy.
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, json_of, queue_count};
-use crate::common::{Client, Node, Pair, Server, until};
+use crate::common::{Client, Node, Pair, Server, wait_for};
 use crate::failover::group::Group;
 use crate::failover::state::holders::Holders;
 use crate::failover::state::tables::{self, READERS, Stage, as_root};
@@ -77,19 +77,14 @@ fn rows(broker: &Node) -> [Value; 4] {
 }
 
 fn pair(name: &str, both: &str) -> (Pair, Client) {
-    let mut pair = Pair::new(name, &format!("{LOG_ONLY}\n{both}"), WAITING);
-    pair.master.start();
+    let mut pair = Pair::start_master(name, &format!("{LOG_ONLY}\n{both}"), WAITING);
     start_slave(&mut pair);
     let client = pair.master.client();
     (pair, client)
 }
 
 fn restart(node: &mut Node, is_clean: bool, meanwhile: impl FnOnce(&Path)) {
-    if is_clean {
-        assert!(node.stop().success());
-    } else {
-        node.kill();
-    }
+    node.stop_or_kill(is_clean);
     meanwhile(&node.store());
     node.start();
 }
@@ -150,8 +145,7 @@ fn the_master_of_a_pair_rebuilds_its_tables_and_spreads_no_loss() {
 #[test]
 fn an_elected_slave_has_the_tables_that_its_files_lost() {
     let _root = as_root();
-    let mut group = Group::start("tables-elected", 2, &format!("allAckInSyncStateSet=true\n{ACL}"));
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("tables-elected", 2, &format!("allAckInSyncStateSet=true\n{ACL}"));
     let mut client = group.client_of_master();
     tables::establish(&mut client);
     tables::change(&mut client, assert_success);
@@ -186,7 +180,7 @@ fn a_master_that_loses_its_users_gets_them_back_and_admits_nobody_meanwhile() {
     assert!(!is_admitted(&pair.master, "root"), "the initial password may have been changed");
     assert_ne!(signing(pair.master.addr, "inner", "inner-s3cret").call(AUTH_LIST_USER, &[], b"").code, 0);
     pair.slave.start();
-    until("the users at the master", || is_admitted(&pair.master, "root").then_some(()));
+    wait_for("the users at the master", || is_admitted(&pair.master, "root"));
     assert_success("a commit that the slave confirms", READERS.commit(&mut pair.master.client(), 4));
     tables::assert_at_master(&pair.master, Stage::Changed);
     tables::await_at_slave(&pair.slave, Stage::Changed);
@@ -199,7 +193,7 @@ fn tables_are_rebuilt_after_their_records_have_expired() {
     let topics = json!({"topicConfigList": Value::from_iter((0..400).map(topic))});
     client.ok(UPDATE_AND_CREATE_TOPIC_LIST, &[], topics.to_string().as_bytes());
     (0..7).for_each(|_| _ = client.sent("t0", 0, "", &vec![7; 600_000]));
-    until("the expiry", || (client.bounds("t0", 0).0 > 0).then_some(()));
+    wait_for("the expiry", || client.bounds("t0", 0).0 > 0);
     restart(&mut pair.master, true, |store| inflict_on_all(Fault::Deleted, store, "topics.json", &Files::new()));
     assert_eq!(queue_count(&mut pair.master.client(), "t399"), Some(2));
 }
@@ -209,9 +203,7 @@ fn a_lone_broker_keeps_an_edit_and_what_it_acknowledged() {
     let _root = as_root();
     let mut server = Server::start("tables-lone", &format!("{ACL}{LOG_ONLY}"));
     tables::establish(&mut server.client());
-    assert!(server.stop().success());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     client.delete_topic("Recreated");
     client.create_topic("Recreated", 37);
     let holders = Holders::take(&mut client, "Held");
@@ -224,9 +216,7 @@ fn a_lone_broker_keeps_an_edit_and_what_it_acknowledged() {
     server.start_stopped();
     await_finding(server.broker, "tables", "topics.json was changed outside the broker");
     await_finding(server.broker, "users", "changed outside the broker");
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     let offsets = [READERS, GroupQueue { group: "edited", ..READERS }].map(|queue| queue.offset(&mut client));
     assert_eq!((queue_count(&mut client, "Recreated"), offsets), (Some(5), [Some(4), Some(2)]));
     assert!(tables::is_admitted(signing(server.broker, "rekeyed", "edited")));
@@ -235,8 +225,7 @@ fn a_lone_broker_keeps_an_edit_and_what_it_acknowledged() {
     // The backup of the offsets lacks this commit, and the position is past its record.
     assert_success("a commit", READERS.commit(&mut client, 5));
     assert!(server.stop().success());
-    inflict(Fault::Truncated, &server.store().join("config/consumerOffset.json"), &Files::new());
-    server.start_stopped();
-    let mut client = server.client();
+    inflict(Fault::Truncated, &server.table("consumerOffset.json"), &Files::new());
+    let mut client = server.resume();
     assert_eq!((queue_count(&mut client, "Recreated"), READERS.offset(&mut client)), (Some(5), Some(5)));
 }

@@ -2,8 +2,7 @@
 use crate::common::findings::await_finding;
 use crate::common::{Node, Pair, copy_dir, eventually};
 use crate::failover::ALL_ACK;
-use crate::failover::group::{Group, NAME};
-use uringmq_proto::codes::request::{CONTROLLER_ELECT_MASTER, GET_ROUTEINFO_BY_TOPIC};
+use crate::failover::group::Group;
 
 fn assert_refuses(broker: &mut Node, why: &str) {
     broker.launch();
@@ -14,17 +13,14 @@ fn assert_refuses(broker: &mut Node, why: &str) {
 
 #[test]
 fn a_master_that_returns_after_a_promotion_is_reported_and_does_not_start_again() {
-    let mut pair = Pair::new("returning-master", "", "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("returning-master", "", "");
     pair.master.client().sent("T", 0, "", b"x");
     for broker in [&pair.master, &pair.slave] {
         await_finding(broker.addr, "commitLog", "known peers: 1");
     }
     assert!(pair.slave.stop().success());
     pair.master.signal("STOP");
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
-    pair.slave.start();
+    pair.slave.promote();
     pair.master.signal("CONT");
     for broker in [&pair.master, &pair.slave] {
         await_finding(broker.addr, "twoMasters", "is a master too");
@@ -35,8 +31,7 @@ fn a_master_that_returns_after_a_promotion_is_reported_and_does_not_start_again(
 
 #[test]
 fn a_replica_without_controller_mode_does_not_start_or_keeps_what_it_wrote() {
-    let mut group = Group::start("without-controller", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("without-controller", 2, ALL_ACK);
     group.client_of_master().sent("T", 0, "", b"common");
     await_finding(group.brokers[1].addr, "commitLog", "known peers: 1");
     assert!(group.brokers[1].stop().success());
@@ -57,13 +52,12 @@ fn a_replica_without_controller_mode_does_not_start_or_keeps_what_it_wrote() {
 
 #[test]
 fn a_copy_of_a_masters_store_does_not_start_beside_it() {
-    let mut pair = Pair::new("copied-master", "totalReplicas=2", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("copied-master", "totalReplicas=2", "");
     pair.master.client().sent("T", 0, "", b"x");
     assert!(pair.master.stop().success());
     copy_dir(&pair.master.store(), &pair.slave.store());
     pair.master.start();
-    assert!(eventually(|| pair.namesrv.client().call(GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"").code == 0));
+    pair.namesrv.client().await_route("T");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
     assert_refuses(&mut pair.slave, "is a master too");
 }
@@ -79,14 +73,10 @@ fn a_replica_that_other_controllers_elected_does_not_depose_the_master() {
     let [right, wrong] = [&group, &other].map(|of| format!("controllerAddr={}", of.servers[0].addr));
     group.brokers[1].set(&right, &wrong);
     group.brokers[1].launch();
-    let fields =
-        [("clusterName", "DefaultCluster"), ("brokerName", NAME), ("brokerId", "2"), ("designateElect", "true")];
-    assert!(eventually(|| group.brokers[1].log().contains("Check controllerAddr")));
-    assert!(eventually(|| other.controller().call(CONTROLLER_ELECT_MASTER, &fields, b"").code == 0));
+    group.brokers[1].await_log("Check controllerAddr");
+    assert!(eventually(|| other.designate(2).code == 0));
     await_finding(group.brokers[1].addr, "replicaIdentity", "know this store");
-    assert!(group.brokers[1].stop().success());
-    group.brokers[1].set(&wrong, &right);
-    group.brokers[1].start();
+    group.brokers[1].restart_with(&wrong, &right);
     group.in_sync(&[1, 2]);
     assert_eq!((group.master(), group.client_of_master().bounds("T", 0)), (before, (0, 5)));
 }

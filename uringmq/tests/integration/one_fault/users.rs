@@ -1,5 +1,5 @@
 //! A change of users that is sent to a slave takes effect in the whole group, or is refused.
-use crate::common::{Client, Pair, until};
+use crate::common::{Client, Pair, wait_for};
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use crate::security::{ACL, add_user, login};
@@ -14,7 +14,7 @@ fn delete(root: &mut Client, name: &str) -> i32 {
 fn change_users_at(slave: SocketAddr, master: SocketAddr) {
     let send = || login(master, "app").send("T", 0, "", b"x").code;
     let mut root = login(slave, "root");
-    until("a slave that knows its master", || (delete(&mut root, "nobody") == SUCCESS).then_some(()));
+    wait_for("a slave that knows its master", || delete(&mut root, "nobody") == SUCCESS);
     add_user(&mut root, "app", &["Topic:* Pub"]);
     // `mqadmin -c` may reach the master after the slave.
     add_user(&mut login(master, "root"), "app", &["Topic:* Pub"]);
@@ -28,9 +28,7 @@ fn change_users_at(slave: SocketAddr, master: SocketAddr) {
 
 #[test]
 fn the_slave_of_a_pair_relays_changes_and_refuses_them_without_its_master() {
-    let mut pair = Pair::new("relayed-users-pair", ACL, "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("relayed-users-pair", ACL, "");
     change_users_at(pair.slave.addr, pair.master.addr);
     pair.master.kill();
     assert_eq!(delete(&mut login(pair.slave.addr, "root"), "app"), SLAVE_NOT_AVAILABLE);
@@ -38,12 +36,11 @@ fn the_slave_of_a_pair_relays_changes_and_refuses_them_without_its_master() {
 
 #[test]
 fn a_demoted_master_relays_changes() {
-    let group = Group::start("relayed-users-group", 2, &format!("{ALL_ACK}\n{ACL}"));
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("relayed-users-group", 2, &format!("{ALL_ACK}\n{ACL}"));
     let starts = || group.brokers[0].log().matches("broker is accepting requests").count();
     let before = starts();
     group.elect(1);
-    until("the restart as a slave", || (starts() > before).then_some(()));
+    wait_for("the restart as a slave", || starts() > before);
     group.in_sync(&[1, 2]);
     change_users_at(group.brokers[0].addr, group.brokers[1].addr);
 }

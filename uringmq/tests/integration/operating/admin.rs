@@ -1,19 +1,15 @@
 //! Tests `uringmq admin` against running servers, and other commands and flags that operators use.
-use super::{admin, try_admin};
-use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, until, uringmq};
+use super::admin;
+use crate::common::tool::{Run, run_admin};
+use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, tool, until, uringmq};
 use crate::failover::group::{Group, NAME};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-fn text(bytes: Vec<u8>) -> String {
-    String::from_utf8(bytes).unwrap()
-}
-
 #[test]
 fn replicas_are_shown_and_a_master_is_elected() {
-    let group = Group::start("admin-group", 2, "");
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("admin-group", 2, "");
     let (namesrv, controller, (master, epoch)) = (group.servers[1].addr, group.servers[0].addr, group.master());
     assert!(eventually(|| admin(namesrv, "clusterList")[1]["state"] == "ready"));
     let status = admin(namesrv, "haStatus -c DefaultCluster");
@@ -29,10 +25,8 @@ fn replicas_are_shown_and_a_master_is_elected() {
             && replicas[0]["master"] != replicas[1]["master"],
         "{replicas}"
     );
-    let elected = admin(
-        namesrv,
-        &format!("electMaster -a {controller} -b {} -bn {NAME} -c DefaultCluster", group.id_of(1 - master)),
-    );
+    let elect = format!("electMaster -a {controller} -b {} -bn {NAME} -c DefaultCluster", group.id_of(1 - master));
+    let elected = admin(namesrv, &elect);
     assert!(
         elected["master"] == group.brokers[1 - master].addr.to_string() && elected["masterEpoch"] == epoch + 1,
         "{elected}"
@@ -43,20 +37,9 @@ fn replicas_are_shown_and_a_master_is_elected() {
 fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
     let (dir, [namesrv, broker, console]) = (test_dir("admin-standalone"), [(); 3].map(|()| free_port().to_string()));
     std::fs::write(dir.join("my.conf"), "bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\nlistenport=1\n").unwrap();
-    let flags = [
-        "standalone",
-        "-c",
-        "my.conf",
-        "--namesrv-port",
-        &namesrv,
-        "--broker-port",
-        &broker,
-        "--console-port",
-        &console,
-        "--grpc-port",
-        "0",
-    ];
-    let printed = text(uringmq().args(flags).arg("-p").current_dir(&dir).output().unwrap().stdout);
+    let ports = format!("--namesrv-port {namesrv} --broker-port {broker} --console-port {console} --grpc-port 0");
+    let standalone = || tool::command(&format!("standalone -c my.conf {ports}"));
+    let printed = standalone().arg("-p").current_dir(&dir).run().stdout;
     assert!(
         printed.contains(&format!("source: flag --broker-port\nlistenPort={broker}\n")) && !dir.join("store").exists(),
         "{printed}"
@@ -68,7 +51,7 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
     let systemd = UnixDatagram::bind(short.path().join("notify")).unwrap();
     systemd.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
     let server = Running::spawn(
-        uringmq().args(flags).current_dir(&dir).env("NOTIFY_SOCKET", short.path().join("notify")),
+        standalone().current_dir(&dir).env("NOTIFY_SOCKET", short.path().join("notify")),
         &dir.join("log"),
     );
     let mut notice = [0; 64];
@@ -84,15 +67,15 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
 
     let conf = format!("doctor -c {}", dir.join("my.conf").display());
     for line in ["doctor", &conf] {
-        let said = text(try_admin(namesrv, line).stdout);
+        let said = run_admin(namesrv, line).stdout;
         assert!(
             said.contains("listenport is not a known key; did you mean listenPort?\n      Correct or remove"),
             "{said}"
         );
     }
     drop(server);
-    let failed = try_admin(namesrv, "doctor");
-    assert!(failed.status.code() == Some(1) && text(failed.stdout).starts_with("fail  NameServer"));
+    let failed = run_admin(namesrv, "doctor");
+    assert!(failed.code == Some(1) && failed.stdout.starts_with("fail  NameServer"));
 }
 
 #[test]
@@ -113,34 +96,60 @@ fn a_mistyped_name_is_never_a_silent_success() {
         ("deleteTopic -c DefaultCluster -t Nope", 0, "warning: topic Nope does not exist"),
         ("deleteSubGroup -c DefaultCluster -g nope", 0, "warning: group nope does not exist"),
     ] {
-        let output = try_admin(server.namesrv, line);
-        let said = text(output.stderr);
-        assert!(output.status.code() == Some(status) && said.contains(words), "{line}: {said}");
+        let output = run_admin(server.namesrv, line);
+        assert!(output.code == Some(status) && output.stderr.contains(words), "{output:?}");
     }
-    assert!(text(try_admin(server.broker, "topicList").stderr).contains("is not a NameServer"));
+    assert!(run_admin(server.broker, "topicList").stderr.contains("is not a NameServer"));
 }
 
 #[test]
 fn a_group_without_offsets_and_a_held_pull_are_shown() {
     let server = Server::start("admin-pulls", "");
-    let mut client = server.client();
-    client.create_topic("T", 2);
+    let mut client = server.client_with_topic("T", 2);
     client.send_many("T", 0, "", 1);
     client.pull_all("T", 0, 0, 1);
     let view = || admin(server.namesrv, "lag -g test-group");
-    assert!(eventually(|| try_admin(server.namesrv, "topicRoute -t T").status.success()));
+    assert!(eventually(|| run_admin(server.namesrv, "topicRoute -t T").is_success()));
     assert!(view()["findings"][0]["cause"].as_str().unwrap().contains("has no offsets there"));
-    client.heartbeat("test-group", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("test-group", "T");
     client.ask_pull(&Pull { suspend_ms: 600_000, ..Pull::at("T", 1, 0) });
     let is_pulled = |queue: &serde_json::Value| queue["queue"] == 1 && queue["pulledBy"] == "client-of-test-group";
     assert!(eventually(|| view()["queues"].as_array().unwrap().iter().any(is_pulled)), "{}", view());
 }
 
 #[test]
+fn a_closed_output_neither_aborts_a_command_nor_hides_its_failure() {
+    let mut server = Server::start("admin-closed", "brokerName=broker-a");
+    admin(server.namesrv, "produce -t T -q 0 hello");
+    let namesrv = server.namesrv;
+    let status = |line: String| {
+        let (_, closed) = std::io::pipe().unwrap();
+        // A child that another test is starting may hold the other end for a moment.
+        assert!(eventually(|| (&closed).write(b"-").is_err()));
+        uringmq().args(line.split(' ')).stdout(closed).output().unwrap().status.code()
+    };
+    assert_eq!(status(format!("admin consume -t T --follow -n {namesrv}")), Some(0));
+    assert_eq!(status(format!("admin drain -b broker-a --wait --ignoreUnread -n {namesrv}")), Some(1));
+    assert_eq!(status("admin doctor -c missing.conf".to_owned()), Some(1));
+    assert_eq!(status(format!("admin secure --dir {}/keys", server.store().display())), Some(141));
+    assert!(server.stop().success());
+    std::fs::write(server.store().join("consumequeue/T/0/00000000000000000000"), [7; 20]).unwrap();
+    assert_eq!(status(format!("store check {}", server.store().display())), Some(1));
+}
+
+#[test]
+fn standalone_keeps_the_updates_of_its_name_server() {
+    let mut server = Server::start("admin-namesrv", "");
+    admin(server.namesrv, "updateNamesrvConfig -k orderMessageEnable -v true");
+    server.kill_and_start();
+    assert_eq!(admin(server.namesrv, "getNamesrvConfig")[server.namesrv.to_string()]["orderMessageEnable"], "true");
+}
+
+#[test]
 fn completions_and_manual_pages_name_the_subcommands() {
-    assert!(text(uringmq().args(["completions", "bash"]).output().unwrap().stdout).contains("consumerProgress"));
-    assert!(text(uringmq().arg("man").output().unwrap().stdout).contains(".TH uringmq 1"));
+    assert!(tool::run("completions bash").stdout.contains("consumerProgress"));
+    assert!(tool::run("man").stdout.contains(".TH uringmq 1"));
     let dir = test_dir("admin-man");
-    assert!(uringmq().args(["man", "--dir"]).arg(&dir).status().unwrap().success());
+    tool::command("man --dir").arg(&dir).run().succeeds();
     assert!(std::fs::read_to_string(dir.join("uringmq-admin-consume.1")).unwrap().contains("follow"));
 }

@@ -1,7 +1,7 @@
 //! Tests access control for the web console's API, and its diagnosis of consumer groups.
 use super::{Http, admin};
+use crate::common::tool::run_admin;
 use crate::common::{Client, Pull, Server, eventually};
-use crate::faults::retry::send_back;
 use crate::security::{SecuritySetup, add_user, secured};
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
@@ -16,32 +16,24 @@ pub fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
     body["token"].as_str().map(|token| format!("Authorization: Bearer {token}")).ok_or(status)
 }
 
-fn result(http: &Http, path: &str) -> Value {
-    let (status, body) = http.get(path);
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str::<Value>(&body).unwrap()["result"].take()
-}
-
 /// Creates a dead letter for group `g`, and returns the form body for `POST /api/resend` that resends it.
 pub fn create_dead_letter(server: &Server, client: &mut Client) -> String {
     client.create_topic("T", 1);
     client.sent("T", 0, "", b"secret body");
     let message = client.pull_all("T", 0, 0, 1).remove(0);
-    send_back(client, &message, "g", "-1", "16");
+    client.send_back(&message, "g", "-1", "16");
     client.pull_all("%DLQ%g", 0, 0, 1);
-    assert!(eventually(|| ["%DLQ%g", "%RETRY%g"].iter().all(|topic| server
-        .namesrv_client()
-        .call(105, &[("topic", topic)], b"")
-        .code
-        == 0)));
-    format!("group=g&id={}", result(&Http::of(server), "/api/dead-letters?group=g")[0]["offsetId"].as_str().unwrap())
+    for topic in ["%DLQ%g", "%RETRY%g"] {
+        server.namesrv_client().await_route(topic);
+    }
+    format!("group=g&id={}", Http::of(server).result("/api/dead-letters?group=g")[0]["offsetId"].as_str().unwrap())
 }
 
 #[test]
 fn bodies_from_another_host_and_every_change_need_a_login() {
     let server = Server::start("console-rights", "consoleAllowedHosts=mq.example.com");
     let (http, mut client) = (Http::of(&server), server.client());
-    let (form, file) = (create_dead_letter(&server, &mut client), server.store().join("config/consolePassword"));
+    let (form, file) = (create_dead_letter(&server, &mut client), server.table("consolePassword"));
     assert!(http.addr.ip().is_loopback() && eventually(|| file.exists()));
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0);
     let password = std::fs::read_to_string(&file).unwrap();
@@ -83,9 +75,8 @@ fn a_loopback_console_refuses_foreign_host_names_unless_they_are_listed() {
         ("*.example.com", [200, 200, 200, 403]),
         ("*", [200; 4]),
     ] {
-        server.kill();
         server.settings = format!("consoleAllowedHosts={list}");
-        server.start_stopped();
+        server.kill_and_start();
         let http = Http::of(&server);
         let statuses = |line| hosts.map(|host| http.call(line, &[&format!("Host: {host}")], "").0);
         assert_eq!(["GET /", "GET /api/topics", "GET /metrics"].map(statuses), [expected; 3], "{list}");
@@ -131,7 +122,7 @@ fn a_secured_cluster_serves_the_console_by_tls_and_admin_with_its_credentials() 
     assert!(http.call("GET /api/overview", &[&session], "").1.contains(r#""state":"ready""#));
 
     let tls = format!("--tls-ca {}", setup.dir.join("ca.pem").display());
-    let refusal = |line: &str| String::from_utf8(super::try_admin(server.namesrv, line).stderr).unwrap();
+    let refusal = |line: &str| run_admin(server.namesrv, line).stderr;
     assert!(refusal("lag").contains("--tls") && refusal(&format!("lag {tls}")).contains("--credentials"));
     let other = SecuritySetup::make(&server.dir, "other").dir.join("ca.pem");
     assert!(refusal(&format!("topicList --tls-ca {}", other.display())).contains("certificate"));
@@ -156,7 +147,7 @@ fn a_secured_cluster_serves_the_console_by_tls_and_admin_with_its_credentials() 
         assert!(said.contains("user app does not exist"), "{said}");
     }
     assert!(!run("listUser -c DefaultCluster").to_string().contains(&password));
-    assert_eq!(super::try_admin(server.namesrv, &format!("clusterList {tls}")).status.code(), Some(1));
+    assert_eq!(run_admin(server.namesrv, &format!("clusterList {tls}")).code, Some(1));
     assert_eq!(run("produce -t Closed hello")["status"], "SEND_OK");
 }
 
@@ -167,16 +158,13 @@ fn the_idle_queue_the_lock_and_the_differing_member_are_named() {
     first.create_topic("T", 3);
     (0..3).for_each(|queue| first.send_many("T", queue, "", 2));
     (0..3).for_each(|queue| drop(first.pull_all("T", queue, 0, 2)));
-    first.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    first.subscribe("g", "T");
     assert_eq!(first.commit("g", "T", 0, 1).code, 0);
     first.pull(&Pull { group: "g", ..Pull::at("T", 0, 1) });
-    second.ok(
-        41,
-        &[],
-        br#"{"clientId":"gone","consumerGroup":"g","mqSet":[{"topic":"T","brokerName":"b","queueId":2}]}"#,
-    );
+    let lock = br#"{"clientId":"gone","consumerGroup":"g","mqSet":[{"topic":"T","brokerName":"b","queueId":2}]}"#;
+    second.ok(41, &[], lock);
     second.heartbeat("g", "T", ("TAG", "A"), "CONSUME_FROM_FIRST_OFFSET");
-    let view = result(&http, "/api/group?name=g");
+    let view = http.result("/api/group?name=g");
     let causes = |view: &Value| {
         Vec::from_iter(
             view["findings"].as_array().unwrap().iter().map(|found| found["cause"].as_str().unwrap().to_owned()),

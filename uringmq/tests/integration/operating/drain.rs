@@ -1,8 +1,9 @@
 //! Tests `uringmq admin drain`, which stops sends to a broker and reports when it is safe to shut down.
-use super::{admin, try_admin};
+use super::admin;
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::json_of;
-use crate::common::{Pop, Pull, Server, props, until};
+use crate::common::tool::run_admin;
+use crate::common::{Pop, Pull, Server, props, until, wait_for};
 use crate::failover::ALL_ACK;
 use crate::failover::group::{Group, NAME};
 use serde_json::{Value, json};
@@ -15,8 +16,7 @@ fn counts(status: &Value) -> [u64; 6] {
 
 #[test]
 fn a_drain_lasts_over_a_failover_and_a_restart_until_it_is_undone() {
-    let mut group = Group::start("drain-lasts", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("drain-lasts", 2, ALL_ACK);
     let (namesrv, mut client) = (group.servers[1].addr, group.client_of_master());
     client.create_topic("T", 1);
     client.sent("T", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"timer");
@@ -50,8 +50,8 @@ fn stopping_is_safe_only_when_nothing_is_left() {
         let status = until(&format!("{wanted:?}"), || Some(status()).filter(|status| counts(status) == wanted));
         assert_eq!(status["safeToStop"], wanted == [0; 6]);
     };
-    assert!(!try_admin(server.namesrv, "drain -b old --status --wait").status.success());
-    assert!(String::from_utf8_lossy(&try_admin(server.namesrv, "drain -b other").stderr).contains("does not exist"));
+    assert!(!run_admin(server.namesrv, "drain -b old --status --wait").is_success());
+    assert!(run_admin(server.namesrv, "drain -b other").stderr.contains("does not exist"));
     for topic in ["Pulled", "Popped"] {
         client.create_topic(topic, 1);
         client.sent(topic, 0, "", b"x");
@@ -68,10 +68,8 @@ fn stopping_is_safe_only_when_nothing_is_left() {
     client.commit("test-group", "Pulled", 0, 2);
     client.commit("test-group", "%RETRY%test-group", 0, 1);
     await_counts([0, 0, 0, 0, 0, 1]);
-    let last_group = try_admin(server.namesrv, "drain -b old --wait --ignoreUnread");
-    assert!(
-        !last_group.status.success() && String::from_utf8_lossy(&last_group.stdout).contains("no other broker group")
-    );
+    let last_group = run_admin(server.namesrv, "drain -b old --wait --ignoreUnread");
+    assert!(!last_group.is_success() && last_group.stdout.contains("no other broker group"));
     assert_eq!(admin(server.namesrv, "drain -b old --wait --ignoreUnread --ignoreDifferences")["safeToStop"], true);
     client.commit("test-group", "Popped", 0, 1);
     await_counts([0; 6]);
@@ -81,6 +79,9 @@ fn stopping_is_safe_only_when_nothing_is_left() {
     assert_eq!(listener.pull(&Pull { group: "all", ..Pull::at("Pulled", 0, 0) }).code, 0);
     await_counts([0, 0, 0, 0, 0, 2]);
     drop(listener);
+    wait_for("it is offline", || !run_admin(server.namesrv, "consumerConnection -g all").is_success());
+    await_counts([0, 0, 0, 0, 0, 2]);
+    admin(server.namesrv, "deleteSubGroup -g all");
     await_counts([0; 6]);
     client.pop_all(&Pop::of("Popped", "poppers"), 1);
     await_counts([1, 0, 1, 0, 0, 0]);

@@ -11,9 +11,8 @@ use uringmq_proto::fastjson;
 /// Creates topic `T`, and a group `g` that has a member.
 fn start(name: &str, settings: &str, queues: i32) -> (Server, Client) {
     let server = Server::start(name, &format!("shards=2\nbrokerName=broker-a\n{settings}"));
-    let mut client = server.client();
-    client.create_topic("T", queues);
-    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    let mut client = server.client_with_topic("T", queues);
+    client.subscribe("g", "T");
     (server, client)
 }
 
@@ -42,7 +41,7 @@ fn assert_lag_in(server: &Server, table: &str, expected: [i64; 2]) {
             [lag + row.broker_offset - row.consumer_offset, in_flight + row.pull_offset - row.consumer_offset]
         })
     };
-    let console = |path| serde_json::from_str::<Value>(&Http::of(server).get(path).1).unwrap()["result"].take();
+    let console = |path| Http::of(server).result(path);
     assert_eq!(metrics(server, &[]), expected, "metrics");
     assert_eq!(of_rows(&admin(server.namesrv, "lag -g g")[table]), expected, "admin lag");
     assert_eq!(of_rows(&console("/api/group?name=g")["topics"]), expected, "the group's page");
@@ -73,8 +72,7 @@ fn popped_messages_are_lag_until_they_are_acknowledged() {
     let waited_ms = now_ms() - popped[0].message.store_timestamp_ms;
     assert!(Http::of(&server).metric("rocketmq_consumer_lag_latency", &[("topic", "T")]) >= Some(waited_ms as f64));
 
-    assert!(server.stop().success());
-    server.start_stopped();
+    server.restart();
     assert!(eventually(|| metrics(&server, &[]) == [7, 5]), "{:?}", metrics(&server, &[]));
     server.client().batch_ack("g", &popped);
     assert_eq!(metrics(&server, &[]), [2, 0]);
@@ -145,7 +143,7 @@ fn messages_that_expire_unconsumed_are_logged_and_counted() {
     assert!(eventually(|| counts() == [Some(3.0), None, Some(2.0)]), "{:?}", counts());
     for messages in [1, 2] {
         let line = format!("retention removed unconsumed messages group=g topic=T messages={messages}");
-        assert!(eventually(|| server.log().contains(&line)), "{}", server.log());
+        server.await_log(&line);
     }
 }
 
@@ -156,15 +154,14 @@ fn a_rewind_leaves_nothing_in_flight() {
     client.pull(&Pull { group: "g", ..Pull::at("T", 0, 0) });
     client.commit("g", "T", 0, 3);
     assert_lag(&server, [1, 1]);
-    client.ok(222, &[("topic", "T"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")], b"");
+    client.reset_offsets("g", "T", 0);
     assert_lag(&server, [4, 0]);
 }
 
 #[test]
 fn a_stopped_group_lags_on_a_recreated_topic() {
     let server = Server::start("lag-recreated", "shards=2\nbrokerName=broker-a");
-    let mut client = server.client();
-    client.create_topic("T", 2);
+    let mut client = server.client_with_topic("T", 2);
     client.pop(&long_pop());
     client.delete_topic("T");
     client.create_topic("T", 2);
@@ -184,15 +181,14 @@ fn a_lite_group_lags_by_its_own_lite_topics() {
     client.ok(200_070, &pop_ext(member, "32", "600000", "0"), b"");
     send(&mut client);
     assert_lag_in(&server, "topics", [4, 2]);
-    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("g", "T");
     assert_lag_in(&server, "topics", [4, 2]);
 }
 
 #[test]
 fn pull_retries_are_lag_of_members_that_do_not_subscribe_to_them() {
     let server = Server::start("lag-pull-retries", "shards=2");
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","consumeType":"CONSUME_POP",
         "messageModel":"CLUSTERING","consumeFromWhere":"CONSUME_FROM_LAST_OFFSET",
         "subscriptionDataSet":[{"topic":"T","subString":"*","expressionType":"TAG","subVersion":1}]}]}"#;

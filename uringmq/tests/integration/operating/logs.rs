@@ -20,13 +20,11 @@ fn every_line_is_json_on_request() {
 fn repeated_warnings_are_counted_and_none_is_lost() {
     const MESSAGE: &str = "slaves did not confirm";
     let mut pair =
-        Pair::new("logs-repeats", "logFormat=json", "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2");
-    pair.master.start();
-    pair.slave.start();
+        Pair::start("logs-repeats", "logFormat=json", "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2");
     let mut client = pair.master.client();
     assert!(eventually(|| client.send("T", 0, "", b"x").code == 0));
     pair.slave.signal("STOP");
-    client.ok(25, &[], b"slaveTimeout=1");
+    client.update_config("slaveTimeout=1");
     (0..100).for_each(|_| assert_eq!(client.send("T", 0, "", b"x").code, 12));
     pair.slave.kill();
     pair.master.stop();

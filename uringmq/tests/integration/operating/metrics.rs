@@ -1,10 +1,8 @@
 //! Tests `/metrics`, `/healthz` and `/readyz` of the broker, the NameServer and the controller.
 use super::{Http, PROM};
 use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
-use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, test_dir};
+use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, now_ms, test_dir};
 use crate::failover::group::Group;
-use crate::faults::retry::send_back;
-use crate::faults::timers::statistic;
 use uringmq_monitor::metrics::names;
 
 #[test]
@@ -16,14 +14,14 @@ fn the_metrics_equal_the_load() {
     let client = &mut clients[0];
     let messages = [0, 1, 2].map(|queue| client.pull_all("T", queue, 0, 10 + queue as usize));
     let stored_bytes = Some(messages.iter().flatten().map(|message| message.record_bytes as f64).sum());
-    let log_end_before = statistic(client, "commitLogMaxOffset");
-    let storage_size = http.metric("rocketmq_storage_size", &[]).unwrap() as i64;
-    assert!((log_end_before..=statistic(client, "commitLogMaxOffset")).contains(&storage_size), "{storage_size}");
+    let log_end_before = client.log_range().end;
+    let storage_size = http.metric("rocketmq_storage_size", &[]).unwrap() as u64;
+    assert!((log_end_before..=client.log_range().end).contains(&storage_size), "{storage_size}");
     assert_eq!(client.pull(&Pull { group: "g", count: 7, ..Pull::at("T", 0, 0) }).messages.len(), 7);
     client.commit("g", "T", 0, 4);
     client.commit("g", "T", 1, 11);
     client.pop_all(&Pop::of("T", "popping"), 33);
-    send_back(client, &messages[0][0], "g", "-1", "16");
+    client.send_back(&messages[0][0], "g", "-1", "16");
     let (topic, of_g) =
         ([("topic", "T"), ("zone", "east"), ("node_type", "broker")], [("topic", "T"), ("consumer_group", "g")]);
     for (name, labels, expected) in [
@@ -50,9 +48,8 @@ fn the_metrics_equal_the_load() {
     }
     // The checks that a scrape starts have a connection of their own.
     assert!(eventually(|| http.metric("uringmq_core_connections", &[]) == Some(3.0)));
-    let (before_ms, age_ms) =
-        (crate::common::now_ms(), http.metric("rocketmq_consumer_lag_latency", &of_g).unwrap() as i64);
-    assert!((before_ms..=crate::common::now_ms()).contains(&(messages[0][4].store_timestamp_ms + age_ms)));
+    let (before_ms, age_ms) = (now_ms(), http.metric("rocketmq_consumer_lag_latency", &of_g).unwrap() as i64);
+    assert!((before_ms..=now_ms()).contains(&(messages[0][4].store_timestamp_ms + age_ms)));
     assert!(http.metric("uringmq_core_cpu_seconds_total", &[]) > Some(0.0));
     assert!(http.metric("uringmq_stage_duration_seconds_count", &[("stage", "4-write")]) > Some(0.0));
 }
@@ -133,12 +130,8 @@ fn a_slave_is_ready_only_with_its_master_and_alive_without() {
 
 #[test]
 fn a_broker_that_waits_for_its_role_is_alive_and_not_ready() {
-    let (port, absent) = (free_port(), free_port());
-    let conf = format!(
-        "{PROM}bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\n\
-         enableControllerMode=true\ncontrollerAddr=127.0.0.1:{absent}\n"
-    );
-    let mut broker = Node::new("broker", test_dir("metrics-waiting"), conf, port);
+    let settings = format!("{PROM}enableControllerMode=true\ncontrollerAddr=127.0.0.1:{}", free_port());
+    let mut broker = Node::broker(test_dir("metrics-waiting"), &settings);
     broker.launch();
     let http = Http::of(&broker);
     assert_eq!((http.get("/healthz").0, http.get("/readyz")), (200, (503, "the server is starting\n".to_owned())));

@@ -8,11 +8,11 @@ mod logs;
 mod metrics;
 mod on_call;
 
-use crate::common::{Process, eventually, uringmq};
+use crate::common::tool::run_admin;
+use crate::common::{Process, eventually};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_security::Transport;
@@ -55,11 +55,8 @@ impl Http {
             format!("Host: {}\r\n", self.addr)
         };
         let headers = String::from_iter(headers.iter().map(|header| format!("{header}\r\n")));
-        stream
-            .write_all(
-                format!("{line} HTTP/1.1\r\n{host}{headers}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
-            )
-            .unwrap();
+        let request = format!("{line} HTTP/1.1\r\n{host}{headers}Content-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
         (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
@@ -67,6 +64,13 @@ impl Http {
 
     pub fn get(&self, path: &str) -> (u16, String) {
         self.call(&format!("GET {path}"), &[], "")
+    }
+
+    /// The result of a call of the console's API that must succeed.
+    fn result(&self, path: &str) -> Value {
+        let (status, body) = self.get(path);
+        assert_eq!(status, 200, "{path}: {body}");
+        serde_json::from_str::<Value>(&body).unwrap()["result"].take()
     }
 
     /// The sum of the samples of a metric that have all these labels; `None` if there is none.
@@ -80,14 +84,8 @@ impl Http {
     }
 }
 
-/// Runs `uringmq admin` with `line` split at spaces.
-pub fn try_admin(namesrv: SocketAddr, line: &str) -> Output {
-    uringmq().arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]).output().unwrap()
-}
-
+/// The JSON output of a `uringmq admin` command that must succeed.
 #[track_caller]
 pub fn admin(namesrv: SocketAddr, line: &str) -> Value {
-    let output = try_admin(namesrv, &format!("{line} --json"));
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    run_admin(namesrv, &format!("{line} --json")).json()
 }

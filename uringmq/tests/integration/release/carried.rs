@@ -1,12 +1,12 @@
 //! Tests a killed broker's store with the additions of format 3: pending and popped messages that have outlived their
 //! segments, the generation of a recreated topic, and an offset reset that no consumer has seen yet.
 use super::store::{HOUR_S, expect, send_named};
-use super::{End, NOTES, check_store, export, fixtures, read_notes, rewind_clock, unpack, write_notes, writer};
+use super::{End, check_store, fixtures, read_notes, rewind_clock, unpack, write_notes, write_store};
 use crate::common::halves::{self, COMMIT, Half};
 use crate::common::{Pop, Pull, Server};
 use crate::compaction;
 use serde_json::json;
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::codes::response;
 
 const NAME: &str = "store-carried";
 const IN_AN_HOUR: (&str, &str) = ("TIMER_DELAY_SEC", "3600");
@@ -21,8 +21,7 @@ fn stopped(name: &str) -> Server {
 }
 
 fn write(server: &mut Server) {
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     for topic in ["Delayed", "Timed", "Transactions", "Popped", "Recreated", "Reset", "Filler"] {
         client.create_topic(topic, 1);
     }
@@ -43,8 +42,7 @@ fn write(server: &mut Server) {
 
     client.send_many("Reset", 0, "", 3);
     assert_eq!(client.commit("g", "Reset", 0, 2).code, 0);
-    let reset = [("topic", "Reset"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
-    client.ok(request::INVOKE_BROKER_TO_RESET_OFFSET, &reset, b"");
+    client.reset_offsets("g", "Reset", 0);
     End::Killed.apply(server);
     write_notes(server, json!({"openHalf": [half.offset, half.phy]}));
 }
@@ -52,8 +50,7 @@ fn write(server: &mut Server) {
 fn verify(server: &mut Server) {
     let [offset, phy] = serde_json::from_value(read_notes(server)["openHalf"].take()).expect("two numbers");
     let (clock, shift_s) = rewind_clock(server);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(["Popped", "Timed", "Delayed"].map(|topic| client.bounds(topic, 0)), [(2, 2), (0, 0), (0, 0)]);
     let pulled = client.pull(&Pull { group: "g", ..Pull::at("Reset", 0, 2) });
     assert_eq!((pulled.code, pulled.next), (response::PULL_OFFSET_MOVED, 0));
@@ -82,9 +79,6 @@ fn a_released_store_with_carried_messages_opens_whole() {
 #[test]
 fn a_newly_written_store_passes_the_same_checks() {
     let mut server = stopped("release-new-carried");
-    let this_build = std::mem::replace(&mut server.binary, writer());
-    write(&mut server);
-    export(NAME, &server.dir, &["store", NOTES]);
-    server.binary = this_build;
+    write_store(&mut server, NAME, write);
     verify(&mut server);
 }

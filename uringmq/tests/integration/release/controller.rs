@@ -1,8 +1,8 @@
 //! A controller's directory: a snapshot, and later changes that are only in the Raft log.
 use super::{End, FIXTURES, export, fixtures, unpack, writer};
-use crate::common::{Client, Process, free_port, test_dir};
+use crate::common::{Client, Process, free_port, test_dir, wait_for};
 use crate::controllers::members::Controllers;
-use crate::controllers::{alter, apply_id, await_leader, beat, elect, state, until, view};
+use crate::controllers::{alter, apply_id, await_leader, beat, elect, state, view};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -44,7 +44,7 @@ fn form(client: &mut Client, group: &str) {
 fn write(process: &mut Process, end: End) {
     let mut client = start(process, SNAPSHOT_EARLY);
     form(&mut client, "in-snapshot");
-    until("a snapshot", || process.store().join("uringmq-n0/snapshot").exists());
+    wait_for("a snapshot", || process.store().join("uringmq-n0/snapshot").exists());
     End::Stopped.apply(process);
     let mut client = start(process, SNAPSHOT_NEVER);
     form(&mut client, "in-log");
@@ -108,7 +108,7 @@ fn write_changed_members(all: &mut Controllers) {
     (0..2 * SNAPSHOT_EARLY).for_each(|n| apply_id(&mut all.nodes[&1].client(), &format!("group-{n}"), 1, "h:1"));
     let snapshot = all.nodes[&1].store().join("uringmq-n1/snapshot");
     let has_it = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains("\"retired\":[0]");
-    until("a snapshot", || std::fs::read(&snapshot).is_ok_and(has_it));
+    wait_for("a snapshot", || std::fs::read(&snapshot).is_ok_and(has_it));
     all.more = format!("controllerSnapshotEntries={SNAPSHOT_NEVER}");
     all.start(1, &[1]);
     all.join(2, &[1], None);

@@ -1,5 +1,5 @@
 //! Tests a killed broker's store with stamped messages, and lists of them, which format 8 adds.
-use super::{End, NOTES, check_store, export, fixtures, rewind_clock, unpack, write_notes, writer};
+use super::{End, check_store, fixtures, rewind_clock, unpack, write_notes, write_store};
 use crate::common::{Server, props};
 use crate::dedup::recovery::send_keys;
 use serde_json::json;
@@ -36,10 +36,7 @@ fn verify(server: &mut Server) {
 #[test]
 fn a_new_store_and_each_released_one_recognise_resends() {
     let mut written = stopped("release-new-dedup");
-    let this_build = std::mem::replace(&mut written.binary, writer());
-    write(&mut written);
-    export(NAME, &written.dir, &["store", NOTES]);
-    written.binary = this_build;
+    write_store(&mut written, NAME, write);
     verify(&mut written);
     for archive in fixtures(8, &format!("{NAME}.tar.gz")) {
         let mut released = stopped("release-dedup");

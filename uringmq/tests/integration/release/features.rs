@@ -1,18 +1,19 @@
 //! Tests a killed broker's store with the files that format 2 added: metadata journals, users and policies, the
 //! shared-memory ring buffer, compacted messages, `keptQueueEnds.json` and a commit log in two directories.
 use super::{End, check_store, export, fixtures, rewind_clock, unpack, write_notes, writer};
-use crate::common::{Client, Server};
+use crate::common::Server;
+use crate::common::files::{edit_json, open};
+use crate::common::state::log_offset;
 use crate::compaction::{self, SEGMENT_BYTES};
+use crate::failover::state::tables::as_root;
 use crate::limits::tables;
 use crate::ring;
 use crate::security::{ACL, add_user, login, signing};
-use serde_json::{Value, json};
-use std::fs::{self, File};
+use serde_json::json;
+use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 use tempfile::TempDir;
-use uringmq_security::Transport;
-use uringmq_security::signature::Credentials;
 
 const NAME: &str = "store-features";
 const LOG_DIRS: [&str; 2] = ["store/commitlog", "second-log"];
@@ -34,11 +35,6 @@ fn stopped(name: &str) -> (Server, TempDir) {
     (Server::stopped(name, &settings), rings)
 }
 
-/// Clients of this thread are the super user while the value lives.
-fn as_super_user() -> impl Sized {
-    Client::log_in(Transport::for_client(Some(Credentials::new("root", "root-s3cret")), false).unwrap())
-}
-
 /// Two bodies that are too large to share a segment.
 fn spread_bodies() -> [Vec<u8>; 2] {
     [1, 2].map(|byte| vec![byte; SEGMENT_BYTES / 2])
@@ -51,12 +47,11 @@ fn segment_of(server: &Server, offset: u64) -> PathBuf {
 
 /// Creates a user, sends messages, and expires them from the commit log.
 fn write_history(server: &mut Server) {
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     add_user(&mut client, "app", &["Topic:S* Pub", "Topic:State Pub Deny"]);
     compaction::create(&mut client, "1");
     compaction::put_some(&mut client);
-    for topic in &["Expired", "Spread", ring::TOPIC] {
+    for topic in ["Expired", "Spread", ring::TOPIC] {
         client.create_topic(topic, 1);
     }
     client.send_many("Expired", 0, "", EXPIRED_COUNT as usize);
@@ -68,7 +63,7 @@ fn write_history(server: &mut Server) {
 /// The file exists only for a moment, so a hard link to its temporary name preserves it.
 fn start_and_capture_kept_ends(server: &mut Server) -> PathBuf {
     let queue_file = server.dir.join(EXPIRED_QUEUES).join(format!("0/{:020}", 0));
-    File::options().write(true).open(queue_file).unwrap().set_len(800).unwrap();
+    open(&queue_file).set_len(800).unwrap();
     let captured = server.dir.join("kept-ends");
     fs::write(&captured, "").unwrap();
     fs::hard_link(&captured, server.dir.join(format!("{KEPT_ENDS}.tmp"))).unwrap();
@@ -81,9 +76,9 @@ fn write(server: &mut Server, rings: &TempDir) {
     write_history(server);
     let kept_ends = start_and_capture_kept_ends(server);
     let mut client = server.client();
-    let spread = spread_bodies().map(|body| ring::offset_of(&client.sent("Spread", 0, "", &body).msg_id));
+    let spread = spread_bodies().map(|body| log_offset(&client.sent("Spread", 0, "", &body)));
     tables::change_tables(&mut client);
-    let sent = ring::BODIES.map(|body| ring::offset_of(&client.sent(ring::TOPIC, 0, "", body).msg_id));
+    let sent = ring::BODIES.map(|body| log_offset(&client.sent(ring::TOPIC, 0, "", body)));
     End::Killed.apply(server);
     assert_ne!(segment_of(server, spread[0]).parent(), segment_of(server, spread[1]).parent());
 
@@ -103,10 +98,7 @@ fn restore_ring(server: &Server, rings: &TempDir) {
     let ring = rings.path().join(format!("uringmq-ring-{:x}-{:x}-{:016x}", root.dev(), root.ino(), 1));
     fs::copy(server.dir.join(RING), &ring).unwrap();
     fs::set_permissions(&ring, fs::Permissions::from_mode(0o600)).unwrap();
-    let marker_path = server.store().join("config/ring.json");
-    let mut marker: Value = serde_json::from_slice(&fs::read(&marker_path).unwrap()).unwrap();
-    *marker.get_mut("path").expect("the ring's path") = json!(ring);
-    fs::write(marker_path, marker.to_string()).unwrap();
+    edit_json(&server.table("ring.json"), |marker| *marker.get_mut("path").expect("the ring's path") = json!(ring));
 }
 
 /// Only `commitLogDirs.json` can show that the second directory is missing and not new.
@@ -145,7 +137,7 @@ fn verify(server: &mut Server, rings: &TempDir) {
 
 #[test]
 fn a_released_store_with_every_feature_opens_whole() {
-    let _login = as_super_user();
+    let _root = as_root();
     for archive in fixtures(2, &format!("{NAME}.tar.gz")) {
         let (mut server, rings) = stopped("release-features");
         unpack(&archive, &server.dir);
@@ -155,7 +147,7 @@ fn a_released_store_with_every_feature_opens_whole() {
 
 #[test]
 fn a_newly_written_store_with_every_feature_passes_the_same_checks() {
-    let _login = as_super_user();
+    let _root = as_root();
     // Retry, because the broker may merge its journals into the JSON files just before the kill.
     let written = (0..10).find_map(|_| {
         let (mut server, rings) = stopped("release-new-features");

@@ -6,7 +6,7 @@ use crate::common::{Pull, binary, props};
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use serde_json::{Value, json};
-use uringmq_proto::codes::request::{GET_BROKER_CONFIG, GET_GROUP_IDENTITY, UPDATE_BROKER_CONFIG};
+use uringmq_proto::codes::request::{GET_BROKER_CONFIG, GET_GROUP_IDENTITY};
 
 const NAME: &str = "store-member";
 
@@ -21,21 +21,18 @@ fn stopped(name: &str) -> Group {
 }
 
 fn group_id(group: &Group) -> Value {
-    let response = group.brokers[0].client().ok(GET_GROUP_IDENTITY, &[], b"");
-    serde_json::from_slice::<Value>(&response.body).unwrap()["id"].as_str().expect("an id").into()
+    group.brokers[0].client().json(GET_GROUP_IDENTITY, &[])["id"].as_str().expect("an id").into()
 }
 
 fn write(group: &mut Group) {
     group.start_controller();
     group.brokers[0].start();
-    let mut client = group.client_of_master();
-    client.create_topic("Sealed", 1);
+    let mut client = group.client_with_topic("Sealed", 1);
     for amount in ["100", "200", "300"] {
         client.sent("Sealed", 0, &props(&[("amount", amount)]), amount.as_bytes());
     }
-    assert!(group.brokers[0].stop().success());
-    group.brokers[0].start();
-    group.client_of_master().ok(UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=500");
+    group.brokers[0].restart();
+    group.client_of_master().update_config("fileReservedTime=500");
     write_notes(&group.brokers[0], json!({"groupId": group_id(group)}));
     group.servers[0].kill();
     group.brokers[0].kill();
@@ -57,7 +54,7 @@ fn verify(group: &mut Group) {
     group.brokers[0].start();
     let mut client = group.client_of_master();
     assert_eq!((group.id_of(0), &group_id(group)), (1, &read_notes(&group.brokers[0])["groupId"]));
-    let settings = String::from_utf8(client.ok(GET_BROKER_CONFIG, &[], b"").body).unwrap();
+    let settings = client.text(GET_BROKER_CONFIG, &[]);
     assert!(settings.lines().any(|line| line == "fileReservedTime=500"), "{settings}");
     let pulled = client.pull(&Pull::at("Sealed", 0, 0).now());
     assert_eq!(Vec::from_iter(pulled.messages.iter().filter_map(|it| it.prop("amount"))), ["200", "300"]);

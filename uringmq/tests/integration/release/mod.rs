@@ -16,9 +16,10 @@ mod stepped;
 mod store;
 mod tiered;
 
-use crate::common::{Process, Server, binary, now_ms, uringmq};
+use crate::common::files::read_json;
+use crate::common::tool::Run;
+use crate::common::{Process, Server, binary, now_ms, tool};
 use serde_json::Value;
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use uringmq_bench::Clock;
@@ -32,9 +33,9 @@ const NOTES: &str = "notes.json";
 const WRITER_KEY: &str = "FIXTURE_WRITER";
 const OUTPUT_KEY: &str = "FIXTURE_OUTPUT";
 
-/// How the server that wrote a fixture ended.
+/// How a server ends.
 #[derive(Clone, Copy)]
-enum End {
+pub enum End {
     Stopped,
     Killed,
 }
@@ -47,11 +48,8 @@ impl End {
         }
     }
 
-    fn apply(self, process: &mut Process) {
-        match self {
-            End::Stopped => assert!(process.stop().success(), "{}", process.log()),
-            End::Killed => process.kill(),
-        }
+    pub fn apply(self, process: &mut Process) {
+        process.stop_or_kill(matches!(self, End::Stopped));
     }
 }
 
@@ -75,16 +73,15 @@ fn write_notes(server: &Process, mut notes: Value) {
 }
 
 fn read_notes(server: &Process) -> Value {
-    serde_json::from_slice(&std::fs::read(server.dir.join(NOTES)).expect("the notes")).expect("JSON")
+    read_json(&server.dir.join(NOTES))
 }
 
 /// Sets the server's clock to just after the fixture was written, so that no result depends on the fixture's age.
 /// Returns the clock and its shift in seconds.
 fn rewind_clock(server: &mut Process) -> (Clock, i64) {
     let shift_s = (read_notes(server)["writtenMs"].as_i64().expect("a time") - now_ms()) / 1000 + 1;
-    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
+    let clock = server.use_clock();
     clock.elapse(shift_s).expect("set");
-    server.through = clock.command_prefix();
     (clock, shift_s)
 }
 
@@ -92,20 +89,25 @@ fn rewind_clock(server: &mut Process) -> (Clock, i64) {
 fn check_store(server: &mut Server) {
     server.check_healthy("a stored release");
     End::Stopped.apply(server);
-    let checked = uringmq().args(["store", "check", "store", "-c", "broker.conf"]).current_dir(&server.dir).output();
-    assert!(checked.as_ref().is_ok_and(|output| output.status.success()), "{checked:?}");
+    tool::command("store check store -c broker.conf").current_dir(&server.dir).run().succeeds();
 }
 
-fn tar(dir: &Path, action: &str, archive: &Path, more: &[&str]) {
-    let words = [OsStr::new("-C"), dir.as_os_str(), OsStr::new(action), archive.as_os_str()];
-    let output = Command::new("tar").args(words).args(more).output().expect("tar");
-    assert!(output.status.success(), "{}: {}", archive.display(), String::from_utf8_lossy(&output.stderr));
+pub fn tar(dir: &Path, action: &str, archive: &Path, more: &[&str]) {
+    Command::new("tar").arg("-C").arg(dir).arg(action).arg(archive).args(more).run().succeeds();
 }
 
 /// Unpacks a fixture and preserves modification times, which the broker uses to distinguish an edited metadata file
 /// from a corrupted one.
 pub fn unpack(archive: &Path, into: &Path) {
     tar(into, "-xzf", archive, &["--no-same-owner", "--warning=no-timestamp"]);
+}
+
+/// Runs `write` with the binary that writes fixtures, exports the store as `name`, and returns to this build.
+fn write_store(server: &mut Server, name: &str, write: impl FnOnce(&mut Server)) {
+    server.binary = writer();
+    write(server);
+    export(name, &server.dir, &["store", NOTES]);
+    server.binary = binary().into();
 }
 
 /// Packs these entries of `dir` as the fixture `name`, if fixtures are being made.

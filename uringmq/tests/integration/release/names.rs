@@ -1,6 +1,7 @@
 //! The names that scripts and dashboards use, as a running binary shows them: flags, configuration keys, metrics and
 //! HTTP routes. This build must show every name that a release showed.
 use super::{FIXTURES, fixtures, output_dir, writer};
+use crate::common::tool::Run;
 use crate::common::{Server, binary, eventually};
 use crate::operating::Http;
 use crate::operating::console::{PAGE, create_dead_letter, log_in};
@@ -47,9 +48,7 @@ fn missing(file: &str, now: &Names) -> Vec<String> {
 
 /// The standard output of `line`, whose first word stands for `binary`.
 fn output_of(binary: &Path, line: &str) -> String {
-    let output = Command::new(binary).args(line.split(' ').skip(1)).output().expect("the binary");
-    assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).expect("UTF-8")
+    Command::new(binary).args(line.split(' ').skip(1)).run().succeeds()
 }
 
 /// The flags in the help of `command` and of all its subcommands.
@@ -91,8 +90,7 @@ impl Site {
     fn start(name: &str, binary: &Path) -> Self {
         let mut server = Server::stopped(name, "shards=2\nbrokerName=broker-a\nconsolePassword=console-s3cret");
         server.binary = binary.to_owned();
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         let resend = create_dead_letter(&server, &mut client);
         let message_id = client.sent("T", 0, "", b"unread").msg_id;
         client.pull_all("T", 0, 0, 2);

@@ -2,6 +2,7 @@
 //! every kind that exist only in that log.
 use super::store::{HOUR_S, expect, send_named};
 use super::{NOTES, export, fixtures, rewind_clock, unpack, write_notes, writer};
+use crate::common::files::edit_json;
 use crate::common::state::{LOG_ONLY, assert_success};
 use crate::common::{Node, Pair, Pop, binary};
 use crate::failover::state::tables::{self, READERS, Stage, as_root};
@@ -30,8 +31,7 @@ fn write(pair: &mut Pair) {
     let mut client = pair.master.client();
     tables::establish(&mut client);
     assert!(READERS.lock(&mut client, "first"));
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
+    pair.slave.restart();
     for (topic, key, later) in [("Timed", "TIMER_DELAY_SEC", "3600"), ("Delayed", "DELAY", "2")] {
         client.create_topic(topic, 1);
         send_named(&mut client, topic, "delivered", (key, "1"));
@@ -47,9 +47,7 @@ fn write(pair: &mut Pair) {
 
 fn verify(slave: &mut Node) {
     let (clock, shift_s) = rewind_clock(slave);
-    slave.set("brokerRole=SLAVE\nbrokerId=1", "");
-    slave.start();
-    let mut client = slave.client();
+    let mut client = slave.promote();
     assert_eq!(["second", "first"].map(|holder| READERS.lock(&mut client, holder)), [false, true]);
     assert!(client.pop(&ordered_pop("second")).messages.is_empty());
     tables::assert_at_master(slave, Stage::Changed);
@@ -62,11 +60,10 @@ fn verify(slave: &mut Node) {
 
 /// From format 6 on, the store lists its master, whose port may now belong to another test.
 fn readdress_peer(pair: &Pair) {
-    let path = pair.slave.store().join("config/logExtent.json");
-    let Ok(text) = std::fs::read(&path) else { return };
-    let mut extent: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
-    extent["peers"] = json!([pair.master.addr]);
-    std::fs::write(path, extent.to_string()).expect("the extent");
+    let path = pair.slave.table("logExtent.json");
+    if path.exists() {
+        edit_json(&path, |extent| extent["peers"] = json!([pair.master.addr]));
+    }
 }
 
 #[test]

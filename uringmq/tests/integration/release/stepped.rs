@@ -1,10 +1,10 @@
 //! Tests a killed lone broker's store with the additions of format 5: a clock that has stepped, waiting messages with
 //! steady times, and a state log without a slave.
 use super::store::{HOUR_S, expect, send_named};
-use super::{End, NOTES, check_store, export, fixtures, rewind_clock, unpack, write_notes, writer};
+use super::{End, check_store, fixtures, rewind_clock, unpack, write_notes, write_store};
+use crate::common::files::edit_json;
 use crate::common::{Pop, Server, eventually, now_ms, stays};
 use serde_json::{Value, json};
-use uringmq_bench::Clock;
 
 const NAME: &str = "store-stepped";
 const WAITING: [&str; 4] = ["Delayed", "Timed", "Dated", "%RETRY%g_Popped"];
@@ -20,16 +20,14 @@ fn pop<'a>(group: &'a str, attempt: &'a str) -> Pop<'a> {
 }
 
 fn saved_clock(server: &Server) -> Option<Value> {
-    serde_json::from_slice(&std::fs::read(server.store().join("config/clock.json")).ok()?).ok()
+    serde_json::from_slice(&std::fs::read(server.table("clock.json")).ok()?).ok()
 }
 
 /// The broker starts with a clock that is a day behind.
 fn write(server: &mut Server) {
-    let clock = Clock::make(&server.dir.join("clock")).expect("a clock");
+    let clock = server.use_clock();
     clock.set(-24 * HOUR_S).expect("set");
-    server.through = clock.command_prefix();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     for topic in ["Delayed", "Timed", "Dated", "Popped"] {
         client.create_topic(topic, 1);
     }
@@ -47,8 +45,7 @@ fn write(server: &mut Server) {
 
 fn verify(server: &mut Server) {
     let (clock, shift_s) = rewind_clock(server);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert!(client.pop(&pop("orderly", "second")).messages.is_empty());
     assert!(stays(|| WAITING.iter().all(|topic| client.bounds(topic, 0).1 <= 0)));
     clock.elapse(shift_s + HOUR_S + 10).expect("set");
@@ -66,10 +63,8 @@ fn a_released_store_keeps_its_waits_after_a_reboot() {
         let mut server = stopped("release-stepped");
         unpack(&archive, &server.dir);
         // The fixture may have been written since this machine's boot.
-        let mut saved = saved_clock(&server).expect("the clock's file");
-        saved["bootId"] = "another".into();
-        std::fs::write(server.store().join("config/clock.json"), saved.to_string()).unwrap();
-        std::fs::remove_file(server.store().join("config/clock.json.sum")).unwrap();
+        edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
+        std::fs::remove_file(server.table("clock.json.sum")).unwrap();
         verify(&mut server);
     }
 }
@@ -77,9 +72,6 @@ fn a_released_store_keeps_its_waits_after_a_reboot() {
 #[test]
 fn a_newly_written_store_passes_the_same_checks() {
     let mut server = stopped("release-new-stepped");
-    let this_build = std::mem::replace(&mut server.binary, writer());
-    write(&mut server);
-    export(NAME, &server.dir, &["store", NOTES]);
-    server.binary = this_build;
+    write_store(&mut server, NAME, write);
     verify(&mut server);
 }

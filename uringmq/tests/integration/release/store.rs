@@ -1,8 +1,7 @@
 //! A broker's store with every kind of message, some delivered and some still pending, and its metadata tables.
-use super::{End, NOTES, check_store, export, fixtures, read_notes, rewind_clock, unpack, write_notes, writer};
+use super::{End, check_store, fixtures, read_notes, rewind_clock, unpack, write_notes, write_store};
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
-use crate::common::{Client, Message, Pop, Popped, Server, props};
-use crate::faults::restart::{wait_for_end, wait_for_persist};
+use crate::common::{Client, Pop, Popped, Server, props, texts};
 use serde_json::{Value, json};
 
 /// Files are small, so that the commit log and the queues span several. All pending messages are due in one hour.
@@ -35,22 +34,17 @@ pub(super) fn send_named(client: &mut Client, topic: &str, name: &str, property:
     client.sent(topic, 0, &props(&[("UNIQ_KEY", name), property]), name.as_bytes());
 }
 
-fn bodies(messages: &[Message]) -> Vec<String> {
-    messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
-}
-
 /// Waits until queue 0 of `topic` has `want.len()` messages, and asserts that their bodies are exactly `want`.
 pub(super) fn expect(client: &mut Client, topic: &str, want: &[&str]) {
-    wait_for_end(client, topic, 0, want.len() as i64);
+    client.await_end(topic, 0, want.len() as i64);
     assert_eq!(client.bounds(topic, 0), (0, want.len() as i64), "{topic}");
-    assert_eq!(bodies(&client.pull_all(topic, 0, 0, want.len())), want, "{topic}");
+    assert_eq!(texts(&client.pull_all(topic, 0, 0, want.len())), want, "{topic}");
 }
 
 /// Writes metadata and completed deliveries. A clean stop follows, so that a later kill repeats none of those
 /// deliveries.
 fn write_history(server: &Server) {
-    let mut client = server.client();
-    client.create_topic("Plain", 2);
+    let mut client = server.client_with_topic("Plain", 2);
     client.create_batch_topic("Batched", "1");
     for topic in ["Delayed", "Timed", "Transactions", "Popped"] {
         client.create_topic(topic, 1);
@@ -74,11 +68,10 @@ fn write(server: &mut Server, end: End) {
     write_history(server);
     End::Stopped.apply(server);
 
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     for (queue, offset) in [(0, 17), (1, 19)] {
         assert_eq!(client.commit(GROUP, "Plain", queue, offset).code, 0);
-        wait_for_persist(server, "consumerOffset.json", &format!("{queue}:{offset}"));
+        server.await_saved("consumerOffset.json", &format!("{queue}:{offset}"));
     }
     send_named(&mut client, "Delayed", "waiting", ("DELAY", "2"));
     send_named(&mut client, "Timed", "waiting", ("TIMER_DELAY_SEC", "3600"));
@@ -87,7 +80,7 @@ fn write(server: &mut Server, end: End) {
     for name in ["acknowledged", "in-flight", "abandoned", "unread"] {
         send_named(&mut client, "Popped", name, ("TAGS", "TagA"));
     }
-    wait_for_end(&mut client, "Popped", 0, 4);
+    client.await_end("Popped", 0, 4);
     let popped = client.pop(&Pop { count: 3, invisible_ms: HOUR_S * 1000, ..Pop::of("Popped", GROUP) });
     assert_eq!(popped.bodies(), ["abandoned", "acknowledged", "in-flight"]);
     client.acked(GROUP, &popped.messages[0]);
@@ -104,15 +97,14 @@ fn verify_tables_and_plain_messages(server: &Server, client: &mut Client) {
             let body = plain(queue, number).1;
             assert_eq!((message.queue_offset, &message.body[..]), (number as i64, body.as_bytes()));
             assert_eq!((message.prop("TAGS"), message.prop("colour")), (Some("TagA"), Some("grün")));
-            assert_eq!(bodies(&client.query("Plain", &format!("plain-{queue}-{number}"), &[]).1), [body]);
+            assert_eq!(texts(&client.query("Plain", &format!("plain-{queue}-{number}"), &[]).1), [body]);
         }
     }
     assert_eq!(client.bounds("Batched", 0), (0, 3));
     assert_eq!(client.pull_all("Batched", 0, 0, 1)[0].prop("INNER_NUM"), Some("3"));
     assert_eq!([0, 1].map(|queue| client.committed(GROUP, "Plain", queue)), [Some(17), Some(19)]);
-    let mut table = |code, ext| serde_json::from_slice::<Value>(&client.ok(code, &[ext], b"").body).expect("JSON");
-    assert_eq!(table(351, ("topic", "Plain"))["writeQueueNums"], 2);
-    assert_eq!(table(352, ("group", GROUP))["retryMaxTimes"], 7);
+    assert_eq!(client.json(351, &[("topic", "Plain")])["writeQueueNums"], 2);
+    assert_eq!(client.json(352, &[("group", GROUP)])["retryMaxTimes"], 7);
     assert_eq!(server.namesrv_client().ok(101, &KV, b"").get("value"), Some("broker-a:2"));
 }
 
@@ -120,8 +112,7 @@ fn verify(server: &mut Server) {
     let notes = read_notes(server);
     let number = |value: &Value| value.as_i64().expect("a number");
     let (clock, shift_s) = rewind_clock(server);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     verify_tables_and_plain_messages(server, &mut client);
 
     // No message is delivered early or twice, and clients can finish the transactions and pops that they began with the
@@ -179,10 +170,7 @@ fn a_newly_written_store_passes_the_same_checks() {
     for end in [End::Stopped, End::Killed] {
         let name = format!("store-{}", end.name());
         let mut server = Server::stopped(&format!("release-new-{name}"), SETTINGS);
-        let this_build = std::mem::replace(&mut server.binary, writer());
-        write(&mut server, end);
-        export(&name, &server.dir, &["store", NOTES]);
-        server.binary = this_build;
+        write_store(&mut server, &name, |server| write(server, end));
         verify(&mut server);
     }
 }

@@ -2,8 +2,9 @@
 //! pack that a purge has replaced, and a stored state.
 use super::{NOTES, check_store, export, fixtures, rewind_clock, tar, unpack, write_notes, writer};
 use crate::common::state::bodies;
-use crate::common::{Server, eventually, until, uringmq};
-use crate::tiering::{SETTINGS, admin, await_snapshot, expire_log, objects, send, status};
+use crate::common::tool::Run;
+use crate::common::{Server, eventually, tool, wait_for};
+use crate::tiering::{SETTINGS, admin, await_snapshot, expire_log, objects, send, status, succeeds};
 use serde_json::json;
 
 const NAME: &str = "store-tiered";
@@ -16,35 +17,28 @@ fn stopped(name: &str) -> Server {
     Server::stopped(name, &format!("{SETTINGS}{settings}"))
 }
 
-#[track_caller]
-fn tier(server: &Server, line: &str) {
-    let (is_success, text) = admin(server, &format!("tier {line}"));
-    assert!(is_success, "{line}: {text}");
-}
-
 fn write(server: &mut Server) {
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     client.create_topic_with("Filler", "1", "+reserve.time=0");
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     // One round, and so one pack, has all topics.
-    client.ok(25, &[], b"tieredStoreGroupCommitTimeout=3600000");
+    client.update_config("tieredStoreGroupCommitTimeout=3600000");
     for topic in KEPT.into_iter().chain(["Purged"]) {
         send(&mut client, topic, 0..3);
         client.commit("g", topic, 0, 2);
     }
-    client.ok(25, &[], b"tieredStoreGroupCommitTimeout=200");
+    client.update_config("tieredStoreGroupCommitTimeout=200");
     expire_log(server);
     for topic in ["Deleted", "Undeleted", "Purged"] {
         client.delete_topic(topic);
     }
     client.create_topic_with("Shortened", "1", "+reserve.time=1");
-    tier(server, "purge -t Purged --yes");
-    tier(server, "undelete -t Undeleted");
+    succeeds(server, "tier purge -t Purged --yes");
+    succeeds(server, "tier undelete -t Undeleted");
     await_snapshot(&mut client);
     // The master replaces a lost commit with a stored state.
     std::fs::remove_file(&objects(server, "commit")[0]).unwrap();
-    until("a stored state", || (admin(server, "tier verify").0 && !objects(server, "state").is_empty()).then_some(()));
+    wait_for("a stored state", || admin(server, "tier verify").is_success() && !objects(server, "state").is_empty());
     write_notes(server, json!({}));
     server.kill();
 }
@@ -55,12 +49,12 @@ fn verify(server: &mut Server) {
     await_snapshot(&mut client);
     let removals = status(&mut client)["removals"].take();
     assert_eq!(Vec::from_iter(removals.as_array().unwrap().iter().map(|of| &of["topic"])), ["Deleted", "Shortened"]);
-    tier(server, "undelete -t Deleted");
+    succeeds(server, "tier undelete -t Deleted");
     for topic in KEPT {
         assert_eq!(bodies(&mut client, topic), ["0", "1", "2"], "{topic}");
         assert_eq!(client.stored_offset("g", topic, 0), Some(2), "{topic}");
     }
-    tier(server, "verify");
+    succeeds(server, "tier verify");
     check_store(server);
 }
 
@@ -73,13 +67,11 @@ fn verify_copies(name: &str, copy: impl Fn(&Server)) {
         if is_restore {
             std::fs::remove_dir_all(server.store()).unwrap();
             std::fs::write(server.conf_path(), &server.settings).unwrap();
-            let words = ["store", "restore", "-c", "broker.conf", "store", "--force"];
-            let output = uringmq().args(words).current_dir(&server.dir).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
+            tool::command("store restore -c broker.conf store --force").current_dir(&server.dir).run().succeeds();
             server.start_stopped();
         } else {
             server.start_stopped();
-            tier(&server, "takeover -b broker-a --yes --force");
+            succeeds(&server, "tier takeover -b broker-a --yes --force");
         }
         verify(&mut server);
     }

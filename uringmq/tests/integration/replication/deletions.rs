@@ -1,22 +1,21 @@
 //! A slave deletes what its master has deleted, and nothing else.
 use super::{POLLING, TOPIC, pulled};
-use crate::common::{Client, Pair, until};
+use crate::common::{Client, Pair, until, wait_for};
 use uringmq_proto::codes::request::{DELETE_SUBSCRIPTION_GROUP_LIST, DELETE_TOPIC_IN_BROKER_LIST};
 
 fn lists(client: &mut Client, name: &str) -> [bool; 2] {
-    [21, 201].map(|code| String::from_utf8_lossy(&client.ok(code, &[], b"").body).contains(&format!("\"{name}\"")))
+    [21, 201].map(|code| client.text(code, &[]).contains(&format!("\"{name}\"")))
 }
 
 /// Creates a topic and a consumer group with the same name.
 fn create(client: &mut Client, name: &str) {
     client.create_topic(name, 2);
-    client.ok(200, &[], format!(r#"{{"groupName":"{name}"}}"#).as_bytes());
+    client.create_group(name);
 }
 
 /// Both brokers have [`TOPIC`], with a consumed message in each queue.
 fn in_sync(name: &str, mode: &str) -> Pair {
-    let mut pair = Pair::new(name, &format!("slaveTablesPeriodMs=100\n{mode}"), "");
-    pair.master.start();
+    let mut pair = Pair::start_master(name, &format!("slaveTablesPeriodMs=100\n{mode}"), "");
     let mut client = pair.master.client();
     for name in ["gone", TOPIC] {
         create(&mut client, name);
@@ -39,12 +38,11 @@ fn keeps_what_its_master_lost(name: &str, mode: &str) {
     pair.master.start();
     for name in ["first", "second", "after-restart"] {
         if name == "after-restart" {
-            assert!(pair.slave.stop().success());
-            pair.slave.start();
+            pair.slave.restart();
         }
         create(&mut pair.master.client(), name);
         let mut slave = pair.slave.client();
-        until("the master's tables", || (lists(&mut slave, name) == [true; 2]).then_some(()));
+        wait_for("the master's tables", || lists(&mut slave, name) == [true; 2]);
         assert_eq!((lists(&mut slave, TOPIC), slave.committed(TOPIC, TOPIC, 1)), ([true; 2], Some(1)), "{name}");
         assert_eq!(pulled(&pair.slave, 1, 0, 1)[0].body, b"old");
     }
@@ -65,18 +63,18 @@ fn applies_missed_deletions(name: &str, mode: &str) {
     assert!(pair.slave.stop().success());
     let mut client = pair.master.client();
     client.delete_topic("gone");
-    client.ok(207, &[("groupName", "gone")], b"");
+    client.delete_group("gone");
     client.delete_topic(TOPIC);
     client.create_topic(TOPIC, 2);
     (0..2).for_each(|_| _ = client.sent(TOPIC, 0, "", b"new"));
     pair.slave.start();
     let mut slave = pair.slave.client();
     let queues = |client: &mut Client| [0, 1].map(|queue| client.bounds(TOPIC, queue));
-    until("the deletions", || (lists(&mut slave, "gone") == [false; 2]).then_some(()));
-    until("the new generation", || (queues(&mut slave) == [(0, 2), (0, 0)]).then_some(()));
+    wait_for("the deletions", || lists(&mut slave, "gone") == [false; 2]);
+    wait_for("the new generation", || queues(&mut slave) == [(0, 2), (0, 0)]);
     assert_eq!(slave.committed(TOPIC, TOPIC, 1).unwrap_or(0), 0);
 
-    until("the saved deletion", || pair.slave.log().contains("emptied queues").then_some(()));
+    pair.slave.await_log("emptied queues");
     pair.master.kill();
     pair.slave.kill();
     std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).unwrap();
@@ -100,7 +98,7 @@ fn a_slave_applies_the_deletions_of_lists() {
         assert_eq!(master.stored_offset(TOPIC, TOPIC, 1), left);
     }
     master.ok(DELETE_TOPIC_IN_BROKER_LIST, &[], format!(r#"{{"topicList":["gone","{TOPIC}"]}}"#).as_bytes());
-    until("the deletions", || (["gone", TOPIC].map(|name| lists(&mut slave, name)) == [[false; 2]; 2]).then_some(()));
+    wait_for("the deletions", || ["gone", TOPIC].map(|name| lists(&mut slave, name)) == [[false; 2]; 2]);
 }
 
 #[test]

@@ -1,15 +1,23 @@
 //! Regression tests for replication faults known from RocketMQ deployments, using raw connections to the HA port.
 use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, WAITING, master_log_end, number, until};
-use crate::common::{Client, Pair, props, send_ext};
+use crate::common::{Client, Pair, props, send_ext, wait_for};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 /// Settings for a master that requires two replicas, for tests that start no real slave.
 const ALONE: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300";
 
-fn ha_port(pair: &Pair) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], pair.master.addr.port() + 1))
+/// Connects to the master's HA port.
+fn connect(pair: &Pair) -> TcpStream {
+    TcpStream::connect(("127.0.0.1", pair.master.addr.port() + 1)).expect("the port for slaves")
+}
+
+/// Connects as a slave whose log ends at `offset`.
+fn slave_at(pair: &Pair, offset: i64) -> TcpStream {
+    let mut slave = connect(pair);
+    report(&mut slave, offset).expect("sent");
+    slave
 }
 
 fn report(slave: &mut TcpStream, offset: i64) -> std::io::Result<()> {
@@ -17,7 +25,7 @@ fn report(slave: &mut TcpStream, offset: i64) -> std::io::Result<()> {
 }
 
 /// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
-fn is_closed(slave: &mut TcpStream) -> bool {
+pub fn is_closed(slave: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
         match slave.read(&mut buffer) {
@@ -37,29 +45,24 @@ fn unacknowledged(client: &mut Client, what: &str) {
 /// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
 fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
-    let mut pair = Pair::new("replication-h01", "", ALONE);
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master("replication-h01", "", ALONE);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
     for bad_offset in [i64::MAX, -1, i64::MIN, 0] {
         let bad_offset = if bad_offset == 0 { master_log_end(&mut client) + 1 } else { bad_offset };
-        let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-        report(&mut slave, bad_offset).expect("sent");
+        let mut slave = slave_at(&pair, bad_offset);
         assert!(is_closed(&mut slave), "{bad_offset}");
         unacknowledged(&mut client, &format!("{bad_offset} as the first report"));
     }
     // An invalid offset is also rejected after a valid first report.
     for bad_offset in [i64::MAX, 1 << 40] {
-        let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-        report(&mut slave, master_log_end(&mut client)).expect("sent");
+        let mut slave = slave_at(&pair, master_log_end(&mut client));
         report(&mut slave, bad_offset).expect("sent");
         assert!(is_closed(&mut slave), "{bad_offset}");
         unacknowledged(&mut client, &format!("{bad_offset} as the second report"));
     }
     // A replica that reports 0 is sent the last segment, but counts as having none of it until it reports again.
-    let mut empty = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-    report(&mut empty, 0).expect("sent");
+    let mut empty = slave_at(&pair, 0);
     let mut head = [0; 12];
     empty.read_exact(&mut head).expect("the log");
     unacknowledged(&mut client, "0 as the only report");
@@ -70,48 +73,39 @@ fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
 /// report.
 #[test]
 fn an_offset_reported_for_unsent_data_does_not_count_as_replicated() {
-    let mut pair = Pair::new("replication-h01-unsent", "", &ALONE.replace("300", "2000"));
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master("replication-h01-unsent", "", &ALONE.replace("300", "2000"));
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     let unwaited = props(&[("WAIT", "false")]);
     let body = vec![7; 100_000];
     // Send more data than the socket buffers can hold.
     for _ in 0..320 {
         client.sent(TOPIC, 0, &unwaited, &body);
     }
-    let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-    report(&mut slave, 1).expect("sent");
+    let mut slave = slave_at(&pair, 1);
     let mut head = [0; 12];
     slave.read_exact(&mut head).expect("the log");
     assert_eq!(head[..8], 1_i64.to_be_bytes(), "it is fed from where it asked");
     // The replica stops reading, but reports the next message as soon as the master has stored it.
     let mut at_master = pair.master.client();
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"nobody has it");
-    until("the message in the log", || (at_master.bounds(TOPIC, 0).1 == 321).then_some(()));
+    wait_for("the message in the log", || at_master.bounds(TOPIC, 0).1 == 321);
     report(&mut slave, master_log_end(&mut at_master)).expect("sent");
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
-    until("the master's log line", || pair.master.log().contains("the commit logs have diverged").then_some(()));
+    pair.master.await_log("the commit logs have diverged");
 }
 
 /// A replica that reconnects while its old connection is still open must not count twice. So a connection counts only
 /// for messages that were sent on it.
 #[test]
 fn three_copies_need_two_replicas_not_two_connections() {
-    let mut pair =
-        Pair::new("replication-h01-twice", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=3\nslaveTimeout=8000");
-    pair.master.start();
+    let pair =
+        Pair::start_master("replication-h01-twice", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=3\nslaveTimeout=8000");
     let (mut client, mut at_master) = (pair.master.client(), pair.master.client());
     client.create_topic(TOPIC, 1);
-    let connect = |has| {
-        let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
-        report(&mut slave, has).expect("sent");
-        slave
-    };
-    let mut first = connect(0);
+    let mut first = slave_at(&pair, 0);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"one has it");
     confirm_through(&mut first, "one has it");
-    let mut second = connect(master_log_end(&mut at_master));
+    let mut second = slave_at(&pair, master_log_end(&mut at_master));
     assert_eq!(client.answer_to(opaque).code, FLUSH_SLAVE_TIMEOUT);
     let opaque = client.ask(310, 0, &send_ext(TOPIC, "0", "", "0"), b"two have it");
     confirm_through(&mut first, "two have it");
@@ -140,43 +134,39 @@ fn confirm_through(slave: &mut TcpStream, body: &str) {
 #[test]
 fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
     let quick = format!("{ALONE}\nhaSendHeartbeatInterval=100\nhaHousekeepingInterval=8000");
-    let mut pair = Pair::new("replication-h03", "", &quick);
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master("replication-h03", "", &quick);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     unacknowledged(&mut client, "no replica");
     let mut end = master_log_end(&mut client);
-    let mut slave = TcpStream::connect(ha_port(&pair)).expect("the port for slaves");
+    let mut slave = connect(&pair);
     slave.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
     // 110 heartbeats take at least 3 s longer than `haHousekeepingInterval`.
     for n in 0..110 {
         report(&mut slave, end).expect("an open connection");
-        until("a heartbeat", || {
+        wait_for("a heartbeat", || {
             let (at, data) = next_frame(&mut slave);
             assert_eq!(at, end, "heartbeat {n}");
             end += data.len() as i64;
-            data.is_empty().then_some(())
+            data.is_empty()
         });
     }
     assert!(is_closed(&mut slave), "it says nothing any more");
-    until("the master's log line", || pair.master.log().contains("it reported nothing for 8s").then_some(()));
+    pair.master.await_log("it reported nothing for 8s");
 }
 
 /// Between a real master and slave, heartbeats and reports keep an idle connection open beyond
-/// `haHousekeepingInterval`.
+/// `haHousekeepingInterval`, even if `haSendHeartbeatInterval` is longer.
 #[test]
 fn an_idle_pair_stays_connected() {
-    let mut pair =
-        Pair::new("replication-h03-pair", "haSendHeartbeatInterval=100\nhaHousekeepingInterval=8000", WAITING);
-    pair.master.start();
-    pair.slave.start();
+    let pair =
+        Pair::start("replication-h03-pair", "haSendHeartbeatInterval=3600000\nhaHousekeepingInterval=10000", WAITING);
     let (mut client, mut at_slave) = (pair.master.client(), pair.slave.client());
     client.create_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"in step");
     let connected = |pair: &Pair| pair.master.log().matches("a slave connected").count();
     let before = connected(&pair);
     let first = number(&mut at_slave, 907, "lastReadTimestamp");
-    until("heartbeats", || (number(&mut at_slave, 907, "lastReadTimestamp") > first + 12_000).then_some(()));
+    wait_for("heartbeats", || number(&mut at_slave, 907, "lastReadTimestamp") > first + 12_000);
     client.sent(TOPIC, 0, "", b"still in step");
     assert_eq!(connected(&pair), before, "{}", pair.master.log());
 }

@@ -5,9 +5,9 @@ use super::*;
 /// topic's generation.
 fn await_generation(slave: &Node, topic: &str, count: u8) {
     let mut client = slave.client();
-    until(&format!("the generation with {count} messages at the slave"), || {
+    wait_for(&format!("the generation with {count} messages at the slave"), || {
         let got = client.pull(&Pull::at(topic, 0, 0).now()).messages;
-        (got.len() == usize::from(count) && got.iter().all(|m| m.body == [count])).then_some(())
+        got.len() == usize::from(count) && got.iter().all(|m| m.body == [count])
     });
 }
 
@@ -16,13 +16,13 @@ fn await_generation(slave: &Node, topic: &str, count: u8) {
 #[test]
 fn a_slave_follows_a_lite_topic_through_its_generations() {
     const QUEUE: &str = "%LMQ%$P$a";
-    let mut pair = Pair::new("replication-lite", "enableLmq=true\nenableMultiDispatch=true", "brokerRole=ASYNC_MASTER");
-    pair.master.start();
+    let mut pair =
+        Pair::start_master("replication-lite", "enableLmq=true\nenableMultiDispatch=true", "brokerRole=ASYNC_MASTER");
     let mut client = pair.master.client();
     client.create_topic_with("P", "1", "+message.type=LITE");
     let mut recreate = |count: u8| {
         client.delete_topic(QUEUE);
-        (0..count).for_each(|_| _ = client.sent("P", 0, &crate::common::props(&[("__LITE_TOPIC", "a")]), &[count]));
+        (0..count).for_each(|_| _ = client.sent("P", 0, &props(&[("__LITE_TOPIC", "a")]), &[count]));
     };
     pair.slave.start();
     for count in [5, 4] {
@@ -34,8 +34,7 @@ fn a_slave_follows_a_lite_topic_through_its_generations() {
     recreate(2);
     pair.slave.start();
     await_generation(&pair.slave, QUEUE, 2);
-    pair.slave.kill();
-    pair.slave.start();
+    pair.slave.kill_and_start();
     await_generation(&pair.slave, QUEUE, 2);
     client.delete_topic("P");
     await_generation(&pair.slave, QUEUE, 0);
@@ -44,28 +43,25 @@ fn a_slave_follows_a_lite_topic_through_its_generations() {
 #[test]
 fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
     let both = "enableLmq=true\nenableMultiDispatch=true\nslaveTablesPeriodMs=1000";
-    let mut pair = Pair::new("replication-orphans", both, "brokerRole=ASYNC_MASTER");
-    pair.master.start();
+    let mut pair = Pair::start_master("replication-orphans", both, "brokerRole=ASYNC_MASTER");
     let mut client = pair.master.client();
     for parent in ["gone", "kept"] {
         client.create_topic_with(parent, "1", "+message.type=LITE");
-        client.sent(parent, 0, &crate::common::props(&[("__LITE_TOPIC", "a")]), b"x");
+        client.sent(parent, 0, &props(&[("__LITE_TOPIC", "a")]), b"x");
     }
     client.delete_topic("gone");
     pair.slave.start();
-    let deleted = pair.slave.store().join("config/deletedTopics.json");
-    until("the saved deletion", || std::fs::read_to_string(&deleted).ok().filter(|text| text.contains("$gone$a")));
+    pair.slave.await_saved("deletedTopics.json", "$gone$a");
     let mut slave = pair.slave.client();
     let mut count = |queue| slave.pull(&Pull::at(queue, 0, 0).now()).messages.len();
-    until("the other one", || (count("%LMQ%$kept$a") == 1).then_some(()));
+    wait_for("the other one", || count("%LMQ%$kept$a") == 1);
     assert_eq!(count("%LMQ%$gone$a"), 0);
 }
 
 /// The topic's configuration is the same before and after, so the slave cannot detect the recreation by comparing it.
 #[test]
 fn a_slave_serves_the_new_messages_of_a_topic_that_was_recreated_while_it_was_down() {
-    let mut pair = Pair::new("replication-anew", "slaveTablesPeriodMs=1000", "brokerRole=ASYNC_MASTER");
-    pair.master.start();
+    let mut pair = Pair::start_master("replication-anew", "slaveTablesPeriodMs=1000", "brokerRole=ASYNC_MASTER");
     let mut client = pair.master.client();
     let recreate = |client: &mut Client, count: u8| {
         client.delete_topic(TOPIC);
@@ -73,7 +69,7 @@ fn a_slave_serves_the_new_messages_of_a_topic_that_was_recreated_while_it_was_do
         (0..count).for_each(|_| _ = client.sent(TOPIC, 0, "", &[count]));
     };
     recreate(&mut client, 5);
-    client.heartbeat("readers", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("readers", TOPIC);
     assert_eq!(client.commit("readers", TOPIC, 0, 2).code, 0);
     pair.slave.start();
     await_generation(&pair.slave, TOPIC, 5);
@@ -86,8 +82,7 @@ fn a_slave_serves_the_new_messages_of_a_topic_that_was_recreated_while_it_was_do
     pair.slave.start();
     await_generation(&pair.slave, TOPIC, 3);
     assert_eq!(pair.slave.client().committed("readers", TOPIC, 0).unwrap_or(0), 0, "it would skip new messages");
-    pair.slave.kill();
-    pair.slave.start();
+    pair.slave.kill_and_start();
     await_generation(&pair.slave, TOPIC, 3);
     pair.slave.stop();
     pair.slave.start();

@@ -1,7 +1,7 @@
 //! Replication between a UringMQ master and slave. Messages acknowledged with inSyncReplicas=2 are on the slave,
 //! whichever broker is killed, and the slave's log is byte-identical to the master's.
 mod deletions;
-mod known_faults;
+pub mod known_faults;
 mod lives;
 mod offsets;
 mod promotion;
@@ -9,13 +9,17 @@ mod reaching;
 pub mod state;
 pub mod truncation;
 
-use crate::common::state::log_offset;
-use crate::common::{Client, Message, Node, Pair, Pull, eventually, until};
-use crate::tiering::log_range;
+use crate::common::state::{json_of, log_offset, queue_count};
+use crate::common::{Client, Message, Node, Pair, Pull, eventually, now_ms, props, topic_ext, until, wait_for};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
+use uringmq_proto::codes::response::{
+    FLUSH_SLAVE_TIMEOUT, PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUBSCRIPTION_GROUP_NOT_EXIST,
+    SYSTEM_BUSY, TOPIC_NOT_EXIST,
+};
 
 pub const TOPIC: &str = "copied";
 /// Master settings under which each send waits for the slave, with a timeout long enough for it to connect and catch
@@ -23,20 +27,12 @@ pub const TOPIC: &str = "copied";
 pub const WAITING: &str = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
 /// Makes a slave poll the master for metadata, as it does with an Apache master, instead of using the state log.
 const POLLING: &str = "replicateState=false";
-const FLUSH_SLAVE_TIMEOUT: i32 = 12;
-const SYSTEM_BUSY: i32 = 2;
-const TOPIC_NOT_EXIST: i32 = 17;
-const PULL_NOT_FOUND: i32 = 19;
-const PULL_RETRY_IMMEDIATELY: i32 = 20;
-const PULL_OFFSET_MOVED: i32 = 21;
-const SUBSCRIPTION_GROUP_NOT_EXIST: i32 = 26;
 /// The timeout for a slave to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends the request `code`, and returns the first number named `field` in its JSON response.
 pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
-    let body = client.ok(code, &[], b"").body;
-    let text = String::from_utf8(body).expect("JSON");
+    let text = client.text(code, &[]);
     let (_, rest) = text.split_once(&format!("\"{field}\":")).unwrap_or_else(|| panic!("no {field} in {text}"));
     let digits: String = rest.chars().take_while(|c| c.is_ascii_digit() || *c == '-').collect();
     digits.parse().unwrap_or_else(|_| panic!("{field} in {text}"))
@@ -66,7 +62,7 @@ pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
 /// be the start of a segment.
 fn same_logs(pair: &Pair, from: u64, end: u64) {
     let mut at_slave = pair.slave.client();
-    until("the slave's copy of the log", || (log_range(&mut at_slave).end >= end).then_some(()));
+    wait_for("the slave's copy of the log", || at_slave.log_range().end >= end);
     let mut compared = 0;
     for start in (from..end).step_by(1 << 20) {
         let name = format!("commitlog/{start:020}");
@@ -81,21 +77,20 @@ fn same_logs(pair: &Pair, from: u64, end: u64) {
 
 #[test]
 fn a_send_waits_for_the_slave_and_times_out_when_there_is_none() {
-    let mut pair = Pair::new("replication-status", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut pair =
+        Pair::start_master("replication-status", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     let alone = client.send(TOPIC, 0, "", b"alone");
     assert_eq!((alone.code, alone.queue_offset, alone.msg_id.len()), (FLUSH_SLAVE_TIMEOUT, 0, 32), "{alone:?}");
-    let unwaited = client.sent(TOPIC, 0, &crate::common::props(&[("WAIT", "false")]), b"unwaited");
+    let unwaited = client.sent(TOPIC, 0, &props(&[("WAIT", "false")]), b"unwaited");
     assert_eq!(unwaited.queue_offset, 1);
     pair.slave.start();
     let mut sent = 2;
-    until("the slave in sync", || {
+    wait_for("the slave in sync", || {
         sent += 1;
         let got = client.send(TOPIC, 0, "", b"in step?");
         assert!([0, FLUSH_SLAVE_TIMEOUT].contains(&got.code), "{got:?}");
-        (got.code == 0).then_some(())
+        got.code == 0
     });
     let bodies: Vec<_> = pulled(&pair.slave, 0, 0, sent).into_iter().map(|m| m.body).collect();
     assert_eq!((&bodies[0][..], &bodies[1][..]), (&b"alone"[..], &b"unwaited"[..]));
@@ -110,10 +105,8 @@ fn a_send_waits_for_the_slave_and_times_out_when_there_is_none() {
 
 #[test]
 fn a_sync_master_that_requires_one_replica_does_not_wait_and_warns() {
-    let mut pair = Pair::new("replication-warning", "", "brokerRole=SYNC_MASTER");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master("replication-warning", "", "brokerRole=SYNC_MASTER");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"at once");
     assert!(pair.master.log().contains("set inSyncReplicas=2"), "{}", pair.master.log());
 }
@@ -121,11 +114,8 @@ fn a_sync_master_that_requires_one_replica_does_not_wait_and_warns() {
 #[test]
 fn records_longer_than_a_batch_are_copied_also_under_flow_control() {
     let limited = format!("{WAITING}\nhaFlowControlEnable=true\nmaxHaTransferByteInSecond=5000000");
-    let mut pair = Pair::new("replication-long", "batchBytesMax=65536", &limited);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start("replication-long", "batchBytesMax=65536", &limited);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     let bodies = [10, 600_000, 10, 700_000, 65_000, 400_000].map(|bytes| vec![bytes as u8; bytes]);
     for body in &bodies {
         client.sent(TOPIC, 0, "", body);
@@ -136,17 +126,14 @@ fn records_longer_than_a_batch_are_copied_also_under_flow_control() {
 
 #[test]
 fn a_slave_has_an_identical_log_when_in_sync_after_lagging_and_after_a_kill() {
-    let mut pair = Pair::new("replication-bytes", "", WAITING);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 4);
+    let mut pair = Pair::start("replication-bytes", "", WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 4);
     let body = vec![7; 3000];
     for n in 0..400 {
         client.sent(TOPIC, n % 4, "", &body); // crosses a segment boundary
     }
     assert!(pair.slave.stop().success());
-    let unwaited = crate::common::props(&[("WAIT", "false"), ("KEYS", "behind")]);
+    let unwaited = props(&[("WAIT", "false"), ("KEYS", "behind")]);
     for n in 0..1200 {
         client.sent(TOPIC, n % 4, &unwaited, &body);
     }
@@ -158,16 +145,11 @@ fn a_slave_has_an_identical_log_when_in_sync_after_lagging_and_after_a_kill() {
     }
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step again");
-    let end = number(&mut client, 907, "masterCommitLogMaxOffset");
+    let end = master_log_end(&mut client);
     assert!(end > 6 << 20, "{end} bytes");
     same_logs(&pair, 0, end as u64);
     let total: i64 = (0..4).map(|queue| client.bounds(TOPIC, queue).1).sum();
-    let found: i64 = (0..4)
-        .map(|queue| {
-            let max = client.bounds(TOPIC, queue).1;
-            pulled(&pair.slave, queue, 0, max).len() as i64
-        })
-        .sum();
+    let found: usize = (0..4).map(|queue| pulled(&pair.slave, queue, 0, client.bounds(TOPIC, queue).1).len()).sum();
     assert_eq!((total, found), (2002, 2002));
     let (code, by_key) = pair.slave.client().query(TOPIC, "behind", &[]);
     assert_eq!((code, by_key.len()), (0, 32), "the slave has an index of its own");
@@ -176,11 +158,8 @@ fn a_slave_has_an_identical_log_when_in_sync_after_lagging_and_after_a_kill() {
 /// A slave catches up while a producer keeps sending, and is killed twice meanwhile. The small tail cache makes the
 /// master read most of the backlog from disk.
 fn catches_up_beside_a_producer(name: &str, settings: &str) {
-    let mut pair = Pair::new(name, &format!("tailCacheBytes=1048576\n{settings}"), "");
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut pair = Pair::start(name, &format!("tailCacheBytes=1048576\n{settings}"), "");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     let body = |n: usize| vec![n as u8; 1 + n * 7919 % 30_000];
     let mut sent = 0;
     let mut send = || {
@@ -194,16 +173,16 @@ fn catches_up_beside_a_producer(name: &str, settings: &str) {
     for reached in [backlog / 3, backlog] {
         pair.slave.start();
         let mut at_slave = pair.slave.client();
-        until("the slave gains", || {
+        wait_for("the slave gains", || {
             send();
-            (at_slave.bounds(TOPIC, 0).1 >= reached).then_some(())
+            at_slave.bounds(TOPIC, 0).1 >= reached
         });
         pair.slave.kill();
     }
     pair.slave.start();
     let all = send();
     assert!(pulled(&pair.slave, 0, 0, all).into_iter().map(|m| m.body).eq((0..all as usize).map(body)));
-    same_logs(&pair, 0, number(&mut client, 907, "masterCommitLogMaxOffset") as u64);
+    same_logs(&pair, 0, master_log_end(&mut client) as u64);
 }
 
 #[test]
@@ -218,11 +197,9 @@ fn a_sync_flush_slave_catches_up_while_producers_have_priority() {
 
 #[test]
 fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
-    let mut pair = Pair::new("replication-late", "syncFromLastFile=true", WAITING);
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
-    let unwaited = crate::common::props(&[("WAIT", "false")]);
+    let mut pair = Pair::start_master("replication-late", "syncFromLastFile=true", WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
+    let unwaited = props(&[("WAIT", "false")]);
     let mut offsets = Vec::new();
     for n in 0..900 {
         let body = format!("{n} {}", "x".repeat(3000));
@@ -231,7 +208,7 @@ fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
     }
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step");
-    let end = number(&mut client, 907, "masterCommitLogMaxOffset") as u64;
+    let end = master_log_end(&mut client) as u64;
     let from = end - end % (1 << 20);
     assert_eq!(from, 2 << 20);
     same_logs(&pair, from, end);
@@ -243,11 +220,9 @@ fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
         assert_eq!(pair.slave.client().bounds(TOPIC, 0), (first, 901));
     };
     check(&pair);
-    pair.slave.kill();
-    pair.slave.start();
+    pair.slave.kill_and_start();
     check(&pair);
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
+    pair.slave.restart();
     check(&pair);
     check_pulls_before_first_offset(&mut pair, first);
 }
@@ -257,22 +232,19 @@ fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
 fn check_pulls_before_first_offset(pair: &mut Pair, first: i64) {
     let mut slave = pair.slave.client();
     let before = Pull { suspend_ms: 50, ..Pull::at(TOPIC, 0, 3) };
-    until("the master there", || (slave.pull(&before).code == PULL_RETRY_IMMEDIATELY).then_some(()));
+    wait_for("the master there", || slave.pull(&before).code == PULL_RETRY_IMMEDIATELY);
     let got = slave.pull(&before);
     assert_eq!((got.code, got.next), (PULL_RETRY_IMMEDIATELY, 3), "{got:?}");
     pair.master.kill();
-    until("the master gone", || (slave.pull(&before).code == PULL_NOT_FOUND).then_some(()));
+    wait_for("the master gone", || slave.pull(&before).code == PULL_NOT_FOUND);
     let got = slave.pull(&before);
     assert_eq!((got.code, got.next), (PULL_NOT_FOUND, 3), "it waits for the master: {got:?}");
     let beyond = Pull { suspend_ms: 50, ..Pull::at(TOPIC, 0, 5000) };
     let got = slave.pull(&beyond);
     assert_eq!((got.code, got.next), (PULL_NOT_FOUND, 5000), "{got:?}");
-    slave.ok(25, &[], b"offsetCheckInSlave=true");
+    slave.update_config("offsetCheckInSlave=true");
     for (pull, next) in [(before, first), (beyond, 901)] {
-        let got = until("the new setting", || {
-            let got = slave.pull(&pull);
-            (got.code != PULL_NOT_FOUND).then_some(got)
-        });
+        let got = until("the new setting", || Some(slave.pull(&pull)).filter(|got| got.code != PULL_NOT_FOUND));
         assert_eq!((got.code, got.next), (PULL_OFFSET_MOVED, next), "{got:?}");
     }
     let found = slave.pull(&Pull::at(TOPIC, 0, first).now());
@@ -285,40 +257,28 @@ pub fn master_log_end(client: &mut Client) -> i64 {
 }
 
 fn copies_the_tables(name: &str, mode: &str) {
-    let mut pair = Pair::new(name, mode, WAITING);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 3);
+    let mut pair = Pair::start(name, mode, WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 3);
     client.create_topic("gone", 1);
     client.sent(TOPIC, 2, "", b"one");
     client.sent("gone", 0, "", b"x");
-    client.heartbeat("readers", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("readers", TOPIC);
     assert_eq!(client.commit("readers", TOPIC, 2, 1).code, 0);
     let mut slave = pair.slave.client();
     until("the offset at the slave", || slave.committed("readers", TOPIC, 2).filter(|offset| *offset == 1));
     client.delete_topic("gone");
-    until("the topic's end at the slave", || {
-        let answer = slave.call(351, &[("topic", "gone")], b"");
-        (answer.code == TOPIC_NOT_EXIST).then_some(())
-    });
-    let config = slave.ok(351, &[("topic", TOPIC)], b"").body;
-    assert!(String::from_utf8(config).expect("JSON").contains("\"readQueueNums\":3"));
+    wait_for("the topic's end at the slave", || slave.call(351, &[("topic", "gone")], b"").code == TOPIC_NOT_EXIST);
+    assert_eq!(queue_count(&mut slave, TOPIC), Some(3));
 
     pair.master.kill();
-    let got = until("a pull without the master", || {
-        let got = slave.pull(&Pull::at(TOPIC, 2, 0));
-        (got.code == 0).then_some(got)
-    });
+    let got =
+        until("a pull without the master", || Some(slave.pull(&Pull::at(TOPIC, 2, 0))).filter(|got| got.code == 0));
     assert_eq!(got.messages[0].body, b"one");
     // With no master to redirect to, the slave holds the pull itself.
-    until("a held pull", || {
-        (slave.pull(&Pull { suspend_ms: 100, ..Pull::at(TOPIC, 2, 1) }).code == PULL_NOT_FOUND).then_some(())
-    });
+    wait_for("a held pull", || slave.pull(&Pull { suspend_ms: 100, ..Pull::at(TOPIC, 2, 1) }).code == PULL_NOT_FOUND);
 
     // The topic stays deleted on the slave, even when all queues are rebuilt from the commit log.
-    let deleted = pair.slave.store().join("config/deletedTopics.json");
-    until("the saved deletion", || std::fs::read_to_string(&deleted).ok().filter(|text| text.contains("\"gone\"")));
+    pair.slave.await_saved("deletedTopics.json", "\"gone\"");
     pair.slave.kill();
     std::fs::remove_dir_all(pair.slave.store().join("consumequeue")).expect("the queues");
     pair.slave.start();
@@ -339,9 +299,7 @@ fn a_polling_slave_copies_the_tables() {
 /// Topic metadata reaches the slave when it changes, without waiting for `slaveTablesPeriodMs`.
 #[test]
 fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
-    let mut pair = Pair::new("replication-at-once", "slaveTablesPeriodMs=86400000", WAITING);
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("replication-at-once", "slaveTablesPeriodMs=86400000", WAITING);
     let mut client = pair.master.client();
     let mut slave = pair.slave.client();
     let mut shown = |what: &str, topic: &str, part: &str| {
@@ -356,15 +314,11 @@ fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
     shown("the changed topic", TOPIC, "\"readQueueNums\":5");
     // The first message of an auto-created topic may reach the slave before the topic's configuration.
     client.sent("made-by-a-message", 0, "", b"x");
-    let made =
-        String::from_utf8(client.ok(351, &[("topic", "made-by-a-message"), ("lo", "true")], b"").body).expect("JSON");
+    let made = client.text(351, &[("topic", "made-by-a-message"), ("lo", "true")]);
     shown("the topic of the message", "made-by-a-message", &made);
     let body = r#"{"bname":"pair","dirty":false,"epoch":7,"hostedQueues":{"0":[{"bname":"pair","endOffset":-1,"gen":0,"logicOffset":100,
         "queueId":2,"startOffset":0,"timeOfEnd":-1,"timeOfStart":-1}]},"scope":"__global__","topic":"static","totalQueues":1}"#;
-    let numbers = [("readQueueNums", "8"), ("writeQueueNums", "8"), ("perm", "6"), ("topicSysFlag", "0")];
-    let words =
-        [("topic", "static"), ("defaultTopic", "TBW102"), ("topicFilterType", "SINGLE_TAG"), ("order", "false")];
-    client.ok(513, &[&numbers[..], &words[..]].concat(), body.as_bytes());
+    client.ok(513, &topic_ext("static", "8", &[]), body.as_bytes());
     shown("the mapping", "static", "\"logicOffset\":100");
     client.sent("static", 0, "", b"logical");
     until("a pull of the logical queue at the slave", || {
@@ -373,27 +327,19 @@ fn a_new_topic_a_changed_one_and_a_mapping_are_at_the_slave_at_once() {
     });
     // The mapping survives a restart of the slave while the master is down.
     pair.master.kill();
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
-    let text =
-        String::from_utf8(pair.slave.client().ok(351, &[("topic", "static"), ("lo", "true")], b"").body).expect("JSON");
+    pair.slave.restart();
+    let text = pair.slave.client().text(351, &[("topic", "static"), ("lo", "true")]);
     assert!(text.contains("\"epoch\":7"), "{text}");
 }
 
 /// Sends `LOCK_BATCH_MQ` or `UNLOCK_BATCH_MQ` as client `who`, and returns the ids of the queues that were locked.
 pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here: bool) -> Vec<i32> {
-    let set: Vec<String> =
-        queues.iter().map(|q| format!(r#"{{"brokerName":"pair","queueId":{q},"topic":"{TOPIC}"}}"#)).collect();
-    let body = format!(
-        r#"{{"clientId":"{who}","consumerGroup":"orderly","mqSet":[{}],"onlyThisBroker":{only_here}}}"#,
-        set.join(",")
-    );
-    let answer = String::from_utf8(client.ok(code, &[], body.as_bytes()).body).expect("JSON");
-    (0..10)
-        .filter(|queue| {
-            answer.contains(&format!("\"queueId\":{queue},")) || answer.contains(&format!("\"queueId\":{queue}}}"))
-        })
-        .collect()
+    let set =
+        Vec::from_iter(queues.iter().map(|queue| json!({"brokerName": "pair", "queueId": queue, "topic": TOPIC})));
+    let body = json!({"clientId": who, "consumerGroup": "orderly", "mqSet": set, "onlyThisBroker": only_here});
+    let response = json_of(&client.ok(code, &[], body.to_string().as_bytes()));
+    let locked = response["lockOKMQSet"].as_array().cloned().unwrap_or_default();
+    (0..10).filter(|queue| locked.iter().any(|one| one["queueId"] == *queue)).collect()
 }
 
 /// With `lockInStrictMode`, a lock needs a majority of the replicas, and an unlock is sent to all of them.
@@ -401,13 +347,12 @@ pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here
 fn in_strict_mode_replicas_lock_together() {
     const LOCK: i32 = 41;
     const UNLOCK: i32 = 42;
-    let mut pair = Pair::new("replication-strict-locks", "lockInStrictMode=true\ntotalReplicas=2", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("replication-strict-locks", "lockInStrictMode=true\ntotalReplicas=2", "");
     state::start_slave(&mut pair);
     let (mut master, mut slave) = (pair.master.client(), pair.slave.client());
     assert_eq!(lock(&mut slave, LOCK, "a", &[0], true), [0]);
     // The master reaches a majority once both brokers are registered with the NameServer.
-    until("a lock of both", || (lock(&mut master, LOCK, "b", &[0, 1], false) == [1]).then_some(()));
+    wait_for("a lock of both", || lock(&mut master, LOCK, "b", &[0, 1], false) == [1]);
     assert_eq!(lock(&mut slave, LOCK, "a", &[1], true), [0; 0], "it is b's there, too");
     lock(&mut master, UNLOCK, "b", &[0, 1], false);
     assert!(eventually(|| lock(&mut slave, LOCK, "a", &[1], true) == [1]), "b has given it up there, too");
@@ -415,7 +360,7 @@ fn in_strict_mode_replicas_lock_together() {
     pair.slave.kill();
     assert_eq!(lock(&mut master, LOCK, "b", &[2], false), [0; 0]);
     assert_eq!(lock(&mut master, LOCK, "b", &[3], true), [3], "asked of this one alone");
-    master.ok(25, &[], b"lockInStrictMode=false\n");
+    master.update_config("lockInStrictMode=false\n");
     assert_eq!(lock(&mut master, LOCK, "b", &[2], false), [2]);
 }
 
@@ -428,23 +373,17 @@ fn timers_at(client: &mut Client) -> Option<(i64, i64)> {
 
 /// A slave copies its master's timer progress, and resumes from there when it is promoted.
 fn repeats_no_old_timer(name: &str, mode: &str) {
-    let mut pair = Pair::new(name, mode, WAITING);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
-    let at = |seconds: u128| {
-        let ms = UNIX_EPOCH.elapsed().expect("a clock").as_millis() + seconds * 1000;
-        crate::common::props(&[("TIMER_DELIVER_MS", &ms.to_string())])
-    };
+    let mut pair = Pair::start(name, mode, WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
+    let at = |seconds: i64| props(&[("TIMER_DELIVER_MS", &(now_ms() + seconds * 1000).to_string())]);
     // A relative delay cannot be in the past on arrival, so the message always passes through the timer queue.
-    client.sent(TOPIC, 0, &crate::common::props(&[("TIMER_DELAY_MS", "1000")]), b"soon");
+    client.sent(TOPIC, 0, &props(&[("TIMER_DELAY_MS", "1000")]), b"soon");
     client.sent(TOPIC, 0, &at(86_400), b"tomorrow");
     client.sent(TOPIC, 0, &at(3 * 86_400 - 60), b"rolls before");
-    until("the first", || (client.bounds(TOPIC, 0).1 == 1).then_some(()));
+    wait_for("the first", || client.bounds(TOPIC, 0).1 == 1);
     // A promoted slave treats a timer as delivered only if the master's read time is several seconds past it, so wait
     // for that.
-    let passed = UNIX_EPOCH.elapsed().expect("a clock").as_millis() as i64 + 13_000;
+    let passed = now_ms() + 13_000;
     let read_to = |client: &mut Client| {
         let answer = client.call(60, &[], b"");
         (answer.code == 0).then(|| i64::from_be_bytes(answer.body[..8].try_into().expect("8 bytes")))
@@ -453,18 +392,16 @@ fn repeats_no_old_timer(name: &str, mode: &str) {
     until("the slave's copy", || read_to(&mut slave).filter(|read| *read > passed));
     assert_eq!(timers_at(&mut slave), Some((0, 3)));
     let waits = |client: &mut Client| {
-        let text = String::from_utf8(client.ok(61, &[], b"").body).expect("JSON");
+        let text = client.text(61, &[]);
         text.split_once("\"count\":").map(|(_, rest)| rest.starts_with('2'))
     };
     until("the slave's count of pending timers", || waits(&mut slave).filter(|two| *two));
     assert!(pair.master.stop().success());
     assert!(pair.slave.stop().success());
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
-    pair.slave.start();
-    let mut client = pair.slave.client();
+    let mut client = pair.slave.promote();
     until("all of the queue", || timers_at(&mut client).filter(|(own, _)| *own == 3));
     client.sent(TOPIC, 0, &at(1), b"of the new master");
-    until("its own", || (client.bounds(TOPIC, 0).1 >= 2).then_some(()));
+    wait_for("its own", || client.bounds(TOPIC, 0).1 >= 2);
     let all: Vec<_> = pulled(&pair.slave, 0, 0, 2).into_iter().map(|m| m.body).collect();
     assert_eq!(all, [&b"soon"[..], b"of the new master"]);
     // A delivered message is visible before it leaves the count.
@@ -483,11 +420,8 @@ fn a_polling_slave_repeats_no_old_timer() {
 
 #[test]
 fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
-    let mut pair = Pair::new("replication-diverged", "", WAITING);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut pair = Pair::start("replication-diverged", "", WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"of the first master");
     pulled(&pair.slave, 0, 0, 1);
 
@@ -495,20 +429,19 @@ fn a_slave_with_a_diverged_log_reports_it_and_keeps_its_messages() {
     assert!(pair.master.stop().success());
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
     std::fs::create_dir_all(pair.master.store().join("config")).unwrap();
-    std::fs::copy(pair.slave.store().join("config/groupId"), pair.master.store().join("config/groupId")).unwrap();
+    std::fs::copy(pair.slave.table("groupId"), pair.master.table("groupId")).unwrap();
     pair.master.set("slaveTimeout=60000", "slaveTimeout=300");
     pair.master.start();
-    until("the slave's log line", || {
+    wait_for("the slave's log line", || {
         let says_so =
             |line: &str| line.contains("slave is ahead of master") && line.contains("; no record in this log matches");
-        pair.slave.log().lines().any(says_so).then_some(())
+        pair.slave.log().lines().any(says_so)
     });
     // The new log grows past the slave's end; sends are stored, but no slave has them.
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     assert_eq!(client.send(TOPIC, 0, "", &[b'x'; 200_000]).code, FLUSH_SLAVE_TIMEOUT);
     let expected = "differs from the master's; no record in this log matches the master's";
-    until("the slave's second log line", || pair.slave.log().contains(expected).then_some(()));
+    pair.slave.await_log(expected);
     let still = pulled(&pair.slave, 0, 0, 1);
     assert_eq!(still.len(), 1);
     assert!(still.iter().all(|message| message.body == b"of the first master"));
@@ -545,15 +478,13 @@ fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &Atom
 
 fn killed_under_load(name: &str, flush: &str) {
     let settings = format!("flushDiskType={flush}");
-    let mut pair = Pair::new(name, &settings, "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=2000");
-    pair.master.start();
+    let mut pair = Pair::start_master(name, &settings, "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=2000");
     pair.master.client().create_topic(TOPIC, 4);
     pair.slave.start();
-    until("the topic at the slave", || {
-        (pair.slave.client().call(351, &[("topic", TOPIC)], b"").code == 0).then_some(())
-    });
-    let (acked, stop, count) =
-        (AckedMessages::default(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    wait_for("the topic at the slave", || pair.slave.client().has_topic(TOPIC));
+    let acked = AckedMessages::default();
+    let stop = Arc::new(AtomicBool::new(false));
+    let count = Arc::new(AtomicU64::new(0));
     let addr = pair.master.addr;
     let writers: Vec<_> = (0..4)
         .map(|queue| {
@@ -563,15 +494,13 @@ fn killed_under_load(name: &str, flush: &str) {
         .collect();
     let more = |what: &str| {
         let wanted = count.load(Ordering::Relaxed) + 100;
-        until(what, || (count.load(Ordering::Relaxed) >= wanted).then_some(()));
+        wait_for(what, || count.load(Ordering::Relaxed) >= wanted);
     };
     more("acknowledged at first");
     for round in 0..2 {
-        pair.slave.kill();
-        pair.slave.start();
+        pair.slave.kill_and_start();
         more("acknowledged after the slave's death");
-        pair.master.kill();
-        pair.master.start();
+        pair.master.kill_and_start();
         more(&format!("acknowledged after the master's death, round {round}"));
     }
     // Finally kill both brokers, and restart only the slave.
@@ -611,14 +540,13 @@ fn nothing_acknowledged_is_lost_when_either_side_is_killed_with_sync_flush() {
 #[test]
 fn a_slave_has_batch_queues_and_light_queues() {
     let lights = "enableLmq=true\nenableMultiDispatch=true";
-    let mut pair = Pair::new("replication-batches", lights, "brokerRole=ASYNC_MASTER");
-    pair.master.start();
+    let mut pair = Pair::start_master("replication-batches", lights, "brokerRole=ASYNC_MASTER");
     let mut client = pair.master.client();
     client.create_batch_topic("batches", "1");
     client.create_batch_topic("single", "1");
     client.create_topic("plain", 1);
     client.send_many("single", 0, "", 20); // these records do not reveal the topic's queue type
-    let light = crate::common::props(&[("INNER_MULTI_DISPATCH", "%LMQ%a,%LMQ%b")]);
+    let light = props(&[("INNER_MULTI_DISPATCH", "%LMQ%a,%LMQ%b")]);
     let mut records = 0;
     for n in 0..30 {
         client.send_inner_batch("batches", 0, &format!("b{n}"), 1 + n % 5);
@@ -631,10 +559,8 @@ fn a_slave_has_batch_queues_and_light_queues() {
         let mut all = Vec::new();
         let mut offset = 0;
         while offset < end {
-            let got = until("messages at the slave", || {
-                let got = client.pull(&Pull { topic, ..Pull::at(topic, 0, offset).now() });
-                (got.code == 0).then_some(got)
-            });
+            let pull = Pull::at(topic, 0, offset).now();
+            let got = until("messages at the slave", || Some(client.pull(&pull)).filter(|got| got.code == 0));
             offset = got.next;
             all.extend(got.messages);
         }
@@ -657,10 +583,7 @@ fn a_slave_has_batch_queues_and_light_queues() {
         }
         // The queue files are guaranteed to exist only after the clean stop.
         assert!(restart != 1 || pair.slave.store().join("batchconsumequeue/batches/0").is_dir());
-        match restart {
-            0 => assert!(pair.slave.stop().success()),
-            _ => pair.slave.kill(),
-        }
+        pair.slave.stop_or_kill(restart == 0);
         client.send_inner_batch("batches", 0, "behind", 3);
         client.sent("plain", 0, &light, format!("{records}").as_bytes());
         records += 1;
@@ -672,38 +595,33 @@ fn a_slave_has_batch_queues_and_light_queues() {
 /// rebuilds a queue.
 #[test]
 fn queues_are_built_from_a_log_with_a_record_longer_than_a_read() {
-    let mut pair = Pair::new("replication-reput-long", "mappedFileSizeCommitLog=8388608", WAITING);
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start("replication-reput-long", "mappedFileSizeCommitLog=8388608", WAITING);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", &vec![7; 3 << 20]);
     pulled(&pair.slave, 0, 0, 1);
     client.create_batch_topic("late", "1");
     client.sent("late", 0, "", b"before its topic's kind is known");
     let mut at_slave = pair.slave.client();
-    until("the batch queue", || (at_slave.pull(&Pull::at("late", 0, 0).now()).code == 0).then_some(()));
+    wait_for("the batch queue", || at_slave.pull(&Pull::at("late", 0, 0).now()).code == 0);
     client.sent(TOPIC, 0, "", b"behind");
     assert_eq!(pulled(&pair.slave, 0, 1, 2)[0].body, b"behind");
 }
 
 #[test]
 fn a_reader_that_is_far_behind_is_sent_to_the_slave_that_its_group_names() {
-    let mut pair = Pair::new("replication-suggestion", "", "slaveReadEnable=true");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master("replication-suggestion", "", "slaveReadEnable=true");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"to be read");
     client.pull_all(TOPIC, 0, 0, 1);
     client.ok(200, &[], br#"{"groupName":"slow","whichBrokerWhenConsumeSlowly":2}"#);
     // With `accessMessageInMemoryMaxRatio=0`, every consumer counts as far behind.
     for (share, slave_reads, broker) in [(40, true, "0"), (0, true, "2"), (0, false, "0")] {
         let settings = format!("accessMessageInMemoryMaxRatio={share}\nslaveReadEnable={slave_reads}");
-        client.ok(25, &[], settings.as_bytes());
-        until(&settings, || {
+        client.update_config(&settings);
+        wait_for(&settings, || {
             let asked = client.ask_pull(&Pull { group: "slow", ..Pull::at(TOPIC, 0, 0) });
             let answer = client.answer_to(asked);
-            (answer.code == 0 && answer.get("suggestWhichBrokerId") == Some(broker)).then_some(())
+            answer.code == 0 && answer.get("suggestWhichBrokerId") == Some(broker)
         });
     }
 }
@@ -719,29 +637,27 @@ fn a_slave_follows_an_unregistered_master_after_exchange_broker_ha_info() {
     let fields = ["masterHaAddress", "masterAddress", "masterFlushOffset"];
     pair.slave.client().ok(906, &fields.map(|field| (field, said.get(field).expect(field))), b"");
     client.create_topic(TOPIC, 1);
-    until("the slave in sync", || (client.send(TOPIC, 0, "", b"copied").code == 0).then_some(()));
+    wait_for("the slave in sync", || client.send(TOPIC, 0, "", b"copied").code == 0);
     assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"copied");
 }
 
 #[test]
 fn in_acting_master_mode_a_master_without_slaves_refuses_sends_or_needs_fewer_replicas() {
     let of_master = "shards=1\nbrokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300";
-    let mut pair = Pair::new("replication-fewer", "enableSlaveActingMaster=true", of_master);
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut pair = Pair::start_master("replication-fewer", "enableSlaveActingMaster=true", of_master);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     for settings in ["enableAutoInSyncReplicas=false", "enableAutoInSyncReplicas=true\nminInSyncReplicas=2"] {
-        client.ok(25, &[], settings.as_bytes());
+        client.update_config(settings);
         let refused = client.send(TOPIC, 0, "", b"refused");
         assert!(refused.code == 1 && refused.remark.contains("too few replicas"), "{refused:?}");
     }
     pair.slave.start();
     let mut answers = |what: &str, code| {
-        until(what, || (client.send(TOPIC, 0, "", what.as_bytes()).code == code).then_some(()));
+        wait_for(what, || client.send(TOPIC, 0, "", what.as_bytes()).code == code);
     };
     answers("two copies", 0);
     assert_eq!(pulled(&pair.slave, 0, 0, 1)[0].body, b"two copies");
-    pair.master.client().ok(25, &[], b"minInSyncReplicas=1");
+    pair.master.client().update_config("minInSyncReplicas=1");
     pair.slave.signal("STOP");
     answers("a slave in step is waited for", FLUSH_SLAVE_TIMEOUT);
     pair.slave.kill();
@@ -754,9 +670,8 @@ fn a_slave_that_starts_first_does_not_wait_a_period_for_its_master() {
     pair.slave.set("registerNameServerPeriod=10000", "registerNameServerPeriod=60000");
     pair.master.set("slaveTimeout=60000", "slaveTimeout=40000");
     pair.slave.start();
-    until("its first registration", || pair.slave.log().contains("knows no master").then_some(()));
+    pair.slave.await_log("knows no master");
     pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"first");
 }

@@ -2,19 +2,15 @@
 //! deletions.
 use super::truncation::ahead;
 use super::{TOPIC, until};
-use crate::common::{Client, Node, Pair, Pull, eventually, stays};
+use crate::common::{Client, Node, Pair, Pull, eventually, stays, wait_for};
 
 const GROUP: &str = "readers";
 const MESSAGES: i64 = 100;
 const COPIES_OFTEN: &str = "slaveTablesPeriodMs=100";
 
-fn join(client: &mut Client, group: &str) {
-    client.heartbeat(group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
-}
-
 fn commit(node: &Node, group: &str, offset: i64) {
     let mut client = node.client();
-    join(&mut client, group);
+    client.subscribe(group, TOPIC);
     assert_eq!(client.commit(group, TOPIC, 0, offset).code, 0);
 }
 
@@ -30,28 +26,23 @@ fn await_offset(node: &Node, group: &str, offset: i64) {
 
 fn reset(node: &Node, group: &str, offset: i64) {
     let whose = [("topic", TOPIC), ("group", group), ("queueId", "0")];
-    node.client().ok(
-        222,
-        &[whose, [("timestamp", "-1"), ("isForce", "true"), ("offset", &offset.to_string())]].concat(),
-        b"",
-    );
+    let to = [("timestamp", "-1"), ("isForce", "true"), ("offset", &offset.to_string())];
+    node.client().ok(222, &[whose, to].concat(), b"");
 }
 
 /// Starts a pair with `messages` messages in queue 0. Both brokers have the consumer offset 10 for each of `groups`.
 fn pair(name: &str, both: &str, messages: i64, groups: &[&str]) -> Pair {
-    let mut pair = Pair::new(name, &format!("flushConsumerOffsetInterval=100\n{both}"), "");
-    pair.master.start();
+    let mut pair = Pair::start_master(name, &format!("flushConsumerOffsetInterval=100\n{both}"), "");
     pair.master.client().create_topic(TOPIC, 1);
     pair.master.client().sent(TOPIC, 0, "", b"first");
     pair.slave.start();
-    until("the first message at the slave", || (pair.slave.client().bounds(TOPIC, 0).1 == 1).then_some(()));
+    wait_for("the first message at the slave", || pair.slave.client().bounds(TOPIC, 0).1 == 1);
     pair.master.client().send_many(TOPIC, 0, "", messages as usize - 1);
-    until("all messages at the slave", || (pair.slave.client().bounds(TOPIC, 0).1 == messages).then_some(()));
+    wait_for("all messages at the slave", || pair.slave.client().bounds(TOPIC, 0).1 == messages);
     for group in groups {
         commit(&pair.master, group, 10);
     }
-    assert!(pair.master.stop().success());
-    pair.master.start();
+    pair.master.restart();
     for group in groups {
         await_offset(&pair.slave, group, 10);
     }
@@ -74,8 +65,7 @@ fn a_returning_master_serves_the_offsets_of_its_slave_from_its_first_response() 
     assert_eq!(early.committed(GROUP, TOPIC, 0), Some(10_010), "{}", pair.master.log());
 
     pair.slave.kill();
-    pair.master.kill();
-    pair.master.start();
+    pair.master.kill_and_start();
     assert_eq!(committed(&pair.master, GROUP), Some(10_010), "it was saved before it was served");
 }
 
@@ -89,8 +79,7 @@ fn resets_and_deletions_at_the_master_outlast_what_the_slave_had_not_copied() {
     reset(&pair.master, "reset", 2);
     reset(&pair.master, "reset-and-read", 3);
     pair.master.kill();
-    pair.slave.kill();
-    pair.slave.start();
+    pair.slave.kill_and_start();
     assert_eq!(committed(&pair.slave, "reset"), Some(10));
     for group in &["reset-and-read", "deleted", "ahead", "new"] {
         commit(&pair.slave, group, 40);
@@ -108,20 +97,18 @@ fn resets_and_deletions_at_the_master_outlast_what_the_slave_had_not_copied() {
 #[test]
 fn commits_of_many_groups_outlast_a_restart_of_the_slave() {
     let mut pair = pair("offsets-many", "", MESSAGES, &[GROUP]);
-    let mut client = pair.master.client();
-    client.create_topic("wide", 64);
+    let mut client = pair.master.client_with_topic("wide", 64);
     (0..64).for_each(|queue| drop(client.sent("wide", queue, "", b"x")));
     let groups = Vec::from_iter((0..20).map(|n| format!("group-{n}")));
     let rows = || groups.iter().flat_map(|group| (0..64).map(move |queue| (group, queue)));
     let mut client = pair.slave.client();
-    until("the topic at the slave", || (client.pull(&Pull::at("wide", 63, 0).now()).code == 0).then_some(()));
+    wait_for("the topic at the slave", || client.pull(&Pull::at("wide", 63, 0).now()).code == 0);
     pair.master.kill();
     for group in &groups {
-        join(&mut client, group);
+        client.subscribe(group, TOPIC);
     }
     rows().for_each(|(group, queue)| assert_eq!(client.commit(group, "wide", queue, 1).code, 0));
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
+    pair.slave.restart();
     pair.master.start();
     let mut client = pair.master.client();
     assert!(rows().all(|(group, queue)| client.committed(group, "wide", queue) == Some(1)), "{}", pair.master.log());
@@ -139,8 +126,7 @@ fn a_master_that_lost_its_log_tail_takes_offsets_only_for_messages_that_both_hav
     assert_eq!(committed(&pair.master, "beyond"), Some(end));
 
     pair.master.client().send_many(TOPIC, 0, "", (slave_end - end) as usize);
-    assert!(pair.master.stop().success());
-    pair.master.start();
+    pair.master.restart();
     assert_eq!(committed(&pair.master, "beyond"), Some(end), "the new messages were never consumed");
     assert!(pair.master.log().contains("its offsets name other messages"), "{}", pair.master.log());
 }

@@ -1,29 +1,24 @@
 //! A slave that an operator promotes to master continues with its former master's queue offsets and timers.
 use super::TOPIC;
-use crate::common::{Client, Pair, Pull, now_ms, props, send_ext, until};
+use crate::common::{Client, Pair, Pull, now_ms, props, send_ext, until, wait_for};
 
 pub(super) fn promote(pair: &mut Pair) -> Client {
     pair.master.kill();
-    pair.slave.kill();
-    pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "");
-    pair.slave.start();
-    pair.slave.client()
+    pair.slave.promote()
 }
 
 #[test]
 fn queues_that_are_older_than_a_slaves_log_keep_their_offsets() {
     const LIGHT: &str = "%LMQ%idle";
-    let mut pair =
-        Pair::new("replication-idle-queues", "enableLmq=true\nenableMultiDispatch=true\nsyncFromLastFile=true", "");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 3);
+    let both = "enableLmq=true\nenableMultiDispatch=true\nsyncFromLastFile=true";
+    let mut pair = Pair::start_master("replication-idle-queues", both, "");
+    let mut client = pair.master.client_with_topic(TOPIC, 3);
     client.create_batch_topic("batches", "1");
     let light = props(&[("INNER_MULTI_DISPATCH", LIGHT)]);
     (0..10).for_each(|_| _ = client.sent(TOPIC, 0, &light, b"consumed"));
     client.sent(TOPIC, 1, "", b"single");
     client.send_inner_batch("batches", 0, "old", 7);
-    client.ok(200, &[], br#"{"groupName":"readers"}"#);
+    client.create_group("readers");
     assert_eq!(client.commit("readers", LIGHT, 0, 10).code, 0);
     (0..3).for_each(|_| _ = client.sent(TOPIC, 2, "", &vec![7; 600_000]));
     let idle = [(TOPIC, 0), (TOPIC, 1), ("batches", 0), (LIGHT, 0)];
@@ -32,13 +27,11 @@ fn queues_that_are_older_than_a_slaves_log_keep_their_offsets() {
 
     pair.slave.start();
     let mut slave = pair.slave.client();
-    until("the ends", || (bounds(&mut slave) == expected).then_some(()));
-    until("the saved ends", || pair.slave.log().contains("copied the end offsets").then_some(()));
-    let topics = pair.slave.store().join("config/topics.json");
-    until("the saved topics", || std::fs::read_to_string(&topics).ok().filter(|text| text.contains("batches")));
+    wait_for("the ends", || bounds(&mut slave) == expected);
+    pair.slave.await_log("copied the end offsets");
+    pair.slave.await_saved("topics.json", "batches");
     assert_eq!(bounds(&mut promote(&mut pair)), expected);
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
+    pair.slave.restart();
     let mut client = pair.slave.client();
     assert_eq!(bounds(&mut client), expected);
     assert_eq!(client.sent(TOPIC, 0, &light, b"new").queue_offset, 10);
@@ -63,17 +56,14 @@ fn recall_many(client: &mut Client, queue: i32, delay_ms: i64) -> Option<i64> {
 
 #[test]
 fn recalled_timers_are_not_delivered_by_the_next_master() {
-    let mut pair = Pair::new("replication-recalls", "recallMessageEnable=true", "timerStopDequeue=true");
-    pair.master.start();
-    pair.slave.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 6);
+    let mut pair = Pair::start("replication-recalls", "recallMessageEnable=true", "timerStopDequeue=true");
+    let mut client = pair.master.client_with_topic(TOPIC, 6);
     let attempt = |queue: i32| Some((queue, recall_many(&mut client, queue, 3000 << queue)?));
     let (queue, due_ms) = (0..5).find_map(attempt).expect("recalls in time");
     client.sent(TOPIC, 5, "", b"last");
     super::pulled(&pair.slave, 5, 0, 1);
     assert!(pair.slave.stop().success());
-    until("the timers' time", || (now_ms() > due_ms).then_some(()));
+    wait_for("the timers' time", || now_ms() > due_ms);
 
     let mut client = promote(&mut pair);
     let first = until("a delivery", || client.pull(&Pull::at(TOPIC, queue, 0).now()).messages.into_iter().next());

@@ -1,6 +1,6 @@
 //! A slave follows a master that is slow, or that listens on only one address of its name.
 use super::{TOPIC, pulled};
-use crate::common::{Pair, until};
+use crate::common::{Pair, wait_for};
 use crate::several::names::Hosts;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
@@ -39,7 +39,7 @@ fn follows_twice(pair: &mut Pair, host: &str, broker_port: u16) {
     start_slave(pair, host, broker_port);
     assert_eq!(pulled(&pair.slave, 0, 1, 2)[0].body, b"second");
     let mut slave = pair.slave.client();
-    until("the new topic", || (slave.call(351, &[("topic", "later")], b"").code == 0).then_some(()));
+    wait_for("the new topic", || slave.has_topic("later"));
 }
 
 /// The port of a proxy that delays the first response on each connection.

@@ -2,11 +2,11 @@
 //! slaveTruncateBytesMax allows.
 use super::state::start_slave;
 use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, WAITING, master_log_end, pulled, same_logs, until};
+use crate::common::files::read_json;
 use crate::common::state::{log_offset, log_records, records_in, shards};
-use crate::common::{Client, Node, Pair, Pull, copy_dir, props};
+use crate::common::{Client, Node, Pair, Pull, copy_dir, now_ms, props, wait_for};
 use serde_json::json;
-use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
 /// A truncation limit that exceeds all the data that these tests store.
@@ -21,15 +21,10 @@ fn send(client: &mut Client, count: usize, text: &str, body_bytes: usize) {
     }
 }
 
-fn report(pair: &Pair) -> BTreeMap<String, serde_json::Value> {
-    let text = std::fs::read(pair.slave.store().join("config/repairReport.json")).expect("a report");
-    serde_json::from_slice(&text).expect("JSON")
-}
-
 /// The truncation in the slave's repair report: its offset, and the numbers of bytes and of non-state records removed.
 /// Asserts that the removed bytes were saved to a file.
 pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
-    let report = report(pair);
+    let report = read_json(&pair.slave.table("repairReport.json"));
     let cut = &report["ordered_cut"];
     let number = |name: &str| cut[name].as_u64().unwrap_or_else(|| panic!("no {name} in {cut}"));
     let (at, bytes) = (number("at"), number("end") - number("at"));
@@ -43,15 +38,14 @@ pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
 
 /// Asserts that the slave is in sync: its log equals the master's from offset `from`, and it serves the same messages.
 pub fn assert_in_sync(pair: &Pair, from: u64) {
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 2);
+    let mut client = pair.master.client_with_topic(TOPIC, 2);
     let waited = client.send(TOPIC, 0, "", b"in step");
     assert_eq!(waited.code, 0, "{waited:?}");
     let end = master_log_end(&mut client) as u64;
     same_logs(pair, from, end);
     for queue in 0..2 {
         let (min, max) = client.bounds(TOPIC, queue);
-        until("the queue at the slave", || (pair.slave.client().bounds(TOPIC, queue) == (min, max)).then_some(()));
+        wait_for("the queue at the slave", || pair.slave.client().bounds(TOPIC, queue) == (min, max));
         let mut at_master = Vec::new();
         while at_master.len() < (max - min) as usize {
             at_master.extend(client.pull(&Pull::at(TOPIC, queue, min + at_master.len() as i64).now()).messages);
@@ -66,11 +60,9 @@ pub fn assert_in_sync(pair: &Pair, from: u64) {
 /// Leaves the slave `lost` messages ahead of its stopped master, by restoring an older copy of the master's store.
 /// Returns the pair and the end offset of that copy's log.
 pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
-    let mut pair = Pair::new(name, both, WAITING);
-    pair.master.start();
+    let mut pair = Pair::start_master(name, both, WAITING);
     start_slave(&mut pair);
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 2);
+    let mut client = pair.master.client_with_topic(TOPIC, 2);
     send(&mut client, 30, "kept", 1000);
     assert_eq!(client.send(TOPIC, 0, "", b"the last that is kept").code, 0);
     assert!(pair.master.stop().success());
@@ -80,7 +72,7 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     pair.master.start();
     let mut client = pair.master.client();
     send(&mut client, lost - 1, "lost", 3000);
-    client.heartbeat("readers", TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("readers", TOPIC);
     let end = client.bounds(TOPIC, 0).1;
     assert_eq!(client.commit("readers", TOPIC, 0, end).code, 0);
     assert_eq!(client.send(TOPIC, 1, "", b"the last that is lost").code, 0);
@@ -90,7 +82,7 @@ pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     std::fs::remove_dir_all(pair.master.store()).expect("the master's store");
     std::fs::rename(copy, pair.master.store()).expect("the copy in its place");
     // A master that knows its slave would fetch what it lacks.
-    let _ = std::fs::remove_file(pair.master.store().join("config/logExtent.json"));
+    let _ = std::fs::remove_file(pair.master.table("logExtent.json"));
     (pair, kept_to)
 }
 
@@ -121,22 +113,19 @@ fn truncates_to_master(name: &str, mode: &str, offset: Option<i64>) {
     let mut slave = pair.slave.client();
     assert!(slave.query(TOPIC, "lost", &[]).1.is_empty(), "the index knows nothing of what was cut");
     assert_eq!(slave.query(TOPIC, "kept", &[]).1.len(), 30);
-    until("the offset", || (slave.stored_offset("readers", TOPIC, 0) == offset).then_some(()));
+    wait_for("the offset", || slave.stored_offset("readers", TOPIC, 0) == offset);
     let beyond = slave.pull(&Pull::at(TOPIC, 0, 10_000).now());
     assert_eq!((beyond.code, beyond.next), (PULL_OFFSET_MOVED, slave.bounds(TOPIC, 0).1));
-    assert!(pair.slave.stop().success());
-    pair.slave.start();
+    pair.slave.restart();
     assert_in_sync(&pair, 0);
 }
 
 /// Both brokers accepted writes as masters, and their logs diverge for more than one segment.
 #[test]
 fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
-    let mut pair = Pair::new("truncation-diverged", &(shards(16) + CUT), &(shards(2) + WAITING));
-    pair.master.start();
+    let mut pair = Pair::start_master("truncation-diverged", &(shards(16) + CUT), &(shards(2) + WAITING));
     start_slave(&mut pair);
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 2);
+    let mut client = pair.master.client_with_topic(TOPIC, 2);
     send(&mut client, 700, "of both", 2000);
     let last = client.sent(TOPIC, 0, "", b"the last of both");
     pair.master.kill();
@@ -145,15 +134,14 @@ fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
     assert!(agreed > log_offset(&last) && agreed > 1 << 20, "{agreed}");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.start();
-    let mut other = pair.slave.client();
-    other.create_topic("only-here", 1);
+    let mut other = pair.slave.client_with_topic("only-here", 1);
     send(&mut other, 600, "of the second", 2500);
     other.sent("only-here", 0, "", b"x");
     // The truncation also removes pending timers and delayed messages.
-    let tomorrow = UNIX_EPOCH.elapsed().expect("a clock").as_millis() + 24 * 3600 * 1000;
+    let tomorrow = now_ms() + 24 * 3600 * 1000;
     other.sent(TOPIC, 0, &props(&[("TIMER_DELIVER_MS", &tomorrow.to_string())]), b"tomorrow");
     other.sent(TOPIC, 0, &props(&[("DELAY", "18")]), b"in two hours");
-    until("the timer on the wheel", || (pair.slave.store().join("timerwheel").exists()).then_some(()));
+    wait_for("the timer on the wheel", || pair.slave.store().join("timerwheel").exists());
     assert!(pair.slave.stop().success());
     pair.slave.set("brokerRole=ASYNC_MASTER\nbrokerId=0", "brokerRole=SLAVE\nbrokerId=1");
     pair.master.start();
@@ -172,7 +160,7 @@ fn a_truncation_beyond_the_limit_waits_until_the_limit_is_raised() {
     let (mut pair, kept_to) = ahead("truncation-limit", "slaveTruncateBytesMax=5000", 40);
     pair.master.start();
     let expected = format!("the two agree up to {kept_to}, and the ");
-    until("the slave's log line", || pair.slave.log().contains(&expected).then_some(()));
+    pair.slave.await_log(&expected);
     assert!(pair.slave.log().contains("slaveTruncateBytesMax=5000 does not allow"), "{}", pair.slave.log());
     assert_eq!(pulled(&pair.slave, 0, 0, 16 + 20).len(), 36, "it keeps what it has");
     // The slave may restart before it responds.
@@ -224,8 +212,7 @@ fn only_a_slave_performs_a_scheduled_truncation() {
     let (slave, master) = ("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER\nbrokerId=0");
     pair.slave.set(slave, master);
     pair.slave.start();
-    let mut client = pair.slave.client();
-    client.create_topic(TOPIC, 2);
+    let mut client = pair.slave.client_with_topic(TOPIC, 2);
     send(&mut client, 20, "x", 100);
     let cut = pulled(&pair.slave, 0, 0, 10)[7].phy_offset as u64;
     assert!(pair.slave.stop().success());
@@ -238,7 +225,7 @@ fn only_a_slave_performs_a_scheduled_truncation() {
             "first_crc": null, "why": "a test", "kept": null
         })
     };
-    let path = pair.slave.store().join("config/cutOrder.json");
+    let path = pair.slave.table("cutOrder.json");
     std::fs::write(&path, order_for(&pair.slave).to_string()).expect("the order");
     pair.slave.start();
     assert!(pair.slave.log().contains("cancelled the scheduled commit log truncation: this broker is not a slave"));

@@ -50,7 +50,7 @@ fn the_file_is_reloaded_and_a_broken_one_changes_nothing() {
         std::fs::rename(file.with_extension("tmp"), &file).unwrap();
     };
     replace(&ACCOUNTS.replace("topicPerms:", "topicPerms: ["));
-    assert!(eventually(|| server.log().contains("previous ACL rules stay in force")));
+    server.await_log("previous ACL rules stay in force");
     app.sent("orders", 1, "", b"x");
     replace(&ACCOUNTS.replace("orders=PUB|SUB", "orders=DENY"));
     assert_eq!(consumer.receive(), None);
@@ -74,8 +74,7 @@ fn an_administrator_edits_accounts_and_white_addresses() {
     assert_eq!(operator.call(51, &[("accessKey", "orders-app")], b"").code, 210);
     assert_eq!(operator.call(53, &[("globalWhiteAddrs", "*"), ("aclFileFullPath", "other.yml")], b"").code, 211);
     assert!(operator.ok(52, &[], b"").get("version").unwrap().contains("\"counter\":3"));
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     let mut unsigned = signing(server.broker, "newcomer", "no secret is needed from here");
     assert_eq!(["a", "b"].map(|topic| unsigned.send(topic, 0, "", b"x").code), [0, 1]);
     assert_eq!(login(server.broker, "orders-app").send("orders", 0, "", b"x").code, 1);

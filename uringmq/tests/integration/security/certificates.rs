@@ -1,8 +1,9 @@
 //! Keys and certificates as OpenSSL writes them, their expiry and their host names. Each test generates its own.
-use super::internal_ports::serves_log;
+use super::internal_ports::{serves_log, slave_showing};
 use super::tls::answers;
 use super::{SECRET, SecuritySetup};
-use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, uringmq};
+use crate::common::tool::{Run, admin_command};
+use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, tool};
 use crate::operating::{Http, PROM};
 use std::fs;
 use std::net::SocketAddr;
@@ -10,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 use uringmq_gateway::api::{QueryRouteRequest, QueryRouteResponse};
-use uringmq_security::{SecurityConfig, Transport};
+use uringmq_security::Transport;
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
@@ -28,9 +29,7 @@ fn has_tools() -> bool {
 fn shell(dir: &Path, script: &str) {
     fs::write(dir.join("password"), "key-s3cret\n".repeat(3)).unwrap();
     let input = fs::File::open(dir.join("password")).unwrap();
-    let output =
-        Command::new("setsid").args(["-w", "sh", "-ec", script]).current_dir(dir).stdin(input).output().unwrap();
-    assert!(output.status.success(), "{script}: {output:?}");
+    Command::new("setsid").args(["-w", "sh", "-ec", script]).current_dir(dir).stdin(input).run().succeeds();
 }
 
 /// Writes `ca.pem` and `ca.key`, and copies them to `own.pem` and `own.key`.
@@ -68,9 +67,8 @@ fn refusal(dir: &Path, settings: &str) -> String {
 
 /// Runs `uringmq admin` against a NameServer. Returns its standard error if it fails.
 fn admin(dir: &Path, namesrv: SocketAddr, flags: &str) -> Result<(), String> {
-    let line = format!("admin getNamesrvConfig --timeout 60 -n {namesrv} {flags}");
-    let output = uringmq().args(line.split(' ')).current_dir(dir).output().unwrap();
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+    let line = format!("getNamesrvConfig --timeout 60 {flags}");
+    admin_command(namesrv, &line).current_dir(dir).run().into_result().map(drop)
 }
 
 #[test]
@@ -172,7 +170,7 @@ fn every_server_reports_an_expired_certificate() {
         for (days, warning) in [(3, "expires at"), (0, "expired at")] {
             shell(&node.dir, &format!("openssl x509 -in ca.pem -key ca.key -days {days} -out new; mv new own.pem"));
             let line = format!("tls.server.certPath: the certificate in own.pem {warning}");
-            assert!(eventually(|| node.log().contains(&line)), "{}", node.log());
+            node.await_log(&line);
             assert_eq!(days_left(), days);
         }
         assert!(eventually(|| admin(&node.dir, node.addr, "--tls-ca own.pem").unwrap_err().contains("Expired")));
@@ -188,24 +186,20 @@ fn a_certificate_of_the_authority_for_another_host_is_not_a_node() {
         node("namesrv", "security-hosts-foreign", &MUTUAL.replace("own.", "tls/own.").replace("=ca.", "=tls/ca."));
     let dir = foreign.dir.join("tls");
     let hosts = "mq1.example.com,*.mq.example.com";
-    let made = uringmq().args(["admin", "secure", "--hosts", hosts, "--dir"]).arg(&dir).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
+    tool::command(&format!("admin secure --hosts {hosts} --dir")).arg(&dir).run().succeeds();
     let settings = fs::read_to_string(dir.join("security.conf")).unwrap();
     let server = Server::start("security-hosts", &format!("haSendHeartbeatInterval=100\n{settings}"));
     for (host, is_node) in [("mq1.example.com", true), ("b.mq.example.com", true), ("www.example.com", false)] {
         foreign.kill();
         issue(&dir, host);
-        let mut slave = SecurityConfig::default();
-        (slave.ha_tls, slave.trusted_for_servers) = (true, dir.join("ca.pem"));
-        (slave.server_chain, slave.server_key) = (dir.join("own.pem"), dir.join("own.key"));
-        assert_eq!(serves_log(&server, &Transport::load(&slave).unwrap()), is_node, "{host}");
+        assert_eq!(serves_log(&server, &slave_showing(&dir.join("own"), &dir)), is_node, "{host}");
         foreign.start();
         assert_eq!(admin(&dir, foreign.addr, SHOWS_OWN), Ok(()));
         assert_eq!(admin(&dir, foreign.addr, &format!("{SHOWS_OWN} --tls-hosts {hosts}")).is_ok(), is_node, "{host}");
     }
     let mut broker = node("broker", "security-hosts-broker", &format!("namesrvAddr={}\n{settings}", foreign.addr));
     broker.launch();
-    assert!(eventually(|| broker.log().contains("valid for none of the hosts")), "{}", broker.log());
+    broker.await_log("valid for none of the hosts");
 }
 
 #[test]

@@ -3,7 +3,6 @@ use super::{ACL, add_user, assert_refused, login, secured, signing};
 use crate::common::halves::send_half;
 use crate::common::{Client, Message, Server};
 use crate::faults::fields::{BROKER, NAMESRV, Request};
-use crate::faults::timers::statistic;
 use uringmq_broker::requests::ROWS;
 use uringmq_namesrv::requests::{Who, who};
 use uringmq_proto::names::STATE_LOG_TOPIC;
@@ -41,7 +40,7 @@ fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::
 
 /// The topic of each record in the commit log, except for the state log, which the broker may append to at any time.
 fn logged_topics(root: &mut Client) -> Vec<String> {
-    let end = statistic(root, "commitLogMaxOffset");
+    let end: i64 = root.statistic("commitLogMaxOffset");
     let mut topics = Vec::new();
     let mut at = 0;
     while at < end {
@@ -56,8 +55,7 @@ fn logged_topics(root: &mut Client) -> Vec<String> {
 /// A snapshot of the broker's state: its messages, topics, groups, consumer offsets, request modes, configuration,
 /// users and policies.
 fn state(root: &mut Client) -> Vec<String> {
-    let tables =
-        [21, 201, 43, 402, 26, 3005, 3010].map(|code| String::from_utf8(root.ok(code, &[], b"").body).unwrap());
+    let tables = [21, 201, 43, 402, 26, 3005, 3010].map(|code| root.text(code, &[]));
     logged_topics(root).into_iter().chain(tables).collect()
 }
 

@@ -1,7 +1,8 @@
 //! ACL files, credentials and the input of `admin produce`, as editors save them and containers mount them.
 use super::accounts::ACCOUNTS;
 use super::{login, signing};
-use crate::common::{Server, eventually, needs, uringmq};
+use crate::common::tool::{Run, admin_command};
+use crate::common::{Server, eventually, needs};
 use crate::operating::{Http, console::log_in};
 use std::fs::{self, File};
 use std::process::Command;
@@ -32,17 +33,10 @@ fn with_accounts(name: &str) -> Server {
 
 /// `admin produce` to queue 0 of topic T.
 fn produce(server: &Server) -> Command {
-    assert!(eventually(|| server.namesrv_client().call(105, &[("topic", "T")], b"").code == 0));
-    let mut command = uringmq();
-    command.args(["admin", "produce", "-t", "T", "-q", "0", "-n", &server.namesrv.to_string()]);
+    server.namesrv_client().await_route("T");
+    let mut command = admin_command(server.namesrv, "produce -t T -q 0");
     command.env("ROCKETMQ_HOME", &server.dir);
     command
-}
-
-#[track_caller]
-fn assert_fails(command: &mut Command, why: &str) {
-    let output = command.output().unwrap();
-    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
 }
 
 #[test]
@@ -62,13 +56,12 @@ fn yaml_files_may_be_utf16_or_have_gbk_comments_but_no_gbk_values() {
         operator.create_topic("T", 1);
         operator.ok(50, &NEWCOMER, b"");
         assert!(operator.ok(52, &[], b"").get("version").unwrap().contains("\"counter\":1"));
-        let output = produce(&server).arg("x").output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        produce(&server).arg("x").run().succeeds();
     }
     fs::write(&tools, b"accessKey: operator\nsecretKey: secret-\xd6\xd0\n").unwrap();
-    assert_fails(produce(&server).arg("x"), "tools.yml: accessKey or secretKey is not UTF-8");
+    produce(&server).arg("x").run().fails_with("tools.yml: accessKey or secretKey is not UTF-8");
     fs::write(&tools, "accessKey: operator\nsecretKey：operator-s3cret\n").unwrap();
-    assert_fails(produce(&server).arg("x"), "tools.yml: line 2 has U+FF1A");
+    produce(&server).arg("x").run().fails_with("tools.yml: line 2 has U+FF1A");
 }
 
 #[test]
@@ -85,8 +78,7 @@ fn an_account_in_two_files_comes_from_the_acl_directory_and_is_deleted_from_both
     login(server.broker, "operator").ok(50, &[("accessKey", "orders-app"), ("secretKey", "updated")], b"");
     assert_eq!(codes(&server), [1, 1, 0]);
     login(server.broker, "operator").ok(51, &[("accessKey", "orders-app")], b"");
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     assert_eq!(codes(&server), [1, 1, 1]);
 }
 
@@ -99,8 +91,7 @@ fn a_bind_mounted_acl_file_is_saved_unless_it_is_read_only() {
         server.through = mounted;
         server.start_stopped();
         assert_eq!(login(server.broker, "operator").call(50, &NEWCOMER, b"").code, code);
-        server.kill();
-        server.start_stopped();
+        server.kill_and_start();
         assert_eq!(login(server.broker, "newcomer").send("T", 0, "", b"x").code == 0, code == 0);
     }
 }
@@ -108,7 +99,7 @@ fn a_bind_mounted_acl_file_is_saved_unless_it_is_read_only() {
 #[test]
 fn the_console_password_may_have_a_byte_order_mark() {
     let server = Server::start("security-files-password", "");
-    let file = server.store().join("config/consolePassword");
+    let file = server.table("consolePassword");
     assert!(eventually(|| file.exists()));
     for bytes in marked("typed\n") {
         fs::write(&file, bytes).unwrap();
@@ -126,8 +117,7 @@ fn produce_decodes_marked_lines_and_keeps_other_bytes() {
         File::open(server.dir.join("input")).unwrap()
     };
     let mut assert_sends = |bytes: &[u8], flags: &[&str], bodies: &[&[u8]]| {
-        let output = produce(&server).args(flags).stdin(input(bytes)).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        produce(&server).args(flags).stdin(input(bytes)).run().succeeds();
         let pulled = client.pull_all("T", 0, offset, bodies.len());
         assert_eq!(Vec::from_iter(pulled.iter().map(|message| message.body.as_slice())), bodies);
         offset += bodies.len() as i64;
@@ -138,7 +128,7 @@ fn produce_decodes_marked_lines_and_keeps_other_bytes() {
         assert_sends(&bytes, &[], &lines.map(str::as_bytes));
         assert_sends(&bytes, &["--whole"], &[&bytes]);
     }
-    assert_fails(produce(&server).stdin(input(&utf16("订单\n", u16::to_le_bytes))), "UTF-16");
-    assert_fails(produce(&server).stdin(input(b"\xff\xfe\0\0a\0\0\0")), "UTF-32");
+    produce(&server).stdin(input(&utf16("订单\n", u16::to_le_bytes))).run().fails_with("UTF-16");
+    produce(&server).stdin(input(b"\xff\xfe\0\0a\0\0\0")).run().fails_with("UTF-32");
     assert_sends(b"a\0\xd6\xd0\n", &[], &[b"a\0\xd6\xd0"]);
 }

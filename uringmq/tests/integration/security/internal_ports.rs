@@ -1,14 +1,14 @@
 //! Tests access control on the HA port and the controller, and failover in a fully secured cluster.
 use super::tls::answers;
 use super::{SecuritySetup, add_user, assert_refused};
-use crate::common::{Client, Node, Server, free_port, needs, test_dir, until};
+use crate::common::{Client, Node, Server, needs, test_dir, until, wait_for};
 use crate::failover::group::Group;
 use crate::failover::{ALL_ACK, kill_masters_under_load};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_proto::settings::listed::Listed;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
@@ -23,23 +23,27 @@ pub(super) fn serves_log(server: &Server, transport: &Transport) -> bool {
         .is_ok()
 }
 
+/// The transport of a slave that trusts the authority in `dir`. `stem` is the path of its certificate and key, without
+/// extension.
+pub(super) fn slave_showing(stem: &Path, dir: &Path) -> Arc<Transport> {
+    let mut config = SecurityConfig::default();
+    config.ha_tls = true;
+    config.server_chain = stem.with_extension("pem");
+    config.server_key = stem.with_extension("key");
+    config.trusted_for_servers = dir.join("ca.pem");
+    Transport::load(&config).unwrap()
+}
+
 #[test]
 fn the_ha_port_gives_the_log_to_nodes_only() {
     let mut server = Server::stopped("security-ha", "");
     let (ours, theirs) = (SecuritySetup::make(&server.dir, "ours"), SecuritySetup::make(&server.dir, "theirs"));
     let mut restart = |settings: &str| {
-        server.kill();
         server.settings = format!("haSendHeartbeatInterval=100\n{settings}");
-        server.start_stopped();
-        let showing = |stem: std::path::PathBuf| {
-            let mut config = SecurityConfig::default();
-            config.assign("haTlsEnable", "true").unwrap().unwrap();
-            (config.server_chain, config.server_key) = (stem.with_extension("pem"), stem.with_extension("key"));
-            config.trusted_for_servers = ours.dir.join("ca.pem");
-            Transport::load(&config).unwrap()
-        };
+        server.kill_and_start();
         let shown = [ours.dir.join("node"), ours.dir.join("client"), theirs.dir.join("node")];
-        let by_tls = shown.into_iter().filter(|_| settings.contains("haTls")).map(showing);
+        let by_tls =
+            shown.into_iter().filter(|_| settings.contains("haTls")).map(|stem| slave_showing(&stem, &ours.dir));
         Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| serves_log(&server, &transport)))
     };
     assert_eq!(restart("nodeAddresses=127.0.0.1"), [true]);
@@ -50,12 +54,8 @@ fn the_ha_port_gives_the_log_to_nodes_only() {
     server.kill();
     server.settings.clear();
     server.start_stopped();
-    let mut config = SecurityConfig::default();
-    config.assign("haTlsEnable", "true").unwrap().unwrap();
-    (config.server_chain, config.server_key) = (ours.dir.join("node.pem"), ours.dir.join("node.key"));
-    config.trusted_for_servers = ours.dir.join("ca.pem");
-    assert!(!serves_log(&server, &Transport::load(&config).unwrap()));
-    until("the cause in the log", || server.log().contains("set haTlsEnable on the master").then_some(()));
+    assert!(!serves_log(&server, &slave_showing(&ours.dir.join("node"), &ours.dir)));
+    server.await_log("set haTlsEnable on the master");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_secured_group_fails_over_and_loses_nothing() {
         let has_user = || {
             Client::connect_with(broker.addr, &app).unwrap().call(30, &[("topic", "failover"), ("queueId", "0")], b"")
         };
-        until("the user on each broker", || (has_user().code == 0).then_some(()));
+        wait_for("the user on each broker", || has_user().code == 0);
     }
     kill_masters_under_load(&mut group);
     Client::connect_with(group.master_address().unwrap(), &app).unwrap().bounds("failover", 0);
@@ -89,18 +89,7 @@ fn secured_controllers_elect_a_leader() {
     let dir = test_dir("security-controllers");
     let setup = SecuritySetup::make(&dir, "keys");
     let _login = Client::log_in(setup.client(None));
-    let ports = [(); 3].map(|()| free_port());
-    let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
-    let nodes = [0, 1, 2].map(|n| {
-        let conf = format!(
-            "bindAddress=127.0.0.1\ncontrollerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
-             controllerStorePath=store\nnodeAddresses=127.0.0.1\n{}",
-            setup.settings
-        );
-        let mut node = Node::new("controller", dir.join(n.to_string()), conf, ports[n]);
-        node.start();
-        node
-    });
+    let nodes = crate::controllers::start_all(&dir, 3, &format!("nodeAddresses=127.0.0.1\n{}", setup.settings));
     for node in &nodes {
         until("a leader", || node.client().ok(1005, &[], b"").get("controllerLeaderAddress").map(drop));
     }
@@ -109,11 +98,8 @@ fn secured_controllers_elect_a_leader() {
 #[test]
 fn an_allow_list_closes_the_name_server_and_the_controller() {
     for (server, code) in [("namesrv", 319), ("controller", 1010)] {
-        let port = free_port();
-        let conf =
-            format!("listenPort={port}\nbindAddress=127.0.0.1\ncontrollerStorePath=store\nnodeAddresses=10.0.0.0/8");
-        let mut node = Node::new(server, test_dir("security-allow-list"), conf, port);
-        node.start();
+        let settings = "controllerStorePath=store\nnodeAddresses=10.0.0.0/8";
+        let node = Node::on_free_port(server, test_dir("security-allow-list"), settings).started();
         assert_refused(&node.client().call(code, &[], b""), "127.0.0.1 is not in nodeAddresses");
     }
 }

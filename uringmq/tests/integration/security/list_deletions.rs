@@ -10,7 +10,7 @@ fn one_forbidden_or_invalid_name_keeps_the_whole_list() {
     let names = ["own1", "own2", "foreign"];
     for name in names {
         root.create_topic(name, 1);
-        root.ok(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], json!({"groupName": name}).to_string().as_bytes());
+        root.create_group(name);
     }
     add_user(&mut root, "app", &["Topic:own* Delete", "Group:own* Delete"]);
     let mut app = login(server.broker, "app");
@@ -26,7 +26,7 @@ fn one_forbidden_or_invalid_name_keeps_the_whole_list() {
         }
         assert_eq!(app.call(code, &[], &body(&names)).code, NO_PERMISSION);
         let mut existing = || {
-            let table = String::from_utf8(root.ok(listing, &[], b"").body).unwrap();
+            let table = root.text(listing, &[]);
             names.map(|name| table.contains(name))
         };
         assert_eq!(existing(), [true; 3]);

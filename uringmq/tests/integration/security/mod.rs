@@ -10,16 +10,17 @@ mod reach;
 mod tls;
 mod users;
 
-use crate::common::{Client, Server, uringmq};
+use crate::common::tool::Run;
+use crate::common::{Client, Server, tool};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_proto::codes::response::NO_PERMISSION;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_security::signature::Credentials;
 use uringmq_security::{SecurityConfig, Transport};
 
-const NO_PERMISSION: i32 = 16;
 /// Every password is the user's name followed by this suffix.
 const SECRET: &str = "-s3cret";
 pub const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
@@ -78,8 +79,7 @@ pub struct SecuritySetup {
 impl SecuritySetup {
     pub fn make(parent: &Path, name: &str) -> Self {
         let dir = parent.join(name);
-        let made = uringmq().args(["admin", "secure", "--dir"]).arg(&dir).output().unwrap();
-        assert!(made.status.success(), "{made:?}");
+        tool::command("admin secure --dir").arg(&dir).run().succeeds();
         SecuritySetup { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
     }
 

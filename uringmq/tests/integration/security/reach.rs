@@ -2,15 +2,10 @@
 use super::{NO_PERMISSION, add_user, assert_refused, login, secured};
 use crate::common::halves::{self, COMMIT, ROLLBACK, send_half};
 use crate::common::state::log_offset;
-use crate::common::until;
-use crate::common::{Client, Pop, Pull, Sent, props, send_ext};
+use crate::common::{Client, Pop, Pull, eventually, now_ms, props, send_ext, until};
 use crate::replication::master_log_end;
 
 const MINE: [&str; 2] = ["Topic:mine Pub,Sub", "Group:team Sub"];
-
-fn offset_of(sent: &Sent) -> String {
-    i64::from_str_radix(&sent.msg_id[16..], 16).unwrap().to_string()
-}
 
 #[test]
 fn access_to_a_message_is_authorized_by_its_own_topic() {
@@ -20,7 +15,7 @@ fn access_to_a_message_is_authorized_by_its_own_topic() {
     let mut app = login(server.broker, "app");
     let delayed = props(&[("DELAY", "18")]);
     for (topic, properties) in [("mine", ""), ("mine", &delayed), ("theirs", ""), ("theirs", &delayed)] {
-        let offset = offset_of(&root.sent(topic, 0, properties, b"text"));
+        let offset = log_offset(&root.sent(topic, 0, properties, b"text")).to_string();
         let viewed = app.call(33, &[("topic", "mine"), ("offset", &offset)], b"");
         let back = [("offset", &*offset), ("group", "team"), ("delayLevel", "-1"), ("originTopic", "mine")];
         for answer in [viewed, app.call(36, &back, b"")] {
@@ -63,7 +58,7 @@ fn a_popped_message_is_retried_and_acknowledged_with_the_rights_of_its_topic() {
     let by_name = Pull { group: "team-2", ..Pull::at("%RETRY%team_mine", 0, 0) };
     assert!(login(server.broker, "prefixed").pull(&by_name).remark.contains("Topic:mine"));
     root.heartbeat("team_mine", "other", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
-    assert!(crate::common::eventually(|| app.pop(&Pop::of("mine", "team")).remark.contains("Group:team_mine")));
+    assert!(eventually(|| app.pop(&Pop::of("mine", "team")).remark.contains("Group:team_mine")));
 }
 
 #[test]
@@ -94,14 +89,14 @@ fn a_recall_reaches_only_its_own_topic() {
     root.create_topic("mine", 1);
     root.create_topic("theirs", 1);
     let mut app = login(server.broker, "app");
-    let due = (crate::common::now_ms() + 3000).to_string();
+    let due = (now_ms() + 3000).to_string();
     let timer = props(&[("UNIQ_KEY", "key"), ("TIMER_DELIVER_MS", &due)]);
     let sent = root.ok(310, &send_ext("theirs", "0", &timer, "0"), b"due");
     let theirs = uringmq_proto::recall::parse(sent.get("recallHandle").unwrap()).unwrap();
     let handle = uringmq_proto::recall::handle("mine", "b", theirs.time.parse().unwrap(), "key");
     let recalled = app.call(370, &[("topic", "mine"), ("recallHandle", &handle)], b"");
     // On a slow machine, the recall may fail because the message is already due.
-    assert!(recalled.code == 0 || crate::common::now_ms() + 1000 > due.parse().unwrap(), "{recalled:?}");
+    assert!(recalled.code == 0 || now_ms() + 1000 > due.parse().unwrap(), "{recalled:?}");
     assert_eq!(root.pull_all("theirs", 0, 0, 1)[0].body, b"due");
 }
 

@@ -30,7 +30,7 @@ fn each_tls_mode_accepts_only_its_kinds_of_connection() {
             let mut client = Client::connect_with(server.broker, &tls).unwrap();
             assert_ne!(client.call(351, &[("topic", "Smuggled")], b"").code, 0);
             let mut routes = Client::connect_with(server.namesrv, &tls).unwrap();
-            assert!(eventually(|| routes.call(105, &[("topic", "TBW102")], b"").code == 0), "it registers by TLS");
+            assert!(eventually(|| routes.has_route("TBW102")), "it registers by TLS");
         }
     }
 }
@@ -42,7 +42,7 @@ fn messages_of_every_size_pass_whole() {
     let sizes = [1, 4095, 16_384, 16_385, 70_000, 300_000, 4_000_000];
     let bodies = sizes.map(|size| Vec::from_iter(std::iter::repeat_with(|| fastrand::u8(..)).take(size)));
     for body in &bodies {
-        drop(client.sent("T", 0, "", body));
+        client.sent("T", 0, "", body);
     }
     let pulled = client.pull_all("T", 0, 0, sizes.len());
     assert!(pulled.iter().map(|message| &message.body).eq(&bodies));
@@ -71,7 +71,7 @@ fn certificates_are_verified_on_both_ends_and_reloaded() {
     let renewed = theirs.client(Some(theirs.dir.join("client")));
     let replace = |name| std::fs::copy(theirs.dir.join(name), ours.dir.join(name)).unwrap();
     replace("node.pem");
-    assert!(eventually(|| server.log().contains("previous TLS certificates stay in use")));
+    server.await_log("previous TLS certificates stay in use");
     assert!(answers(server.broker, &own));
     replace("node.key");
     replace("ca.pem");
@@ -115,9 +115,8 @@ fn a_proxy_header_counts_only_from_a_listed_address() {
         client.secure(&Transport::for_client(credentials(), tls).unwrap()).unwrap();
         client.sent("T", 0, "", b"x");
     }
-    server.kill();
     server.settings = server.settings.replace("127.0.0.0/8", "10.0.0.1");
-    server.start_stopped();
+    server.kill_and_start();
     for header in [V1, V2] {
         let mut client = login(server.broker, "app");
         client.raw(header);

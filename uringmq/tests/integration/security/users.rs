@@ -1,12 +1,10 @@
 //! Tests ACL 2.0: managing and persisting users, and revoking their permissions.
 use super::{ACL, NO_PERMISSION, SECRET, acl, add_user, assert_refused, login, secured, signing};
-use crate::common::{Client, Pair, Pull, Server, eventually, uringmq};
+use crate::common::files::edit_json;
+use crate::common::tool::Run;
+use crate::common::{Pair, Pull, Server, eventually, tool};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-
-fn text(client: &mut Client, code: i32, ext: &[(&str, &str)]) -> String {
-    String::from_utf8(client.ok(code, ext, b"").body).unwrap()
-}
 
 #[test]
 fn users_and_policies_survive_kill_9_in_a_private_file() {
@@ -14,14 +12,13 @@ fn users_and_policies_survive_kill_9_in_a_private_file() {
     add_user(&mut root, "app", &["Topic:a* Pub", "Topic:ab Pub Deny", "Topic:far Pub 10.0.0.0/8", "Topic:gone Pub"]);
     root.ok(3008, &[("subject", "User:app"), ("resource", "Topic:gone")], b"");
     root.ok(3002, &[("username", "root")], br#"{"password":"changed"}"#);
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     let mut app = login(server.broker, "app");
     let codes = ["a", "abc", "ab", "far", "gone"].map(|topic| app.send(topic, 0, "", b"x").code);
     assert_eq!(codes, [0, 0, NO_PERMISSION, NO_PERMISSION, NO_PERMISSION]);
     assert_refused(&login(server.broker, "root").call(28, &[], b""), "signature");
     signing(server.broker, "root", "changed").ok(28, &[], b"");
-    let file = server.store().join("config/accessControl.json");
+    let file = server.table("accessControl.json");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 
     server.kill();
@@ -36,7 +33,7 @@ fn the_table_of_format_1_opens() {
     assert!(server.refusal().contains("needs a first user"));
     std::fs::create_dir_all(server.store().join("config")).unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/access-control-format-1.json");
-    std::fs::copy(fixture, server.store().join("config/accessControl.json")).unwrap();
+    std::fs::copy(fixture, server.table("accessControl.json")).unwrap();
     server.start_stopped();
     let mut app = login(server.broker, "app");
     assert_eq!(["a", "ab", "other"].map(|topic| app.send(topic, 0, "", b"x").code), [0, NO_PERMISSION, 0]);
@@ -81,22 +78,17 @@ fn a_normal_user_sees_no_secret_and_cannot_create_a_super_user() {
         secured("security-secrets", "tls.server.keyPassword=key-s3cret\nformerAuthenticationUser=x-s3cret");
     add_user(&mut root, "operator", &["Cluster:* All"]);
     let mut operator = login(server.broker, "operator");
-    assert!(text(&mut root, 3005, &[]).contains("root-s3cret"));
-    let printed = uringmq().args(["broker", "-p", "-c"]).arg(server.conf_path()).output().unwrap();
-    let config = text(&mut root, 26, &[]);
+    assert!(root.text(3005, &[]).contains("root-s3cret"));
+    let config = root.text(26, &[]);
     for shown in [
-        text(&mut operator, 3005, &[]),
-        text(&mut operator, 3004, &[("username", "root")]),
-        String::from_utf8([printed.stdout, printed.stderr].concat()).unwrap(),
+        operator.text(3005, &[]),
+        operator.text(3004, &[("username", "root")]),
+        tool::command("broker -p -c").arg(server.conf_path()).run().said(),
         config.clone(),
     ] {
         assert!(!shown.contains(SECRET) && (shown.contains("root") || shown.contains("User=******")), "{shown}");
     }
-    root.ok(
-        25,
-        &[],
-        config.lines().filter(|line| line.contains("uthentication")).collect::<Vec<_>>().join("\n").as_bytes(),
-    );
+    root.update_config(&config.lines().filter(|line| line.contains("uthentication")).collect::<Vec<_>>().join("\n"));
     for line in ["authorizationEnabled=false", "initAuthenticationUser=y-s3cret", "tls.server.mode=disabled"] {
         assert_refused(&root.call(25, &[], line.as_bytes()), "only the configuration file");
     }
@@ -127,9 +119,7 @@ fn without_policies_any_user_passes_but_only_a_super_user_manages_users() {
 
 #[test]
 fn a_slave_gets_users_and_loses_them() {
-    let mut pair = Pair::new("security-slave", ACL, "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("security-slave", ACL, "");
     let (mut root, slave) = (login(pair.master.addr, "root"), pair.slave.addr);
     add_user(&mut root, "app", &["Cluster:* Get"]);
     let slave_says = |code| eventually(|| login(slave, "app").call(28, &[], b"").code == code);
@@ -137,8 +127,7 @@ fn a_slave_gets_users_and_loses_them() {
     // `mqadmin -c` also sends the request to the slave, which must accept it although it already has the user.
     add_user(&mut login(slave, "root"), "app", &["Cluster:* Get"]);
     pair.master.kill();
-    pair.slave.kill();
-    pair.slave.start();
+    pair.slave.kill_and_start();
     login(slave, "app").ok(28, &[], b"");
     pair.master.start();
     login(pair.master.addr, "root").ok(3003, &[("username", "app")], b"");
@@ -147,15 +136,13 @@ fn a_slave_gets_users_and_loses_them() {
 
 #[test]
 fn a_returning_master_takes_its_slaves_offsets_with_credentials_over_tls() {
-    let mut pair = Pair::new("security-offsets", &format!("{ACL}tls.server.mode=enforcing\ntls.enable=true"), "");
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("security-offsets", &format!("{ACL}tls.server.mode=enforcing\ntls.enable=true"), "");
     let transport = super::Transport::for_client(Some(super::Credentials::new("root", "root-s3cret")), true).unwrap();
     let root = |addr| super::Client::connect_with(addr, &transport).unwrap();
     (0..3).for_each(|_| drop(root(pair.master.addr).sent("T", 0, "", b"x")));
     let mut slave = root(pair.slave.addr);
     assert!(eventually(|| slave.bounds("T", 0).1 == 3), "{}", pair.slave.log());
-    assert!(eventually(|| slave.call(351, &[("topic", "T")], b"").code == 0), "{}", pair.slave.log());
+    assert!(eventually(|| slave.has_topic("T")), "{}", pair.slave.log());
     pair.master.kill();
     slave.ok(352, &[("group", "g")], b"");
     assert_eq!(slave.commit("g", "T", 0, 2).code, 0);
@@ -177,10 +164,9 @@ fn new_secrets_revoke_the_old_ones_for_good() {
         let (mut server, _) = secured(&format!("security-new-secrets-{is_of_earlier_release}"), "");
         server.kill();
         if is_of_earlier_release {
-            let file = server.store().join("config/accessControl.json");
-            let mut table: serde_json::Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-            table.as_object_mut().unwrap().retain(|key, _| ["format", "users", "acls"].contains(&key.as_str()));
-            std::fs::write(file, table.to_string()).unwrap();
+            edit_json(&server.table("accessControl.json"), |table| {
+                table.as_object_mut().unwrap().retain(|key, _| ["format", "users", "acls"].contains(&key.as_str()));
+            });
         }
         let old = server.settings.clone();
         server.settings = old.replace(SECRET, "-new");
@@ -200,9 +186,8 @@ fn new_secrets_revoke_the_old_ones_for_good() {
 fn a_replica_with_an_old_file_does_not_bring_a_password_back() {
     let mut pair = Pair::new("security-old-file", ACL, "");
     for (old, new) in [("root-s3cret", "root-first"), ("root-first", "root-last")] {
-        pair.master.kill();
         pair.master.set(old, new);
-        pair.master.start();
+        pair.master.kill_and_start();
     }
     pair.slave.start();
     let slave = pair.slave.addr;

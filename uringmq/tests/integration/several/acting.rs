@@ -1,9 +1,9 @@
 //! A slave runs its dead master's background tasks, and sends the messages that they produce to another master in the
 //! cluster.
-use super::{ALIVE, SYSTEM_BUSY, master, name_server, texts, until, wait_for_slave};
+use super::{ACTING, ALIVE, SYSTEM_BUSY, master, master_and_slave, texts, until, wait_for_slave};
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
 use crate::common::state::queue_count;
-use crate::common::{Client, Message, Node, Pop, Pull, free_port, now_ms, props, test_dir};
+use crate::common::{Client, Message, Node, Pop, Pull, now_ms, props, test_dir, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use uringmq_store::timer_check::TimerCheck;
@@ -31,26 +31,11 @@ pub fn group(dir: &Path, escape: bool) -> Group {
 }
 
 fn group_with(dir: &Path, settings: &str) -> Group {
-    let mut names = name_server(dir, "names", [127, 0, 0, 1], free_port());
-    names.set(
-        "scanNotActiveBrokerInterval=200",
-        "scanNotActiveBrokerInterval=200\nsupportActingMaster=true\nnotifyMinBrokerIdChanged=true",
-    );
-    names.start();
-    let addrs = texts([&names.addr]);
+    let names =
+        Node::on_free_port("namesrv", dir.join("names"), &format!("{ACTING}\nnotifyMinBrokerIdChanged=true")).started();
     let both = format!("{ALIVE}\n{LEVELS}\n{CHECKS}\nslaveTablesPeriodMs=500\n{settings}");
-    let role = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
-    let mut leader = master(dir, "broker-a", &addrs, &format!("{both}\n{role}"));
-    let role = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
-    let mut slave = master(dir, "broker-a", &addrs, &format!("{both}\n{role}"));
-    slave.dir = dir.join("slave");
-    std::fs::create_dir_all(&slave.dir).expect("a directory for the slave");
-    slave.set("broker-a/store", "slave/store");
-    let mut other = master(dir, "other", &addrs, CHECKS);
-    leader.start();
-    slave.start();
-    other.start();
-    wait_for_slave(&leader);
+    let [leader, slave] = master_and_slave(dir, "broker-a", &names, &both);
+    let other = master(dir, "other", &texts([&names.addr]), CHECKS).started();
     for node in [&leader, &other] {
         node.client().create_topic(DELAYED, QUEUES);
     }
@@ -68,8 +53,7 @@ pub fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
             let got = client.pull(&Pull::at(DELAYED, queue, at).now());
             assert_eq!(got.code, 0, "{got:?}");
             for message in &got.messages {
-                let body = String::from_utf8(message.body.clone()).expect("a text");
-                all.entry(body).or_default().push(message.store_timestamp_ms);
+                all.entry(message.text()).or_default().push(message.store_timestamp_ms);
             }
             at = got.next;
         }
@@ -143,7 +127,7 @@ fn without_the_escape_delayed_messages_wait_for_their_master() {
     let mut group = group(&dir, false);
     let due = put(&mut group.leader.client(), "kept");
     group.leader.kill();
-    until("the slave's try", || group.slave.log().contains("enableRemoteEscape is off").then_some(()));
+    group.slave.await_log("enableRemoteEscape is off");
     assert!(arrived(&mut group.other.client()).is_empty());
     group.leader.start();
     let mut at_leader = group.leader.client();
@@ -164,10 +148,10 @@ fn a_delayed_message_of_a_deleted_topic_is_left_for_an_undelete() {
     client.sent(DELAYED, 0, &props(&[("DELAY", "3")]), b"held");
     client.delete_topic(DELAYED);
     group.leader.kill();
-    until("the slave's try", || group.slave.log().contains("can be brought back").then_some(()));
+    group.slave.await_log("can be brought back");
     group.leader.start();
     wait_for_slave(&group.leader);
-    until("the undelete", || (group.leader.client().call(31034, &[("topic", DELAYED)], b"").code == 0).then_some(()));
+    wait_for("the undelete", || group.leader.client().call(31034, &[("topic", DELAYED)], b"").code == 0);
     exactly(&group.leader, &["held"]);
     assert!(arrived(&mut group.other.client()).is_empty());
 }
@@ -183,12 +167,11 @@ fn exactly(node: &Node, bodies: &[&str]) -> BTreeMap<String, Vec<i64>> {
 
 /// Waits until the slave has all of the master's current messages, topics and groups.
 pub fn copied(group: &Group) {
-    let mut client = group.leader.client();
-    client.create_topic("last", 1);
+    let mut client = group.leader.client_with_topic("last", 1);
     client.sent("last", 0, "", b"behind all others");
-    client.ok(200, &[], br#"{"groupName":"reader"}"#);
+    client.create_group("reader");
     assert_eq!(client.commit("reader", "last", 0, 1).code, 0);
-    until("the tables", || (group.slave.client().committed("reader", "last", 0) == Some(1)).then_some(()));
+    wait_for("the tables", || group.slave.client().committed("reader", "last", 0) == Some(1));
 }
 
 fn timer(client: &mut Client, topic: &str, body: &str, due_ms: i64) -> (String, i64) {
@@ -199,18 +182,17 @@ fn timer(client: &mut Client, topic: &str, body: &str, due_ms: i64) -> (String, 
 #[test]
 fn timers_are_delivered_once_by_the_slave_or_by_the_master() {
     let mut group = group(&test_dir("several-timers"), true);
-    let mut client = group.leader.client();
-    client.create_topic("only-here", 1);
+    let mut client = group.leader.client_with_topic("only-here", 1);
     // A relative delay cannot be in the past on arrival, so this message starts the master's timers.
     let mut due = BTreeMap::from([("before".to_owned(), now_ms() + 500)]);
     client.sent(DELAYED, 0, &props(&[("UNIQ_KEY", "before"), ("TIMER_DELAY_MS", "500")]), b"before");
     let past_ms = exactly(&group.leader, &["before"])["before"][0] + 11_000;
-    until("the master's progress at the slave", || {
+    wait_for("the master's progress at the slave", || {
         let answer = group.slave.client().call(60, &[], b"");
-        (answer.code == 0 && TimerCheck::decode(&answer.body).read_ms > past_ms).then_some(())
+        answer.code == 0 && TimerCheck::decode(&answer.body).read_ms > past_ms
     });
     // Keep the master from delivering further timers, however slowly the test runs.
-    client.ok(25, &[], b"timerStopDequeue=true");
+    client.update_config("timerStopDequeue=true");
     let at_ms = now_ms() + 8000;
     timer(&mut client, DELAYED, "recalled", at_ms);
     let recall = props(&[("TIMER_DEL_UNIQKEY", "recalled"), ("TIMER_DELIVER_MS", &at_ms.to_string())]);
@@ -223,8 +205,7 @@ fn timers_are_delivered_once_by_the_slave_or_by_the_master() {
     group.leader.kill();
     until("two at the other master", || arrived(&mut group.other.client()).remove("second"));
     // The slave's delivery progress survives its restart.
-    assert!(group.slave.stop().success());
-    group.slave.start();
+    group.slave.restart();
     none_early(&due, &exactly(&group.other, &["first", "second", "third"]));
 
     group.leader.start();
@@ -239,20 +220,19 @@ fn timers_are_delivered_once_by_the_slave_or_by_the_master() {
 #[test]
 fn open_transactions_are_checked_by_another_master_and_ended_ones_are_not() {
     let mut group = group(&test_dir("several-halves"), true);
-    let mut client = group.leader.client();
-    client.create_topic("only-here", 1);
+    let mut client = group.leader.client_with_topic("only-here", 1);
     for (ops, (key, how)) in (1..).zip([("committed", COMMIT), ("rolled back", ROLLBACK)]) {
         let half = send_half(&mut client, DELAYED, 0, "p", key, &[]);
         end(&mut client, "p", &half, how);
-        until("its op message", || (client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 >= ops).then_some(()));
+        wait_for("its op message", || client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 >= ops);
     }
     let [_, yes, _] = [("only-here", "stays"), (DELAYED, "yes"), (DELAYED, "no")]
         .map(|(topic, key)| send_half(&mut client, topic, 0, "p", key, &[]));
     let mut silent = group.leader.client();
     join(&mut silent, "p");
-    until("copies that were put back", || (client.bounds(HALF, 0).1 >= 8).then_some(()));
+    wait_for("copies that were put back", || client.bounds(HALF, 0).1 >= 8);
     // Stop the checks, so that no half message copy is still being replicated when the master dies.
-    client.ok(25, &[], b"transactionTimeOut=3600000");
+    client.update_config("transactionTimeOut=3600000");
     copied(&group);
     group.leader.kill();
 
@@ -298,15 +278,15 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     let mut client = group.leader.client();
     let pop = |client: &mut Client, bodies: &[&str], invisible_ms| {
         for body in bodies {
-            drop(client.sent(DELAYED, 0, "", body.as_bytes()));
+            client.sent(DELAYED, 0, "", body.as_bytes());
         }
         client.pop_all(&Pop { invisible_ms, ..Pop::of(DELAYED, "g") }, bodies.len())
     };
     // The master revives one message itself. That retry is popped and unacknowledged when the master dies.
     pop(&mut client, &["retried"], 1500);
-    until("the retry", || (client.call(351, &[("topic", RETRIES)], b"").code == 0).then_some(()));
+    wait_for("the retry", || client.has_topic(RETRIES));
     // Keep the master from reviving further messages, however slowly the test runs.
-    client.ok(25, &[], b"timerStopDequeue=true");
+    client.update_config("timerStopDequeue=true");
     let visible_ms = now_ms() + 8000;
     client.pop_all(&Pop { invisible_ms: 8000, ..Pop::of(DELAYED, "g") }, 1);
     let popped = pop(&mut client, &["acknowledged", "prolonged", "forgotten", "too late"], 8000);
@@ -317,10 +297,10 @@ fn what_is_popped_and_not_acknowledged_is_popped_again_at_another_master() {
     assert_eq!(group.slave.client().ack("g", &popped[3]).code, SYSTEM_BUSY);
 
     let (mut at_other, mut again) = (group.other.client(), Vec::new());
-    until("three at the other master", || {
+    wait_for("three at the other master", || {
         let asked = at_other.ask_pop(&Pop { init_mode: 1, invisible_ms: 3_600_000, ..Pop::of(DELAYED, "g") });
         again.extend(Message::all(&at_other.answer_to(asked).body));
-        (again.len() >= 3).then_some(())
+        again.len() >= 3
     });
     assert_eq!(bodies(&again), ["forgotten", "retried", "too late"]);
     for one in &again {
@@ -350,16 +330,15 @@ fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
     group.leader.kill();
     exactly(&group.other, &old.iter().map(String::as_str).collect::<Vec<_>>());
     // The master keeps the group's id, so that only the logs tell the two apart.
-    let id = std::fs::read(group.leader.store().join("config/groupId")).unwrap();
+    let id = std::fs::read(group.leader.table("groupId")).unwrap();
     std::fs::remove_dir_all(group.leader.store()).expect("the master's store");
     std::fs::create_dir_all(group.leader.store().join("config")).unwrap();
-    std::fs::write(group.leader.store().join("config/groupId"), id).unwrap();
+    std::fs::write(group.leader.table("groupId"), id).unwrap();
     group.leader.set("inSyncReplicas=2", "inSyncReplicas=1");
     group.leader.start();
     group.leader.client().create_topic(DELAYED, QUEUES);
     let new = fill(&group.leader, "new");
-    assert!(group.leader.stop().success());
-    group.leader.start();
+    group.leader.restart();
     exactly(&group.leader, &new.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(group.leader.log().contains("slave's commit log differs from this one"));
 }
@@ -367,16 +346,14 @@ fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
 #[test]
 fn a_min_broker_id_notification_makes_a_slave_take_over_before_its_next_poll() {
     let mut group = group(&test_dir("several-notice"), true);
-    assert!(group.slave.stop().success());
-    group.slave.set("brokerId=1", "brokerId=1\nsyncBrokerMemberGroupPeriod=3600000");
-    group.slave.start();
+    group.slave.restart_with("brokerId=1", "brokerId=1\nsyncBrokerMemberGroupPeriod=3600000");
     wait_for_slave(&group.leader);
     copied(&group);
     group.leader.kill();
     // Repeat `NOTIFY_MIN_BROKER_ID_CHANGE`, because the NameServer's own notification may arrive before the slave
     // notices that its master is gone.
-    until("the slave's taking over", || {
+    wait_for("the slave's taking over", || {
         group.slave.client().ok(905, &[("minBrokerId", "1"), ("brokerName", "broker-a")], b"");
-        group.slave.log().contains("this slave is acting as master").then_some(())
+        group.slave.log().contains("this slave is acting as master")
     });
 }

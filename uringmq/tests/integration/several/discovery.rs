@@ -70,20 +70,14 @@ impl Drop for AddressServer {
     }
 }
 
-#[track_caller]
-fn logs(node: &Node, text: &str) {
-    assert!(eventually(|| node.log().contains(text)), "{text} is not in {}", node.log());
-}
-
 #[test]
 fn the_address_servers_list_is_followed_and_a_bad_response_keeps_the_last() {
     let dir = test_dir("several-address-server");
     let ([first, second], server) = (name_servers(&dir), AddressServer::start());
-    let mut broker = master(&dir, "broker-a", &[], &format!("{}{}", server.settings(), crate::operating::PROM));
-    broker.start();
+    let broker = master(&dir, "broker-a", &[], &format!("{}{}", server.settings(), crate::operating::PROM)).started();
     broker.client().create_topic(TOPIC, 1);
     let http = Http::of(&broker);
-    logs(&broker, "the response is empty");
+    broker.await_log("the response is empty");
     assert_eq!(http.get("/readyz").0, 503);
     server.list(&first);
     routed(&first, TOPIC, &["broker-a"]);
@@ -99,7 +93,7 @@ fn the_address_servers_list_is_followed_and_a_bad_response_keeps_the_last() {
         (String::new(), "no complete response within"),
     ] {
         server.respond(response);
-        logs(&broker, logged);
+        broker.await_log(logged);
         assert_eq!((brokers_of(&first, TOPIC).len(), brokers_of(&second, TOPIC).len()), (1, 0), "{logged}");
     }
 
@@ -107,11 +101,10 @@ fn the_address_servers_list_is_followed_and_a_bad_response_keeps_the_last() {
     server.respond(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunk}0\r\n\r\n"));
     routed(&second, TOPIC, &["broker-a"]);
     routed(&first, TOPIC, &[]);
-    let mut neighbour = master(&dir, "broker-b", &[other], "");
-    neighbour.start();
+    let _neighbour = master(&dir, "broker-b", &[other], "").started();
     assert!(eventually(|| http.get("/api/overview").1.contains("broker-b")), "{:?}", http.get("/api/overview"));
 
-    broker.client().ok(25, &[], format!("namesrvAddr={}", first.addr).as_bytes());
+    broker.client().update_config(&format!("namesrvAddr={}", first.addr));
     routed(&first, TOPIC, &["broker-a"]);
     routed(&second, TOPIC, &[]);
 }
@@ -133,11 +126,8 @@ fn every_address_of_a_name_is_a_name_server() {
     let dir = test_dir("several-dns");
     let Some(hosts) = Hosts::new(&dir) else { return };
     let port = free_port();
-    let [first, second, third] = [1, 2, 3].map(|last| {
-        let mut names = name_server(&dir, &format!("names-{last}"), [127, 0, 0, last], port);
-        names.start();
-        names
-    });
+    let [first, second, third] =
+        [1, 2, 3].map(|last| name_server(&dir, &format!("names-{last}"), [127, 0, 0, last], port).started());
     hosts.set_entries("127.0.0.1 names.test\n127.0.0.2 names.test");
     let settings = "fetchNameSrvAddrByDnsLookup=true\nupdateNameServerAddrPeriod=1000";
     let mut broker = master(&dir, "broker-a", &[format!("names.test:{port}")], settings);
@@ -149,7 +139,7 @@ fn every_address_of_a_name_is_a_name_server() {
     }
 
     hosts.set_entries("");
-    logs(&broker, "cannot be resolved");
+    broker.await_log("cannot be resolved");
     broker.client().create_topic("later", 1);
     for names in [&first, &second] {
         routed(names, "later", &["broker-a"]);

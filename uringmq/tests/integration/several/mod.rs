@@ -5,25 +5,27 @@ pub mod discovery;
 pub mod names;
 pub mod silent;
 
-use crate::common::{Client, Node, Pull, free_port, test_dir, until};
+use crate::common::{Client, Node, Pull, free_port, test_dir, until, wait_for};
+use crate::replication::WAITING;
 use names::Hosts;
 use silent::{accepting, dropping};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use uringmq_proto::body::pop::QueryAssignmentResponse;
 use uringmq_proto::body::route::TopicRouteData;
+use uringmq_proto::codes::response::{SYSTEM_BUSY, TOPIC_NOT_EXIST};
 use uringmq_proto::fastjson;
 
 const TOPIC: &str = "spread";
 const QUEUES: i32 = 4;
-const TOPIC_NOT_EXIST: i32 = 17;
 /// Timeouts longer than any test, so that a broker that blocks on an unresponsive NameServer fails the test.
 const FOR_EVER: &str = "connectTimeoutMillis=3600000\nregisterBrokerTimeoutMills=3600000";
 
 /// Enables heartbeats to the NameServer between the 10 s registrations, so that an unresponsive broker times out after
 /// 4 s.
 const ALIVE: &str = "enableSlaveActingMaster=true\nbrokerHeartbeatInterval=200\nbrokerNotActiveTimeoutMillis=4000";
-const SYSTEM_BUSY: i32 = 2;
+/// The settings of a NameServer that lets a slave act as master.
+const ACTING: &str = "scanNotActiveBrokerInterval=200\nsupportActingMaster=true";
 const WRITE: i32 = 2;
 
 /// Configures a NameServer at a loopback address without starting it.
@@ -37,24 +39,21 @@ pub fn name_server(dir: &Path, name: &str, ip: [u8; 4], port: u16) -> Node {
 
 /// Starts two NameServers.
 pub fn name_servers(dir: &Path) -> [Node; 2] {
-    ["names-0", "names-1"].map(|name| {
-        let mut node = name_server(dir, name, [127, 0, 0, 1], free_port());
-        node.start();
-        node
-    })
+    ["names-0", "names-1"].map(|name| name_server(dir, name, [127, 0, 0, 1], free_port()).started())
 }
 
 /// Configures a master with the NameServer addresses `names`, without starting it.
 pub fn master(dir: &Path, name: &str, names: &[String], more: &str) -> Node {
-    let port = free_port();
-    let conf = format!(
-        "brokerName={name}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr={}\n\
-         storePathRootDir={}\nmappedFileSizeCommitLog=1048576\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\n\
-         registerNameServerPeriod=10000\n{more}\n",
-        names.join(";"),
-        dir.join(name).join("store").display()
-    );
-    Node::new("broker", dir.join(name), conf, port)
+    Node::broker(dir.join(name), &format!("brokerName={name}\nnamesrvAddr={}\n{more}", names.join(";")))
+}
+
+/// Starts a synchronous master and its slave, and waits until they replicate.
+fn master_and_slave(dir: &Path, name: &str, names: &Node, both: &str) -> [Node; 2] {
+    let both = format!("brokerName={name}\nnamesrvAddr={}\n{both}", names.addr);
+    let roles = [(name, WAITING), ("slave", "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true")];
+    let brokers = roles.map(|(folder, role)| Node::broker(dir.join(folder), &format!("{both}\n{role}")).started());
+    wait_for_slave(&brokers[0]);
+    brokers
 }
 
 fn texts<'a>(addrs: impl IntoIterator<Item = &'a SocketAddr>) -> Vec<String> {
@@ -80,11 +79,7 @@ pub fn brokers_of(names: &Node, topic: &str) -> Vec<String> {
 }
 
 pub fn routed(names: &Node, topic: &str, wanted: &[&str]) {
-    until(&format!("{topic} on {wanted:?} at {}", names.addr), || (brokers_of(names, topic) == wanted).then_some(()));
-}
-
-fn beat(client: &mut Client, group: &str) {
-    client.heartbeat(group, TOPIC, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    wait_for(&format!("{topic} on {wanted:?} at {}", names.addr), || brokers_of(names, topic) == wanted);
 }
 
 /// The queues that `QUERY_ASSIGNMENT` assigns to a group's only client. The broker gets the topic's route from a
@@ -114,8 +109,7 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
     let mut b = master(&dir, "broker-b", &texts(good.iter().map(|names| &names.addr)), "");
     a.start();
     b.start();
-    let mut client = a.client();
-    client.create_topic(TOPIC, QUEUES);
+    let mut client = a.client_with_topic(TOPIC, QUEUES);
     b.client().create_topic(TOPIC, QUEUES);
     for names in &good {
         routed(names, TOPIC, &["broker-a", "broker-b"]);
@@ -126,7 +120,7 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
 
     let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
     for group in &groups {
-        beat(&mut client, group);
+        client.subscribe(group, TOPIC);
     }
     for names in &good {
         for group in &groups {
@@ -156,18 +150,17 @@ fn silent_name_servers_hold_up_no_start_no_client_and_no_registration() {
 fn a_returning_name_server_gets_the_registrations_that_it_missed() {
     let dir = test_dir("several-back");
     let mut names = name_servers(&dir);
-    let mut broker =
-        master(&dir, "broker-a", &texts(names.iter().map(|names| &names.addr)), "registerBrokerTimeoutMills=500");
-    broker.start();
-    let mut client = broker.client();
-    client.create_topic(TOPIC, QUEUES);
+    let broker =
+        master(&dir, "broker-a", &texts(names.iter().map(|names| &names.addr)), "registerBrokerTimeoutMills=500")
+            .started();
+    let mut client = broker.client_with_topic(TOPIC, QUEUES);
     for names in &names {
         routed(names, TOPIC, &["broker-a"]);
     }
 
     names[0].signal("STOP");
     client.create_topic("while-it-stands", 1);
-    beat(&mut client, "stands");
+    client.subscribe("stands", TOPIC);
     routed(&names[1], "while-it-stands", &["broker-a"]);
     routed(&names[1], "%RETRY%stands", &["broker-a"]);
     names[0].signal("CONT");
@@ -176,7 +169,7 @@ fn a_returning_name_server_gets_the_registrations_that_it_missed() {
 
     names[0].kill();
     client.create_topic("while-it-is-dead", 1);
-    beat(&mut client, "dead");
+    client.subscribe("dead", TOPIC);
     routed(&names[1], "while-it-is-dead", &["broker-a"]);
     names[0].start();
     for topic in [TOPIC, "while-it-stands", "while-it-is-dead", "%RETRY%dead"] {
@@ -190,12 +183,9 @@ fn a_name_servers_new_address_is_found() {
     let dir = test_dir("several-moved");
     let Some(hosts) = Hosts::new(&dir) else { return };
     let port = free_port();
-    let mut by_address = name_server(&dir, "by-address", [127, 0, 0, 1], free_port());
-    let mut first = name_server(&dir, "first", [127, 0, 0, 2], port);
-    let mut second = name_server(&dir, "second", [127, 0, 0, 3], port);
-    for names in [&mut by_address, &mut first, &mut second] {
-        names.start();
-    }
+    let by_address = name_server(&dir, "by-address", [127, 0, 0, 1], free_port()).started();
+    let first = name_server(&dir, "first", [127, 0, 0, 2], port).started();
+    let second = name_server(&dir, "second", [127, 0, 0, 3], port).started();
     let all = [format!("names.test:{port}"), by_address.addr.to_string()];
     let mut broker = master(&dir, "broker-a", &all, "updateNameServerAddrPeriod=1000");
     broker.through = hosts.wrapper();
@@ -219,8 +209,7 @@ fn every_name_server_removes_a_dead_masters_routes_and_restores_them_on_its_retu
     let names = name_servers(&dir);
     let addrs = texts(names.iter().map(|names| &names.addr));
     let [mut a, mut b] = ["broker-a", "broker-b"].map(|name| {
-        let mut node = master(&dir, name, &addrs, ALIVE);
-        node.start();
+        let node = master(&dir, name, &addrs, ALIVE).started();
         node.client().create_topic(TOPIC, QUEUES);
         node
     });
@@ -244,32 +233,16 @@ fn every_name_server_removes_a_dead_masters_routes_and_restores_them_on_its_retu
 /// sends until then.
 fn wait_for_slave(leader: &Node) {
     let mut client = leader.client();
-    until("a slave that is fed", || {
-        let status: serde_json::Value = serde_json::from_slice(&client.ok(907, &[], b"").body).expect("JSON");
-        status["haConnectionInfo"][0]["transferFromWhere"].as_u64()
-    });
+    until("a slave that is fed", || client.json(907, &[])["haConnectionInfo"][0]["transferFromWhere"].as_u64());
 }
 
 /// With `supportActingMaster`, routes list the slave as a read-only master while the real master is down.
 #[test]
 fn a_slave_stands_in_for_its_dead_master_in_routes() {
     let dir = test_dir("several-acting");
-    let mut names = name_server(&dir, "names", [127, 0, 0, 1], free_port());
-    names.set("scanNotActiveBrokerInterval=200", "scanNotActiveBrokerInterval=200\nsupportActingMaster=true");
-    names.start();
-    let addrs = texts([&names.addr]);
-    let role = "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000";
-    let mut leader = master(&dir, "group", &addrs, &format!("{ALIVE}\n{role}"));
-    let role = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
-    let mut slave = master(&dir, "group", &addrs, &format!("{ALIVE}\n{role}"));
-    slave.dir = dir.join("slave");
-    std::fs::create_dir_all(&slave.dir).expect("a directory for the slave");
-    slave.set("group/store", "slave/store");
-    leader.start();
-    slave.start();
-    wait_for_slave(&leader);
-    let mut client = leader.client();
-    client.create_topic(TOPIC, 1);
+    let names = Node::on_free_port("namesrv", dir.join("names"), ACTING).started();
+    let [mut leader, slave] = master_and_slave(&dir, "group", &names, ALIVE);
+    let mut client = leader.client_with_topic(TOPIC, 1);
     for n in 0..10 {
         client.sent(TOPIC, 0, "", format!("message {n}").as_bytes());
     }
@@ -281,21 +254,21 @@ fn a_slave_stands_in_for_its_dead_master_in_routes() {
         (addrs, route.queue_datas.iter().any(|queues| queues.perm & WRITE != 0))
     };
     let of_both = (vec![(0, leader.addr.to_string()), (1, slave.addr.to_string())], true);
-    until("both", || (routes(&names) == of_both).then_some(()));
-    until("the topic at the slave", || {
+    wait_for("both", || routes(&names) == of_both);
+    wait_for("the topic at the slave", || {
         let got = slave.client().pull(&Pull::at(TOPIC, 0, 0).now());
-        (got.code == 0 && got.messages.len() == 10).then_some(())
+        got.code == 0 && got.messages.len() == 10
     });
     leader.kill();
-    until("the slave in its place", || (routes(&names) == (vec![(0, slave.addr.to_string())], false)).then_some(()));
+    wait_for("the slave in its place", || routes(&names) == (vec![(0, slave.addr.to_string())], false));
     let mut at_slave = slave.client();
-    beat(&mut at_slave, "readers");
+    at_slave.subscribe("readers", TOPIC);
     assert_eq!(at_slave.pull(&Pull::at(TOPIC, 0, 4).now()).messages.len(), 6);
     assert_eq!(at_slave.commit("readers", TOPIC, 0, 7).code, 0);
     assert_eq!(at_slave.committed("readers", TOPIC, 0), Some(7));
     assert_eq!(at_slave.send(TOPIC, 0, "", b"never").code, SYSTEM_BUSY);
     leader.start();
-    until("both again", || (routes(&names) == of_both).then_some(()));
+    wait_for("both again", || routes(&names) == of_both);
     wait_for_slave(&leader);
     leader.client().sent(TOPIC, 0, "", b"after it");
 }

@@ -12,11 +12,13 @@ mod restoring;
 mod s3;
 mod undo;
 
-use crate::common::{Client, Message, Process, Server, props, until, uringmq};
+use crate::common::files::files_in;
+use crate::common::tool::{Ran, Run, run_admin};
+use crate::common::{Client, Message, Process, Server, props, tool, until, wait_for};
 use serde_json::Value;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::Command;
 use uringmq_bench::Clock;
 
 pub const SEGMENT_BYTES: u64 = 1 << 20;
@@ -35,33 +37,24 @@ pub fn stopped(name: &str, settings: &str) -> Server {
 
 pub fn start(name: &str, settings: &str) -> (Server, Client) {
     let mut server = stopped(name, settings);
-    server.start_stopped();
-    let client = server.client();
+    let client = server.resume();
     (server, client)
 }
 
 pub fn start_with_clock(name: &str, settings: &str) -> (Server, Clock, Client) {
     let mut server = stopped(name, settings);
-    let clock = Clock::make(&server.dir.join("clock")).unwrap();
-    server.through = clock.command_prefix();
-    server.start_stopped();
-    let client = server.client();
+    let clock = server.use_clock();
+    let client = server.resume();
     (server, clock, client)
 }
 
 pub fn status(client: &mut Client) -> Value {
-    serde_json::from_slice(&client.ok(31007, &[], b"").body).unwrap()
-}
-
-pub fn log_range(client: &mut Client) -> Range<u64> {
-    let info: Value = serde_json::from_slice(&client.ok(28, &[], b"").body).unwrap();
-    let number = |name: &str| info["table"][name].as_str().unwrap().parse().unwrap();
-    number("commitLogMinOffset")..number("commitLogMaxOffset")
+    client.json(31007, &[])
 }
 
 pub fn await_upload(client: &mut Client) {
-    let end = log_range(client).end;
-    until("the log is uploaded", || (status(client)["logEnd"].as_u64().unwrap() >= end).then_some(()));
+    let end = client.log_range().end;
+    wait_for("the log is uploaded", || status(client)["logEnd"].as_u64().unwrap() >= end);
 }
 
 /// Waits for a snapshot that was taken after this call. Sends a message, because an idle broker takes none.
@@ -69,7 +62,7 @@ pub fn await_snapshot(client: &mut Client) {
     for _ in 0..2 {
         let before = status(client)["snapshotMs"].clone();
         client.sent("Filler", 0, "", b"x");
-        until("a new snapshot", || (status(client)["snapshotMs"] != before).then_some(()));
+        wait_for("a new snapshot", || status(client)["snapshotMs"] != before);
     }
     await_upload(client);
 }
@@ -81,11 +74,11 @@ pub fn fill(client: &mut Client, bytes: u64) {
 /// Makes retention on the broker `of` delete all current messages from its commit log. The filler messages that this
 /// needs are sent to `master`.
 pub fn expire_log_of(master: &mut Client, of: &mut Client) {
-    let end = log_range(master).end;
+    let end = master.log_range().end;
     fill(master, 3 * SEGMENT_BYTES);
-    of.ok(25, &[], format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES).as_bytes());
-    until("the log is deleted", || (log_range(of).start >= end).then_some(()));
-    of.ok(25, &[], b"commitLogBytesMax=0");
+    of.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
+    wait_for("the log is deleted", || of.log_range().start >= end);
+    of.update_config("commitLogBytesMax=0");
 }
 
 /// Leaves all messages so far only in the tier.
@@ -120,39 +113,56 @@ pub fn assert_replays(client: &mut Client, messages: &[Message]) {
     assert_eq!(identities(&replayed), identities(messages));
 }
 
-pub fn files_in(dir: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::from_iter(std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()));
-    files.sort();
-    files
-}
-
 pub fn objects(server: &Process, folder: &str) -> Vec<PathBuf> {
     files_in(&server.dir.join("tier/DefaultCluster/broker-a").join(folder))
 }
 
-fn try_restore(server: &Process, flags: &[&str]) -> Output {
-    uringmq().args(["store", "restore", "-c"]).arg(server.conf_path()).arg(server.store()).args(flags).output().unwrap()
+/// A command that restores into `store` with the configuration file of `server`.
+fn restore_command(server: &Process, store: &Path) -> Command {
+    let mut command = tool::command("store restore -c");
+    command.arg(server.conf_path()).arg(store);
+    command
+}
+
+fn try_restore(server: &Process, flags: &[&str]) -> Ran {
+    restore_command(server, &server.store()).args(flags).run()
+}
+
+/// Replaces the stopped server's store with a restored one, and starts it. Returns all that the tool printed.
+fn restore_with(server: &mut Server, flags: &str) -> String {
+    std::fs::remove_dir_all(server.store()).unwrap();
+    let ran = try_restore(server, &Vec::from_iter(flags.split(' ')));
+    ran.succeeds();
+    server.start_stopped();
+    ran.said()
 }
 
 /// Kills the server, deletes its store, restores it and starts it. Returns the report.
 pub fn lose_and_restore(server: &mut Server) -> String {
     server.kill();
     let _ = std::fs::remove_dir_all(server.store()); // a test may have deleted it
-    let output = try_restore(server, &[]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let report = try_restore(server, &[]).succeeds();
     server.start_stopped();
-    String::from_utf8(output.stdout).unwrap()
+    report
 }
 
-pub fn admin(server: &Server, line: &str) -> (bool, String) {
-    // A start waits at most a second for the registration.
-    until("the broker's registration", || {
-        let brokers = server.namesrv_client().ok(106, &[], b"").body;
-        String::from_utf8_lossy(&brokers).contains(&format!(":{}", server.broker.port())).then_some(())
-    });
-    let output =
-        uringmq().arg("admin").args(line.split(' ')).args(["-n", &server.namesrv.to_string()]).output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+pub fn admin(server: &Server, line: &str) -> Ran {
+    server.await_registration();
+    run_admin(server.namesrv, line)
+}
+
+/// Runs an [`admin`] command that must succeed, and returns all that it printed.
+#[track_caller]
+pub fn succeeds(server: &Server, line: &str) -> String {
+    let ran = admin(server, line);
+    ran.succeeds() + &ran.stderr
+}
+
+/// Runs an [`admin`] command that must fail, with `why` in either output.
+#[track_caller]
+pub fn fails(server: &Server, line: &str, why: &str) {
+    let ran = admin(server, line);
+    assert!(!ran.is_success() && ran.said().contains(why), "{why}: {ran:?}");
 }
 
 /// The header fields of a pull at offset 0 of queue 0, for tests that expect an error response without offsets.

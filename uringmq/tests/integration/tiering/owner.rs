@@ -74,8 +74,8 @@ fn assert_owns(client: &mut Client, sent: &[Message]) {
     assert_replays(client, sent);
 }
 
-fn tier_command(server: &Server, words: &str) -> (bool, String) {
-    assert!(eventually(|| admin(server, "tier status").1.contains("DefaultCluster/broker-a")));
+fn tier_command(server: &Server, words: &str) -> Ran {
+    assert!(eventually(|| admin(server, "tier status").said().contains("DefaultCluster/broker-a")));
     admin(server, &format!("tier {words} -b broker-a"))
 }
 
@@ -98,15 +98,15 @@ fn a_second_cluster_neither_serves_nor_rewinds_the_prefix_until_it_takes_it_over
     assert!(second.client().query("T", "id3", &[]).1.is_empty());
     let problem = await_problem(&second, "another broker group");
     assert!(!problem.contains("rewind") && !problem.contains("takeover"), "{problem}");
-    assert!(!tier_command(&second, "rewind").0 && !admin(&second, "doctor").0);
-    assert!(!tier_command(&second, "verify").0);
+    assert!(!tier_command(&second, "rewind").is_success() && !admin(&second, "doctor").is_success());
+    assert!(!tier_command(&second, "verify").is_success());
     assert_owns(&mut first.client(), &sent);
     first.kill();
-    let plan = tier_command(&second, "takeover --json").1;
+    let plan = tier_command(&second, "takeover --json").said();
     assert!(plan.replace(' ', "").contains(r#""T":10"#), "{plan}");
     assert_wrote_nothing(&mut second.client());
     let packs = objects(&first, "pack");
-    assert!(tier_command(&second, "takeover --yes").0);
+    tier_command(&second, "takeover --yes").succeeds();
     await_snapshot(&mut second.client());
     assert_eq!(second.client().bounds("T", 0), (5, 5));
     assert!(packs.iter().all(|pack| pack.exists()), "the grace period applies");
@@ -120,12 +120,12 @@ fn a_clone_that_starts_while_production_is_down_changes_nothing() {
     assert_history_is_refused(&clone);
     clone.client().delete_topic("T");
     await_problem(&clone, "is a copy");
-    assert!(!tier_command(&clone, "rewind").0);
+    assert!(!tier_command(&clone, "rewind").is_success());
     production.start_stopped();
     assert_owns(&mut production.client(), &sent);
     assert!(!production.log().contains("checking that the tier's last master"), "a restart in place does not wait");
-    let (has_succeeded, output) = tier_command(&clone, "takeover --yes");
-    assert!(!has_succeeded && output.contains("is running"), "{output}");
+    let ran = tier_command(&clone, "takeover --yes");
+    assert!(!ran.is_success() && ran.said().contains("is running"), "{ran:?}");
     assert_wrote_nothing(&mut clone.client());
 }
 
@@ -144,8 +144,7 @@ fn a_copied_volume_yields_to_an_idle_owner_for_good_and_a_moved_one_goes_on() {
     await_problem(&clone, "another master was running");
     assert_wrote_nothing(&mut clone.client());
     production.kill();
-    clone.kill();
-    clone.start_stopped();
+    clone.kill_and_start();
     assert_history_is_refused(&clone);
 }
 
@@ -157,12 +156,12 @@ fn a_copy_takes_over_on_request_and_the_replaced_store_cannot_rewind() {
     send(&mut old.client(), "T", 10..13);
     await_upload(&mut old.client());
     copy.start_stopped();
-    let (has_succeeded, output) = tier_command(&copy, "takeover --yes --force --json");
-    assert!(has_succeeded && output.replace(' ', "").contains(r#""T":3"#), "{output}");
+    let output = tier_command(&copy, "takeover --yes --force --json").succeeds();
+    assert!(output.replace(' ', "").contains(r#""T":3"#), "{output}");
     assert_owns(&mut copy.client(), &sent);
     await_problem(&old, "has replaced this store");
     copy.kill();
-    assert!(!tier_command(&old, "rewind").0);
+    assert!(!tier_command(&old, "rewind").is_success());
     assert_history_is_refused(&old);
 }
 

@@ -3,6 +3,7 @@ use super::backup::contents::{PUBLIC, SECRET, objects_with, send_back};
 use super::backup::losses::{damage, delete, stored, verify};
 use super::*;
 use crate::common::eventually;
+use crate::common::files::flip;
 use crate::common::halves::send_half;
 use crate::common::state::bodies;
 
@@ -13,7 +14,7 @@ fn start_shared<T>(name: &str, prepare: impl FnOnce(&mut Client) -> T) -> (Serve
     let (server, clock, mut client) = start_with_clock(name, "tieredStoreGroupCommitTimeout=600000");
     until("the first snapshot", || status(&mut client)["snapshotMs"].as_i64());
     let prepared = prepare(&mut client);
-    client.ok(25, &[], b"tieredStoreGroupCommitTimeout=200");
+    client.update_config("tieredStoreGroupCommitTimeout=200");
     await_snapshot(&mut client);
     (server, clock, prepared)
 }
@@ -22,16 +23,14 @@ fn keep(client: &mut Client, topic: &str, hours: u32) {
     client.create_topic_with(topic, "1", &format!("+reserve.time={hours}"));
 }
 
-fn purge(server: &Server, topic: &str) -> (bool, String) {
+fn purge(server: &Server, topic: &str) -> Ran {
     let line = format!("tier purge -t {topic}");
-    assert!(eventually(|| admin(server, &line).0));
+    assert!(eventually(|| admin(server, &line).is_success()));
     admin(server, &format!("{line} --yes"))
 }
 
 pub(super) fn damage_first_section(object: &Path) {
-    let mut bytes = std::fs::read(object).unwrap();
-    bytes[20] ^= 1;
-    std::fs::write(object, bytes).unwrap();
+    flip(object, 20, 1);
 }
 
 fn await_late_upload(client: &mut Client) {
@@ -75,7 +74,7 @@ fn a_deleted_topic_leaves_a_neighbours_pack_after_two_grace_periods() {
     keep(&mut client, "T", 8760);
     await_snapshot(&mut client);
     clock.elapse(25 * HOUR).unwrap();
-    assert!(eventually(|| server.log().contains("rewrote packs")));
+    server.await_log("rewrote packs");
     assert_eq!(objects_with(&server, SECRET), shared);
     clock.elapse(50 * HOUR).unwrap();
     assert!(eventually(|| objects_with(&server, SECRET).is_empty()));
@@ -92,12 +91,12 @@ fn a_purge_erases_the_stored_and_waiting_messages_of_a_deleted_topic() {
     });
     assert_eq!(objects_with(&server, SECRET).len(), 2);
     server.client().delete_topic("Gone");
-    assert!(purge(&server, "Gone").0 && objects_with(&server, SECRET).is_empty());
+    assert!(purge(&server, "Gone").is_success() && objects_with(&server, SECRET).is_empty());
     // A repair from the disk must not bring them back.
     for pack in &objects_with(&server, PUBLIC) {
         delete(pack);
     }
-    assert!(eventually(|| verify(&server).0) && objects_with(&server, SECRET).is_empty());
+    assert!(eventually(|| verify(&server).is_success()) && objects_with(&server, SECRET).is_empty());
     assert_restores(&mut server, &sent);
     clock.elapse(2 * HOUR).unwrap();
     assert!(eventually(|| bodies(&mut server.client(), "Later") == [PUBLIC; 2]));
@@ -110,14 +109,14 @@ fn a_purge_names_a_damaged_pack_that_it_cannot_rewrite() {
     let pack = objects_with(&server, SECRET).remove(0);
     damage_first_section(&pack);
     server.client().delete_topic("Gone");
-    let (is_erased, text) = purge(&server, "Gone");
-    assert!(!is_erased && text.contains(pack.file_name().unwrap().to_str().unwrap()), "{text}");
+    let ran = purge(&server, "Gone");
+    assert!(!ran.is_success() && ran.said().contains(pack.file_name().unwrap().to_str().unwrap()), "{ran:?}");
 }
 
 #[test]
 fn opting_out_erases_every_copy_and_opting_in_uploads_them_again() {
     let (mut server, clock, ()) = start_shared("out-and-in", |client| {
-        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.create_group("g");
         for (topic, body) in [("Out", SECRET), ("T", PUBLIC), ("Out", SECRET)] {
             send_back(client, topic, body, "-1");
         }
@@ -130,7 +129,7 @@ fn opting_out_erases_every_copy_and_opting_in_uploads_them_again() {
     for topic in topics {
         assert!(!objects_with(&server, SECRET).is_empty());
         keep(&mut client, topic, 0);
-        assert!(purge(&server, topic).0);
+        purge(&server, topic).succeeds();
     }
     assert!(objects_with(&server, SECRET).is_empty());
     for topic in &topics {
@@ -154,14 +153,13 @@ fn a_topic_that_opts_in_gets_all_that_the_disk_has_but_not_its_predecessor() {
     client.create_topic("T", 1);
     let mut sent = send(&mut client, "T", 0..5);
     await_upload(&mut client);
-    client.ok(25, &[], b"tieredStoreFileReservedTime=72");
+    client.update_config("tieredStoreFileReservedTime=72");
     for (part, hours) in [(1, 0), (2, 8760), (3, 8760)] {
         sent.extend(send(&mut client, "T", part * 5..part * 5 + 5));
         await_upload(&mut client);
         keep(&mut client, "T", hours);
     }
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     expire_log(&server);
     assert!(objects_with(&server, SECRET).is_empty());
     assert_restores(&mut server, &sent);
@@ -179,7 +177,7 @@ fn lost_objects_are_uploaded_again_from_the_disk_or_from_the_packs() {
             for path in &lost {
                 fault(path);
             }
-            assert!(!lost.is_empty() && eventually(|| verify(&server).0), "{folder}");
+            assert!(!lost.is_empty() && eventually(|| verify(&server).is_success()), "{folder}");
             assert!(stored(&server, folder).iter().any(|path| !lost.contains(path)));
         }
     };
@@ -204,7 +202,7 @@ fn a_lost_summary_is_not_rebuilt_without_a_lost_pack() {
     client.delete_topic("Gone");
     await_snapshot(&mut client);
     clock.elapse(25 * HOUR).unwrap();
-    assert!(eventually(|| server.log().contains("Gone: 1 (deleted)")));
+    server.await_log("Gone: 1 (deleted)");
     await_snapshot(&mut client);
     assert!(server.stop().success() && packs[3].exists());
     for summary in &stored(&server, "summary") {
@@ -217,12 +215,12 @@ fn a_lost_summary_is_not_rebuilt_without_a_lost_pack() {
         let before = failures(&server);
         server.start_stopped();
         assert!(eventually(|| failures(&server) > before));
-        assert!(stored(&server, "summary").is_empty() && !verify(&server).0);
+        assert!(stored(&server, "summary").is_empty() && !verify(&server).is_success());
         server.kill();
         std::fs::write(pack, bytes).unwrap();
     }
     server.start_stopped();
-    assert!(eventually(|| verify(&server).0));
+    assert!(eventually(|| verify(&server).is_success()));
     assert_replays(&mut server.client(), &sent[..3]);
 }
 
@@ -238,8 +236,7 @@ fn a_read_that_meets_a_damaged_summary_has_it_replaced() {
     // The first section has the rows, which no background task reads.
     let summary = stored(&server, "summary").remove(0);
     damage_first_section(&summary);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_ne!(client.call(11, &pull_header("T"), b"").code, 0);
     assert!(eventually(|| client.call(11, &pull_header("T"), b"").code == 0));
     assert_replays(&mut client, &sent);

@@ -2,7 +2,7 @@
 use super::*;
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::queue_count;
-use crate::common::{Node, Pair, eventually, stays};
+use crate::common::{Pair, eventually, stays};
 
 pub(super) fn pair(name: &str) -> Pair {
     let mut pair =
@@ -14,13 +14,6 @@ pub(super) fn pair(name: &str) -> Pair {
     pair
 }
 
-pub(super) fn promote(slave: &mut Node) -> Client {
-    slave.kill();
-    slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER");
-    slave.start();
-    slave.client()
-}
-
 #[test]
 fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     let mut pair = pair("new-slave");
@@ -30,9 +23,7 @@ fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     expire_log_of(&mut master, &mut pair.master.client());
     pair.slave.start();
     let mut slave = pair.slave.client();
-    assert!(eventually(
-        || slave.bounds("Idle", 0) == (0, 50) && log_range(&mut slave).end == log_range(&mut master).end
-    ));
+    assert!(eventually(|| slave.bounds("Idle", 0) == (0, 50) && slave.log_range().end == master.log_range().end));
     until("the topic at the slave", || queue_count(&mut slave, "Idle"));
     assert_replays(&mut slave, &sent);
     await_upload(&mut master);
@@ -41,7 +32,7 @@ fn a_new_slave_serves_the_history_and_continues_an_idle_queue_as_master() {
     // With the consume queue files deleted, the promoted slave can learn the queue's end offset only from the tier.
     pair.slave.kill();
     let _ = std::fs::remove_dir_all(pair.slave.store().join("consumequeue/Idle")); // it may have none yet
-    let mut promoted = promote(&mut pair.slave);
+    let mut promoted = pair.slave.promote();
     sent.extend(send(&mut promoted, "Idle", 50..60));
     assert_eq!(sent[50].queue_offset, 50);
     expire_log_of(&mut promoted, &mut pair.slave.client());
@@ -53,7 +44,7 @@ fn a_slave_reports_a_damaged_pack_that_only_its_read_has_met() {
     let mut pair = pair("slave-loss");
     pair.master.start();
     send(&mut pair.master.client(), "T", 0..1);
-    pair.master.client().ok(200, &[], br#"{"groupName":"g"}"#);
+    pair.master.client().create_group("g");
     await_upload(&mut pair.master.client());
     let pack = files_in(&pair.master.dir.with_file_name("tier").join("DefaultCluster/broker-a/pack")).remove(0);
     expire_log_of(&mut pair.master.client(), &mut pair.master.client());
@@ -82,24 +73,16 @@ fn uploads_wait_for_a_slave_in_sync_and_a_rewind_follows_an_unclean_promotion() 
     pair.slave.kill();
     await_upload(&mut master);
     pair.master.kill();
-    let mut promoted = promote(&mut pair.slave);
+    let mut promoted = pair.slave.promote();
     sent.extend(send(&mut promoted, "T", 10..15));
     assert!(eventually(|| status(&mut promoted)["problem"].as_str().is_some_and(|text| text.contains("tier rewind"))));
     assert_replays(&mut promoted, &sent);
     assert!(eventually(|| {
-        let output =
-            uringmq().args(["admin", "tier", "verify", "--json", "-n", &pair.namesrv.addr.to_string()]).output();
-        output.is_ok_and(|it| {
-            !it.status.success() && String::from_utf8_lossy(&it.stdout).contains("uploads have stopped")
-        })
+        let ran = run_admin(pair.namesrv.addr, "tier verify --json");
+        !ran.is_success() && ran.stdout.contains("uploads have stopped")
     }));
-    let rewind = || {
-        uringmq()
-            .args(["admin", "tier", "rewind", "-b", "broker-a", "-n", &pair.namesrv.addr.to_string()])
-            .output()
-            .unwrap()
-    };
-    assert!(eventually(|| rewind().status.success()), "{:?}", rewind());
+    let rewind = || run_admin(pair.namesrv.addr, "tier rewind -b broker-a");
+    assert!(eventually(|| rewind().is_success()), "{:?}", rewind());
     expire_log_of(&mut promoted, &mut pair.slave.client());
     assert_replays(&mut promoted, &sent);
 }

@@ -1,7 +1,6 @@
 //! Consumers and queries find messages that only the tier has.
 use super::*;
 use crate::common::{Pop, Pull, eventually, stays};
-use crate::faults::retry::send_back;
 use crate::operating::Http;
 
 fn numbers(messages: &[Message]) -> Vec<i64> {
@@ -11,11 +10,11 @@ fn numbers(messages: &[Message]) -> Vec<i64> {
 /// Pulls to the end of the queue, as a consumer does.
 fn drain(client: &mut Client, mut pull: Pull<'_>) -> Vec<Message> {
     let mut found = Vec::new();
-    until("the end of the queue", || {
+    wait_for("the end of the queue", || {
         let pulled = client.pull(&pull);
         found.extend(pulled.messages);
         pull.offset = pulled.next;
-        (pulled.next == pulled.max).then_some(())
+        pulled.next == pulled.max
     });
     found
 }
@@ -34,9 +33,7 @@ fn pulls_replay_the_history_into_the_local_log_also_after_a_kill() {
         assert_replays(&mut client, &sent[299..]);
         // A group without an offset starts as if there were no history.
         assert!(eventually(|| client.committed("new", "T", 0).is_none()));
-        server.kill();
-        server.start_stopped();
-        client = server.client();
+        client = server.kill_and_start();
     }
     let odd = drain(&mut client, Pull { count: 3, ..Pull::at("T", 0, 10).of("odd") });
     assert_eq!(numbers(&odd), Vec::from_iter((11..320).step_by(2)));
@@ -55,7 +52,7 @@ fn a_consumer_misses_and_repeats_nothing_while_retention_overtakes_it() {
     let mut next = 0;
     while next < 3000 {
         // Stay near the start of the local log, where messages are being deleted.
-        let (pulled, log) = (client.pull(&Pull { count: 5, ..Pull::at("T", 0, next) }), log_range(&mut client));
+        let (pulled, log) = (client.pull(&Pull { count: 5, ..Pull::at("T", 0, next) }), client.log_range());
         assert_eq!((pulled.code, pulled.min), (0, 0), "{}", pulled.remark);
         if pulled.messages[0].phy_offset as u64 > log.start + SEGMENT_BYTES && !sending.is_finished() {
             std::thread::sleep(std::time::Duration::from_millis(10));
@@ -67,17 +64,17 @@ fn a_consumer_misses_and_repeats_nothing_while_retention_overtakes_it() {
         }
     }
     sending.join().unwrap();
-    assert!(eventually(|| log_range(&mut client).start > 0));
+    assert!(eventually(|| client.log_range().start > 0));
 }
 
 #[test]
 fn a_tiered_message_is_sent_back_retried_and_dead_lettered() {
     let (server, mut client) = start("send-back", "");
-    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("g", "T");
     let sent = send(&mut client, "T", 0..3);
     expire_log(&server);
-    send_back(&mut client, &sent[1], "g", "1", "16");
-    send_back(&mut client, &sent[2], "g", "-1", "16");
+    client.send_back(&sent[1], "g", "1", "16");
+    client.send_back(&sent[2], "g", "-1", "16");
     assert_eq!(
         [numbers(&client.pull_all("%RETRY%g", 0, 0, 1)), numbers(&client.pull_all("%DLQ%g", 0, 0, 1))],
         [[1], [2]]
@@ -203,15 +200,15 @@ fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
 #[test]
 fn messages_that_the_tier_has_do_not_count_as_lost_and_a_scrape_does_not_read_them() {
     let (server, mut client) = start("lag", "");
-    client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("g", "T");
     send(&mut client, "T", 0..50);
     client.commit("g", "T", 0, 10);
     expire_log(&server);
     // The writer's heartbeat fetches a commit that is in progress, so the count begins after the last one.
     await_snapshot(&mut client);
-    until("an idle writer", || {
+    wait_for("an idle writer", || {
         let commit = status(&mut client)["commit"].clone();
-        stays(|| status(&mut client)["commit"] == commit).then_some(())
+        stays(|| status(&mut client)["commit"] == commit)
     });
     let (http, gets) = (Http::of(&server), status(&mut client)["traffic"]["gets"].clone());
     assert!(eventually(|| http.metric("rocketmq_consumer_lag_messages", &[("topic", "T")]) == Some(40.0)));
@@ -236,6 +233,5 @@ fn a_missing_pack_is_named_and_moves_no_offset() {
     assert!(pulled.code == 1 && pulled.remark.as_ref().unwrap().contains(name), "{:?}", pulled.remark);
     assert!(popped.remark.contains(name) && client.stored_offset("g", "T", 0) == Some(0), "{popped:?}");
     assert_replays(&mut client, &later);
-    let (is_sound, report) = admin(&server, "tier verify");
-    assert!(!is_sound && report.contains(name), "{report}");
+    fails(&server, "tier verify", name);
 }

@@ -1,29 +1,19 @@
 //! What the replay of many or quiet queues fetches from a bucket that is 30 ms away.
-use super::proxy::Proxy;
-use super::s3::{Minio, stopped_on_s3};
 use super::*;
 use crate::common::{Pull, send_ext};
+use crate::tiering::s3::start_behind_proxy;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+const MEMORY: &str = "memoryLimitBytes=268435456";
 const QUEUES: i32 = 800;
 const QUEUES_PER_CLIENT: i32 = 100;
 const DISTANCE: Duration = Duration::from_millis(30);
 
-fn start_behind_proxy(name: &str, settings: &str) -> (Server, Minio, Proxy) {
-    let (mut server, minio) = stopped_on_s3(name);
-    let proxy = Proxy::before(&minio);
-    server.settings += &format!("{}memoryLimitBytes=268435456\n{settings}", proxy.settings());
-    server.start_stopped();
-    (server, minio, proxy)
-}
-
 /// The restart empties the caches of the commit log.
 fn leave_only_in_tier(server: &mut Server) -> Client {
     expire_log(server);
-    server.kill();
-    server.start_stopped();
-    server.client()
+    server.kill_and_start()
 }
 
 fn traffic(client: &mut Client, name: &str) -> u64 {
@@ -56,9 +46,8 @@ fn drain(mut client: Client, queues: Range<i32>) -> usize {
 /// Stores four times as much as the cache holds, in random bytes. `queue_of` maps a message's number to its queue.
 fn assert_replay_fetches_little(name: &str, mut queue_of: impl FnMut(i32) -> i32) {
     let settings = "tieredStoreGroupCommitTimeout=20000\nmappedFileSizeConsumeQueue=20000\ndeleteFileBatchMax=200";
-    let (mut server, _minio, proxy) = start_behind_proxy(name, settings);
-    let mut client = server.client();
-    client.create_topic("T", QUEUES);
+    let (mut server, _minio, proxy) = start_behind_proxy(name, &format!("{MEMORY}\n{settings}"));
+    let mut client = server.client_with_topic("T", QUEUES);
     // Compression finds no repeats that are over 64 KiB apart.
     let mut noise = vec![0; 4 << 20];
     fastrand::fill(&mut noise);
@@ -72,9 +61,9 @@ fn assert_replay_fetches_little(name: &str, mut queue_of: impl FnMut(i32) -> i32
         }
     }
     // Each removal visits all queues, so a busy host needs more than one wait for a hundred segments.
-    client.ok(25, &[], format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES).as_bytes());
+    client.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
     for segments in (10..=90).step_by(10) {
-        until("ten more removals", || (log_range(&mut client).start >= segments * SEGMENT_BYTES).then_some(()));
+        wait_for("ten more removals", || client.log_range().start >= segments * SEGMENT_BYTES);
     }
     client = leave_only_in_tier(&mut server);
     proxy.delay(DISTANCE);
@@ -107,7 +96,8 @@ fn many_queues_with_blocks_of_their_own_are_fetched_once() {
 #[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn a_quiet_queue_is_fetched_ahead_with_one_request_for_each_pack() {
-    let (mut server, _minio, proxy) = start_behind_proxy("replay-quiet", "tieredStoreGroupCommitTimeout=100");
+    let settings = format!("{MEMORY}\ntieredStoreGroupCommitTimeout=100");
+    let (mut server, _minio, proxy) = start_behind_proxy("replay-quiet", &settings);
     let mut client = server.client();
     let mut sent = Vec::new();
     for round in 0..120 {

@@ -3,6 +3,7 @@ use super::*;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
 use crate::common::state::bodies;
 use crate::common::{Pop, eventually, now_ms, send_ext, stays};
+use crate::release::tar;
 
 fn send_timer(client: &mut Client, topic: &str, key: &str, due_ms: i64) -> String {
     let text = props(&[("UNIQ_KEY", key), ("TIMER_DELIVER_MS", &due_ms.to_string())]);
@@ -26,23 +27,13 @@ fn messages_topics_groups_and_offsets_come_back_twice() {
         client = server.client();
         assert_replays(&mut client, &sent);
         assert_eq!((client.stored_offset("g", "T", 0), client.bounds("Local", 0)), (Some(round * 40), (5, 5)));
-        let config =
-            |client: &mut Client, code, ext| String::from_utf8(client.ok(code, &[ext], b"").body.to_vec()).unwrap();
-        assert!(config(&mut client, 351, ("topic", "T")).contains(r#""reserve.time":"8760""#));
-        assert!(config(&mut client, 352, ("group", "g")).contains(r#""retryMaxTimes":3"#));
-        assert!(log_range(&mut client).start >= (round as u64) << 40);
+        assert!(client.text(351, &[("topic", "T")]).contains(r#""reserve.time":"8760""#));
+        assert!(client.text(352, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
+        assert!(client.log_range().start >= (round as u64) << 40);
         assert_eq!(client.query("T", "id7", &[]).1.len(), 1);
     }
     assert!(server.stop().success());
-    assert!(
-        uringmq()
-            .args(["store", "check", "-c"])
-            .arg(server.conf_path())
-            .arg(server.store())
-            .status()
-            .unwrap()
-            .success()
-    );
+    tool::command("store check -c").arg(server.conf_path()).arg(server.store()).run().succeeds();
 }
 
 #[test]
@@ -71,7 +62,7 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
     client.sent("Done", 0, &props(&[("UNIQ_KEY", "early"), ("TIMER_DELAY_MS", "100")]), b"early");
     client.sent("Done", 0, &props(&[("DELAY", "1")]), b"soon");
     client.pull_all("Done", 0, 0, 3);
-    until("the op message", || (client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 > 0).then_some(()));
+    wait_for("the op message", || client.bounds("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0).1 > 0);
     until("a snapshot with the progress of timers and delays", || {
         await_snapshot(&mut client);
         let copy = server.dir.join("copy");
@@ -79,14 +70,9 @@ fn waiting_messages_are_delivered_once_and_finished_ones_not_again() {
         // The copy fails if the broker deletes an object meanwhile.
         let copied = std::process::Command::new("cp").arg("-r").args([server.dir.join("tier"), copy.clone()]).status();
         copied.unwrap().success().then_some(())?;
-        let trial = uringmq()
-            .args(["store", "restore", "--force", "-c"])
-            .arg(server.conf_path())
-            .arg(copy.join("store"))
-            .env("URINGMQ_TIERED_STORE_URL", format!("file://{}", copy.display()))
-            .output()
-            .unwrap();
-        String::from_utf8_lossy(&trial.stdout).contains("5 timers, 2 delayed").then_some(())
+        let mut trial = restore_command(&server, &copy.join("store"));
+        trial.arg("--force").env("URINGMQ_TIERED_STORE_URL", format!("file://{}", copy.display()));
+        trial.run().stdout.contains("5 timers, 2 delayed").then_some(())
     });
     lose_and_restore(&mut server);
     let (mut client, mut producer) = (server.client(), server.client());
@@ -118,9 +104,9 @@ fn popped_messages_that_were_not_acknowledged_return() {
     clock.elapse(1100).unwrap();
     let mut client = server.client();
     let mut again = Vec::new();
-    until("both return", || {
+    wait_for("both return", || {
         again.extend(client.pop(&Pop::of("T", "g")).messages.iter().map(|one| one.body()));
-        (again.len() >= 2).then_some(())
+        again.len() >= 2
     });
     again.sort();
     assert_eq!(again, ["0", "3"]);
@@ -128,7 +114,7 @@ fn popped_messages_that_were_not_acknowledged_return() {
 }
 
 #[test]
-fn a_compaction_topic_comes_back_compacted() {
+fn a_compaction_topic_comes_back_compacted_although_the_master_lost_its_file() {
     let (mut server, mut client) = start("restore-compacted", "");
     client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
     send(&mut client, "C", 0..30);
@@ -136,8 +122,17 @@ fn a_compaction_topic_comes_back_compacted() {
     assert!(eventually(|| client.pull(&crate::common::Pull::at("C", 0, 0)).messages.len() == 10));
     send(&mut client, "C", 30..32);
     await_snapshot(&mut client);
+    let file = server.store().join(format!("compacted/C/0/{:020}-{:020}", 0, 30));
+    std::fs::File::options().write(true).open(&file).unwrap().set_len(100).unwrap();
+    await_snapshot(&mut client);
+    std::fs::remove_file(&file).unwrap();
+    await_snapshot(&mut client);
     lose_and_restore(&mut server);
-    let mut client = server.client();
+    // A broker without replicas repairs the file from the tier.
+    server.kill();
+    std::fs::remove_file(&file).unwrap();
+    let mut client = server.resume();
+    wait_for("the repair", || client.call(11, &pull_header("C"), b"").code == 0);
     let offsets = Vec::from_iter(client.pull_all("C", 0, 0, 12).iter().map(|message| message.queue_offset));
     assert_eq!((offsets, send(&mut client, "C", 32..33)[0].queue_offset), (Vec::from_iter(20..32), 32));
 }
@@ -148,9 +143,9 @@ fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_resto
     let sent = send(&mut client, "T", 0..5);
     await_snapshot(&mut client);
     let refusal = |server: &Server, store: &Path| {
-        let output = uringmq().args(["store", "restore", "-c"]).arg(server.conf_path()).arg(store).output().unwrap();
-        assert_eq!(output.status.code(), Some(2));
-        String::from_utf8(output.stderr).unwrap()
+        let ran = restore_command(server, store).run();
+        assert_eq!(ran.code, Some(2));
+        ran.stderr
     };
     assert!(refusal(&server, &server.store()).contains("is not empty"));
     assert!(refusal(&server, &server.dir.join("other")).contains("--force"));
@@ -169,7 +164,7 @@ fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_resto
     std::fs::rename(&snapshots, &aside).unwrap();
     assert!(refusal(&server, &server.store()).contains("is missing"));
     std::fs::rename(&aside, &snapshots).unwrap();
-    assert!(try_restore(&server, &[]).status.success());
+    try_restore(&server, &[]).succeeds();
     server.start_stopped();
     assert_replays(&mut server.client(), &sent);
 }
@@ -178,9 +173,6 @@ fn an_unsafe_restore_is_refused_and_a_master_with_an_empty_store_advises_a_resto
 #[test]
 fn tier_format_1_is_restored_and_read() {
     const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tier-format-1.tar.gz");
-    let tar = |dir: &Path, words: &[&str]| {
-        assert!(std::process::Command::new("tar").current_dir(dir).args(words).status().unwrap().success())
-    };
     if let Ok(output) = std::env::var("TIER_FIXTURE_OUTPUT") {
         let (server, clock, mut client) = start_with_clock("fixture-writer", "tieredStoreGroupCommitTimeout=1000");
         client.create_topic_with("T", "1", "+reserve.time=4000000");
@@ -191,22 +183,21 @@ fn tier_format_1_is_restored_and_read() {
         clock.elapse(5 * 3600).unwrap();
         assert!(eventually(|| !objects(&server, "summary").is_empty()));
         send(&mut client, "T", 30..40);
-        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.create_group("g");
         client.commit("g", "T", 0, 12);
         client.sent("Later", 0, &props(&[("DELAY", "2")]), b"delayed");
         await_snapshot(&mut client);
-        tar(&server.dir, &["--owner=0", "--group=0", "-czf", &output, "tier"]);
+        tar(&server.dir, "-czf", output.as_ref(), &["--owner=0", "--group=0", "tier"]);
     }
     let (mut server, clock, _) = start_with_clock("fixture", "");
     server.kill();
     std::fs::remove_dir_all(server.dir.join("tier")).unwrap();
-    tar(&server.dir, &["-xzf", FIXTURE]);
+    tar(&server.dir, "-xzf", FIXTURE.as_ref(), &[]);
     clock.elapse(7 * 3600).unwrap();
     std::fs::remove_dir_all(server.store()).unwrap();
     // Another test's server may listen at the address of the fixture's master.
-    assert!(try_restore(&server, &["--force"]).status.success());
-    server.start_stopped();
-    let mut client = server.client();
+    try_restore(&server, &["--force"]).succeeds();
+    let mut client = server.resume();
     let replayed = client.pull_all("T", 0, 0, 40);
     assert!(replayed.iter().enumerate().all(|(number, message)| message.body == number.to_string().as_bytes()));
     assert_eq!((client.query("T", "k1", &[]).1.len(), client.stored_offset("g", "T", 0)), (4, Some(12)));

@@ -23,9 +23,7 @@ impl Minio {
     fn start_with(dir: &Path, port: u16, secret: &str) -> Self {
         let devices = std::fs::read_to_string("/proc/self/net/dev").unwrap();
         let names = devices.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));
-        let is_up = |name: &&str| {
-            !Command::new("ip").args(["link", "show", "up", "dev", name]).output().unwrap().stdout.is_empty()
-        };
+        let is_up = |name: &&str| !Command::new("ip").args(["link", "show", "up", "dev", name]).run().stdout.is_empty();
         assert_eq!(Vec::from_iter(names.filter(is_up)), ["lo"], "run this test with ./test.sh s3");
         std::fs::create_dir_all(dir.join("minio/history")).unwrap();
         let mut command = Command::new(std::env::var("MINIO").unwrap());
@@ -53,6 +51,14 @@ pub(super) fn stopped_on_s3(name: &str) -> (Server, Minio) {
     (server, minio)
 }
 
+pub(super) fn start_behind_proxy(name: &str, settings: &str) -> (Server, Minio, Proxy) {
+    let (mut server, minio) = stopped_on_s3(name);
+    let proxy = Proxy::before(&minio);
+    server.settings += &format!("{}{settings}", proxy.settings());
+    server.start_stopped();
+    (server, minio, proxy)
+}
+
 #[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn history_is_replayed_verified_and_restored() {
@@ -62,7 +68,7 @@ fn history_is_replayed_verified_and_restored() {
     expire_log(&server);
     assert_replays(&mut server.client(), &sent);
     await_snapshot(&mut server.client());
-    assert!(admin(&server, "tier verify").0);
+    admin(&server, "tier verify").succeeds();
     lose_and_restore(&mut server);
     assert_replays(&mut server.client(), &sent);
     assert!(!server.log().contains(SECRET));
@@ -109,17 +115,15 @@ fn a_store_that_has_never_read_the_manifest_waits_for_the_bucket() {
 #[ignore = "needs MinIO and a network namespace"]
 fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
     let (mut server, minio) = stopped_on_s3("s3-outage");
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     let mut sent = send(&mut client, "T", 0..50);
     expire_log(&server);
     client.pop_all(&Pop { count: 1, queue: 0, invisible_ms: 5000, ..Pop::of("T", "slow") }, 1);
     minio.process.signal(Signal::SIGSTOP);
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     let (mut client, mut searcher) = (server.client(), server.client());
-    let log = log_range(&mut client);
-    client.ok(25, &[], b"commitLogBytesMax=2097152");
+    let log = client.log_range();
+    client.update_config("commitLogBytesMax=2097152");
     sent.extend(send(&mut client, "T", 50..60));
     // Make more searches and pulls wait for the bucket than there are permits for local reads. Sends and local pulls
     // must still succeed.
@@ -140,12 +144,11 @@ fn an_outage_moves_no_offset_deletes_nothing_and_delays_nobody_else() {
     send(&mut client, "Local", 0..1);
     let local = Pop { invisible_ms: 5000, ..Pop::of("Local", "g") };
     (0..2).for_each(|_| drop(client.pop_all(&local, 1)));
-    assert!(stays(|| log_range(&mut client).start <= log.end));
+    assert!(stays(|| client.log_range().start <= log.end));
     assert!(eventually(|| Http::of(&server).metric("uringmq_tier_up", &[]) == Some(0.0)));
-    let (is_healthy, report) = admin(&server, "doctor");
-    assert!(!is_healthy && report.contains("the tier is unavailable"), "{report}");
+    fails(&server, "doctor", "the tier is unavailable");
     minio.process.signal(Signal::SIGCONT);
-    assert!(eventually(|| log_range(&mut client).start > log.end && client.call(11, &pull_header("T"), b"").code == 0));
+    assert!(eventually(|| client.log_range().start > log.end && client.call(11, &pull_header("T"), b"").code == 0));
     assert_replays(&mut client, &sent);
     assert_eq!(client.pull_all("%RETRY%slow_T", 0, 0, 1)[0].body, b"0");
 }
@@ -162,17 +165,13 @@ fn the_lag_of_many_queues_is_reported_during_an_outage() {
     expire_log(&server);
     minio.process.signal(Signal::SIGSTOP);
     // The restart empties the tier's cache, so the time of each last consumed message must come from the bucket.
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    let mut client = server.kill_and_start();
+    client.create_group("g");
     for topic in &topics {
         assert_eq!(client.commit("g", topic, 0, 1).code, 0);
     }
     let lag_and_times = |line: &str| {
-        let (has_succeeded, output) = admin(&server, line);
-        assert!(has_succeeded, "{output}");
-        let report: Value = serde_json::from_str(&output).unwrap();
+        let report: Value = serde_json::from_str(&succeeds(&server, line)).unwrap();
         let times = report["queues"].as_array().unwrap().iter().filter(|queue| queue["lastTime"] != 0).count();
         (report["lag"].as_i64().unwrap(), times)
     };
@@ -185,10 +184,7 @@ fn the_lag_of_many_queues_is_reported_during_an_outage() {
 #[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn a_round_is_uploaded_once_over_a_link_of_2_mbit() {
-    let (mut server, minio) = stopped_on_s3("s3-slow");
-    let proxy = Proxy::before(&minio);
-    server.settings += &format!("{}mappedFileSizeCommitLog=8388608", proxy.settings());
-    server.start_stopped();
+    let (server, _minio, proxy) = start_behind_proxy("s3-slow", "mappedFileSizeCommitLog=8388608");
     let mut client = server.client();
     await_snapshot(&mut client);
     proxy.limit(250_000);
@@ -219,7 +215,7 @@ fn a_bucket_can_be_named_like_the_first_label_of_the_host() {
 fn an_unknown_ca_stops_the_first_start_until_the_bundle_has_it() {
     let mut server = stopped("s3-ca", "");
     let [made, certs] = ["secure", "certs"].map(|name| server.dir.join(name));
-    assert!(uringmq().args(["admin", "secure", "--dir"]).arg(&made).output().unwrap().status.success());
+    tool::command("admin secure --dir").arg(&made).run().succeeds();
     std::fs::create_dir(&certs).unwrap();
     for (from, to) in [("node.pem", "public.crt"), ("node.key", "private.key")] {
         std::fs::copy(made.join(from), certs.join(to)).unwrap();
@@ -243,8 +239,7 @@ fn an_unknown_ca_stops_the_first_start_until_the_bundle_has_it() {
 #[ignore = "needs MinIO and a network namespace"]
 fn a_rotated_key_is_read_from_the_file_without_a_restart() {
     let (mut server, minio) = stopped_on_s3("s3-rotated");
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     await_snapshot(&mut client);
     let port = minio.port;
     drop(minio);

@@ -2,14 +2,14 @@
 mod compacted;
 mod kills;
 
-use super::pair::{pair, promote};
-use super::proxy::Proxy;
-use super::s3::stopped_on_s3;
+use super::pair::pair;
 use super::*;
+use crate::common::files::edit_json;
 use crate::common::findings::await_finding;
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{json_of, queue_count, shards};
 use crate::common::{Pop, Pull, eventually, longest_accepted, now_ms, send_ext};
+use crate::tiering::s3::start_behind_proxy;
 use std::cell::Cell;
 
 const HOUR: i64 = 3600;
@@ -32,19 +32,6 @@ fn start_with_time(name: &str, settings: &str) -> (Server, Time, Client) {
 }
 
 #[track_caller]
-fn succeeds(server: &Server, line: &str) -> String {
-    let (is_success, text) = admin(server, line);
-    assert!(is_success, "{line}: {text}");
-    text
-}
-
-#[track_caller]
-fn fails(server: &Server, line: &str, why: &str) {
-    let (is_success, text) = admin(server, line);
-    assert!(!is_success && text.contains(why), "{line}: {text}");
-}
-
-#[track_caller]
 fn await_removals(client: &mut Client, count: usize) -> Vec<Value> {
     until("the removals", || status(client)["removals"].as_array().filter(|all| all.len() == count).cloned())
 }
@@ -58,14 +45,10 @@ fn pass_hours(time: &Time, client: &mut Client, hours: i64) {
 /// Restarts the broker as after a boot, when only the wall clock can tell how much time has passed.
 fn reboot(server: &mut Server, time: &Time, hours_ahead: i64) -> Client {
     assert!(server.stop().success());
-    let path = server.store().join("config/clock.json");
-    let mut saved: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    saved["bootId"] = "another".into();
-    std::fs::write(&path, saved.to_string()).unwrap();
-    std::fs::remove_file(path.with_extension("json.sum")).unwrap();
+    edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
+    std::fs::remove_file(server.table("clock.json.sum")).unwrap();
     time.clock.set(hours_ahead * HOUR).unwrap();
-    server.start_stopped();
-    server.client()
+    server.resume()
 }
 
 /// Sends a body that compression leaves as it is.
@@ -140,10 +123,8 @@ fn a_longer_retention_keeps_the_older_messages_that_the_disk_still_has() {
     let (mut server, time, mut client) = start_with_time("undo-raised", "tieredStoreUrl=");
     let sent = send(&mut client, "T", 0..10);
     time.pass(100);
-    assert!(server.stop().success());
     server.settings = server.settings.trim_end_matches("tieredStoreUrl=").to_owned();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     await_upload(&mut client);
     (0..2).for_each(|_| pass_hours(&time, &mut client, 25));
     assert!(!server.log().contains("expired from the tier"), "{}", server.log());
@@ -164,12 +145,10 @@ fn an_undeleted_topic_has_its_configuration_messages_and_offsets_through_kills_a
         }
         pass_hours(&time, &mut client, 5);
         sent.extend(send(&mut client, "T", 10..20));
-        client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+        client.subscribe("g", "T");
         client.commit("g", "T", 0, 7);
         client.delete_topic("T");
-        server.kill();
-        server.start_stopped();
-        client = server.client();
+        client = server.kill_and_start();
         assert_eq!(await_removals(&mut client, 1)[0]["messages"], 20);
         (0..3).for_each(|_| pass_hours(&time, &mut client, 7));
         fails(&server, "tier undelete -t Typo", "nothing of topic Typo");
@@ -218,9 +197,7 @@ fn an_undeleted_topic_gets_its_retries_pops_in_flight_and_timers() {
     let mut bodies = Vec::from_iter(again.iter().map(|one| one.body()));
     bodies.sort();
     assert_eq!(bodies, ["0", "2"]);
-    for one in &again {
-        client.acked("g", one);
-    }
+    client.ack_each("g", &again);
     time.pass(2);
     assert_eq!(client.pop_all(&pop, 1)[0].body(), "timer");
 }
@@ -419,10 +396,8 @@ fn batch_and_dead_letter_topics_come_back() {
     succeeds(&server, "tier undelete -t %DLQ%g");
     client.send_inner_batch("B", 0, "new", 5);
     assert!(server.stop().success());
-    let check = uringmq().args(["store", "check"]).arg(server.store()).output().unwrap();
-    assert!(check.status.success(), "{check:?}");
-    server.start_stopped();
-    let mut client = server.client();
+    tool::command("store check").arg(server.store()).run().succeeds();
+    let mut client = server.resume();
     assert_eq!([2, 7].map(|offset| client.pull(&Pull::at("B", 0, offset)).next), [5, 10]);
     assert_replays(&mut client, &letters);
 }
@@ -435,7 +410,7 @@ fn a_slave_follows_an_undelete_even_if_it_was_down_and_continues_as_master() {
         pair.slave.start();
         let mut master = pair.master.client();
         let mut sent = send(&mut master, "T", 0..10);
-        master.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+        master.subscribe("g", "T");
         master.commit("g", "T", 0, 7);
         master.delete_topic("T");
         let deletion = await_removals(&mut master, 1)[0]["deletion"].to_string();
@@ -451,12 +426,12 @@ fn a_slave_follows_an_undelete_even_if_it_was_down_and_continues_as_master() {
             pair.slave.start();
         }
         let mut slave = pair.slave.client();
-        until("the offset at the slave", || (slave.stored_offset("g", "T", 0) == Some(7)).then_some(()));
+        wait_for("the offset at the slave", || slave.stored_offset("g", "T", 0) == Some(7));
         until("the topic at the slave", || queue_count(&mut slave, "T"));
         assert!(eventually(|| slave.pull(&Pull::at("T", 0, 0)).messages.first().is_some_and(|one| one.body == b"0")));
         assert_replays(&mut slave, &sent);
         assert!(pair.master.stop().success());
-        let mut promoted = promote(&mut pair.slave);
+        let mut promoted = pair.slave.promote();
         sent.extend(send(&mut promoted, "T", 20..25));
         assert_replays(&mut promoted, &sent);
         assert_eq!(promoted.stored_offset("g", "T", 0), Some(7));
@@ -504,10 +479,7 @@ fn a_purge_shows_first_and_erases_only_its_topic() {
 #[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn refused_deletions_are_reported_and_retried_while_uploads_go_on() {
-    let (mut server, minio) = stopped_on_s3("undo-refused");
-    let proxy = Proxy::before(&minio);
-    server.settings += &proxy.settings();
-    server.start_stopped();
+    let (mut server, _minio, proxy) = start_behind_proxy("undo-refused", "");
     let mut client = server.client();
     client.create_topic_with("Filler", "1", "+reserve.time=0");
     send(&mut client, "T", 0..5);
@@ -515,9 +487,7 @@ fn refused_deletions_are_reported_and_retried_while_uploads_go_on() {
     proxy.refuse(|line| line.starts_with("DELETE") || line.contains("?delete"));
     fails(&server, "tier purge --yes", "deletions fail");
     fails(&server, "doctor", "deletions fail");
-    server.kill();
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.kill_and_start();
     await_finding(server.broker, "tierDeletions", "deletions fail");
     await_snapshot(&mut client);
     let packs = server.dir.join("minio/history/mq/DefaultCluster/broker-a/pack");

@@ -1,6 +1,6 @@
 //! `doctor`, the console and the metric of the alerts pass only what they have seen.
 use super::{Admin, TwoGroups};
-use crate::common::{Node, Pair, Server, eventually, free_port, uringmq};
+use crate::common::{Node, Pair, Server, eventually, free_port, tool};
 use crate::failover::ALL_ACK;
 use crate::failover::group::{Group, NAME};
 use crate::operating::{Http, PROM};
@@ -16,14 +16,7 @@ fn await_problem(broker: &Node, area: &str) {
 fn dead_controllers_are_found_without_a_flag() {
     let mut pair = Pair::new("doctor-controllers", PROM, "");
     let ports = [free_port(), free_port(), free_port()];
-    let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", ports[id])).join(";");
-    let mut controllers = [0, 1, 2].map(|id| {
-        let conf = format!(
-            "controllerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{id}\n\
-             controllerStorePath=store\nbindAddress=127.0.0.1\n"
-        );
-        Node::new("controller", pair.namesrv.dir.join(format!("n{id}")), conf, ports[id])
-    });
+    let mut controllers = [0, 1, 2].map(|n| Node::controller(pair.namesrv.dir.join(format!("n{n}")), n, &ports, ""));
     controllers.iter_mut().for_each(Node::launch);
     // The last address is that of a controller that was removed.
     let listed = String::from_iter(ports.iter().chain([&free_port()]).map(|port| format!("127.0.0.1:{port};")));
@@ -42,7 +35,7 @@ fn dead_controllers_are_found_without_a_flag() {
     await_problem(&pair.master, "controllers");
     controllers.iter_mut().for_each(Node::launch);
     admin.await_health();
-    assert!(eventually(|| admin.run(&format!("removeController -a {} -i n2", controllers[0].addr)).status.success()));
+    assert!(eventually(|| admin.run(&format!("removeController -a {} -i n2", controllers[0].addr)).is_success()));
     admin.await_check("fail", "pair: has two controllers");
 }
 
@@ -63,7 +56,7 @@ fn controllers_reveal_the_replicas_and_groups_that_a_new_name_server_never_knew(
     group.servers[1].start();
     admin.await_check("fail", &format!("{}: replica 2 is down", group.brokers[1].addr));
     let whole_group = admin.await_check("fail", &format!("other at {}: replica 1 is down", group.brokers[2].addr));
-    assert!(admin.follow(&whole_group).status.success());
+    assert!(admin.follow(&whole_group).is_success());
     std::fs::remove_dir_all(group.brokers[1].store()).unwrap();
     group.brokers[1].start();
     admin.await_health();
@@ -72,10 +65,7 @@ fn controllers_reveal_the_replicas_and_groups_that_a_new_name_server_never_knew(
 #[test]
 fn a_dead_slave_stays_missing_over_a_restart_of_the_name_server_until_it_is_forgotten() {
     let mut pair = Pair::new("doctor-pair", "", "");
-    let port = free_port();
-    let conf = format!("listenPort={port}\nbindAddress=127.0.0.1\n");
-    let mut second = Node::new("namesrv", pair.namesrv.dir.join("second"), conf, port);
-    second.start();
+    let mut second = Node::on_free_port("namesrv", pair.namesrv.dir.join("second"), "").started();
     for broker in [&mut pair.master, &mut pair.slave] {
         broker.set("namesrvAddr=", &format!("namesrvAddr={};", second.addr));
         broker.start();
@@ -100,9 +90,9 @@ fn a_dead_slave_stays_missing_over_a_restart_of_the_name_server_until_it_is_forg
 fn separate_clusters_with_one_group_name_are_not_advised_to_merge() {
     let servers = ["doctor-apart-a", "doctor-apart-b"].map(|name| Server::start(name, "brokerName=same"));
     let both = format!("{};{}", servers[0].namesrv, servers[1].namesrv);
-    let doctor = || String::from_utf8(uringmq().args(["admin", "doctor", "-n", &both]).output().unwrap().stdout);
-    assert!(eventually(|| doctor().unwrap().contains("has two masters")));
-    assert!(!doctor().unwrap().contains("List every NameServer"));
+    let doctor = || tool::run(&format!("admin doctor -n {both}")).stdout;
+    assert!(eventually(|| doctor().contains("has two masters")));
+    assert!(!doctor().contains("List every NameServer"));
 }
 
 #[test]
@@ -111,7 +101,7 @@ fn differences_fail_only_if_they_harm_clients() {
     groups.on_old("updateTopic -t OnlyHere");
     groups.on_old("updateTopic -t Both -r 2 -w 2 -a +message.type=NORMAL");
     groups.on_new("updateTopic -t Both -r 4 -w 4");
-    groups.old.heartbeat("by-itself", "Both", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    groups.old.subscribe("by-itself", "Both");
     groups.admin.await_check("ok", "new: agrees with old");
     groups.on_old("updateSubGroup -g patient -r 99");
     groups.admin.await_check("warn", "new: differs from old: consumer group patient is missing");

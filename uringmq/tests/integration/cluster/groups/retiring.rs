@@ -1,7 +1,7 @@
 //! `copyMetadata`, and `drain` with the commands that it names.
 use super::TwoGroups;
 use crate::common::state::json_of;
-use crate::common::{Client, eventually, free_port, props, uringmq};
+use crate::common::{Client, eventually, free_port, props, tool};
 use crate::security::{add_user, login};
 use crate::several::name_server;
 use serde_json::{Value, json};
@@ -17,8 +17,7 @@ fn put(client: &mut Client, key: &str, value: &str) {
 }
 
 fn state(client: &mut Client) -> BTreeMap<String, String> {
-    let count = client.bounds("State", 0).1 as usize;
-    let messages = client.pull_all("State", 0, 0, count).into_iter();
+    let messages = client.stored_messages("State", 0).into_iter();
     messages.map(|it| (it.prop("KEYS").unwrap().to_owned(), String::from_utf8(it.body).unwrap())).collect()
 }
 
@@ -100,13 +99,12 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
 fn drain_reads_the_ordered_topics_of_every_name_server() {
     let groups = TwoGroups::start("groups-order", "");
     groups.admin.ok("updateTopic -t Ordered");
-    let mut second = name_server(&groups.servers.namesrv.dir, "second", [127, 0, 0, 1], free_port());
-    second.start();
+    let second = name_server(&groups.servers.namesrv.dir, "second", [127, 0, 0, 1], free_port()).started();
     let list = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "Ordered"), ("value", "old:8")];
     second.client().ok(PUT_KV_CONFIG, &list, b"");
     let line = format!("admin drain -b old -n {};{} {}", groups.admin.namesrv, second.addr, groups.admin.flags);
-    let output = uringmq().args(line.split(' ')).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("ordered topic Ordered"), "{output:?}");
+    let ran = tool::run(&line);
+    assert!(ran.stdout.contains("ordered topic Ordered"), "{ran:?}");
 }
 
 #[test]
@@ -144,7 +142,7 @@ fn a_copy_changes_only_what_it_is_told_to() {
     groups.on_old("updateTopic -t Other -a +message.type=FIFO");
     let refusal = "moves message groups of Other, so it needs --moveKeys";
     groups.admin.assert_fails(&format!("{COPY} --allTopics"), refusal);
-    assert!(String::from_utf8_lossy(&groups.admin.run(&format!("{COPY} -t Other --dry-run")).stderr).contains(refusal));
+    assert!(groups.admin.run(&format!("{COPY} -t Other --dry-run")).stderr.contains(refusal));
     groups.on_old("updateSubGroup -g g -r 3");
     groups.on_new("updateSubGroup -g g -r 5");
     groups.admin.assert_fails(&format!("{COPY} -t Typo"), "old has no topic Typo");

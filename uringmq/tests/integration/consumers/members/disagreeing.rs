@@ -21,7 +21,7 @@ fn members_on_different_tags_are_named_and_their_skips_counted() {
         two.leave();
         assert_no_conflict(&server);
         assert!(findings(&server).contains("started: 4."));
-        server.client().ok(207, &[("groupName", "g")], b"");
+        server.client().delete_group("g");
         assert_eq!(skipped(&server), None);
     }
 }

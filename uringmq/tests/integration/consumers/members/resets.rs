@@ -2,7 +2,8 @@
 use super::{Member, PATIENT, fill, findings};
 use crate::common::Server;
 use crate::common::state::GroupQueue;
-use crate::operating::{admin, try_admin};
+use crate::common::tool::run_admin;
+use crate::operating::admin;
 use uringmq_proto::body::{self, offset::ResetOffsetBody};
 use uringmq_proto::codes::request::RESET_CONSUMER_CLIENT_OFFSET;
 use uringmq_proto::codes::response::PULL_OFFSET_MOVED;
@@ -31,7 +32,7 @@ fn members_that_have_stopped_pulling_are_notified_and_named() {
     let [mut orderly, mut plain, _idle] = ["orderly", "plain", "idle"].map(|id| Member::join(&server, id, "*"));
     assert!(LOCKED.lock(&mut orderly.client, "orderly"));
     plain.pull(1).unwrap();
-    let warnings = String::from_utf8(try_admin(server.namesrv, SKIP).stderr).unwrap();
+    let warnings = run_admin(server.namesrv, SKIP).stderr;
     assert!(warnings.contains("The offset reset of T on any has not been taken by orderly, plain."), "{warnings}");
     assert_eq!([notified(&mut orderly), notified(&mut plain)], [[(0, 3)], [(1, 3)]]);
     assert_eq!(plain.pull(1), Err(PULL_OFFSET_MOVED));
@@ -45,9 +46,8 @@ fn an_orderly_member_that_missed_the_reset_is_notified_after_a_restart() {
     let mut server = start("resets-restart");
     let mut before = Member::join(&server, "orderly", "*");
     assert!(LOCKED.lock(&mut before.client, "orderly"));
-    server.client().ok(222, &[("topic", "T"), ("group", "g"), ("timestamp", "-1"), ("isForce", "true")], b"");
-    server.kill();
-    server.start_stopped();
+    server.client().reset_offsets("g", "T", -1);
+    server.kill_and_start();
     assert_eq!(notified(&mut Member::join(&server, "orderly", "*")), [(0, 3)]);
 }
 

@@ -1,15 +1,10 @@
 //! After a restart or a failover, the first member to return does not get the queues of the others.
 use super::{GRACE_S, Member, PATIENT, fill};
 use crate::common::state::{json_of, shards};
-use crate::common::{Client, Process, Pull, Server, eventually, stays};
+use crate::common::{Client, Pull, Server, eventually, stays};
 use crate::failover::group::Group;
 use crate::faults::clock;
 use uringmq_proto::codes::request;
-
-fn await_saved(broker: &Process, ids: &str) {
-    let path = broker.store().join("config/consumerMembers.json");
-    assert!(eventually(|| std::fs::read_to_string(&path).is_ok_and(|text| text.contains(ids))));
-}
 
 #[test]
 fn members_keep_their_queues_over_a_clean_restart() {
@@ -17,8 +12,7 @@ fn members_keep_their_queues_over_a_clean_restart() {
     fill(&server, "");
     let _before = ["a", "b", "c", "d"].map(|id| Member::join(&server, id, "*"));
     Member::join(&server, "left", "*").leave();
-    assert!(server.stop().success());
-    server.start_stopped();
+    server.restart();
     let mut first = Member::join(&server, "a", "*");
     assert_eq!(first.sharers(), ["a", "b", "c", "d"]);
     let ask = br#"{"topic":"T","consumerGroup":"g","clientId":"a","strategyName":"AVG","messageModel":"CLUSTERING"}"#;
@@ -37,9 +31,8 @@ fn members_keep_their_queues_over_a_clean_restart() {
 fn after_a_kill_members_are_awaited_once_one_has_returned() {
     let mut server = Server::start("returning-kill", PATIENT);
     let _before = ["a", "b"].map(|id| Member::join(&server, id, "*"));
-    await_saved(&server, r#"["a","b"]"#);
-    server.kill();
-    server.start_stopped();
+    server.await_saved("consumerMembers.json", r#"["a","b"]"#);
+    server.kill_and_start();
     let mut newcomer = Member::join(&server, "new", "*");
     assert_eq!(newcomer.sharers(), ["new"]);
     assert_eq!(Member::join(&server, "a", "*").sharers(), ["a", "b", "new"]);
@@ -47,8 +40,7 @@ fn after_a_kill_members_are_awaited_once_one_has_returned() {
 
 #[test]
 fn a_replica_that_becomes_master_awaits_the_members() {
-    let mut group = Group::start("returning-failover", 2, PATIENT);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("returning-failover", 2, PATIENT);
     let join = |client: Client, id| Member::new(client, id, "*").joined();
     let (master, _) = group.master();
     let slave = 1 - master;
@@ -60,9 +52,8 @@ fn a_replica_that_becomes_master_awaits_the_members() {
     let _both = [direct.joined(), forwarded.joined()];
     assert!(stays(|| !group.brokers[master].log().contains("disagree")));
     // The slave's connections end, as those with TLS do in any change of role.
-    await_saved(&group.brokers[slave], r#"["a","b"]"#);
-    assert!(group.brokers[slave].stop().success());
-    group.brokers[slave].start();
+    group.brokers[slave].await_saved("consumerMembers.json", r#"["a","b"]"#);
+    group.brokers[slave].restart();
     group.in_sync(&[1, 2]);
     group.elect(slave);
     assert!(eventually(|| group.master().0 == slave));

@@ -2,12 +2,13 @@
 use super::{GRACE_S, Member, PATIENT, assert_named, fill};
 use crate::common::{Pop, Pull, Server, eventually};
 use crate::faults::clock;
+use serde_json::json;
 use uringmq_proto::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
 use uringmq_proto::codes::response::NO_PERMISSION;
 
 fn set_strict(server: &Server, is_on: bool) {
-    let config = format!(r#"{{"groupName":"g","attributes":{{"+subscription.strict":"{is_on}"}}}}"#);
-    server.client().ok(200, &[], config.as_bytes());
+    let attributes = json!({"+subscription.strict": is_on.to_string()});
+    server.client().update_group(json!({"groupName": "g", "attributes": attributes}));
 }
 
 fn refused(server: &Server) -> Member {
@@ -45,8 +46,7 @@ fn a_refused_member_takes_over_only_after_the_grace_period() {
     fill(&server, "ab");
     set_strict(&server, true);
     let _before = Member::join(&server, "one", "a");
-    assert!(server.stop().success());
-    server.start_stopped();
+    server.restart();
     let mut two = refused(&server);
     Member::join(&server, "one", "a").leave();
     assert_eq!(two.pull(0), Err(NO_PERMISSION));

@@ -26,7 +26,7 @@ fn system_properties_set_their_keys_unless_those_are_given() {
                     rocketmq.broker.diskSpaceCleanForciblyRatio=0.5\ndiskSpaceCleanForciblyRatio=84\n\
                     rocketmq.namesrv.domain.subgroup=east";
     let server = Server::start("times-properties", settings);
-    let config = String::from_utf8(server.client().ok(request::GET_BROKER_CONFIG, &[], b"").body).unwrap();
+    let config = server.client().text(request::GET_BROKER_CONFIG, &[]);
     for wanted in ["diskSpaceWarningLevelRatio=89", "diskSpaceCleanForciblyRatio=84", "rmqAddressServerSubGroup=east"] {
         assert!(config.lines().any(|line| line == wanted), "{wanted}");
     }
@@ -58,16 +58,12 @@ fn ages_held_pulls_and_silent_members_follow_the_time_that_has_passed() {
 fn a_new_filter_sees_messages_from_before_the_clock_was_set_back() {
     let settings = format!("{PATIENT}enableConsumeQueueExt=true\nenableCalcFilterBitMap=true");
     let (server, clock) = clock::start("times-bitmaps", &settings);
-    let await_filter = |text: &str| {
-        let path = server.store().join("config/consumerFilter.json");
-        assert!(eventually(|| std::fs::read_to_string(&path).is_ok_and(|saved| saved.contains(text))));
-    };
     let member = Member::join(&server, "one", "TAGS = 'a'");
-    await_filter("TAGS = 'a'");
+    server.await_saved("consumerFilter.json", "TAGS = 'a'");
     fill(&server, "ab");
     clock.set(-3600).unwrap();
     fill(&server, "a");
     let mut member = Member { topics: vec![("T", "TAGS = 'b'")], version: 2, ..member }.joined();
-    await_filter("TAGS = 'b'");
+    server.await_saved("consumerFilter.json", "TAGS = 'b'");
     assert_eq!(member.pull(0).unwrap(), "b");
 }

@@ -1,9 +1,9 @@
 //! A message is charged only with attempts that an application could have made.
-use super::{change_with, fill, pop, settings};
+use super::{fill, pop, settings};
 use crate::common::lite::{ack_ext, handle, pop_ext};
 use crate::common::{Client, Message, Pop, Popped, Server, eventually};
 use crate::faults::lite;
-use crate::faults::restart::wait_for_end;
+use serde_json::json;
 use std::collections::BTreeSet;
 use uringmq_proto::codes::request;
 
@@ -27,9 +27,7 @@ fn a_failed_fifo_batch_returns_one_by_one_and_only_its_first_is_charged() {
         let answer = client.pop(&failing(attempt));
         assert_eq!((answer.bodies(), failures(&answer.counts)), (vec!["0".into()], count));
     }
-    assert!(server.stop().success());
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.restart();
     for offset in 0..10 {
         let answer = client.pop(&Pop { attempt: &offset.to_string(), ..pop("T", 10) });
         assert_eq!(answer.bodies(), [offset.to_string()]);
@@ -68,12 +66,11 @@ fn failed_fifo_messages_of_two_queues_come_in_separate_responses() {
 fn plain_retries_make_their_last_attempts_in_separate_responses() {
     let server = Server::start("popping-last", &settings(2));
     let mut client = server.client();
-    let group = br#"{"groupName":"g","consumeEnable":true,"retryMaxTimes":2}"#;
-    client.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group);
+    client.update_group(json!({"groupName": "g", "consumeEnable": true, "retryMaxTimes": 2}));
     fill(&mut client, "T", 1, 3);
     for retries in [3, 6] {
         assert_eq!(client.pop(&Pop { invisible_ms: 0, ..pop("T", 32) }).messages.len(), 3);
-        wait_for_end(&mut client, "%RETRY%g_T", 0, retries);
+        client.await_end("%RETRY%g_T", 0, retries);
     }
     for body in ["0", "1", "2"] {
         assert_eq!(client.pop(&pop("T", 32)).bodies(), [body]);
@@ -88,7 +85,7 @@ fn a_message_is_spared_only_one_attempt() {
         fill(&mut client, topic, 1, 1);
         let counts = attempts.map(|attempt| {
             let answer = client.pop(&Pop { attempt, ..pop(topic, 1) }.held());
-            assert_eq!(change_with(&mut client, &answer.messages[0], 0, "spare").code, 0);
+            assert_eq!(client.try_change("g", &answer.messages[0], 0, &[("spare", "true")]).code, 0);
             if attempt.is_empty() { answer.messages[0].message.reconsume_times } else { failures(&answer.counts) }
         });
         assert_eq!(counts, [0, 0, 1, 2], "{topic}");
@@ -127,14 +124,12 @@ fn a_repeated_attempt_id_gets_the_lost_lite_batch() {
 #[test]
 fn a_pop_whose_connection_closes_before_the_response_is_no_attempt() {
     const QUEUES: i32 = 12;
-    let server = Server::start("popping-closed", &settings(1));
-    let mut client = server.client();
-    client.create_topic("T", QUEUES);
+    let (server, mut client) = Server::start("popping-closed", &settings(1)).with_topic("T", QUEUES);
     let groups = [("plain", "", ""), ("fifo", "lost", "next")];
     let mut deaf = server.client();
     let mut park = |client: &mut Client, queue, group, attempt| {
         deaf.ask_pop(&Pop { queue, group, attempt, poll_ms: 600_000, ..pop("T", 1) });
-        assert!(eventually(|| client.polling("T", group, queue) == 1));
+        client.await_polling("T", group, queue, 1);
     };
     for (group, attempt, _) in groups {
         (0..QUEUES).for_each(|queue| park(&mut client, queue, group, attempt));

@@ -34,7 +34,7 @@ fn a_topic_and_its_two_retry_topics_do_not_starve_each_other() {
     fill(&mut client, "T", 8, 32);
     client.create_topic("%RETRY%g_T", 1);
     client.pop_all(&Pop { invisible_ms: 0, ..pop("T", 32) }, 32);
-    crate::faults::restart::wait_for_end(&mut client, "%RETRY%g+T", 0, 32);
+    client.await_end("%RETRY%g+T", 0, 32);
     client.send_many("T", 0, "", 32);
     client.send_many("%RETRY%g_T", 0, "", 32);
     let popped = (0..30).map(|_| client.pop(&pop("T", 1)).messages.remove(0));
@@ -45,9 +45,7 @@ fn a_topic_and_its_two_retry_topics_do_not_starve_each_other() {
 /// One read covers 800 messages. A pop that stopped after each would have to be sent 21 times.
 #[test]
 fn a_filtered_pop_goes_on_reading_until_it_finds_a_match() {
-    let server = Server::start("popping-rare", &settings(2));
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (_server, mut client) = Server::start("popping-rare", &settings(2)).with_topic("T", 1);
     let common = props(&[("TAGS", "common")]);
     for _ in 0..20 {
         assert_eq!(client.send_batch("T", 0, &[(&b"x"[..], common.as_str()); 800]).code, 0);
@@ -63,6 +61,6 @@ fn a_filtered_pop_goes_on_reading_until_it_finds_a_match() {
         assert_eq!(found.expect(group).get("msgOffsetInfo"), Some("0 0 16000"));
     }
     // With no room for waiting pops, a long poll finds the message only if it never waits.
-    client.ok(request::UPDATE_BROKER_CONFIG, &[], b"maxPopPollingSize=0");
+    client.update_config("maxPopPollingSize=0");
     assert_eq!(client.pop(&Pop { expression: "rare", ..pop("T", 1) }.held()).bodies(), ["rare"]);
 }

@@ -1,8 +1,8 @@
 //! A step of the broker's clock, or a wrong clock at a client, changes no duration.
-use super::{HOUR_S, NOTHING, change_with, fill, pop, settings};
+use super::{HOUR_S, NOTHING, fill, pop, settings};
 use crate::common::{Client, Pop, Server, eventually, now_ms};
 use crate::faults::{clock, lite};
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::codes::response;
 
 const DAY_S: i64 = 24 * HOUR_S;
 
@@ -30,12 +30,10 @@ fn invisible_times_hold(name: &str, step_s: i64, restarts: bool) {
     let pop_ms: i64 = after[0][0].handle.split(' ').nth(1).unwrap().parse().unwrap();
     assert!((pop_ms - now_ms() - step_s * 1000).abs() < HOUR_S * 1000, "popTime is wall time");
     if restarts {
-        assert!(server.stop().success());
-        server.start_stopped();
-        client = server.client();
+        client = server.restart();
     }
     for batch in before.iter().chain(&after) {
-        assert_eq!(change_with(&mut client, &batch[0], 600_000, "strict").code, 0, "{batch:?}");
+        assert_eq!(client.try_change("g", &batch[0], 600_000, &[("strict", "true")]).code, 0, "{batch:?}");
         client.acked("g", &batch[0]);
     }
     let again = [pop("Direct", 2), pop("Timed", 2), Pop { attempt: "second", ..fifo }];
@@ -45,7 +43,8 @@ fn invisible_times_hold(name: &str, step_s: i64, restarts: bool) {
     }
     clock.elapse(HOUR_S + 1).unwrap();
     for batch in before.iter().chain(&after) {
-        assert_eq!(change_with(&mut client, &batch[1], 600_000, "strict").code, response::NO_MESSAGE, "{batch:?}");
+        let late = client.try_change("g", &batch[1], 600_000, &[("strict", "true")]);
+        assert_eq!(late.code, response::NO_MESSAGE, "{batch:?}");
     }
     await_revivals(&mut client);
     for topic in ["Direct", "Timed"] {
@@ -84,7 +83,7 @@ fn a_step_ends_neither_a_long_poll_nor_the_limit_on_messages_in_flight() {
     fill(&mut client, "T", 1, 2);
     let first = client.pop_all(&pop("T", 1), 1);
     let opaque = waiter.ask_pop(&Pop { poll_ms: 600_000, ..pop("T", 1) });
-    assert!(eventually(|| client.polling("T", "g", -1) == 1));
+    client.await_polling("T", "g", -1, 1);
     clock.set(DAY_S).unwrap();
     assert_eq!(client.pop(&Pop { poll_ms: 100, ..pop("T", 1) }).bodies(), NOTHING);
     assert_eq!(client.polling("T", "g", -1), 1);
@@ -100,7 +99,7 @@ fn a_client_whose_clock_is_behind_can_poll() {
     let behind = Pop { born_ms: now_ms() - DAY_S * 1000, poll_ms: 600_000, ..pop("T", 1) };
     assert_eq!(waiter.pop(&behind).bodies(), ["0"]);
     let opaque = waiter.ask_pop(&behind);
-    assert!(eventually(|| client.polling("T", "g", -1) == 1));
+    client.await_polling("T", "g", -1, 1);
     client.sent("T", 0, "", b"new");
     assert_eq!(waiter.popped(opaque, "g").bodies(), ["new"]);
 }
@@ -112,7 +111,7 @@ fn deleting_a_group_after_a_step_back_ends_its_earlier_pops_and_no_later_ones() 
     fill(&mut client, "T", 1, 2);
     assert_eq!(client.pop(&pop("T", 1)).bodies(), ["0"]);
     clock.set(-DAY_S).unwrap();
-    client.ok(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], b"");
+    client.delete_group("g");
     clock.set(-2 * DAY_S).unwrap();
     assert_eq!(client.pop(&pop("T", 1)).bodies(), ["1"]);
     clock.set(0).unwrap();

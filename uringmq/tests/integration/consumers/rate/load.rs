@@ -42,7 +42,7 @@ fn member<'a>(server: &Server, way: Way, topic: &'a str, group: &'a str, index: 
             let popped = client.pop(&pop);
             assert!([0, response::POLLING_TIMEOUT].contains(&popped.code), "{popped:?}");
             if way == Way::Fifo {
-                popped.messages.iter().for_each(|it| client.acked(group, it));
+                client.ack_each(group, &popped.messages);
             }
             popped.messages.iter().map(|it| (it.queue, it.offset)).collect()
         }),
@@ -63,8 +63,7 @@ fn member<'a>(server: &Server, way: Way, topic: &'a str, group: &'a str, index: 
 /// once, and that the group is never ahead of its limit.
 fn consume(name: &str, ways: &[Way], rate: usize, count: usize, filled_queues: i32) -> Vec<f64> {
     let server = Server::start(name, "grpcPort=0\nshards=4\nmappedFileSizeCommitLog=33554432");
-    let mut client = server.client();
-    client.create_topic("T", MEMBERS);
+    let mut client = server.client_with_topic("T", MEMBERS);
     (0..filled_queues).for_each(|queue| client.send_many("T", queue, "", count / filled_queues as usize));
     let measure = |way: &Way| {
         let group = format!("{way:?}");

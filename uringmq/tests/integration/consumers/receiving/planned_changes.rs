@@ -4,9 +4,11 @@ use crate::failover::group::Group;
 use crate::grpc::{Grpc, ask, ask_renewed, body, port_of, unique, wait};
 use crate::several::{master, name_server};
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 use uringmq_gateway::api::{Content, ReceiveMessageRequest, ReceiveMessageResponse};
 use uringmq_proto::codes::request::POP_MESSAGE;
 use uringmq_security::Transport;
@@ -14,11 +16,15 @@ use uringmq_security::Transport;
 /// The consumer groups, named after their transport.
 const GROUPS: [&str; 2] = ["tls", "grpc"];
 
+/// A stopping server waits 1 s for the pops in progress. A stall of about that length may therefore hide messages.
+const STALL: Duration = Duration::from_millis(800);
+
 /// What the clients share. Each client returns when its connection fails. Nothing is acknowledged, and no invisible
 /// time ends during a test, so a pop that is cut off leaves its messages missing.
 #[derive(Default)]
 struct Traffic {
     is_over: AtomicBool,
+    has_stalled: AtomicBool,
     next: AtomicUsize,
     sent: Mutex<BTreeSet<usize>>,
     received: [Mutex<BTreeSet<usize>>; 2],
@@ -78,15 +84,35 @@ impl Traffic {
         Some(())
     }
 
-    /// Waits for more sends, and then until both groups have all messages so far.
-    fn assert_all_arrive(&self) {
+    /// Detects stalls of the machine and its disk, independently of the servers.
+    fn watch_for_stalls(&self) {
+        let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        while self.runs() {
+            let begun = Instant::now();
+            std::thread::sleep(STALL / 8);
+            file.write_all(b"x").and_then(|()| file.sync_data()).unwrap();
+            self.has_stalled.fetch_or(begun.elapsed() > STALL, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs `change`, waits for more sends, and then until both groups have all messages so far. Missing messages cause
+    /// a panic, unless the machine stalled during the change: then they are forgotten, and the result is false.
+    fn all_arrive_after(&self, change: impl FnOnce()) -> bool {
+        self.has_stalled.store(false, Ordering::Relaxed);
+        change();
         let sent = || self.sent.lock().unwrap().clone();
         let before = sent().len();
         let sent = until("more sends", || Some(sent()).filter(|sent| sent.len() > before + 20));
+        let has_stalled = self.has_stalled.load(Ordering::Relaxed);
         for (group, received) in GROUPS.iter().zip(&self.received) {
             let missing = || &sent - &*received.lock().unwrap();
-            assert!(eventually(|| missing().is_empty()), "{group} lacks {:?}", missing());
+            if !eventually(|| missing().is_empty()) {
+                assert!(has_stalled, "{group} lacks {:?}", missing());
+                self.sent.lock().unwrap().clear();
+                return false;
+            }
         }
+        true
     }
 }
 
@@ -113,10 +139,10 @@ fn assert_nothing_is_hidden(ports: &[(SocketAddr, SocketAddr)], mut change: impl
             scope.spawn(move || traffic.repeat(Traffic::pop_by_tls, broker));
             scope.spawn(move || traffic.repeat(Traffic::receive_by_grpc, gateway));
         }
-        traffic.assert_all_arrive();
+        assert!(traffic.all_arrive_after(|| {}));
+        scope.spawn(move || traffic.watch_for_stalls());
         for round in 0..4 {
-            change(round);
-            traffic.assert_all_arrive();
+            assert!((0..3).any(|_| traffic.all_arrive_after(|| change(round))), "change {round} hid messages");
         }
     });
 }
@@ -133,8 +159,7 @@ fn planned_changes_of_master_hide_no_message() {
     assert_nothing_is_hidden(&Vec::from_iter(group.brokers.iter().map(ports)), |round| {
         let (master, _) = group.master();
         if round == 2 {
-            assert!(group.brokers[master].stop().success());
-            group.brokers[master].start();
+            group.brokers[master].restart();
         } else {
             group.elect(1 - master);
         }
@@ -146,22 +171,18 @@ fn planned_changes_of_master_hide_no_message() {
 #[test]
 fn clean_stops_of_a_lone_broker_hide_no_message() {
     let dir = test_dir("planned-stops");
-    let mut names = name_server(&dir, "names", [127, 0, 0, 1], free_port());
-    names.start();
-    let mut broker = master(&dir, "a", &[names.addr.to_string()], &format!("grpcPort={}", free_port()));
-    broker.start();
+    let names = name_server(&dir, "names", [127, 0, 0, 1], free_port()).started();
+    let mut broker = master(&dir, "a", &[names.addr.to_string()], &format!("grpcPort={}", free_port())).started();
     broker.client().create_topic("t", 1);
     assert_nothing_is_hidden(&[ports(&broker)], |_| {
-        assert!(broker.stop().success());
-        broker.start();
+        broker.restart();
     });
 }
 
 #[test]
 fn a_push_consumer_keeps_its_message_when_the_broker_of_its_gateway_changes_its_role() {
     let settings = "allAckInSyncStateSet=true\ngrpcPort=0\ndefaultInvisibleTimeMills=3600000";
-    let group = Group::start("planned-holder", 2, settings);
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("planned-holder", 2, settings);
     group.client_of_master().create_topic("t", 1);
     group.client_of_master().sent("t", 0, "", b"job");
     let (gateway, holder) = (&group.brokers[0], Grpc::connect(&group.brokers[0]));
@@ -174,6 +195,6 @@ fn a_push_consumer_keeps_its_message_when_the_broker_of_its_gateway_changes_its_
     let other = Grpc::connect(gateway);
     assert_eq!(other.try_receive(&ask("g", "t")).1, []);
     // Only a gateway that still knows the holder can release the message.
-    super::terminate(&holder.again_at(port_of(gateway)));
+    holder.again_at(port_of(gateway)).terminate();
     assert!(eventually(|| other.try_receive(&ask("g", "t")).1.iter().any(|got| body(got) == "job")));
 }

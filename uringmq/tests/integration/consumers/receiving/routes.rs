@@ -1,7 +1,7 @@
 //! Routes and the queues of message groups, while NameServers and brokers come and go.
+use crate::common::tool::run_admin;
 use crate::common::{Node, eventually, free_port, test_dir};
 use crate::grpc::{Grpc, ON, ask, message, system};
-use crate::operating::try_admin;
 use crate::several::{master, name_server, route};
 use std::collections::BTreeSet;
 use uringmq_gateway::api::{Code, ReceiveMessageRequest};
@@ -9,11 +9,9 @@ use uringmq_gateway::api::{Code, ReceiveMessageRequest};
 /// Starts a NameServer and the masters `a` and `b`, with two queues each of the topic `t`. `a` has a gateway.
 fn start(name: &str, kind: &str) -> (Node, [Node; 2], Grpc) {
     let dir = test_dir(name);
-    let mut names = name_server(&dir, "names", [127, 0, 0, 1], free_port());
-    names.start();
+    let names = name_server(&dir, "names", [127, 0, 0, 1], free_port()).started();
     let brokers = [("a", ON), ("b", "")].map(|(name, more)| {
-        let mut broker = master(&dir, name, &[names.addr.to_string()], more);
-        broker.start();
+        let broker = master(&dir, name, &[names.addr.to_string()], more).started();
         broker.client().create_topic_with("t", "2", &format!("+message.type={kind}"));
         broker
     });
@@ -39,9 +37,9 @@ fn send_keys(grpc: &Grpc, a: &Node) -> Vec<(Code, Option<usize>)> {
 
 /// Runs `uringmq admin`, and returns its warnings.
 fn admin(names: &Node, line: &str) -> String {
-    let output = try_admin(names.addr, line);
-    assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stderr).unwrap()
+    let output = run_admin(names.addr, line);
+    output.succeeds();
+    output.stderr
 }
 
 #[test]
@@ -50,7 +48,7 @@ fn a_name_server_that_has_restarted_refuses_no_send_and_moves_no_key() {
     let usual = send_keys(&grpc, &a);
     names.kill();
     // `b` stays unregistered.
-    b.client().ok(25, &[], format!("namesrvAddr=127.0.0.1:{}", free_port()).as_bytes());
+    b.client().update_config(&format!("namesrvAddr=127.0.0.1:{}", free_port()));
     names.start();
     let assert_usual = || {
         assert_eq!(grpc.route("t").message_queues.len(), 4);
@@ -95,8 +93,7 @@ fn a_message_group_keeps_its_queue_until_its_broker_is_forgotten() {
     grpc.await_route("t", 2);
     assert_eq!(send_keys(&grpc, &a), without_b);
 
-    assert!(a.stop().success());
-    a.start();
+    a.restart();
     let grpc = Grpc::connect(&a);
     grpc.await_route("t", 2);
     assert_eq!(send_keys(&grpc, &a), without_b, "at a gateway that has never seen the broker");
@@ -110,7 +107,7 @@ fn a_message_group_keeps_its_queue_until_its_broker_is_forgotten() {
     assert!(!a.log().contains("message groups move"));
     admin(&names, "forgetBroker -b b");
     assert!(eventually(|| send_keys(&grpc, &a).iter().all(|(_, queue)| queue.is_some())));
-    assert!(eventually(|| a.log().contains("message groups move")));
+    a.await_log("message groups move");
 }
 
 #[test]

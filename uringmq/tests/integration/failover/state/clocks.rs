@@ -3,23 +3,19 @@ use super::{await_running_in_sync, elect_another, kill_master, settings};
 use crate::common::state::bodies;
 use crate::common::{Pop, eventually, props, stays};
 use crate::failover::group::Group;
-use uringmq_bench::Clock;
 
 #[test]
 fn waits_keep_their_length_between_masters_whose_clocks_differ() {
     let mut group = Group::start("state-clocks", 0, &settings(""));
     let clocks = [-7200, 7200].map(|error_s| {
         let broker = group.add_stopped();
-        std::fs::create_dir_all(&broker.dir).unwrap();
-        let clock = Clock::make(&broker.dir.join("clock")).unwrap();
+        let clock = broker.use_clock();
         clock.set(error_s).unwrap();
-        broker.through = clock.command_prefix();
         broker.start();
         clock
     });
     await_running_in_sync(&group);
-    let mut client = group.client_of_master();
-    client.create_topic("Waiting", 1);
+    let mut client = group.client_with_topic("Waiting", 1);
     client.create_topic("Popped", 1);
     clocks[0].set(-14_400).unwrap();
     client.sent("Waiting", 0, &props(&[("DELAY", "16"), ("UNIQ_KEY", "level")]), b"30 minutes");

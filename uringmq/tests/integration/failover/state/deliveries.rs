@@ -1,9 +1,8 @@
 //! A workload of timers, delayed messages, transactions and pops, and the check that each is delivered once.
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
 use crate::common::state::bodies;
-use crate::common::{Client, Message, Pop, eventually, now_ms, props, stored_topic, until};
+use crate::common::{Client, Message, Pop, eventually, now_ms, props, stored_topic, wait_for};
 use std::collections::BTreeMap;
-use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 
 /// With one revive queue, POP checkpoints are revived in order. No transaction is checked until the test lowers
 /// `transactionTimeOut`.
@@ -53,9 +52,7 @@ impl Deliveries {
         let pop = Pop { invisible_ms: INVISIBLE_MS, ..Pop::of(&topic, ACKING) };
         let acknowledged = client.pop_all(&pop, COUNT);
         client.pop_all(&Pop { group: SILENT, ..pop }, COUNT);
-        for popped in &acknowledged {
-            client.acked(ACKING, popped);
-        }
+        client.ack_each(ACKING, &acknowledged);
         self.popped.push((topic, now_ms() < visible_ms));
     }
 
@@ -68,7 +65,7 @@ impl Deliveries {
             self.send(client, "Timers", ("TIMER_DELAY_MS", &delay_ms), &name("timer", n));
             self.send(client, "Delays", ("DELAY", "1"), &name("early", n));
         }
-        until("a delayed message", || bodies(client, "Delays").contains(&name("early", 0)).then_some(()));
+        wait_for("a delayed message", || bodies(client, "Delays").contains(&name("early", 0)));
         for n in 0..COUNT {
             self.send(client, "Delays", ("DELAY", "1"), &name("late", n));
             let half = halves::send_half(client, "Commits", 0, PRODUCERS, &name("half", n), &[]);
@@ -89,7 +86,7 @@ impl Deliveries {
         halves::send_half(client, "Commits", 0, PRODUCERS, LAST, &[]);
         let mut producer = Client::connect(client.stream.peer_addr().expect("the broker's address"));
         halves::join(&mut producer, PRODUCERS);
-        client.ok(UPDATE_BROKER_CONFIG, &[], b"transactionTimeOut=0");
+        client.update_config("transactionTimeOut=0");
         let checks = std::iter::repeat_with(|| halves::next_check(&mut producer).0.key);
         checks.take(100).take_while(|key| key != LAST).collect()
     }

@@ -3,14 +3,13 @@
 use super::next_master;
 use super::tables::READERS;
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_not_replicated, assert_success, queue_count};
-use crate::common::{Client, free_port, until};
+use crate::common::{Client, free_port, wait_for};
 use crate::failover::group::Group;
 use crate::operating::{Http, PROM};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use uringmq_proto::codes::request::UPDATE_BROKER_CONFIG;
 
 const LEASE: Duration = Duration::from_secs(5);
 
@@ -82,18 +81,17 @@ fn forward_frame(mut from: &TcpStream, mut to: &TcpStream, hidden: SocketAddr, s
 
 fn prepare(group: &Group) -> Client {
     group.in_sync(&[1, 2]);
-    let mut client = group.client_of_master();
-    client.create_topic(READERS.topic, 2);
-    client.heartbeat(READERS.group, READERS.topic, ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    let mut client = group.client_with_topic(READERS.topic, 2);
+    client.subscribe(READERS.group, READERS.topic);
     assert!(READERS.lock(&mut client, "first"));
     client.sent(READERS.topic, 0, "", b"first");
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=100");
+    client.update_config("slaveTimeout=100");
     client
 }
 
 fn await_service(client: &mut Client, serves: bool) {
     let what = if serves { "an acknowledged send" } else { "the end of the lease" };
-    until(what, || ((client.send(READERS.topic, 1, "", b"probe").code == 0) == serves).then_some(()));
+    wait_for(what, || (client.send(READERS.topic, 1, "", b"probe").code == 0) == serves);
 }
 
 fn assert_acknowledges_nothing(client: &mut Client) {
@@ -128,7 +126,7 @@ fn a_master_that_is_cut_off_from_the_controller_and_replaced_stops_acknowledging
     for broker in &group.brokers {
         let client = &mut broker.client();
         let mut state = || (queue_count(client, "Created"), READERS.offset(client));
-        until("the undone changes", || (state() == (None, None)).then_some(()));
+        wait_for("the undone changes", || state() == (None, None));
     }
     group.no_panic();
 }
@@ -139,7 +137,7 @@ fn without_a_controller_the_lease_lasts_while_all_members_report() {
     let mut client = prepare(&group);
     group.servers[0].kill();
     let killed = Instant::now();
-    until("the end of the controller's lease", || (killed.elapsed() > LEASE).then_some(()));
+    wait_for("the end of the controller's lease", || killed.elapsed() > LEASE);
     await_service(&mut client, true);
     assert_success("create a topic", client.try_create_topic("Served", 1));
     assert!(READERS.lock(&mut client, "first"));

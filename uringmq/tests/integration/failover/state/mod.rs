@@ -9,7 +9,7 @@ pub mod unconfirmed;
 use super::ALL_ACK;
 use super::group::Group;
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, shards};
-use crate::common::{Client, Pull, props, until};
+use crate::common::{Client, Pull, props, until, wait_for};
 use crate::security::ACL;
 use deliveries::Deliveries;
 use holders::Holders;
@@ -78,7 +78,7 @@ fn kill_all(group: &mut Group) -> Client {
     let (master, epoch) = group.master();
     let count = group.brokers.len();
     (1..=count).for_each(|n| group.brokers[(master + n) % count].kill());
-    until("a group without a master", || group.try_master().is_none().then_some(()));
+    wait_for("a group without a master", || group.try_master().is_none());
     group.brokers.iter_mut().for_each(|broker| broker.launch());
     next_master(group, epoch)
 }
@@ -92,7 +92,7 @@ fn tables_survive(name: &str, fault: Fault) {
     let mut client = fault(&mut group);
     let (master, _) = group.master();
     tables::assert_at_master(&group.brokers[master], Stage::Changed);
-    until("the timer of a new topic", || (bodies(&mut client, "Timed") == ["timer"]).then_some(()));
+    wait_for("the timer of a new topic", || bodies(&mut client, "Timed") == ["timer"]);
 
     group.brokers.iter_mut().filter(|broker| !broker.runs()).for_each(|broker| broker.start());
     await_running_in_sync(&group);
@@ -143,7 +143,7 @@ fn commits_without_a_response_and_pending_resets_reach_the_next_master() {
     assert_eq!(client.pulled(opaque).messages.len(), 1);
     let has_both = |client: &mut Client| [READERS, pulling].map(|queue| queue.offset(client)) == [Some(3), Some(4)];
     let mut slave = group.brokers[1].client();
-    until("the commits at the slave", || has_both(&mut slave).then_some(()));
+    wait_for("the commits at the slave", || has_both(&mut slave));
 
     // An offset commit that is not yet in the state log must not overwrite a later reset.
     let opaque = GroupQueue { group: "rewound", ..READERS }.ask_committing_pull(&mut client, 3, 0);
@@ -200,14 +200,14 @@ fn no_queue_gets_a_second_holder() {
 fn a_strict_lock_keeps_its_holder() {
     let (mut group, mut client) = start("state-strict-locks", 3, "lockInStrictMode=true\ntotalReplicas=3");
     client.create_topic(READERS.topic, 1);
-    until("the lock", || READERS.lock(&mut client, "first").then_some(()));
+    wait_for("the lock", || READERS.lock(&mut client, "first"));
     for _ in 0..2 {
         let mut client = elect_another(&mut group);
         await_running_in_sync(&group);
         assert!(!READERS.lock(&mut client, "second"));
     }
     let mut client = group.client_of_master();
-    until("the renewal", || READERS.lock(&mut client, "first").then_some(()));
+    wait_for("the renewal", || READERS.lock(&mut client, "first"));
     group.no_panic();
 }
 

@@ -1,6 +1,6 @@
 //! A workload that creates, changes and deletes rows of every replicated table, and the checks of its outcome.
 use crate::common::state::{GroupQueue, assert_success, bodies, count_in_log, json_of, queue_count};
-use crate::common::{Client, Node, eventually};
+use crate::common::{Client, Node, eventually, topic_ext};
 use crate::security::{add_user, login, signing};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
@@ -61,22 +61,13 @@ pub fn delete_user(client: &mut Client, user: &str) -> OwnedCommand {
 
 /// Creates a static topic whose only queue starts at the logical offset 100.
 fn map_topic(client: &mut Client, topic: &str) -> OwnedCommand {
-    let config = String::from_utf8(client.ok(GET_BROKER_CONFIG, &[], b"").body).expect("text");
+    let config = client.text(GET_BROKER_CONFIG, &[]);
     let broker = config.lines().find_map(|line| line.strip_prefix("brokerName=")).expect("the broker's name");
     let item = json!({"bname": broker, "gen": 0, "queueId": 1, "logicOffset": 100, "startOffset": 0, "endOffset": -1});
     let mapping = json!({
         "bname": broker, "topic": topic, "scope": "__global__", "epoch": 1, "totalQueues": 1, "hostedQueues": {"0": [item]}
     });
-    let fields = [
-        ("topic", topic),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", "2"),
-        ("writeQueueNums", "2"),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-    ];
-    call(client, UPDATE_AND_CREATE_STATIC_TOPIC, &fields, mapping)
+    call(client, UPDATE_AND_CREATE_STATIC_TOPIC, &topic_ext(topic, "2", &[]), mapping)
 }
 
 /// Creates the metadata and messages of [`Stage::Established`].

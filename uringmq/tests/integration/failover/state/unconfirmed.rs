@@ -5,9 +5,10 @@ use super::tables::{self, READERS, Stage, as_root, is_admitted};
 use super::{await_running_in_sync, elect_another, established, next_master, start};
 use crate::common::halves::{self, COMMIT, ROLLBACK};
 use crate::common::state::{GroupQueue, assert_not_replicated, bodies, count_in_log, queue_count, shards};
-use crate::common::{Client, Node, Pop, props, send_ext, until};
+use crate::common::{Client, Node, Pop, props, send_ext, wait_for};
 use crate::failover::NEVER_SHRINKS;
 use crate::failover::group::Group;
+use crate::release::End;
 use crate::security::login;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
@@ -16,14 +17,14 @@ use uringmq_proto::command::OwnedCommand;
 /// other broker.
 fn stop_slave(group: &mut Group, client: &mut Client) {
     assert!(group.brokers[1].stop().success());
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=20");
+    client.update_config("slaveTimeout=20");
 }
 
-/// Terminates the master with `end`, starts the stopped slave as the new master, and waits until the former master has
-/// truncated its log and rejoined as a slave.
-fn depose(group: &mut Group, end: fn(&mut Node)) {
+/// Stops or kills the master, starts the stopped slave as the new master, and waits until the former master has
+/// truncated its log and rejoined as a slave. Unlike a kill, a clean stop persists all metadata and delivery progress.
+fn depose(group: &mut Group, end: End) {
     let (_, epoch) = group.master();
-    end(&mut group.brokers[0]);
+    end.apply(&mut group.brokers[0]);
     group.brokers[1].launch();
     next_master(group, epoch);
     group.brokers[0].start();
@@ -31,16 +32,7 @@ fn depose(group: &mut Group, end: fn(&mut Node)) {
     assert!(group.brokers[0].log().contains("truncating this slave's commit log"));
 }
 
-fn kill(broker: &mut Node) {
-    broker.kill();
-}
-
-/// Stops the broker cleanly. Unlike a kill, this persists all metadata and delivery progress.
-fn stop(broker: &mut Node) {
-    assert!(broker.stop().success());
-}
-
-fn truncation_undoes_changes(name: &str, end: fn(&mut Node), master_shards: usize) {
+fn truncation_undoes_changes(name: &str, end: End, master_shards: usize) {
     let _root = as_root();
     let (mut group, mut client) = established(name, &(shards(master_shards) + NEVER_SHRINKS), &shards(2));
     stop_slave(&mut group, &mut client);
@@ -62,15 +54,15 @@ fn truncation_undoes_changes(name: &str, end: fn(&mut Node), master_shards: usiz
 
 #[test]
 fn truncation_undoes_the_changes_of_a_killed_master() {
-    truncation_undoes_changes("state-undone-kill", kill, 8);
+    truncation_undoes_changes("state-undone-kill", End::Killed, 8);
 }
 
 #[test]
 fn truncation_undoes_the_changes_of_a_stopped_master() {
-    truncation_undoes_changes("state-undone-stop", stop, 2);
+    truncation_undoes_changes("state-undone-stop", End::Stopped, 2);
 }
 
-fn truncated_deliveries_are_made_once(name: &str, end: fn(&mut Node), of_slave: &str) {
+fn truncated_deliveries_are_made_once(name: &str, end: End, of_slave: &str) {
     const KINDS: [(&str, (&str, &str)); 2] = [("Timers", ("TIMER_DELAY_MS", "2000")), ("Delays", ("DELAY", "1"))];
     let _root = as_root();
     let (mut group, mut client) = established(name, &format!("{NEVER_SHRINKS}\nmessageDelayLevel=2s"), of_slave);
@@ -85,7 +77,7 @@ fn truncated_deliveries_are_made_once(name: &str, end: fn(&mut Node), of_slave: 
     stop_slave(&mut group, &mut client);
     halves::try_end(&mut client, "producers", &half, COMMIT, false);
     for (topic, _) in KINDS {
-        until("an unconfirmed delivery", || (count_in_log(&group.brokers[0], &body(topic, 0)) > 1).then_some(()));
+        wait_for("an unconfirmed delivery", || count_in_log(&group.brokers[0], &body(topic, 0)) > 1);
     }
     depose(&mut group, end);
 
@@ -101,12 +93,12 @@ fn truncated_deliveries_are_made_once(name: &str, end: fn(&mut Node), of_slave: 
 
 #[test]
 fn truncated_deliveries_are_made_once_by_the_next_master() {
-    truncated_deliveries_are_made_once("state-redelivered-next", kill, "");
+    truncated_deliveries_are_made_once("state-redelivered-next", End::Killed, "");
 }
 
 #[test]
 fn truncated_deliveries_are_made_once_by_the_same_broker_when_it_leads_again() {
-    truncated_deliveries_are_made_once("state-redelivered-same", stop, "timerStopDequeue=true");
+    truncated_deliveries_are_made_once("state-redelivered-same", End::Stopped, "timerStopDequeue=true");
 }
 
 #[test]
@@ -168,14 +160,14 @@ fn with_too_few_replicas_operators_and_consumers_go_on() {
     let _root = as_root();
     let (mut group, mut client) = established("state-too-few", "checkSyncStateSetPeriod=100", "");
     assert!(READERS.lock(&mut client, "first"));
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"minInSyncReplicas=2");
+    client.update_config("minInSyncReplicas=2");
     stop_slave(&mut group, &mut client);
-    until("a refusal", || client.send("Resized", 0, "", b"x").remark.contains("minInSyncReplicas").then_some(()));
+    wait_for("a refusal", || client.send("Resized", 0, "", b"x").remark.contains("minInSyncReplicas"));
     revoke(&group.brokers[0], assert_not_replicated);
 
     group.brokers[1].start();
-    until("the deletions at the slave", || is_revoked(&group.brokers[1]).then_some(()));
+    wait_for("the deletions at the slave", || is_revoked(&group.brokers[1]));
     let mut slave = group.brokers[1].client();
-    until("the commit at the slave", || (READERS.offset(&mut slave) == Some(3)).then_some(()));
+    wait_for("the commit at the slave", || READERS.offset(&mut slave) == Some(3));
     group.no_panic();
 }

@@ -1,30 +1,28 @@
 //! Tests popped messages whose commit log segment is deleted before they are acknowledged.
-use super::{LATER_S, LONG_MS, SETTINGS, drain, fail, fill, kill, ordered, pop, take};
+use super::{LATER_S, LONG_MS, SETTINGS, drain, fail, fill, ordered, pop, take};
 use crate::common::{Pop, Server};
 use crate::compaction::{self, expire};
 use crate::faults::clock;
-use crate::faults::retry::send_back;
 use uringmq_proto::codes::request;
 
 #[test]
 fn messages_in_flight_and_waiting_retries_outlive_their_segments() {
     let (mut server, clock) = clock::start("owed-expiry", &format!("{}\n{SETTINGS}", compaction::SETTINGS));
-    let mut client = server.client();
-    client.create_topic("Filler", 1);
+    let mut client = server.client_with_topic("Filler", 1);
     fill(&mut client, "T", &["acknowledged", "dead", "left", "renewed", "retry"]);
     let popped = take(&mut client, &pop("T", "g"), 4);
     fail(&mut client, "T", "g", 1);
     for _ in 0..2 {
         expire(&mut client, &server.store());
-        client = kill(&mut server);
+        client = server.kill_and_start();
     }
     assert_eq!(client.bounds("T", 0), (5, 5));
     assert_eq!(drain(&mut client, "T", "g"), ["retry"]);
-    send_back(&mut client, &popped[1].message, "g", "-1", "0");
+    client.send_back(&popped[1].message, "g", "-1", "0");
     assert_eq!(client.pull_all("%DLQ%g", 0, 0, 1)[0].body, b"dead");
-    popped[..2].iter().for_each(|popped| client.acked("g", popped));
+    client.ack_each("g", &popped[..2]);
     client.change_invisible("g", &popped[3], LONG_MS / 2);
-    let mut client = kill(&mut server);
+    let mut client = server.kill_and_start();
     clock.elapse(2 * LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left", "renewed", "retry"]);
 }
@@ -37,10 +35,10 @@ fn a_compacted_message_becomes_a_dead_letter() {
     compaction::put_some(&mut client);
     let replaced = client.pull_all("State", 0, 0, 5)[0].phy_offset.to_string();
     expire(&mut client, &server.store());
-    let mut client = kill(&mut server); // empties the caches
+    let mut client = server.kill_and_start(); // empties the caches
     for (dead, body) in (0..).zip(["2", "4", "5"]) {
         let popped = take(&mut client, &Pop { topic: "State", ..ordered(body) }, 1).remove(0);
-        send_back(&mut client, &popped.message, "g", "-1", "0");
+        client.send_back(&popped.message, "g", "-1", "0");
         client.acked("g", &popped);
         assert_eq!(client.pull_all("%DLQ%g", 0, dead, 1)[0].body, body.as_bytes());
     }

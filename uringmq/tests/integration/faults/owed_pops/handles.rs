@@ -1,5 +1,5 @@
 //! Tests POP receipt handles: renewals, superseded handles, and out-of-order acknowledgements.
-use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, kill, ordered, pop, restart, take, try_change};
+use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, ordered, pop, start, take};
 use crate::common::{Client, Pop, Server, longest_accepted, now_ms, props};
 use crate::faults::clock;
 use uringmq_proto::codes::response;
@@ -15,13 +15,13 @@ fn acknowledgements_outlast_renewals(name: &str, between: fn(&mut Server) -> Cli
         client.change_invisible("g", &renewed, LONG_MS);
     }
     let mut client = between(&mut server);
-    let renewed = try_change(&mut client, &first[0], 1, &[]).code;
+    let renewed = client.try_change("g", &first[0], 1, &[]).code;
     client.acked("g", &first[1]);
     client.batch_ack("g", &first[2..3]);
     let mut client = between(&mut server);
     clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left"]);
-    assert_eq!([renewed, try_change(&mut client, &first[3], 1, &[]).code], [response::NO_MESSAGE; 2]);
+    assert_eq!([renewed, client.try_change("g", &first[3], 1, &[]).code], [response::NO_MESSAGE; 2]);
 }
 
 #[test]
@@ -31,33 +31,29 @@ fn acknowledgements_outlast_renewals_in_one_run() {
 
 #[test]
 fn acknowledgements_outlast_renewals_and_restarts() {
-    acknowledgements_outlast_renewals("owed-renewed-restart", restart);
+    acknowledgements_outlast_renewals("owed-renewed-restart", Server::restart);
 }
 
 #[test]
 fn acknowledgements_outlast_renewals_and_kills() {
-    acknowledgements_outlast_renewals("owed-renewed-kill", kill);
+    acknowledgements_outlast_renewals("owed-renewed-kill", Server::kill_and_start);
 }
 
 #[test]
 fn a_renewal_does_not_overrule_the_consumer() {
-    let server = Server::start("owed-overruled", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["unordered", "ordered"]);
+    let (_server, mut client) = start("owed-overruled", &["unordered", "ordered"]);
     for pop in [pop("T", "g"), ordered("a")] {
         let popped = take(&mut client, &pop, 1).remove(0);
         let renews = [("renews", popped.handle.split(' ').nth(1).unwrap())];
         let changes = [&renews[..], &renews, &[("renews", "soon")], &[], &renews];
-        let codes = changes.map(|more| try_change(&mut client, &popped, LONG_MS, more).code);
+        let codes = changes.map(|more| client.try_change("g", &popped, LONG_MS, more).code);
         assert_eq!(codes, [0, 0, response::INVALID_PARAMETER, 0, response::NO_MESSAGE], "{pop:?}");
     }
 }
 
 #[test]
 fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
-    let mut server = Server::start("owed-out-of-order", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["0", "1", "2", "3", "4"]);
+    let (mut server, mut client) = start("owed-out-of-order", &["0", "1", "2", "3", "4"]);
     let batch = take(&mut client, &ordered("a"), 4);
     for at in [1, 3] {
         client.acked("g", &batch[at]);
@@ -67,7 +63,7 @@ fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
     }
     let smaller = client.pop(&Pop { count: 1, ..ordered("b") });
     assert_eq!((smaller.bodies(), smaller.counts.as_str()), (vec!["0".to_owned()], "0 qo0%0 1;0 0 1"));
-    let mut client = restart(&mut server);
+    let mut client = server.restart();
     client.acked("g", &smaller.messages[0]);
     for (attempt, body) in [("c", "2"), ("d", "4")] {
         let next = client.pop(&ordered(attempt));
@@ -79,9 +75,7 @@ fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
 
 #[test]
 fn an_unordered_pop_goes_on_where_ordered_pops_stopped() {
-    let server = Server::start("owed-unordered", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["0", "1", "2"]);
+    let (_server, mut client) = start("owed-unordered", &["0", "1", "2"]);
     let batch = take(&mut client, &ordered("a"), 2);
     client.acked("g", &batch[1]);
     client.change_invisible("g", &batch[0], 0);
@@ -94,7 +88,7 @@ fn an_ordered_acknowledgement_after_a_kill_skips_no_earlier_message() {
     let mut client = server.client();
     fill(&mut client, "T", &["0", "1"]);
     let batch = take(&mut client, &ordered("a"), 2);
-    let mut client = kill(&mut server);
+    let mut client = server.kill_and_start();
     client.acked("g", &batch[1]);
     clock.elapse(LATER_S).unwrap();
     fill(&mut client, "T", &["2"]);
@@ -103,12 +97,10 @@ fn an_ordered_acknowledgement_after_a_kill_skips_no_earlier_message() {
 
 #[test]
 fn a_suspended_ordered_delivery_is_not_an_attempt() {
-    let server = Server::start("owed-suspended", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["0"]);
+    let (_server, mut client) = start("owed-suspended", &["0"]);
     let counts = [("a", "true"), ("b", "false"), ("c", "true"), ("d", "false")].map(|(attempt, suspend)| {
         let answer = client.pop(&ordered(attempt));
-        assert_eq!(try_change(&mut client, &answer.messages[0], 0, &[("suspend", suspend)]).code, 0);
+        assert_eq!(client.try_change("g", &answer.messages[0], 0, &[("suspend", suspend)]).code, 0);
         answer.counts.chars().next_back().unwrap()
     });
     assert_eq!(counts, ['0', '0', '1', '1']);
@@ -116,28 +108,23 @@ fn a_suspended_ordered_delivery_is_not_an_attempt() {
 
 #[test]
 fn a_timer_message_that_looks_like_a_checkpoint_moves_no_offset() {
-    let mut server = Server::start("owed-lookalike", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["a"]);
+    let (mut server, mut client) = start("owed-lookalike", &["a"]);
     let body = format!(r#"{{"t":"T","c":"g","q":0,"so":0,"n":1,"pt":{}}}"#, now_ms() + LONG_MS);
     client.sent("T", 0, &props(&[("TAGS", "ck"), ("TIMER_DELAY_SEC", "600")]), body.as_bytes());
-    assert_eq!(kill(&mut server).pop(&pop("T", "g")).bodies(), ["a"]);
+    assert_eq!(server.kill_and_start().pop(&pop("T", "g")).bodies(), ["a"]);
 }
 
 #[test]
 fn a_held_pop_ends_although_the_clients_clock_is_ahead() {
     let (server, clock) = clock::start("owed-skew", SETTINGS);
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let mut client = server.client_with_topic("T", 1);
     clock.set(-3600).unwrap();
     assert_eq!(client.pop(&Pop { poll_ms: 200, born_ms: now_ms(), ..pop("T", "g") }).code, response::POLLING_TIMEOUT);
 }
 
 #[test]
 fn a_message_whose_properties_are_at_the_limit_is_retried() {
-    let server = Server::start("owed-long-properties", SETTINGS);
-    let mut client = server.client();
-    client.create_topic("T", 1);
+    let (_server, mut client) = Server::start("owed-long-properties", SETTINGS).with_topic("T", 1);
     let long = longest_accepted(|long| client.send("T", 0, &props(&[("long", long)]), b"long").code);
     assert!(long.len() >= 32_500, "only {} bytes were accepted", long.len());
     super::fail(&mut client, "T", "g", 1);

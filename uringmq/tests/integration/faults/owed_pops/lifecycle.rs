@@ -1,18 +1,12 @@
 //! Tests POP state across topic and group deletions, offset resets and changes of the queue count.
-use super::{LATER_S, LONG_MS, NOTHING, SETTINGS, drain, fail, fill, kill, ordered, pop, restart, take, try_change};
-use crate::common::{Client, Pop, Pull, Server};
+use super::{LATER_S, LONG_MS, NOTHING, SETTINGS, drain, fail, fill, ordered, pop, start, take};
+use crate::common::{Client, Pop, Pull};
 use crate::faults::clock;
-use uringmq_proto::codes::{request, response};
-
-/// Resets the offsets of group `g` on topic `T` to a timestamp. The timestamp -1 skips all messages.
-fn reset(client: &mut Client, time: &str) {
-    let ext = [("topic", "T"), ("group", "g"), ("timestamp", time), ("isForce", "true")];
-    client.ok(request::INVOKE_BROKER_TO_RESET_OFFSET, &ext, b"");
-}
+use uringmq_proto::codes::response;
 
 fn recreate_group(client: &mut Client) {
-    client.ok(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], b"");
-    client.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], br#"{"groupName":"g"}"#);
+    client.delete_group("g");
+    client.create_group("g");
 }
 
 #[test]
@@ -25,9 +19,9 @@ fn pops_of_a_deleted_topic_do_not_touch_the_recreated_one() {
     fill(&mut client, "T", &["new 0", "new 1", "new 2"]);
     let new = take(&mut client, &pop("T", "g"), 3);
     client.batch_ack("g", &new[..2]);
-    let renewed = try_change(&mut client, &old[0], 1, &[]).code;
+    let renewed = client.try_change("g", &old[0], 1, &[]).code;
     client.acked("g", &old[2]);
-    let mut client = kill(&mut server);
+    let mut client = server.kill_and_start();
     clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["new 2"]);
     assert_eq!(renewed, response::NO_MESSAGE);
@@ -35,19 +29,15 @@ fn pops_of_a_deleted_topic_do_not_touch_the_recreated_one() {
 
 #[test]
 fn an_ordered_pop_of_a_deleted_topic_neither_locks_nor_skips_the_recreated_one() {
-    let mut server = Server::start("owed-topic-ordered", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["old 0", "old 1"]);
+    let (mut server, mut client) = start("owed-topic-ordered", &["old 0", "old 1"]);
     let old = take(&mut client, &ordered("a"), 2);
-    let mut client = restart(&mut server);
+    let mut client = server.restart();
     client.delete_topic("T");
     client.create_topic("T", 1);
     assert_eq!(client.pop(&ordered("b")).bodies(), NOTHING);
     fill(&mut client, "T", &["new 0", "new 1"]);
-    let mut client = kill(&mut server);
-    for popped in &old {
-        client.acked("g", popped);
-    }
+    let mut client = server.kill_and_start();
+    client.ack_each("g", &old);
     assert_eq!(client.pop(&Pop { count: 1, ..ordered("c") }).bodies(), ["new 0"]);
 }
 
@@ -64,8 +54,8 @@ fn ends_retries(name: &str, end: fn(&mut Client)) {
     take(&mut client, &pop("T", "g"), 1);
     fail(&mut client, "T", "other", 3);
     end(&mut client);
-    try_change(&mut client, &first[0], 1, &[]);
-    let mut client = kill(&mut server);
+    client.try_change("g", &first[0], 1, &[]);
+    let mut client = server.kill_and_start();
     fill(&mut client, "T", &["new"]);
     clock.elapse(LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["new"]);
@@ -79,14 +69,12 @@ fn a_recreated_group_gets_no_old_retries() {
 
 #[test]
 fn skipping_the_backlog_skips_retries() {
-    ends_retries("owed-skip", |client| reset(client, "-1"));
+    ends_retries("owed-skip", |client| client.reset_offsets("g", "T", -1));
 }
 
 #[test]
 fn a_recreated_group_has_no_order_lock() {
-    let server = Server::start("owed-group-ordered", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["a"]);
+    let (_server, mut client) = start("owed-group-ordered", &["a"]);
     take(&mut client, &ordered("a"), 1);
     recreate_group(&mut client);
     assert_eq!(client.pop(&ordered("b")).bodies(), ["a"]);
@@ -94,20 +82,17 @@ fn a_recreated_group_has_no_order_lock() {
 
 #[test]
 fn a_reset_survives_a_kill() {
-    let mut server = Server::start("owed-reset", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["a", "b", "c"]);
+    let (mut server, mut client) = start("owed-reset", &["a", "b", "c"]);
     let popped = take(&mut client, &pop("T", "g"), 3);
-    reset(&mut client, "0");
+    client.reset_offsets("g", "T", 0);
     client.change_invisible("g", &popped[1], LONG_MS);
-    assert_eq!(drain(&mut kill(&mut server), "T", "g"), ["a", "b", "c"]);
+    assert_eq!(drain(&mut server.kill_and_start(), "T", "g"), ["a", "b", "c"]);
 }
 
 #[test]
 fn a_message_of_a_removed_queue_can_be_acknowledged() {
     let (server, clock) = clock::start("owed-shrunk", SETTINGS);
-    let mut client = server.client();
-    client.create_topic("T", 2);
+    let mut client = server.client_with_topic("T", 2);
     for body in &["alone", "in a batch", "left"] {
         drop(client.sent("T", 1, "", body.as_bytes()));
     }
@@ -121,15 +106,13 @@ fn a_message_of_a_removed_queue_can_be_acknowledged() {
 
 #[test]
 fn pulls_leave_out_what_ordered_pops_have_acknowledged_until_a_reset() {
-    let server = Server::start("owed-ordered-to-pull", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["0", "1", "2"]);
+    let (_server, mut client) = start("owed-ordered-to-pull", &["0", "1", "2"]);
     let batch = take(&mut client, &ordered("a"), 2);
     client.acked("g", &batch[1]);
     let pull = Pull { group: "g", ..Pull::at("T", 0, 0).now() };
     let offsets = |client: &mut Client| Vec::from_iter(client.pull(&pull).messages.iter().map(|m| m.queue_offset));
     assert_eq!(offsets(&mut client), [0, 2]);
-    reset(&mut client, "0");
+    client.reset_offsets("g", "T", 0);
     assert_eq!(client.pull(&pull).code, response::PULL_OFFSET_MOVED);
     assert_eq!(offsets(&mut client), [0, 1, 2]);
 }

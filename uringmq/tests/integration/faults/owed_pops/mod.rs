@@ -7,8 +7,6 @@ mod lifecycle;
 mod retries;
 
 use crate::common::{Client, Pop, Popped, Server, eventually};
-use uringmq_proto::codes::request;
-use uringmq_proto::command::OwnedCommand;
 
 /// One revive queue is processed in order, which [`drain`] relies on.
 const SETTINGS: &str = "brokerName=broker-a\nshards=2\nreviveQueueNum=1\ntimerPrecisionMs=100";
@@ -29,7 +27,15 @@ fn ordered(attempt: &str) -> Pop<'_> {
 fn fill(client: &mut Client, topic: &str, bodies: &[&str]) {
     client.create_topic(topic, 1);
     let last = bodies.iter().fold(-1, |_, body| client.sent(topic, 0, "", body.as_bytes()).queue_offset);
-    assert!(eventually(|| client.bounds(topic, 0).1 > last));
+    client.await_end(topic, 0, last + 1);
+}
+
+/// Starts a server whose topic `T` has these messages.
+fn start(name: &str, bodies: &[&str]) -> (Server, Client) {
+    let server = Server::start(name, SETTINGS);
+    let mut client = server.client();
+    fill(&mut client, "T", bodies);
+    (server, client)
 }
 
 /// Pops exactly `count` messages.
@@ -68,30 +74,4 @@ fn drain(client: &mut Client, topic: &str, group: &str) -> Vec<String> {
     let mut bodies: Vec<String> = answers.take_while(|bodies| !bodies.is_empty()).flatten().collect();
     bodies.sort();
     bodies
-}
-
-fn kill(server: &mut Server) -> Client {
-    server.kill();
-    server.start_stopped();
-    server.client()
-}
-
-fn restart(server: &mut Server) -> Client {
-    assert!(server.stop().success());
-    server.start_stopped();
-    server.client()
-}
-
-/// Sends `CHANGE_MESSAGE_INVISIBLETIME` for a message of group `g`. `more` holds additional header fields.
-fn try_change(client: &mut Client, popped: &Popped, invisible_ms: i64, more: &[(&str, &str)]) -> OwnedCommand {
-    let (queue, offset, time) = (popped.queue.to_string(), popped.offset.to_string(), invisible_ms.to_string());
-    let ext = [
-        ("consumerGroup", "g"),
-        ("topic", popped.topic.as_str()),
-        ("queueId", &queue),
-        ("extraInfo", &popped.handle),
-        ("offset", &offset),
-        ("invisibleTime", &time),
-    ];
-    client.call(request::CHANGE_MESSAGE_INVISIBLETIME, &[&ext[..], more].concat(), b"")
 }

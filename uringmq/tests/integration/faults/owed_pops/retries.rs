@@ -1,9 +1,10 @@
 //! Retries reach only their own group and topic, even after the group switches between pull, POP and ordered POP.
-use super::{NOTHING, SETTINGS, fail, fill, kill, ordered, pop, take};
-use crate::common::{Client, Message, Pull, Server, eventually, stays, uringmq};
-use crate::faults::retry::send_back;
+use super::{NOTHING, SETTINGS, fail, fill, ordered, pop, start, take};
+use crate::common::tool::run_admin;
+use crate::common::{Client, Message, Pull, Server, eventually, stays};
 use crate::operating::Http;
 use crate::operating::console::{PAGE, log_in};
+use serde_json::json;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
@@ -27,7 +28,7 @@ fn groups_whose_retry_topics_have_one_name_get_only_their_own_retries() {
     fail(&mut client, "orders", "shop_eu", 1);
     fill(&mut client, "pulled", &["for shop_eu_orders"]);
     let pulled = pull(&mut client, "pulled", "shop_eu_orders");
-    send_back(&mut client, &pulled[0], "shop_eu_orders", "1", "16");
+    client.send_back(&pulled[0], "shop_eu_orders", "1", "16");
     assert!(eventually(|| client.bounds("%RETRY%shop_eu_orders", 0).1 == 2));
     assert_eq!(client.pop(&pop("orders", "shop_eu")).bodies(), ["for shop_eu"]);
     let retried = pull(&mut client, "%RETRY%shop_eu_orders", "shop_eu_orders");
@@ -51,10 +52,10 @@ fn a_retry_of_another_group_is_neither_lag_nor_delivered_after_that_group_is_del
         fail(&mut client, "eu", "shop", 1);
         fill(&mut client, "pulled", &["shop_eu"]);
         let pulled = pull(&mut client, "pulled", "shop_eu");
-        send_back(&mut client, &pulled[0], "shop_eu", "1", "16");
+        client.send_back(&pulled[0], "shop_eu", "1", "16");
         assert!(eventually(|| client.bounds(SHARED, 0).1 == 2));
         assert_eq!([deleted, kept].map(|group| lag(&mut client, group)), [1, 1]);
-        client.ok(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", deleted)], b"");
+        client.delete_group(deleted);
         assert_eq!(lag(&mut client, kept), 1);
         let bodies = match kept {
             "shop" => client.pop(&pop("eu", kept)).bodies(),
@@ -68,9 +69,7 @@ fn a_retry_of_another_group_is_neither_lag_nor_delivered_after_that_group_is_del
 #[test]
 fn the_revive_offset_is_that_of_the_last_processed_record() {
     const REVIVE: &str = "rmq_sys_REVIVE_LOG_DefaultCluster";
-    let server = Server::start("owed-revive-offset", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["retry"]);
+    let (_server, mut client) = start("owed-revive-offset", &["retry"]);
     fail(&mut client, "T", "g", 1);
     let mut is_last =
         || client.committed("CID_RMQ_SYS_REVIVE_GROUP", REVIVE, 0) == Some(client.bounds(REVIVE, 0).1 - 1);
@@ -79,12 +78,9 @@ fn the_revive_offset_is_that_of_the_last_processed_record() {
 
 #[test]
 fn retries_reach_a_group_that_has_become_ordered() {
-    let server = Server::start("owed-ordered", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["retry"]);
+    let (_server, mut client) = start("owed-ordered", &["retry"]);
     fail(&mut client, "T", "g", 1);
-    let config = br#"{"groupName":"g","consumeMessageOrderly":true}"#;
-    client.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], config);
+    client.update_group(json!({"groupName": "g", "consumeMessageOrderly": true}));
     let second = client.pop(&ordered("a"));
     assert_eq!(second.bodies(), ["retry"]);
     assert_eq!(client.pop(&ordered("b")).bodies(), NOTHING);
@@ -97,9 +93,7 @@ fn retries_reach_a_group_that_has_become_ordered() {
 
 #[test]
 fn pop_retries_reach_a_group_that_now_pulls() {
-    let server = Server::start("owed-to-pull", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["retry"]);
+    let (_server, mut client) = start("owed-to-pull", &["retry"]);
     fail(&mut client, "T", "g", 1);
     client.heartbeat("g", "T", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
     pull(&mut client, "T", "g");
@@ -116,7 +110,7 @@ fn pull_retries_reach_a_group_that_now_pops() {
     for topic in ["U", "T"] {
         fill(&mut client, topic, &[topic]);
         let pulled = pull(&mut client, topic, "g");
-        send_back(&mut client, &pulled[0], "g", "1", "16");
+        client.send_back(&pulled[0], "g", "1", "16");
         client.commit("g", topic, 0, 1);
     }
     for topic in ["T", "U"] {
@@ -133,12 +127,11 @@ fn a_resent_dead_letter_reaches_a_group_that_pops() {
     fill(&mut client, "T", &["dead"]);
     fail(&mut client, "T", "g", 1);
     let last = take(&mut client, &pop("T", "g"), 1).remove(0);
-    send_back(&mut client, &last.message, "g", "-1", "0");
+    client.send_back(&last.message, "g", "-1", "0");
     client.acked("g", &last);
-    let has_route =
-        |topic| server.namesrv_client().call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"").code == 0;
-    let password = server.store().join("config/consolePassword");
-    assert!(eventually(|| has_route("%DLQ%g") && has_route("%RETRY%g") && password.exists()));
+    let password = server.table("consolePassword");
+    let mut namesrv = server.namesrv_client();
+    assert!(eventually(|| namesrv.has_route("%DLQ%g") && namesrv.has_route("%RETRY%g") && password.exists()));
     let listed: serde_json::Value = serde_json::from_str(&http.get("/api/dead-letters?group=g").1).unwrap();
     let id = listed["result"][0]["offsetId"].as_str().unwrap();
     let session = log_in(&http, "admin", std::fs::read_to_string(password).unwrap().trim()).unwrap();
@@ -147,8 +140,7 @@ fn a_resent_dead_letter_reaches_a_group_that_pops() {
     assert_eq!(resend("group"), 200);
     let again = take(&mut client, &pop("T", "g"), 1).remove(0);
     assert_eq!((again.body().as_str(), again.message.reconsume_times), ("dead", 0));
-    let line = format!("admin queryMsgById -t %DLQ%g -i {id} -s true -n {}", server.namesrv);
-    assert!(uringmq().args(line.split(' ')).output().unwrap().status.success());
+    run_admin(server.namesrv, &format!("queryMsgById -t %DLQ%g -i {id} -s true")).succeeds();
     assert_eq!(take(&mut client, &ordered("a"), 1)[0].body(), "dead");
     assert_eq!(client.bounds("T", 0), (0, 1));
     assert_eq!((resend("topic"), client.bounds("T", 0)), (200, (0, 2)));
@@ -156,13 +148,11 @@ fn a_resent_dead_letter_reaches_a_group_that_pops() {
 
 #[test]
 fn the_first_dead_letter_of_a_group_survives_a_kill() {
-    let mut server = Server::start("owed-first-dead", SETTINGS);
-    let mut client = server.client();
-    fill(&mut client, "T", &["dead"]);
+    let (mut server, mut client) = start("owed-first-dead", &["dead"]);
     for group in ["a", "b", "c"] {
         let popped = take(&mut client, &pop("T", group), 1);
-        send_back(&mut client, &popped[0].message, group, "-1", "0");
-        client = kill(&mut server);
+        client.send_back(&popped[0].message, group, "-1", "0");
+        client = server.kill_and_start();
         assert_eq!(pull(&mut client, &format!("%DLQ%{group}"), "reader").len(), 1);
     }
 }

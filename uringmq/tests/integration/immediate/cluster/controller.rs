@@ -2,8 +2,8 @@
 //! socket that receives notifications.
 use super::tap::commands;
 use super::{goes_idle, stays};
-use crate::common::{Client, eventually, until};
-use crate::controllers::alone::{self, SingleController};
+use crate::common::{Client, Node, eventually, test_dir, until};
+use crate::controllers::alone;
 use crate::controllers::{apply_id, beat, elect, state};
 use crate::immediate::Key;
 use crate::several::silent::accepting;
@@ -24,7 +24,7 @@ probes! { CONTROLLER:
 }
 
 struct Controller {
-    server: SingleController,
+    server: Node,
     client: Client,
     /// A non-blocking listener whose address all simulated brokers register.
     brokers: TcpListener,
@@ -123,9 +123,6 @@ fn master_scan_interval(key: &Key) {
 }
 
 fn log_level(key: &Key) {
-    let port = crate::common::free_port();
-    let conf = format!("bindAddress=127.0.0.1\ncontrollerStorePath=store\nlistenPort={port}\n");
-    let mut server = crate::common::Node::new("controller", crate::common::test_dir(&key.dir()), conf, port);
-    server.start();
+    let server = Node::on_free_port("controller", test_dir(&key.dir()), "controllerStorePath=store").started();
     crate::immediate::follows_log_level(key, &server, &mut server.client());
 }

@@ -87,7 +87,7 @@ fn scan_interval(key: &Key) {
     key.set(&mut client, "3600000");
     assert!(goes_idle(|_| {
         let _broker = silent_broker();
-        stays(|| client.call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"").code == 0)
+        stays(|| client.has_route("T"))
     }));
 }
 
@@ -103,7 +103,7 @@ fn support_acting_master(key: &Key) {
 fn list_is_switched_off(key: &Key, code: i32, ext: &[(&str, &str)]) {
     let (_names, mut client) = start(key, "");
     register(&mut client, "0", &["listed"], &[]);
-    assert!(String::from_utf8_lossy(&client.ok(code, ext, b"").body).contains("listed"));
+    assert!(client.text(code, ext).contains("listed"));
     key.set(&mut client, "false");
     assert_refused(client.call(code, ext, b""), "disable");
 }
@@ -175,9 +175,6 @@ fn delete_topic_with_registration(key: &Key) {
 }
 
 fn log_level(key: &Key) {
-    let port = crate::common::free_port();
-    let conf = format!("bindAddress=127.0.0.1\nkvConfigPath=kv.json\nlistenPort={port}\n");
-    let mut server = crate::common::Node::new("namesrv", crate::common::test_dir(&key.dir()), conf, port);
-    server.start();
-    crate::immediate::follows_log_level(key, &server, &mut server.client());
+    let (names, mut client) = start(key, "");
+    crate::immediate::follows_log_level(key, &names, &mut client);
 }

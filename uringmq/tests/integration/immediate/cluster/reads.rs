@@ -1,6 +1,5 @@
 //! Tests runtime changes of the keys for reads and queue locks that involve another broker.
 use crate::common::{Client, Pair, Pull, eventually};
-use crate::faults::restart::wait_for_end;
 use crate::faults::static_topic;
 use crate::immediate::Key;
 use crate::replication::{TOPIC, lock, pulled};
@@ -19,8 +18,7 @@ probes! { BROKER:
 
 /// A master without a slave grants locks until the key is set to `value`, which makes a lock require a second replica.
 fn lock_needs_a_quorum(key: &Key, settings: &str, value: &str) {
-    let mut pair = Pair::new(&key.dir(), "", settings);
-    pair.master.start();
+    let pair = Pair::start_master(&key.dir(), "", settings);
     let mut client = pair.master.client();
     assert_eq!(lock(&mut client, LOCK_BATCH_MQ, "a", &[0], false), [0]);
     key.set(&mut client, value);
@@ -37,10 +35,8 @@ fn total_replicas(key: &Key) {
 
 /// A pair whose slave has served the only message, and a client of that slave.
 fn readable_slave(key: &Key) -> (Pair, Client) {
-    let mut pair = Pair::new(&key.dir(), "", "");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let mut pair = Pair::start_master(&key.dir(), "", "");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"x");
     pair.slave.start();
     pulled(&pair.slave, 0, 0, 1);
@@ -66,12 +62,10 @@ fn offset_check_in_slave(key: &Key) {
 }
 
 fn in_memory_ratio(key: &Key) {
-    let mut pair = Pair::new(&key.dir(), "", "slaveReadEnable=true");
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master(&key.dir(), "", "slaveReadEnable=true");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"x");
-    wait_for_end(&mut client, TOPIC, 0, 1);
+    client.await_end(TOPIC, 0, 1);
     let suggested = |client: &mut Client| {
         let asked = client.ask_pull(&Pull::at(TOPIC, 0, 0));
         client.answer_to(asked).get("suggestWhichBrokerId").expect("a suggestion").to_owned()

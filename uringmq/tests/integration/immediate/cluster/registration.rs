@@ -19,9 +19,7 @@ probes! { BROKER:
 }
 
 fn running_namesrv(dir: &Path) -> Node {
-    let mut names = name_server(dir, "names", [127, 0, 0, 1], free_port());
-    names.start();
-    names
+    name_server(dir, "names", [127, 0, 0, 1], free_port()).started()
 }
 
 /// Starts a broker that reaches its NameServer through a recording proxy. Returns the broker, the proxy and the
@@ -30,18 +28,15 @@ fn tapped(key: &Key, settings: &str) -> (Node, Tap, Node) {
     let dir = test_dir(&key.dir());
     let names = running_namesrv(&dir);
     let tap = Tap::to(names.addr);
-    let mut broker = master(&dir, NAME, &[tap.addr.to_string()], settings);
-    broker.start();
+    let broker = master(&dir, NAME, &[tap.addr.to_string()], settings).started();
     (broker, tap, names)
 }
 
 fn namesrv_addr(key: &Key) {
     let dir = test_dir(&key.dir());
     let [old, new] = name_servers(&dir);
-    let mut broker = master(&dir, NAME, &[old.addr.to_string()], "");
-    broker.start();
-    let mut client = broker.client();
-    client.create_topic("T", 1);
+    let broker = master(&dir, NAME, &[old.addr.to_string()], "").started();
+    let mut client = broker.client_with_topic("T", 1);
     routed(&old, "T", &[NAME]);
     assert!(brokers_of(&new, "T").is_empty());
     key.set(&mut client, &new.addr.to_string());
@@ -52,8 +47,7 @@ fn namesrv_addr(key: &Key) {
 fn register_timeout(key: &Key) {
     let dir = test_dir(&key.dir());
     let names = running_namesrv(&dir);
-    let mut broker = master(&dir, NAME, &[names.addr.to_string()], "registerBrokerTimeoutMills=200");
-    broker.start();
+    let broker = master(&dir, NAME, &[names.addr.to_string()], "registerBrokerTimeoutMills=200").started();
     // The broker logs each change between success and failure.
     let wait_for_outcome = |text: &str| {
         let is_outcome = |line: &&str| line.contains("cannot register") || line.contains(" registered");
@@ -78,14 +72,13 @@ fn force_register(key: &Key) {
     assert!(eventually(|| !tap.requests(REGISTER_BROKER).is_empty()));
     assert_eq!(tap.requests(QUERY_DATA_VERSION), []);
     key.set(&mut client, "false");
-    client.ok(25, &[], b"brokerPermission=4"); // starts a full registration
+    client.update_config("brokerPermission=4"); // starts a full registration
     assert!(eventually(|| !tap.requests(QUERY_DATA_VERSION).is_empty()));
 }
 
 fn compressed_register(key: &Key) {
     let (broker, tap, names) = tapped(key, "compressedRegister=false");
-    let mut client = broker.client();
-    client.create_topic("old", 1);
+    let mut client = broker.client_with_topic("old", 1);
     routed(&names, "old", &[NAME]);
     let plain = tap.requests(REGISTER_BROKER).pop().expect("a registration");
     assert_eq!(plain.get("compressed"), Some("false"));

@@ -1,8 +1,7 @@
 //! Tests runtime changes of the keys for replication and for a slave that acts as master.
 use super::{goes_idle, soon, stays};
-use crate::common::{Client, Pair, Sent, eventually, props, test_dir};
+use crate::common::{Client, Pair, Sent, eventually, props, test_dir, until};
 use crate::failover::group::Group;
-use crate::faults::restart::wait_for_end;
 use crate::immediate::Key;
 use crate::replication::{TOPIC, WAITING, number, truncation};
 use crate::several::acting;
@@ -32,10 +31,8 @@ probes! { BROKER:
 
 /// A pair of which only the master runs, and a client of it.
 fn master_alone(key: &Key, both: &str, of_master: &str) -> (Pair, Client) {
-    let mut pair = Pair::new(&key.dir(), both, of_master);
-    pair.master.start();
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, 1);
+    let pair = Pair::start_master(&key.dir(), both, of_master);
+    let client = pair.master.client_with_topic(TOPIC, 1);
     (pair, client)
 }
 
@@ -62,20 +59,29 @@ fn transfer_is_throttled(key: &Key, settings: &str, value: &str) {
 /// The rate limit keeps the slave behind while the producer sends.
 fn producers_first(key: &Key) {
     let settings =
-        "tailCacheBytes=1\nhaFlowControlEnable=true\nmaxHaTransferByteInSecond=1000000\nhaTransferBatchSize=524288";
+        "tailCacheBytes=1\nhaFlowControlEnable=true\nmaxHaTransferByteInSecond=8000000\nhaTransferBatchSize=524288";
     let (mut pair, mut client) = master_alone(key, "", settings);
     client.sent(TOPIC, 0, "", b"x");
     pair.slave.start();
-    wait_for_end(&mut pair.slave.client(), TOPIC, 0, 1);
+    pair.slave.client().await_end(TOPIC, 0, 1);
     // The first 16 MiB of a backlog never give way. The slave is paused, so that slow sends build a larger one too.
-    pair.slave.signal("STOP");
-    (0..150).for_each(|_| drop(client.sent(TOPIC, 0, "", &[7; 300_000])));
-    pair.slave.signal("CONT");
-    let gives_way = |client: &mut Client| send(client).code == 0 && pair.master.log().contains("give way to producers");
-    assert!(stays(|| !gives_way(&mut client)));
+    let backlog_gives_way = |client: &mut Client| {
+        pair.slave.signal("STOP");
+        for _ in 0..150 {
+            client.sent(TOPIC, 0, "", &[7; 300_000]);
+        }
+        let (_, end) = client.bounds(TOPIC, 0);
+        pair.slave.signal("CONT");
+        until("the backlog gives way or is copied", || {
+            client.sent(TOPIC, 0, "", b"x");
+            let is_copied = pair.slave.client().bounds(TOPIC, 0).1 >= end;
+            let gives_way = pair.master.log().contains("give way to producers");
+            (gives_way || is_copied).then_some(gives_way)
+        })
+    };
+    assert!(!backlog_gives_way(&mut client));
     key.set(&mut client, "true");
-    client.ok(25, &[], b"maxHaTransferByteInSecond=8000000");
-    assert!(eventually(|| gives_way(&mut client)));
+    assert!(backlog_gives_way(&mut client));
 }
 
 fn flow_control(key: &Key) {
@@ -99,7 +105,7 @@ fn slave_timeout(key: &Key) {
     let mut sender = pair.master.client();
     let waiting = std::thread::spawn(move || sender.try_send(TOPIC, 0, b"x"));
     // The timeout begins when the message is written.
-    wait_for_end(&mut client, TOPIC, 0, 2);
+    client.await_end(TOPIC, 0, 2);
     let answered = soon(|| {
         client.ok(907, &[], b"");
         waiting.is_finished()
@@ -146,7 +152,7 @@ fn max_gap(key: &Key) {
 
 fn tables_period(key: &Key) {
     let (mut pair, mut master) = master_alone(key, "slaveTablesPeriodMs=86400000\nreplicateState=false", "");
-    master.ok(200, &[], br#"{"groupName":"readers"}"#);
+    master.create_group("readers");
     master.send_many(TOPIC, 0, "", 10);
     let mut commit = |offset| assert_eq!(master.commit("readers", TOPIC, 0, offset).code, 0);
     commit(1);
@@ -182,8 +188,7 @@ fn scrub_interval(key: &Key) {
 }
 
 fn shrink_on_disconnect(key: &Key) {
-    let mut group = Group::start(&key.dir(), 3, "checkSyncStateSetPeriod=600000");
-    group.in_sync(&[1, 2, 3]);
+    let mut group = Group::synced(&key.dir(), 3, "checkSyncStateSetPeriod=600000");
     group.brokers[2].kill();
     group.in_sync(&[1, 2]);
     key.set(&mut group.client_of_master(), "false");
@@ -194,7 +199,7 @@ fn shrink_on_disconnect(key: &Key) {
 fn truncate_bytes(key: &Key) {
     let (mut pair, kept_to) = truncation::ahead(&key.dir(), "slaveTablesPeriodMs=100", 4);
     pair.master.start();
-    assert!(eventually(|| pair.slave.log().contains("slaveTruncateBytesMax=0 does not allow")));
+    pair.slave.await_log("slaveTruncateBytesMax=0 does not allow");
     key.set(&mut pair.slave.client(), "1000000");
     truncation::assert_in_sync(&pair, 0);
     assert_eq!(truncation::reported_truncation(&pair).0, kept_to);
@@ -203,11 +208,11 @@ fn truncate_bytes(key: &Key) {
 fn remote_escape(key: &Key) {
     let mut group = acting::group(&test_dir(&key.dir()), false);
     let mut client = group.leader.client();
-    client.ok(25, &[], b"timerStopDequeue=true"); // the master must not deliver the message itself
+    client.update_config("timerStopDequeue=true"); // the master must not deliver the message itself
     client.sent(acting::DELAYED, 0, &props(&[("UNIQ_KEY", "due"), ("TIMER_DELAY_MS", "200")]), b"due");
     acting::copied(&group);
     group.leader.kill();
-    assert!(eventually(|| group.slave.log().contains("this slave is acting as master")));
+    group.slave.await_log("this slave is acting as master");
     let mut other = group.other.client();
     assert!(stays(|| acting::arrived(&mut other).is_empty()));
     key.set(&mut group.slave.client(), "true");
@@ -217,8 +222,7 @@ fn remote_escape(key: &Key) {
 /// The slave is paused with SIGSTOP, so it stays connected but stops reporting.
 fn not_caught_up(key: &Key) {
     let settings = "checkSyncStateSetPeriod=50\nhaMaxTimeSlaveNotCatchup=3600000\nhaHousekeepingInterval=3600000";
-    let group = Group::start(&key.dir(), 2, settings);
-    group.in_sync(&[1, 2]);
+    let group = Group::synced(&key.dir(), 2, settings);
     let (master, _) = group.master();
     group.brokers[1 - master].signal("STOP");
     assert!(stays(|| group.set().len() == 2));

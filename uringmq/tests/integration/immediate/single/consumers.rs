@@ -1,7 +1,6 @@
 //! Tests runtime changes of the keys for consumer registration and consumer offsets.
 use super::{Key, TOPIC, fill, start};
 use crate::common::{Client, eventually};
-use crate::faults::restart::wait_for_persist;
 use uringmq_proto::body::{self, offset::ConsumerOffsetTable};
 
 probes! { BROKER:
@@ -53,7 +52,7 @@ fn notify_members(key: &Key) {
 fn server_side_reset(key: &Key) {
     let (_server, mut client) = start(key, "useServerSideResetOffset=false");
     fill(&mut client, TOPIC, "", "consumed", 1);
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     assert_eq!(client.commit("g", TOPIC, 0, 1).code, 0);
     let reset = |client: &mut Client| {
         let answer =
@@ -74,7 +73,7 @@ fn offset_version_step(key: &Key) {
     let commit = |client: &mut Client, group: &str| {
         client.ok(352, &[("group", group)], b"");
         assert_eq!(client.commit(group, TOPIC, 0, 0).code, 0);
-        wait_for_persist(&server, "consumerOffset.json", group);
+        server.await_saved("consumerOffset.json", group);
     };
     let first = version(&mut client);
     commit(&mut client, "before");

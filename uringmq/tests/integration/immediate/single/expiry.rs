@@ -1,6 +1,7 @@
 //! The warning and the metrics about unconsumed messages that are about to expire.
 use super::{TOPIC, start};
-use crate::common::{Client, Server, eventually, stays, uringmq};
+use crate::common::tool::run_admin;
+use crate::common::{Client, Server, eventually, stays};
 use crate::immediate::Key;
 use crate::operating::Http;
 use std::time::{Duration, SystemTime};
@@ -39,7 +40,7 @@ fn fill(server: &Server, client: &mut Client) {
         client.ok(352, &[("group", group)], b"");
         assert_eq!(client.commit(group, topic, 0, offset).code, 0);
     }
-    client.ok(207, &[("groupName", "deleted")], b"");
+    client.delete_group("deleted");
     for (index, hours) in [(1, 42), (0, 67)] {
         let path = server.store().join(format!("commitlog/{:020}", index * SEGMENT_BYTES));
         let modified = SystemTime::now() - Duration::from_secs(hours * 3600);
@@ -62,8 +63,7 @@ fn warning_hours(key: &Key) {
     assert!(eventually(|| warned(&server) == ["stuck"]), "{}", server.log());
     key.set(&mut client, "1000");
     assert!(eventually(|| warned(&server) == ["stuck", "slow"]), "{}", server.log());
-    let doctor = uringmq().args(["admin", "doctor", "-n", &server.namesrv.to_string()]).output().unwrap().stdout;
-    let doctor = String::from_utf8_lossy(&doctor);
+    let doctor = run_admin(server.namesrv, "doctor").stdout;
     assert!(doctor.contains("stuck has not consumed 3 messages of Probed that expire by age"), "{doctor}");
 }
 
@@ -84,6 +84,6 @@ fn the_metrics_follow_the_lag_that_is_about_to_expire() {
     );
     assert_eq!(client.commit("stuck", TOPIC, 0, 4).code, 0);
     assert!(eventually(|| messages("stuck").is_none()));
-    client.ok(25, &[], b"unconsumedExpiryWarningHours=0");
+    client.update_config("unconsumedExpiryWarningHours=0");
     assert!(eventually(|| messages("slow").is_none()));
 }

@@ -1,6 +1,6 @@
 //! Tests runtime changes of the keys for SQL92 filters.
 use super::{Key, TOPIC, fill, start};
-use crate::common::{Client, Pull, eventually, props};
+use crate::common::{Client, Pull, props};
 use crate::faults::extension;
 
 probes! { BROKER:
@@ -62,12 +62,7 @@ fn filter_retention(key: &Key) {
     // A new filter triggers the cleanup, and is persisted after it.
     let file_after_subscribing = |client: &mut Client, group: &str| {
         subscribe(client, group);
-        let mut text = String::new();
-        assert!(eventually(|| {
-            text = std::fs::read_to_string(server.store().join("config/consumerFilter.json")).unwrap_or_default();
-            text.contains(group)
-        }));
-        text
+        server.await_saved("consumerFilter.json", group)
     };
     file_after_subscribing(&mut client, "departed");
     client.ok(35, &[("clientID", "client-of-departed"), ("consumerGroup", "departed")], b"");

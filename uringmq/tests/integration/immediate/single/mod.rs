@@ -1,7 +1,6 @@
 //! Probes of keys whose effect is visible on a single broker.
 use super::Key;
 use crate::common::{Client, Server};
-use crate::faults::restart::wait_for_end;
 use std::time::Duration;
 
 mod consumers;
@@ -32,17 +31,14 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// Starts a server that has `TOPIC` with one queue.
 fn start(key: &Key, settings: &str) -> (Server, Client) {
-    let server = Server::start(&key.dir(), &format!("{SETTINGS}\n{settings}"));
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
-    (server, client)
+    Server::start(&key.dir(), &format!("{SETTINGS}\n{settings}")).with_topic(TOPIC, 1)
 }
 
 /// Sends `count` messages and waits until consumers can read them.
 fn fill(client: &mut Client, topic: &str, properties: &str, body: &str, count: usize) {
     for _ in 0..count {
         let sent = client.sent(topic, 0, properties, body.as_bytes());
-        wait_for_end(client, topic, sent.queue_id, sent.queue_offset + 1);
+        client.await_end(topic, sent.queue_id, sent.queue_offset + 1);
     }
 }
 

@@ -116,11 +116,11 @@ fn limits_waiting_pops(key: &Key, settings: &str, limit: &str) {
     let mut waiter = server.client();
     let pop = Pop { poll_ms: HOUR_MS, ..Pop::of(TOPIC, "g") };
     waiter.ask_pop(&pop);
-    assert!(eventually(|| client.polling(TOPIC, "g", -1) == 1));
+    client.await_polling(TOPIC, "g", -1, 1);
     assert_eq!(client.pop(&pop).code, POLLING_FULL);
     key.set(&mut client, limit);
     waiter.ask_pop(&pop);
-    assert!(eventually(|| client.polling(TOPIC, "g", -1) == 2));
+    client.await_polling(TOPIC, "g", -1, 2);
 }
 
 fn waiting_in_total(key: &Key) {
@@ -165,7 +165,7 @@ fn revive_for_absent_groups(key: &Key) {
         assert_eq!(client.pop(&Pop { invisible_ms: invisible_s * 1000, ..Pop::of(TOPIC, group) }).code, 0);
     }
     for group in ["before", "after"] {
-        client.ok(207, &[("groupName", group)], b"");
+        client.delete_group(group);
     }
     clock.elapse(900).expect("the clock is set");
     // The single revive queue is processed in order, so the checkpoint of "before" is handled before that of "present".

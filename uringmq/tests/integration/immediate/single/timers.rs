@@ -2,8 +2,7 @@
 use super::{HOUR_MS, Key, SETTINGS, TOPIC, allow_time, end_of, start};
 use crate::common::{Client, Pull, eventually, now_ms, props};
 use crate::faults::clock;
-use crate::faults::restart::wait_for_end;
-use crate::faults::timers::{TIMER, await_pending_timers, statistic};
+use crate::faults::timers::{TIMER, await_pending_timers};
 use uringmq_proto::body::{self, offset::DelayOffsetTable};
 use uringmq_proto::recall;
 
@@ -36,14 +35,13 @@ fn longest_delay(key: &Key) {
 /// past the due time.
 fn roll_window(key: &Key) {
     let (server, clock) = clock::start(&key.dir(), &format!("{SETTINGS}\ntimerRollWindowSlot=3600"));
-    let mut client = server.client();
-    client.create_topic(TOPIC, 1);
+    let mut client = server.client_with_topic(TOPIC, 1);
     let is_rolled = |client: &mut Client, offset: i64| {
         await_pending_timers(client, TOPIC, 0);
         assert_eq!(send_in(client, 600_000), 0);
         await_pending_timers(client, TOPIC, 1);
         clock.elapse((offset + 1) * 700).expect("the clock is set");
-        wait_for_end(client, TOPIC, 0, offset + 1);
+        client.await_end(TOPIC, 0, offset + 1);
         client.pull_all(TOPIC, 0, offset, 1)[0].prop("TIMER_ROLL_TIMES").is_some()
     };
     assert!(!is_rolled(&mut client, 0));
@@ -89,11 +87,11 @@ fn flush_interval(key: &Key) {
 fn stop_enqueue(key: &Key) {
     let (_server, mut client) = start(key, "timerStopEnqueue=true");
     assert_eq!(send_in(&mut client, 50), 0);
-    wait_for_end(&mut client, TIMER, 0, 1);
+    client.await_end(TIMER, 0, 1);
     allow_time();
-    assert_eq!((statistic(&mut client, "timerOffsetBehind"), end_of(&mut client, TOPIC)), (1, 0));
+    assert_eq!((client.statistic::<i64>("timerOffsetBehind"), end_of(&mut client, TOPIC)), (1, 0));
     key.set(&mut client, "false");
-    wait_for_end(&mut client, TOPIC, 0, 1);
+    client.await_end(TOPIC, 0, 1);
 }
 
 fn stop_dequeue(key: &Key) {
@@ -103,7 +101,7 @@ fn stop_dequeue(key: &Key) {
     allow_time();
     assert_eq!(end_of(&mut client, TOPIC), 0);
     key.set(&mut client, "false");
-    wait_for_end(&mut client, TOPIC, 0, 1);
+    client.await_end(TOPIC, 0, 1);
 }
 
 /// Recalls the message with the unique key "id" and returns the response code. The message does not have to exist.
@@ -131,7 +129,7 @@ fn delete_key_with_topic(key: &Key) {
     let (_server, mut client) = start(key, "recallMessageEnable=true\nappendTopicForTimerDeleteKey=false");
     let delete_key = |client: &mut Client, offset: i64| {
         assert_eq!(send_recall(client), 0);
-        wait_for_end(client, TIMER, 0, offset + 1);
+        client.await_end(TIMER, 0, offset + 1);
         let stored = client.pull(&Pull::at(TIMER, 0, offset)).messages.remove(0);
         stored.prop("TIMER_DEL_UNIQKEY").expect("a delete key").to_owned()
     };
@@ -145,7 +143,7 @@ fn delay_version_step(key: &Key) {
     let table = |client: &mut Client| body::parse::<DelayOffsetTable>(&client.ok(45, &[], b"").body).expect("offsets");
     let version_after_delivery = |client: &mut Client, offset: i64| {
         client.sent(TOPIC, 0, &props(&[("DELAY", "1")]), b"delayed");
-        wait_for_end(client, TOPIC, 0, offset);
+        client.await_end(TOPIC, 0, offset);
         assert!(eventually(|| table(client).offset_table.get(&1) == Some(&offset)));
         table(client).data_version.counter
     };

@@ -29,8 +29,7 @@ fn default_queue_count(key: &Key) {
     let (_server, mut client) = start(key, "defaultTopicQueueNums=3");
     let queues_of_new = |client: &mut Client, topic: &str| {
         client.sent(topic, 0, "", b"first");
-        let config = client.ok(351, &[("topic", topic)], b"").body;
-        serde_json::from_slice::<serde_json::Value>(&config).expect("JSON")["writeQueueNums"].as_i64()
+        client.json(351, &[("topic", topic)])["writeQueueNums"].as_i64()
     };
     assert_eq!(queues_of_new(&mut client, "Before"), Some(3));
     key.set(&mut client, "2");

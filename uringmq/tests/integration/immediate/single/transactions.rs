@@ -2,7 +2,6 @@
 use super::{HOUR_MS, Key, TOPIC, allow_time, end_of, start};
 use crate::common::halves::{HALF, Half, ROLLBACK, end, join, next_check, send_half, try_send_half};
 use crate::common::{Client, Pull, eventually};
-use crate::faults::restart::wait_for_end;
 use crate::faults::transactions::{DISCARD_TOPIC, OP};
 
 probes! { BROKER:
@@ -34,7 +33,7 @@ fn timeout(key: &Key) {
     let mut producer = server.client();
     join(&mut producer, "p");
     begin(&mut client);
-    wait_for_end(&mut client, HALF, 0, 1);
+    client.await_end(HALF, 0, 1);
     allow_time();
     assert_eq!(end_of(&mut client, HALF), 1);
     key.set(&mut client, "1");
@@ -61,7 +60,7 @@ fn check_interval(key: &Key) {
     let mut producer = server.client();
     join(&mut producer, "p");
     begin(&mut client);
-    wait_for_end(&mut client, HALF, 0, 4);
+    client.await_end(HALF, 0, 4);
     key.set(&mut client, &HOUR_MS.to_string());
     let before = end_of(&mut client, HALF);
     allow_time();

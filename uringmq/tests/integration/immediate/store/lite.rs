@@ -4,7 +4,6 @@ use crate::faults::clock;
 use crate::faults::lite::{ME, SETTINGS, broker_info, change, consume, of_lite, prepare, send, subscribe};
 use crate::immediate::Key;
 use crate::immediate::cluster::goes_idle;
-use serde_json::Value;
 use uringmq_bench::Clock;
 
 /// Longer than the 10 minutes after which the lite topics of these probes expire.
@@ -123,8 +122,7 @@ fn lag_latency(key: &Key) {
     consume(&mut client, &["a0"]);
     send(&mut client, "a", 1);
     let listed = |client: &mut Client| {
-        let answer = client.ok(200_078, &[("group", "g"), ("topK", "5")], b"");
-        let info: Value = serde_json::from_slice(&answer.body).expect("JSON");
+        let info = client.json(200_078, &[("group", "g"), ("topK", "5")]);
         ["lagCountTopK", "lagTimestampTopK"].map(|list| info[list].as_array().expect(list).len())
     };
     assert_eq!(listed(&mut client), [1, 0]);

@@ -5,7 +5,6 @@ use crate::faults::full_disk::Disk;
 use crate::immediate::Key;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
-use uringmq_bench::Clock;
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 
 const TOPIC: &str = "T";
@@ -64,8 +63,7 @@ impl Broker {
         let root = disk.as_ref().map_or_else(|| server.store(), |disk| disk.0.join("store"));
         server.settings =
             format!("{SETTINGS}\nmappedFileSizeCommitLog={SEGMENT_BYTES}\nstorePathRootDir={}", root.display());
-        server.start_stopped();
-        let mut client = server.client();
+        let mut client = server.resume();
         client.create_topic(TOPIC, 1);
         (0..SEGMENTS).for_each(|_| drop(client.sent(TOPIC, 0, "", &vec![7; SEGMENT_BYTES / 2])));
         // A segment is kept until the checkpoint is past it, and a clean stop writes one.
@@ -87,16 +85,6 @@ impl Broker {
     fn assert_removes(&self, count: usize) {
         let exactly = eventually(|| self.removed() >= count) && stays(|| self.removed() == count);
         assert!(exactly, "{} segments are removed, not {count}", self.removed());
-    }
-
-    /// Updates a setting other than the key under test.
-    fn update(&mut self, setting: &str) {
-        self.client.ok(25, &[], setting.as_bytes());
-    }
-
-    fn statistic(&mut self, name: &str) -> f64 {
-        let all: serde_json::Value = serde_json::from_slice(&self.client.ok(28, &[], b"").body).expect("JSON");
-        all["table"][name].as_str().and_then(|text| text.parse().ok()).expect(name)
     }
 }
 
@@ -141,7 +129,7 @@ fn delete_interval(key: &Key) {
     let mut broker = Broker::start(key, &format!("commitLogBytesMax={}", size_without(2)));
     broker.assert_removes(2);
     key.set(&mut broker.client, "3600000");
-    broker.update(&format!("commitLogBytesMax={}", size_without(4)));
+    broker.client.update_config(&format!("commitLogBytesMax={}", size_without(4)));
     broker.assert_removes(3);
 }
 
@@ -204,17 +192,14 @@ fn full_warning_hours(key: &Key) {
     const WARNING: &str = "the disk fills up";
     let settings = format!("diskFullWarningHours=0\ndiskRefuseEarlyRatio=10\ndiskRefuseEarlyTopics={TOPIC}");
     let Some(mut broker) = Broker::on_small_disk(key, &settings) else { return };
-    let clock = Clock::make(&broker.server.dir.join("clock")).expect("a clock");
-    assert!(broker.server.stop().success());
-    broker.server.through = clock.command_prefix();
-    broker.server.start_stopped();
-    broker.client = broker.server.client();
+    let clock = broker.server.use_clock();
+    broker.client = broker.server.restart();
     // The early refusal shows that retention has taken its first sample of disk use.
     assert!(eventually(|| broker.client.send(TOPIC, 0, "", b"x").code == SERVICE_NOT_AVAILABLE));
     std::fs::write(broker.root.with_file_name("growth"), vec![1; 8 << 20]).expect("free space");
     clock.elapse(600).expect("set");
-    assert!(eventually(|| (0.0..24.0).contains(&broker.statistic("diskFullInHours"))));
+    assert!(eventually(|| (0.0..24.0).contains(&broker.client.statistic::<f64>("diskFullInHours"))));
     assert!(stays(|| !broker.server.log().contains(WARNING)));
     key.set(&mut broker.client, "24");
-    assert!(eventually(|| broker.server.log().contains(WARNING)));
+    broker.server.await_log(WARNING);
 }

@@ -2,7 +2,7 @@
 use crate::common::{eventually, stays};
 use crate::immediate::Key;
 use crate::tiering::{
-    SEGMENT_BYTES, assert_replays, await_upload, expire_log, fill, log_range, send, start, start_with_clock, status,
+    SEGMENT_BYTES, assert_replays, await_upload, expire_log, fill, send, start, start_with_clock, status,
 };
 
 probes! { BROKER:
@@ -30,7 +30,7 @@ fn grace(key: &Key) {
     send(&mut client, "T", 0..5);
     expire_log(&server);
     key.set(&mut client, "24");
-    client.ok(25, &[], b"tieredStoreFileReservedTime=0");
+    client.update_config("tieredStoreFileReservedTime=0");
     assert!(eventually(|| status(&mut client)["removals"].get(0).is_some()));
     clock.elapse(10 * 3600).unwrap();
     assert!(stays(|| client.bounds("T", 0).0 == 0));
@@ -50,10 +50,7 @@ fn period(key: &Key) {
 /// A full disk refuses sends rather than delete what is not uploaded, until gaps are allowed.
 fn gaps(key: &Key) {
     let Some(disk) = key.disk() else { return };
-    let (server, mut client) = start(
-        &key.dir(),
-        &format!("storePathRootDir={}\ncleanFileForciblyEnable=true", disk.0.join("store").display()),
-    );
+    let (server, mut client) = start(&key.dir(), &format!("{}\ncleanFileForciblyEnable=true", disk.store_setting()));
     client.create_topic_with("Filler", "1", "+reserve.time=0");
     let early = send(&mut client, "T", 0..5);
     fill(&mut client, SEGMENT_BYTES);
@@ -69,10 +66,10 @@ fn gaps(key: &Key) {
     assert!(eventually(|| status(&mut client)["problem"].is_string()));
     let lost = send(&mut client, "T", 5..10);
     let refusal = (0..1000).map(|_| client.send("Filler", 0, "", &[7; 100_000])).find(|sent| sent.code != 0).unwrap();
-    assert!(refusal.code == 14 && stays(|| log_range(&mut client).start <= lost[0].phy_offset as u64), "{refusal:?}");
+    assert!(refusal.code == 14 && stays(|| client.log_range().start <= lost[0].phy_offset as u64), "{refusal:?}");
     key.set(&mut client, "true");
     assert!(eventually(|| client.send("Filler", 0, "", &[7; 100_000]).code == 0
-        && log_range(&mut client).start > lost[4].phy_offset as u64));
+        && client.log_range().start > lost[4].phy_offset as u64));
     server.signal("STOP");
     std::fs::remove_file(&tier).and_then(|()| std::fs::rename(&aside, &tier)).unwrap();
     server.signal("CONT");

@@ -1,5 +1,6 @@
 //! The files of compaction topics.
-use super::{SCRUB, bodies, first_file, flip, numbers, open, restart, zero};
+use super::{SCRUB, bodies, first_file, numbers, restart};
+use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::{Client, Server, eventually, props};
 use crate::compaction::{self, SETTINGS};
@@ -29,25 +30,24 @@ fn a_lone_broker_corrects_one_bit_and_reports_what_larger_damage_costs() {
     fill(&mut server.client(), &server.store());
     let file = file_in(&server.store());
     for at in [1000, file.metadata().unwrap().len() - 1] {
-        assert_eq!(bodies(&mut restart(&mut server, |_| flip(&file, at)), "State"), numbers(50));
+        assert_eq!(bodies(&mut restart(&mut server, |_| flip(&file, at, 1)), "State"), numbers(50));
         assert_eq!(finding(server.broker, "compactedLosses"), "");
         file_in(&server.store());
     }
     assert_eq!(bodies(&mut restart(&mut server, |_| zero(&file, 0, 64)), "State"), numbers(50)[1..]);
     await_finding(server.broker, "compactedLosses", "lost from 1 compacted files");
-    restart(&mut server, |_| {});
+    server.restart();
     await_finding(server.broker, "compactedLosses", ".damaged");
 }
 
 #[test]
 fn a_replica_fetches_a_damaged_or_missing_compacted_file_in_either_role() {
     let settings = format!("{}\n{SCRUB}", SETTINGS.replace("brokerName=broker-a\n", ""));
-    let mut group = Group::start("derived-compacted-group", 2, &settings);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("derived-compacted-group", 2, &settings);
     let stores = [0, 1].map(|index| group.brokers[index].store());
     fill(&mut group.client_of_master(), &stores[0]);
     let cap = format!("commitLogBytesMax={}", 2 * compaction::SEGMENT_BYTES);
-    group.client_of_master().ok(25, &[], cap.as_bytes());
+    group.client_of_master().update_config(&cap);
     let intact = fs::read(file_in(&stores[1])).unwrap();
     assert!(eventually(|| !first_file(&stores[1], "commitlog").ends_with(format!("{:020}", 0))));
     for store in &stores {
@@ -55,7 +55,7 @@ fn a_replica_fetches_a_damaged_or_missing_compacted_file_in_either_role() {
         open(&file).set_len(1000).unwrap();
         assert!(eventually(|| fs::read(&file).is_ok_and(|bytes| bytes == intact)), "{}", file.display());
     }
-    let damages: [fn(&Path); 2] = [|file| flip(file, 1000), |file| fs::remove_file(file).unwrap()];
+    let damages: [fn(&Path); 2] = [|file| flip(file, 1000, 1), |file| fs::remove_file(file).unwrap()];
     for (slave, damage) in [1, 0].into_iter().zip(damages) {
         assert!(group.brokers[slave].stop().success());
         damage(&file_in(&stores[slave]));

@@ -1,5 +1,6 @@
 //! Consume queues and the key index.
-use super::{SCRUB, bodies, bodies_of, consume, first_file, flip, numbers, open, restart, zero};
+use super::{SCRUB, bodies, bodies_of, consume, first_file, numbers, restart};
+use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::{Client, Pull, Server, eventually, props};
 use crate::compaction;
@@ -22,8 +23,7 @@ fn fill(client: &mut Client, topic: &str, count: usize) {
 
 #[test]
 fn an_elected_slave_serves_all_despite_a_zeroed_queue_and_a_rebuild_over_damaged_records() {
-    let mut group = Group::start("derived-elected", 2, "");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("derived-elected", 2, "");
     let mut client = group.client_of_master();
     for topic in &["Rebuilt", "Zeroed"] {
         fill(&mut client, topic, 100);
@@ -34,7 +34,7 @@ fn an_elected_slave_serves_all_despite_a_zeroed_queue_and_a_rebuild_over_damaged
     let store = group.brokers[1].store();
     zero(&queue_file(&store, "Zeroed"), 512, 512);
     for damaged in [0, 50, 99] {
-        flip(&first_file(&store, "commitlog"), sent[damaged].phy_offset as u64 + BODY_AT);
+        flip(&first_file(&store, "commitlog"), sent[damaged].phy_offset as u64 + BODY_AT, 1);
     }
     fs::remove_dir_all(store.join("consumequeue/Rebuilt")).unwrap();
     group.brokers[1].start();
@@ -74,7 +74,7 @@ fn no_flipped_bit_of_an_entry_changes_what_a_consumer_gets() {
     for (slot, has_sums) in [(0, true), (5, true), (9, true), (5, false)] {
         let mut client = restart(&mut server, |store| {
             for (dir, _, size, byte) in &cases {
-                flip(&first_file(store, dir), slot * size + *byte);
+                flip(&first_file(store, dir), slot * size + *byte, 1);
             }
             if !has_sums {
                 fs::remove_dir_all(store.join("queuesums")).unwrap();
@@ -94,7 +94,7 @@ fn light_queues_delivery_times_and_bitmaps_are_checked() {
                     enableConsumeQueueExt=true\nenableCalcFilterBitMap=true";
     let (mut server, clock) = clock::start("derived-kinds", settings);
     let (mut client, topic) = (server.client(), extension::TOPIC);
-    for topic in &[topic, "Delayed"] {
+    for topic in [topic, "Delayed"] {
         client.create_topic(topic, 1);
     }
     client.sent(topic, 0, &props(&[("n", "0")]), b"unwanted");
@@ -102,9 +102,9 @@ fn light_queues_delivery_times_and_bitmaps_are_checked() {
     client.send_many(topic, 0, &props(&[("n", "1"), ("INNER_MULTI_DISPATCH", "%LMQ%a")]), 10);
     client.send_many("Delayed", 0, &props(&[("DELAY", "1")]), 10);
     let mut client = restart(&mut server, |store| {
-        flip(&queue_file(store, "%LMQ%a"), 3 * 20 + 6);
+        flip(&queue_file(store, "%LMQ%a"), 3 * 20 + 6, 1);
         zero(&queue_file(store, "SCHEDULE_TOPIC_XXXX"), 12, 8); // due at once
-        flip(&queue_file(store, "SCHEDULE_TOPIC_XXXX"), 3 * 20 + 7);
+        flip(&queue_file(store, "SCHEDULE_TOPIC_XXXX"), 3 * 20 + 7, 1);
         // The first unit has no bitmap.
         let units = first_file(store, &format!("consumequeue_ext/{topic}/0"));
         let map_bytes = fs::read(&units).unwrap()[39];
@@ -134,7 +134,7 @@ fn offsets_never_go_back_after_a_kill_and_the_loss_of_an_idle_queues_file() {
         fill(&mut client, topic, 10);
     }
     fill(&mut client, "Busy", 1);
-    restart(&mut server, |_| {});
+    server.restart();
     server.kill();
     let file = |topic| queue_file(&server.store(), topic);
     for topic in &["Expired", "Deleted"] {
@@ -144,8 +144,7 @@ fn offsets_never_go_back_after_a_kill_and_the_loss_of_an_idle_queues_file() {
     open(&file("Truncated")).set_len(70).unwrap();
     zero(&file("RolledBack"), 100, 100);
     zero(&file("ZeroedFront"), 0, 8);
-    server.start_stopped();
-    let mut client = server.client();
+    let mut client = server.resume();
     assert_eq!(client.bounds("Expired", 0), (10, 10));
     for topic in topics {
         assert_eq!(bodies(&mut client, topic), numbers(10), "{topic}");
@@ -160,9 +159,9 @@ fn retention_does_not_take_damaged_entries_for_expired_ones() {
     fill(&mut client, "T", 10);
     (0..4).for_each(|_| drop(client.sent("Filler", 0, "", &vec![7; compaction::SEGMENT_BYTES / 2])));
     client.send_many("T", 0, "", 10);
-    let mut client = restart(&mut server, |_| {});
+    let mut client = server.restart();
     zero(&queue_file(&server.store(), "T"), 8 * 20, 8 * 20);
-    client.ok(25, &[], format!("commitLogBytesMax={}", 2 * compaction::SEGMENT_BYTES).as_bytes());
+    client.update_config(&format!("commitLogBytesMax={}", 2 * compaction::SEGMENT_BYTES));
     assert!(eventually(|| client.bounds("T", 0).0 > 0));
     assert_eq!(bodies(&mut client, "T"), numbers(10));
 }
@@ -174,13 +173,13 @@ fn the_scrub_restores_the_queue_files_of_a_running_broker_and_not_a_deleted_topi
     client.send_many("T", 0, "", 5);
     client.delete_topic("T");
     fill(&mut client, "T", 1600);
-    let mut client = restart(&mut server, |_| {});
+    let mut client = server.restart();
     await_finding(server.broker, "derivedScrub", "the last scrub read");
     assert_eq!(finding(server.broker, "queueRepairs"), "");
     let file = queue_file(&server.store(), "T");
     let intact = fs::read(&file).unwrap();
     let damages: [fn(&Path); 3] = [
-        |file| flip(file, 1100 * 20 + 19),
+        |file| flip(file, 1100 * 20 + 19, 1),
         |file| open(file).set_len(777).unwrap(),
         |file| fs::remove_file(file).unwrap(),
     ];
@@ -196,7 +195,7 @@ fn a_key_index_that_is_rolled_back_or_damaged_is_rebuilt() {
     let mut server = Server::start("derived-index", SCRUB);
     let send = |client: &mut Client, key: &str| {
         for key in &[key, "other"] {
-            drop(client.sent("T", 0, &props(&[("KEYS", key)]), b"body"));
+            client.sent("T", 0, &props(&[("KEYS", key)]), b"body");
         }
     };
     let found = |client: &mut Client| ["a", "b"].map(|key| client.query("T", key, &[]).1.len());
@@ -209,9 +208,9 @@ fn a_key_index_that_is_rolled_back_or_damaged_is_rebuilt() {
     );
     let (slot, first_item) = (40, 40 + 4 * 10_000 + 20);
     for at in [first_item + 3, slot + 3] {
-        restart(&mut server, |store| flip(&first_file(store, "index"), at));
+        restart(&mut server, |store| flip(&first_file(store, "index"), at, 1));
         await_finding(server.broker, "derivedScrub", "restart the broker to rebuild it");
-        assert_eq!(found(&mut restart(&mut server, |_| {})), [1, 1]);
+        assert_eq!(found(&mut server.restart()), [1, 1]);
         await_finding(server.broker, "derivedScrub", "the last scrub read");
     }
 }

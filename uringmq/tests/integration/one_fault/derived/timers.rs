@@ -1,5 +1,6 @@
 //! The timer wheel, the timer log and their checkpoint.
-use super::{SCRUB, bodies, flip, open, restart, zero};
+use super::{SCRUB, bodies, restart};
+use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::{Client, Server, eventually, props};
 use crate::faults::clock;
@@ -48,7 +49,7 @@ fn a_start_rebuilds_damaged_timer_files() {
         ("LogRolledBack", |store| zero(&store.join(LOG), log_end(store) - 3 * UNIT_BYTES, 3 * UNIT_BYTES as usize)),
         ("LogTruncated", |store| open(&store.join(LOG)).set_len(60).unwrap()),
         ("LogDeleted", |store| fs::remove_file(store.join(LOG)).unwrap()),
-        ("LogProgressFlipped", |store| flip(&store.join("config/timercheck"), 1)),
+        ("LogProgressFlipped", |store| flip(&store.join("config/timercheck"), 1, 1)),
     ];
     for (round, (topic, damage)) in (1..).zip(damages) {
         send(&mut server.client(), topic);
@@ -64,7 +65,7 @@ fn a_start_rebuilds_damaged_timer_files() {
 #[test]
 fn a_wheel_that_is_ahead_of_its_checkpoint_is_kept() {
     let (mut server, clock) = clock::start("derived-timers-ahead", "");
-    let (check, mut older) = (server.store().join("config/timercheck"), Vec::new());
+    let (check, mut older) = (server.table("timercheck"), Vec::new());
     send(&mut server.client(), "Before");
     send(&mut restart(&mut server, |_| older = fs::read(&check).unwrap()), "After");
     restart(&mut server, |_| fs::write(&check, older).unwrap());
@@ -80,7 +81,7 @@ fn a_running_broker_restarts_to_rebuild_a_damaged_timer_log() {
     for (finder, settings) in [("Scrub", SCRUB), ("Read", "")] {
         let (server, clock) = clock::start(&format!("derived-timers-{finder}"), settings);
         send(&mut server.client(), finder);
-        flip(&server.store().join(LOG), UNIT_BYTES + 34);
+        flip(&server.store().join(LOG), UNIT_BYTES + 34, 1);
         if finder == "Scrub" {
             await_finding(server.broker, "timerRepairs", "rebuilt");
         }

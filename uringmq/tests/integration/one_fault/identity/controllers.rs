@@ -1,7 +1,7 @@
 //! Controllers lose nothing by a damaged file, and learn the groups again if they have lost all files.
 use super::*;
 use crate::common::findings::finding;
-use crate::common::{Client, free_port, test_dir};
+use crate::common::{Client, test_dir, wait_for};
 use crate::controllers::{apply_id, await_leader, state};
 use crate::failover::ALL_ACK;
 use std::fs;
@@ -14,8 +14,7 @@ fn wipe_controller(group: &mut Group) {
 /// Waits until every broker has saved a record with this SyncStateSet.
 fn await_records(group: &Group, set: &str) {
     for broker in &group.brokers {
-        let read = || fs::read_to_string(broker.store().join("config/registration")).ok();
-        until("a saved record", || read().filter(|text| text.contains(&format!("\"syncStateSet\":{set}"))));
+        broker.await_saved("registration", &format!("\"syncStateSet\":{set}"));
     }
 }
 
@@ -39,7 +38,7 @@ fn controllers_learn_a_running_group_again_after_a_loss_or_a_rollback() {
     let (master, _) = until("a new epoch", || group.try_master().filter(|(_, now)| *now > epoch));
     group.in_sync(&[1, 2, 3]);
     group.brokers[master].kill();
-    await_master_other_than(&group, master);
+    group.await_other_master(master);
     assert_serves(&group, &["first", "second"]);
 }
 
@@ -54,7 +53,7 @@ fn controllers_that_have_lost_a_group_wait_for_its_logs() {
     group.brokers[0].kill();
     wipe_controller(&mut group);
     group.brokers[1].launch();
-    await_log(&group.brokers[1], "no replica of group could be elected");
+    group.brokers[1].await_log("no replica of group could be elected");
     assert_eq!(group.try_master(), None);
     group.brokers[0].start();
     group.in_sync(&[1, 2]);
@@ -69,23 +68,11 @@ fn controllers_that_have_lost_a_group_wait_for_its_logs() {
     await_finding(master, "replicaIdentity", "electMaster");
     group.elect(0);
     assert!(group.master().1 > epoch);
-    until("the end of the finding", || finding(master, "replicaIdentity").contains("know this store").then_some(()));
+    wait_for("the end of the finding", || finding(master, "replicaIdentity").contains("know this store"));
 }
 
 fn controllers(name: &str, count: usize) -> Vec<Node> {
-    let (dir, ports) = (test_dir(name), Vec::from_iter((0..count).map(|_| free_port())));
-    let peers = Vec::from_iter(ports.iter().enumerate().map(|(n, port)| format!("n{n}-127.0.0.1:{port}"))).join(";");
-    let start = |(n, port): (usize, &u16)| {
-        let conf = format!(
-            "controllerDLegerGroup=c\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{n}\n\
-             controllerStorePath={}\ncontrollerSnapshotEntries=10\n",
-            dir.join(format!("n{n}/store")).display()
-        );
-        let mut node = Node::new("controller", dir.join(format!("n{n}")), conf, *port);
-        node.start();
-        node
-    };
-    ports.iter().enumerate().map(start).collect()
+    crate::controllers::start_all(&test_dir(name), count, "controllerSnapshotEntries=10")
 }
 
 fn leader(nodes: &[Node]) -> Client {
@@ -118,9 +105,9 @@ fn a_damaged_last_frame_loses_no_committed_entry() {
     flip_bit(&journal(&all[0], 0), 5);
     all[0].start();
     all[2].start();
-    await_log(&all[0], "waits for its peers: n1");
+    all[0].await_log("waits for its peers: n1");
     all[1].start();
-    await_log(&all[0], "copying the newest log");
+    all[0].await_log("copying the newest log");
     assert_eq!(state(&mut leader(&all), "g").not_in_sync_replicas.len(), 2);
 }
 
@@ -131,7 +118,7 @@ fn a_controller_whose_directory_was_rolled_back_catches_up() {
     let first = await_leader(&Vec::from_iter(all.iter().map(|node| node.addr)));
     all.swap(0, first);
     for node in &all {
-        await_log(node, "of group c, peers");
+        node.await_log("of group c, peers");
     }
     let (store, copy) = (all[1].store(), all[1].store().with_extension("copy"));
     all[1].kill();
@@ -140,7 +127,7 @@ fn a_controller_whose_directory_was_rolled_back_catches_up() {
     for id in [2, 3] {
         let logged = all[1].log().len();
         all[1].start();
-        until("its Raft node", || all[1].log()[logged..].contains("of group c, peers").then_some(()));
+        wait_for("its Raft node", || all[1].log()[logged..].contains("of group c, peers"));
         all[2].kill();
         apply_id(&mut leader(&all[..2]), "g", id, "127.0.0.1:1");
         assert_eq!(state(&mut leader(&all[..2]), "g").not_in_sync_replicas.len(), id as usize);
@@ -195,7 +182,7 @@ fn two_empty_controllers_copy_the_third_only_with_consent() {
         fs::remove_dir_all(node.store()).unwrap();
         node.start();
     }
-    all[..2].iter().for_each(|node| await_log(node, "most controllers are empty"));
+    all[..2].iter().for_each(|node| node.await_log("most controllers are empty"));
     let consent = all[0].store().join("uringmq-n0/acceptLoss");
     fs::write(&consent, "").unwrap();
     assert_eq!(state(&mut leader(&all), "g").not_in_sync_replicas.len(), 1);

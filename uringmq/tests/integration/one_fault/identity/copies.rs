@@ -1,12 +1,11 @@
 //! A broker id belongs to one store.
 use super::*;
-use crate::common::{free_port, stays};
+use crate::common::{free_port, stays, wait_for};
 use crate::failover::ALL_ACK;
 
 #[test]
 fn a_copy_joins_as_a_new_replica_and_a_moved_store_keeps_its_id() {
-    let mut group = Group::start("identity-clone", 2, "");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("identity-clone", 2, "");
     send(&group, "before");
     assert!(group.brokers[1].stop().success());
     let original = group.brokers[1].store();
@@ -18,7 +17,7 @@ fn a_copy_joins_as_a_new_replica_and_a_moved_store_keeps_its_id() {
     assert_eq!([group.id_of(1), group.id_of(2)], [2, 3]);
 
     group.brokers[0].kill();
-    await_master_other_than(&group, 0);
+    group.await_other_master(0);
     group.in_sync(&[2, 3]);
     for (index, body) in [(1, "through one"), (2, "through the other")] {
         group.brokers[index].client().sent(TOPIC, 0, "", body.as_bytes());
@@ -28,8 +27,7 @@ fn a_copy_joins_as_a_new_replica_and_a_moved_store_keeps_its_id() {
 
 #[test]
 fn a_paused_broker_whose_id_was_taken_joins_as_a_new_replica() {
-    let mut group = Group::start("identity-displaced", 2, "");
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("identity-displaced", 2, "");
     assert!(group.brokers[1].stop().success());
     let original = group.brokers[1].store();
     copy_dir(&original, &group.add_stopped().store());
@@ -44,8 +42,7 @@ fn a_paused_broker_whose_id_was_taken_joins_as_a_new_replica() {
 
 #[test]
 fn an_old_copy_that_starts_first_does_not_lead() {
-    let mut group = Group::start("identity-old-copy", 3, ALL_ACK);
-    group.in_sync(&[1, 2, 3]);
+    let mut group = Group::synced("identity-old-copy", 3, ALL_ACK);
     send(&group, "in the copy");
     assert!(group.brokers[2].stop().success());
     let (store, copy) = (group.brokers[2].store(), group.brokers[2].store().with_extension("copy"));
@@ -59,11 +56,11 @@ fn an_old_copy_that_starts_first_does_not_lead() {
     group.in_sync(&[3]);
     group.client_of_master();
     assert!(group.brokers[2].stop().success());
-    until("a group without a master", || group.try_master().is_none().then_some(()));
+    wait_for("a group without a master", || group.try_master().is_none());
 
     copy_dir(&copy, &store);
     group.brokers[2].launch();
-    await_log(&group.brokers[2], "this store is an old copy");
+    group.brokers[2].await_log("this store is an old copy");
     assert!(stays(|| group.try_master().is_none()));
     group.brokers[..2].iter_mut().for_each(Node::launch);
     group.in_sync(&[1, 2, 3]);
@@ -95,10 +92,10 @@ fn the_store_of_another_group_of_the_same_name_is_refused_until_the_group_is_rem
     send(&other, "of the other");
     let ids = [&group, &other].map(|one| group_id(one.brokers[0].addr));
     assert!(group.brokers[0].stop().success() && other.brokers[0].stop().success());
-    until("a group without a master", || group.try_master().is_none().then_some(()));
+    wait_for("a group without a master", || group.try_master().is_none());
     copy_dir(&other.brokers[0].store(), &group.brokers[0].store());
     group.brokers[0].launch();
-    await_log(&group.brokers[0], &format!("{}), but the controllers have", ids[1]));
+    group.brokers[0].await_log(&format!("{}), but the controllers have", ids[1]));
     assert!(group.brokers[0].log().contains(&ids[0]) && group.try_master().is_none());
     crate::controllers::admin(&format!("cleanBrokerMetadata -a {} -bn group", group.servers[0].addr)).unwrap();
     assert_serves(&group, &["of the other"]);
@@ -106,8 +103,7 @@ fn the_store_of_another_group_of_the_same_name_is_refused_until_the_group_is_rem
 
 #[test]
 fn two_empty_replicas_let_a_stale_one_lead_only_by_an_unclean_election() {
-    let mut group = Group::start("identity-two-empty", 3, ALL_ACK);
-    group.in_sync(&[1, 2, 3]);
+    let mut group = Group::synced("identity-two-empty", 3, ALL_ACK);
     send(&group, "on all");
     assert!(group.brokers[2].stop().success());
     group.in_sync(&[1, 2]);
@@ -120,12 +116,12 @@ fn two_empty_replicas_let_a_stale_one_lead_only_by_an_unclean_election() {
         std::fs::create_dir(broker.store()).unwrap();
         std::fs::write(file, identity).unwrap();
     }
-    until("a group without a master", || group.try_master().is_none().then_some(()));
+    wait_for("a group without a master", || group.try_master().is_none());
     group.brokers[2].launch();
-    await_log(&group.brokers[2], "no replica of group could be elected");
+    group.brokers[2].await_log("no replica of group could be elected");
     for broker in &mut group.brokers[..2] {
         broker.launch();
-        await_log(broker, "If two stores are empty");
+        broker.await_log("If two stores are empty");
     }
     assert!(stays(|| group.try_master().is_none()));
 

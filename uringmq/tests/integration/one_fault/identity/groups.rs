@@ -1,10 +1,10 @@
 //! A slave follows only the master of its own group.
 use super::*;
 use crate::common::findings::finding;
-use crate::common::{Pair, stays};
+use crate::common::{Pair, stays, wait_for};
 use crate::failover::ALL_ACK;
 use crate::replication::WAITING;
-use crate::tiering::{self, log_range};
+use crate::tiering;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use uringmq_proto::ha_switch::{self, Handshake};
@@ -19,8 +19,7 @@ fn lose_id(node: &Node) {
 
 #[test]
 fn a_foreign_master_at_the_masters_address_changes_nothing() {
-    let mut group = Group::start("identity-address", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
+    let mut group = Group::synced("identity-address", 2, ALL_ACK);
     send(&group, "own");
     let (slave, own_id) = (group.brokers[1].addr, group_id(group.brokers[0].addr));
     assert_eq!(group_id(slave), own_id);
@@ -28,7 +27,7 @@ fn a_foreign_master_at_the_masters_address_changes_nothing() {
     let mut other = Group::start("identity-address-other", 1, "commitLogBytesMax=2097152\ncleanResourceInterval=100");
     let mut client = other.client_of_master();
     tiering::fill(&mut client, 4 << 20);
-    until("the expiry of a segment", || (log_range(&mut client).start > 0).then_some(()));
+    wait_for("the expiry of a segment", || client.log_range().start > 0);
     let other_id = group_id(other.brokers[0].addr);
     assert!(other.brokers[0].stop().success());
 
@@ -47,7 +46,7 @@ fn a_foreign_master_at_the_masters_address_changes_nothing() {
     await_finding(slave, "groupIdentity", "belongs to group another");
 
     group.start_controller();
-    await_master_other_than(&group, 0);
+    group.await_other_master(0);
     assert_serves(&group, &["own"]);
     assert_eq!(group_id(slave), own_id);
 }
@@ -61,10 +60,9 @@ fn a_slave_without_name_servers_checks_the_master_at_its_ha_address() {
     pair.master.start();
     pair.slave.start();
     await_finding(pair.slave.addr, "groupIdentity", "but this slave to group another");
-    assert_eq!(log_range(&mut pair.slave.client()), 0..0);
-    pair.slave.kill();
+    assert_eq!(pair.slave.client().log_range(), 0..0);
     pair.slave.set("brokerName=another", "brokerName=pair");
-    pair.slave.start();
+    pair.slave.kill_and_start();
     pair.master.client().sent(TOPIC, 0, "", b"own");
 
     // The master returns empty, and its log soon passes the slave's.
@@ -73,16 +71,14 @@ fn a_slave_without_name_servers_checks_the_master_at_its_ha_address() {
     pair.master.set("slaveTimeout=60000", "slaveTimeout=300");
     pair.master.start();
     await_finding(pair.slave.addr, "groupIdentity", "restart this slave with brokerId=0");
-    let kept = log_range(&mut pair.slave.client());
+    let kept = pair.slave.client().log_range();
     assert_eq!(pair.master.client().send(TOPIC, 0, "", &[b'x'; 200_000]).code, 12, "no slave confirms it");
-    assert!(stays(|| log_range(&mut pair.slave.client()) == kept));
+    assert!(stays(|| pair.slave.client().log_range() == kept));
 }
 
 #[test]
 fn lost_id_files_do_not_split_a_group() {
-    let mut pair = Pair::new("identity-lost-id", "", WAITING);
-    pair.master.start();
-    pair.slave.start();
+    let mut pair = Pair::start("identity-lost-id", "", WAITING);
     pair.master.client().sent(TOPIC, 0, "", b"first");
     let id = group_id(pair.master.addr);
     for file in ID_FILES {
@@ -108,8 +104,7 @@ fn lost_id_files_do_not_split_a_group() {
 
 #[test]
 fn a_stranger_cannot_acknowledge_for_a_member() {
-    let group = Group::start("identity-stranger", 2, &format!("{ALL_ACK}\nhaHousekeepingInterval=600000"));
-    group.in_sync(&[1, 2]);
+    let group = Group::synced("identity-stranger", 2, &format!("{ALL_ACK}\nhaHousekeepingInterval=600000"));
     let master = &group.brokers[0];
     let report_as = |broker_id| {
         let mut link = TcpStream::connect(("127.0.0.1", master.addr.port() + 1)).unwrap();
@@ -119,7 +114,7 @@ fn a_stranger_cannot_acknowledge_for_a_member() {
         link
     };
     let _refused = report_as(2);
-    await_log(master, "broker id 2 belongs to the slave at");
+    master.await_log("broker id 2 belongs to the slave at");
     assert_eq!(finding(master.addr, "slaveIdentity"), "");
     let _named = report_as(9);
     await_finding(master.addr, "slaveIdentity", "do not check which group");

@@ -30,9 +30,7 @@ fn the_brokers_refuse_what_a_console_user_may_not_do_and_log_who_changed_what() 
     }
     std::fs::write(server.dir.join("root"), "root-s3cret\n").unwrap();
     std::fs::write(server.dir.join("new"), "from-a-file\r\n").unwrap();
-    let as_root = |line: &str| {
-        stdout(&server, &Vec::from_iter(line.split(' ').chain(["--user", "root", "--user-password-file", "root"])))
-    };
+    let as_root = |line: &str| run(&server, &format!("{line} --user root --user-password-file root")).succeeds();
     as_root("createUser -u colleague --password-file new");
     as_root("updateSubGroup -g billing");
     assert!(

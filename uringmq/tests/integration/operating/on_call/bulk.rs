@@ -5,32 +5,19 @@ mod relay;
 mod scans;
 
 use super::*;
-use crate::common::Message;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::HashSet;
 
-fn stored(client: &mut Client, topic: &str, queue: i32) -> Vec<Message> {
-    let end = client.bounds(topic, queue).1;
-    client.pull_all(topic, queue, 0, end as usize)
-}
-
 /// The numbers that are the bodies of a queue's messages.
 fn numbers(client: &mut Client, topic: &str, queue: i32) -> Vec<usize> {
-    stored(client, topic, queue).iter().map(|message| text(&message.body).trim().parse().unwrap()).collect()
+    client.stored_messages(topic, queue).iter().map(|message| message.text().trim().parse().unwrap()).collect()
 }
 
 fn without_repeats(mut numbers: Vec<usize>) -> Vec<usize> {
     let mut seen = HashSet::new();
     numbers.retain(|number| seen.insert(*number));
     numbers
-}
-
-/// A `uringmq admin` command for any NameServer.
-fn command_at(namesrv: std::net::SocketAddr, line: &str) -> Command {
-    let mut command = uringmq();
-    command.arg("admin").args(line.split(' ')).args(["-n", &namesrv.to_string()]);
-    command
 }
 
 /// Sends SIGTERM to a command whose standard error is piped, and returns that text.

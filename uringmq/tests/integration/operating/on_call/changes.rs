@@ -1,12 +1,13 @@
 //! Tests offset resets, `--merge` updates of topics and groups, and the connection profiles of `uringmq admin`.
 use super::*;
-use crate::common::now_ms;
+use crate::common::tool::run_admin;
+use crate::common::{now_ms, tool};
 
 #[test]
 fn a_reset_takes_any_form_of_time_and_shows_before_and_after() {
     let (server, mut client) = start("reset", "");
     client.send_many("T", 0, "", 10);
-    stdout(&server, &["consume", "-t", "T", "-g", "g", "-c", "4"]);
+    run(&server, "consume -t T -g g -c 4").succeeds();
     let reset = |flags: &str| admin(server.namesrv, &format!("resetOffsetByTime -g g -t T -s {flags}"))[0].clone();
     let next_second = (now_ms() / 1000 + 1).to_string();
     for (time, offset) in
@@ -16,22 +17,19 @@ fn a_reset_takes_any_form_of_time_and_shows_before_and_after() {
         assert_eq!([&row["before"], &row["offset"]], [4, offset], "{time}");
     }
     assert_eq!(admin(server.namesrv, "skipAccumulatedMessage -g g -t T --dry-run")[0]["skipped"], 6);
-    assert!(
-        text(&try_admin(server.namesrv, "resetOffsetByTime -g g -t T -s 2200-01-01 --dry-run").stderr)
-            .contains("in the future")
-    );
+    assert!(run(&server, "resetOffsetByTime -g g -t T -s 2200-01-01 --dry-run").stderr.contains("in the future"));
     assert_eq!(client.committed("g", "T", 0), Some(4));
     assert_eq!(
         reset("2d"),
         json!({"broker": "broker-a", "queue": 0, "before": 4, "offset": 0, "repeated": 4, "skipped": 0})
     );
-    assert_eq!(stdout(&server, &["consume", "-t", "T", "-g", "g"]).lines().count(), 10);
+    assert_eq!(run(&server, "consume -t T -g g").succeeds().lines().count(), 10);
 }
 
 #[test]
 fn a_merge_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
     let (server, mut client) = start("merge", "");
-    let warnings = |line: &str| text(&try_admin(server.namesrv, line).stderr);
+    let warnings = |line: &str| run_admin(server.namesrv, line).stderr;
     let group = || admin(server.namesrv, "getConsumerConfig -g g")[0]["config"].clone();
     assert_eq!(warnings("updateSubGroup -g g -s false -o true -r 3 --attributes +priority.factor=5"), "");
     let mut expected = group();
@@ -43,7 +41,7 @@ fn a_merge_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
             .contains("reset consumeMessageOrderly from true to false, retryMaxTimes from 3 to 16;")
     );
 
-    let mut topic = || serde_json::from_slice::<Value>(&client.ok(351, &[("topic", "Wide")], b"").body).unwrap();
+    let mut topic = || client.json(351, &[("topic", "Wide")]);
     assert_eq!(
         warnings("updateTopic -t Wide -r 16 -w 16 -u true")
             + &warnings("updateTopic -t Wide --merge -s true -a +reserve.time=0"),
@@ -60,12 +58,7 @@ fn a_merge_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
 #[test]
 fn a_profile_saves_the_connection_and_help_has_sections() {
     let (server, _) = start("profiles", "");
-    let run = |line: &str| {
-        let mut command = uringmq();
-        command.arg("admin").args(line.split(' ')).env("XDG_CONFIG_HOME", &server.dir).env_remove("NAMESRV_ADDR");
-        let output = command.output().unwrap();
-        text(&[output.stdout, output.stderr].concat())
-    };
+    let run = |line: &str| tool::command(&format!("admin {line}")).env("XDG_CONFIG_HOME", &server.dir).run().said();
     for name in ["prod", "default"] {
         drop(run(&format!("profile save {name} -n {}", server.namesrv)));
     }
@@ -98,7 +91,7 @@ fn a_clone_replaces_a_pending_reset_and_a_merge_reports_a_new_group() {
     let (server, mut client) = start("clone-reset", "");
     client.send_many("T", 0, "", 10);
     for group in ["saved", "g"] {
-        let said = text(&try_admin(server.namesrv, &format!("updateSubGroup -g {group} --merge")).stderr);
+        let said = run_admin(server.namesrv, &format!("updateSubGroup -g {group} --merge")).stderr;
         assert!(said.contains(&format!("group {group} did not exist, and was created")), "{said}");
         assert_eq!(client.commit(group, "T", 0, 3).code, 0);
     }

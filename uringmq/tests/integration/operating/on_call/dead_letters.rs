@@ -1,11 +1,10 @@
 //! Listing, exporting and redriving dead letters.
 use super::*;
-use crate::common::Pull;
 use std::ops::Range;
 
 /// Stores dead letters of the group `g`. Odd ones have the tag `odd`.
 pub(super) fn add_letters(server: &Server, client: &mut Client, numbers: Range<usize>) {
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     for topic in ["%DLQ%g", "%RETRY%g"] {
         create(server, client, topic, 1);
     }
@@ -21,12 +20,7 @@ pub(super) fn add_letters(server: &Server, client: &mut Client, numbers: Range<u
 }
 
 pub(super) fn retries(client: &mut Client) -> Vec<usize> {
-    let (mut all, end) = (Vec::new(), client.bounds("%RETRY%g", 0).1);
-    while (all.len() as i64) < end {
-        let pulled = client.pull(&Pull::at("%RETRY%g", 0, all.len() as i64)).messages;
-        all.extend(pulled.iter().map(|message| text(&message.body).trim().parse::<usize>().unwrap()));
-    }
-    all
+    client.stored_messages("%RETRY%g", 0).iter().map(|message| message.text().trim().parse().unwrap()).collect()
 }
 
 #[test]
@@ -44,13 +38,14 @@ fn a_filtered_redrive_leaves_the_others_and_a_second_run_resends_nothing() {
         (column(&page["messages"], "id"), &page["messages"][0]["redriven"]),
         (vec!["m499", "m498"], &json!(true))
     );
-    let next =
-        admin(server.namesrv, &format!("dlq list -g g -l 2 --pending --cursor {}", page["cursor"].as_str().unwrap()));
+    let next = admin(
+        server.namesrv,
+        &format!("dlq list -g g -l 2 --pending --from now --cursor {}", page["cursor"].as_str().unwrap()),
+    );
     assert_eq!(column(&next["messages"], "id"), ["m496", "m494"]);
-    assert_eq!(stdout(&server, &["dlq", "export", "-g", "g", "--pending"]).lines().count(), 250);
+    assert_eq!(run(&server, "dlq export -g g --pending").succeeds().lines().count(), 250);
 
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     for topic in ["%DLQ%g", "%RETRY%g", "T"] {
         await_route(&server, topic);
     }
@@ -72,17 +67,15 @@ fn a_filtered_redrive_leaves_the_others_and_a_second_run_resends_nothing() {
 fn interrupt_and_resume(count: usize) {
     let (server, mut client) = start(&format!("resume-{count}"), "");
     add_letters(&server, &mut client, 0..count);
-    let mut first =
-        command(&server, &["dlq", "redrive", "-g", "g", "--rate", &(count / 5).to_string()]).spawn().unwrap();
+    let mut first = command(&server, &format!("dlq redrive -g g --rate {}", count / 5)).spawn().unwrap();
     // Each step has its own deadline, so that a large count does not require a high rate.
     for redriven in (0..=count / 10).step_by(200) {
         assert!(eventually(|| client.bounds("%RETRY%g", 0).1 as usize > redriven + 30));
     }
     first.kill().unwrap();
     first.wait().unwrap();
-    let (small_kib, _) =
-        with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json", "-l", "100", "--rate", "200"]));
-    let (large_kib, result) = with_peak(command(&server, &["dlq", "redrive", "-g", "g", "--json"]));
+    let (small_kib, _) = with_peak(command(&server, "dlq redrive -g g --json -l 100 --rate 200"));
+    let (large_kib, result) = with_peak(command(&server, "dlq redrive -g g --json"));
     // The broker may have closed the first connection as idle.
     let mut all = retries(&mut server.client());
     println!("{result}; {} repeated; {small_kib} KiB for 100 letters, {large_kib} KiB for the rest", all.len() - count);

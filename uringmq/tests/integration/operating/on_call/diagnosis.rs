@@ -1,30 +1,22 @@
 //! Tests the `uringmq admin` commands that report the cluster's health and why a consumer group fails.
 use super::*;
-use crate::common::{Node, Pair, Pop, Pull, free_port};
-use crate::faults::retry::send_back;
+use crate::common::tool::run_admin;
+use crate::common::{Node, Pair, Pop, Pull};
 use crate::operating::PROM;
 
 #[test]
 fn a_missing_slave_and_a_dead_master_fail_doctor_and_make_results_partial() {
     let mut pair = Pair::new("on-call-health", PROM, "brokerRole=SYNC_MASTER");
-    pair.namesrv.kill();
     pair.namesrv.set("bindAddress", &format!("{PROM}bindAddress"));
-    pair.namesrv.start();
-    let (namesrv, port) = (pair.namesrv.addr, free_port());
-    let conf = format!(
-        "brokerName=other\nbrokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr={namesrv}\n\
-         storePathRootDir=store\nmappedFileSizeCommitLog=1048576\nshards=1\n"
-    );
-    let mut other = Node::new("broker", pair.namesrv.dir.join("other"), conf, port);
+    pair.namesrv.kill_and_start();
+    let namesrv = pair.namesrv.addr;
+    let settings = format!("brokerName=other\nnamesrvAddr={namesrv}\nshards=1");
+    let mut other = Node::broker(pair.namesrv.dir.join("other"), &settings);
     pair.master.start();
     other.start();
     let failures = || {
-        Vec::from_iter(
-            text(&try_admin(namesrv, "doctor").stdout)
-                .lines()
-                .filter(|line| line.starts_with("fail"))
-                .map(str::to_owned),
-        )
+        let report = run_admin(namesrv, "doctor").stdout;
+        Vec::from_iter(report.lines().filter(|line| line.starts_with("fail")).map(str::to_owned))
     };
     let is_failure = |words: &str| eventually(|| failures().iter().any(|line| line.contains(words)));
     assert!(is_failure("has 1 of 2 replicas in sync"), "{:?}", failures());
@@ -36,17 +28,16 @@ fn a_missing_slave_and_a_dead_master_fail_doctor_and_make_results_partial() {
     admin(namesrv, &format!("updateTopic -t Own -b {}", pair.master.addr));
     pair.master.client().sent("T", 0, "", b"kept");
     other.client().sent("T", 0, "", b"gone");
-    assert!(eventually(|| try_admin(namesrv, "consume -t T").stdout == b"kept\ngone\n"));
+    assert!(eventually(|| run_admin(namesrv, "consume -t T").stdout == "kept\ngone\n"));
 
     other.kill();
-    assert!(is_failure("has been missing") && try_admin(namesrv, "doctor").status.code() == Some(1));
-    let consumed = try_admin(namesrv, "consume -t T");
+    assert!(is_failure("has been missing") && run_admin(namesrv, "doctor").code == Some(1));
+    let consumed = run_admin(namesrv, "consume -t T");
     let warning = "warning: the result is partial: broker other is missing, with its part of topic T\n";
-    assert_eq!((text(&consumed.stdout), consumed.status.code()), ("kept\n".to_owned(), Some(1)));
-    assert!(text(&consumed.stderr).starts_with(&format!("{warning}uringmq admin consume: a broker group was left")));
+    assert_eq!((consumed.stdout.as_str(), consumed.code), ("kept\n", Some(1)));
+    assert!(consumed.stderr.starts_with(&format!("{warning}uringmq admin consume: a broker group was left")));
     assert!(
-        text(&try_admin(namesrv, "lag").stderr).contains("partial")
-            && try_admin(namesrv, "consume -t Own").stderr.is_empty()
+        run_admin(namesrv, "lag").stderr.contains("partial") && run_admin(namesrv, "consume -t Own").stderr.is_empty()
     );
     let missing = || Http::of(&pair.namesrv).metric("uringmq_namesrv_missing_broker", &[("broker_name", "other")]);
     assert_eq!(missing(), Some(1.0));
@@ -54,7 +45,7 @@ fn a_missing_slave_and_a_dead_master_fail_doctor_and_make_results_partial() {
     assert!(eventually(|| missing().is_none()));
     assert!(other.stop().success() && eventually(|| missing().is_some()));
     admin(namesrv, "forgetBroker -b other");
-    assert!(missing().is_none() && try_admin(namesrv, "consume -t T").stderr.is_empty());
+    assert!(missing().is_none() && run_admin(namesrv, "consume -t T").stderr.is_empty());
 }
 
 fn send_ids(client: &mut Client, tags: &[&str]) {
@@ -78,7 +69,7 @@ fn a_pulling_group_shows_its_failures_and_the_true_state_of_each_message() {
     let sent = client.pull_all("T", 0, 0, 7);
     client.pull(&Pull { group: "g", count: 6, ..Pull::at("T", 0, 0) });
     for (number, level) in [(2, "2"), (3, "1"), (4, "-1")] {
-        send_back(&mut client, &sent[number], "g", level, "16");
+        client.send_back(&sent[number], "g", level, "16");
     }
     client.commit("g", "T", 0, 5);
     client.pull_all("%RETRY%g", 0, 0, 1);
@@ -105,7 +96,7 @@ fn a_popping_group_shows_its_failures_and_the_true_state_of_each_message() {
     send_ids(&mut client, &["A"; 5]);
     let popped = client.pop_all(&Pop { count: 3, invisible_ms: 600_000, ..Pop::of("T", "g") }, 3);
     client.pop_all(&Pop { count: 1, invisible_ms: 1000, ..Pop::of("T", "g") }, 1);
-    send_back(&mut client, &popped[2].message, "g", "-1", "16");
+    client.send_back(&popped[2].message, "g", "-1", "16");
     popped[1..].iter().for_each(|one| client.acked("g", one));
     assert_states(&server, &["pulled", "committed", "dead", "retrying", "waiting"]);
     let view = until("the blocking message", || {
@@ -128,8 +119,8 @@ fn a_popping_group_shows_its_failures_and_the_true_state_of_each_message() {
 #[test]
 fn doctor_fails_while_sends_are_refused_for_lack_of_space() {
     let (server, mut client) = start("refusing", "cleanResourceInterval=100\ncleanFileForciblyEnable=false");
-    let is_refusing = || text(&try_admin(server.namesrv, "doctor").stdout).contains("refuses sends");
+    let is_refusing = || run_admin(server.namesrv, "doctor").stdout.contains("refuses sends");
     assert!(!is_refusing());
-    client.ok(25, &[], format!("diskFullFreeBytes={}", 1u64 << 60).as_bytes());
-    assert!(eventually(is_refusing) && try_admin(server.namesrv, "doctor").status.code() == Some(1));
+    client.update_config(&format!("diskFullFreeBytes={}", 1u64 << 60));
+    assert!(eventually(is_refusing) && run_admin(server.namesrv, "doctor").code == Some(1));
 }

@@ -1,15 +1,14 @@
 //! Finding, exporting and importing messages.
 use super::*;
-use crate::common::{Message, Pull, send_ext};
+use crate::common::{Message, send_ext, tool, with_fields};
 use std::process::Stdio;
 
 /// Runs `admin find` on the topic `Many` until no cursor is returned, and returns the bodies of each page.
 fn pages(server: &Server, flags: &[&str]) -> Vec<Vec<String>> {
-    let (mut all, mut cursor) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut cursor: Vec<String> = Vec::new();
     for _ in 0..50 {
-        let words =
-            [&["find", "-t", "Many", "--json"], flags, &Vec::from_iter(cursor.iter().map(String::as_str))].concat();
-        let page: Value = serde_json::from_str(&stdout(server, &words)).unwrap();
+        let page = command(server, "find -t Many --json").args(flags).args(&cursor).run().json();
         all.push(column(&page["messages"], "body").into_iter().map(str::to_owned).collect());
         let Some(next) = page["cursor"].as_str() else { return all };
         cursor = vec!["--cursor".to_owned(), next.to_owned()];
@@ -30,9 +29,7 @@ fn pages_cover_a_topic_in_both_directions_and_a_search_is_bounded() {
     assert_eq!(pages(&server, &["--body", "dy 7.", "--scan", "200"]), [vec![], vec!["body 7.".to_owned()]]);
     assert_eq!(pages(&server, &["--sql", "n > 100 AND n < 103"]).concat(), ["body 102.", "body 101."]);
     assert_eq!(pages(&server, &["--to", "1h"]), [[""; 0]]);
-    assert!(
-        text(&run(&server, &["find", "-t", "Many"]).stderr).contains("330 are left; continue with --cursor broker-a@")
-    );
+    assert!(run(&server, "find -t Many").stderr.contains("330 are left; continue with --cursor broker-a@"));
     for (flag, named) in
         [("--sql n>", "SQL92"), ("--cursor x", "cursor is invalid"), ("--charset latin9000", "--charset")]
     {
@@ -46,23 +43,18 @@ fn bodies_are_shown_as_json_hex_gbk_and_bytes_and_new_ones_live() {
     let gbk = b"\xb6\xa9\xb5\xa5 7";
     client.sent("T", 0, &props(&[("UNIQ_KEY", "gbk")]), gbk);
     client.sent("T", 0, &props(&[("UNIQ_KEY", "json")]), br#"{"a":[12345678901234567890123]}"#);
-    let view = |id, view| {
-        until("the index", || {
-            Some(run(&server, &["find", "-t", "T", "-i", id, "--view", view])).filter(|done| done.status.success())
-        })
-        .stdout
+    let view = |id: &str, view: &str| {
+        let mut find = command(&server, &format!("find -t T -i {id} --view {view}"));
+        until("the index", || Some(find.output().unwrap()).filter(|done| done.status.success())).stdout
     };
     assert!(text(&view("json", "json")).ends_with("{\n  \"a\": [\n    12345678901234567890123\n  ]\n}\n"));
     assert!(text(&view("gbk", "hex")).contains("00000000  b6 a9 b5 a5 20 37 ") && view("gbk", "raw") == gbk);
     assert_eq!(column(&admin(server.namesrv, "find -t T --body 订单 --charset GBK")["messages"], "body"), ["订单 7"]);
     assert_eq!(admin(server.namesrv, "queryMsgById -t T -i gbk -f GBK")[0]["body"], "订单 7");
-    let mut tail = command(&server, &["find", "-t", "T", "-f", "-l", "1", "--tag", "new", "--view", "raw"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut tail = command(&server, "find -t T -f -l 1 --tag new --view raw").stdout(Stdio::piped()).spawn().unwrap();
     assert!(eventually(|| {
         for tag in ["old", "new"] {
-            drop(client.sent("T", 0, &props(&[("TAGS", tag)]), tag.as_bytes()));
+            client.sent("T", 0, &props(&[("TAGS", tag)]), tag.as_bytes());
         }
         tail.try_wait().unwrap().is_some()
     }));
@@ -79,14 +71,7 @@ fn contents(client: &mut Client, topic: &str) -> Vec<Vec<Content>> {
         properties.sort();
         (message.body, message.sys_flag, properties)
     };
-    let queue = |queue| {
-        let (mut all, end) = (Vec::new(), client.bounds(topic, queue).1);
-        while (all.len() as i64) < end {
-            all.extend(client.pull(&Pull::at(topic, queue, all.len() as i64)).messages.into_iter().map(content));
-        }
-        all
-    };
-    (0..4).map(queue).collect()
+    (0..4).map(|queue| client.stored_messages(topic, queue).into_iter().map(content).collect()).collect()
 }
 
 fn copy_both_ways(count: usize) {
@@ -111,31 +96,20 @@ fn copy_both_ways(count: usize) {
         ];
         let (queue, properties) = (random.i32(0..4).to_string(), props(&all[..1 + number % 5]));
         // The flag 1 marks a compressed body, which must stay as it is.
-        let mut ext = send_ext("From", &queue, &properties, "0");
-        ext.retain(|(name, _)| *name != "f");
-        ext.push(("f", if number % 4 == 3 { "1" } else { "0" }));
-        client.ok(310, &ext, &body);
+        let sys_flag = if number % 4 == 3 { "1" } else { "0" };
+        client.ok(310, &with_fields(send_ext("From", &queue, &properties, "0"), &[("f", sys_flag)]), &body);
     }
-    let (peak_kib, exported) = with_peak(command(&server, &["export", "-t", "From", "-o", "live.jsonl", "--json"]));
+    let (peak_kib, exported) = with_peak(command(&server, "export -t From -o live.jsonl --json"));
     assert!(
         exported["exported"] == count && refusal(&server, "export -t From -o live.jsonl").contains("exists already")
     );
     assert!(server.stop().success());
-    let words = ["store", "export", "--topic", "From", "-o", "stored.jsonl", "-c"];
-    assert!(
-        uringmq()
-            .args(words)
-            .arg(server.conf_path())
-            .arg(server.store())
-            .current_dir(&server.dir)
-            .status()
-            .unwrap()
-            .success()
-    );
+    let mut export = tool::command("store export --topic From -o stored.jsonl -c");
+    export.arg(server.conf_path()).arg(server.store()).current_dir(&server.dir).run().succeeds();
     server.start_stopped();
     for (file, topic) in [("live.jsonl", "Live"), ("stored.jsonl", "Stored")] {
         await_route(&server, topic);
-        let (import_kib, imported) = with_peak(command(&server, &["import", file, "-t", topic, "--json"]));
+        let (import_kib, imported) = with_peak(command(&server, &format!("import {file} -t {topic} --json")));
         println!("{imported}; {peak_kib} KiB for the export, {import_kib} KiB for the import");
         let mut client = server.client();
         assert!(
@@ -185,6 +159,6 @@ fn a_bad_line_is_reported_by_number_before_anything_is_sent() {
     write(r#"{"body":"b","properties":{"INNER_NUM":"2"}}"#);
     assert!(refusal(&server, "import in -t T").contains("imported before it: 1; resume with --from-line 3"));
     write(r#"{"body":"b"}"#);
-    stdout(&server, &["import", "in", "-t", "T", "--from-line", "3"]);
-    assert_eq!(stdout(&server, &["consume", "-t", "T"]), "a\nb\n");
+    run(&server, "import in -t T --from-line 3").succeeds();
+    assert_eq!(run(&server, "consume -t T").succeeds(), "a\nb\n");
 }

@@ -11,10 +11,11 @@ mod tool_reads;
 mod typed_input;
 mod waiting;
 
-use super::{Http, admin, try_admin};
-use crate::common::{Client, Server, eventually, props, until, uringmq};
+use super::{Http, admin};
+use crate::common::tool::{Ran, Run, admin_command};
+use crate::common::{Client, Server, eventually, props, until};
 use serde_json::{Value, json};
-use std::process::{Command, Output};
+use std::process::Command;
 
 fn start(name: &str, settings: &str) -> (Server, Client) {
     let server = Server::start(&format!("on-call-{name}"), &format!("brokerName=broker-a\nshards=2\n{settings}"));
@@ -24,7 +25,7 @@ fn start(name: &str, settings: &str) -> (Server, Client) {
 }
 
 fn await_route(server: &Server, topic: &str) {
-    assert!(eventually(|| server.namesrv_client().call(105, &[("topic", topic)], b"").code == 0), "{topic}");
+    server.namesrv_client().await_route(topic);
 }
 
 fn create(server: &Server, client: &mut Client, topic: &str, queues: i32) {
@@ -32,29 +33,22 @@ fn create(server: &Server, client: &mut Client, topic: &str, queues: i32) {
     await_route(server, topic);
 }
 
-/// A `uringmq admin` command with these arguments, which may contain spaces. It runs in the server's directory.
-fn command(server: &Server, words: &[&str]) -> Command {
-    let mut command = uringmq();
-    command.arg("admin").args(words).args(["-n", &server.namesrv.to_string()]).current_dir(&server.dir);
+/// A `uringmq admin` command that runs in the server's directory.
+fn command(server: &Server, line: &str) -> Command {
+    let mut command = admin_command(server.namesrv, line);
+    command.current_dir(&server.dir);
     command
 }
 
-fn run(server: &Server, words: &[&str]) -> Output {
-    command(server, words).output().unwrap()
-}
-
-#[track_caller]
-fn stdout(server: &Server, words: &[&str]) -> String {
-    let output = run(server, words);
-    assert!(output.status.success(), "{words:?}: {}", text(&output.stderr));
-    text(&output.stdout)
+fn run(server: &Server, line: &str) -> Ran {
+    command(server, line).run()
 }
 
 #[track_caller]
 fn refusal(server: &Server, line: &str) -> String {
-    let output = run(server, &Vec::from_iter(line.split(' ')));
-    assert_eq!(output.status.code(), Some(1), "{line}: {}", text(&output.stdout));
-    text(&output.stderr)
+    let ran = run(server, line);
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    ran.stderr
 }
 
 fn text(bytes: &[u8]) -> String {

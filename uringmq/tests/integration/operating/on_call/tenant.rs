@@ -1,11 +1,8 @@
 //! A user with rights on one topic and one group sees their lag and messages, and nothing else.
 use super::*;
-use crate::faults::retry::send_back;
 use crate::operating::console::log_in;
 use crate::security::{add_user, login, secured};
-
-const NO_PERMISSION: i32 = 16;
-const FROM_FIRST: &str = "CONSUME_FROM_FIRST_OFFSET";
+use uringmq_proto::codes::response::NO_PERMISSION;
 
 /// Starts a broker on which two groups each read two topics. All that the user `tenant` may not see has "foreign" in
 /// its name. Also returns the offset ids of a message of `Mine` and of one of `foreign-topic`.
@@ -14,10 +11,10 @@ fn shared_broker(name: &str) -> (Server, Client, [String; 2]) {
     add_user(&mut root, "tenant", &["Topic:Mine Sub", "Group:team Sub"]);
     let ids = [("Mine", "team"), ("foreign-topic", "foreign-group")].map(|(topic, group)| {
         create(&server, &mut root, topic, 1);
-        root.ok(200, &[], json!({"groupName": group}).to_string().as_bytes());
+        root.create_group(group);
         let sent = [(); 3].map(|()| root.sent(topic, 0, "", format!("for {group}").as_bytes()));
         let first = root.pull_all(topic, 0, 0, 3).remove(0);
-        send_back(&mut root, &first, group, "-1", "16");
+        root.send_back(&first, group, "-1", "16");
         root.pull_all(&format!("%DLQ%{group}"), 0, 0, 1);
         await_route(&server, &format!("%DLQ%{group}"));
         sent[0].msg_id.clone()
@@ -27,7 +24,7 @@ fn shared_broker(name: &str) -> (Server, Client, [String; 2]) {
             assert_eq!(root.commit(group, topic, 0, 1).code, 0);
         }
     }
-    root.heartbeat("foreign-group", "Mine", ("TAG", "*"), FROM_FIRST);
+    root.subscribe("foreign-group", "Mine");
     (server, root, ids)
 }
 
@@ -97,15 +94,15 @@ fn the_console_and_lag_show_a_user_only_their_topic_and_group() {
     }
 
     std::fs::write(server.dir.join("password"), "tenant-s3cret\n").unwrap();
-    let lag = run(&server, &["lag", "--json", "--user", "tenant", "--user-password-file", "password"]);
-    assert!(lag.status.success() && text(&lag.stderr).contains("that this user has rights on"), "{lag:?}");
-    let rows: Value = serde_json::from_slice(&lag.stdout).unwrap();
+    let lag = run(&server, "lag --json --user tenant --user-password-file password");
+    assert!(lag.stderr.contains("that this user has rights on"), "{lag:?}");
+    let rows = lag.json();
     assert_eq!((column(&rows, "group"), &rows[0]["lag"]), (vec!["team"], &json!(2)));
 
     let mut member = login(server.broker, "tenant");
-    member.heartbeat("team", "Mine", ("TAG", "*"), FROM_FIRST);
+    member.subscribe("team", "Mine");
     assert_eq!(column(&shown("group?name=team")["members"], "subscribes"), ["Mine (*)"]);
-    root.heartbeat("team", "foreign-topic", ("TAG", "*"), FROM_FIRST);
+    root.subscribe("team", "foreign-topic");
     assert_eq!(column(&shown("group?name=team")["members"], "subscribes"), ["(hidden)"; 2]);
 
     root.ok(3008, &[("subject", "User:tenant")], b"");
@@ -117,7 +114,7 @@ fn the_broker_restricts_reports_statistics_and_browsing() {
     let (server, mut root, _) = shared_broker("tenant-requests");
     let mut tenant = login(server.broker, "tenant");
     let accepts = ("acceptsRestricted", "true");
-    let report = text(&tenant.ok(31000, &[accepts], b"").body);
+    let report = tenant.text(31000, &[accepts]);
     assert!(report.contains("team") && !report.contains("foreign") && report.contains(r#""disks":[]"#), "{report}");
     for fields in [&[][..], &[accepts, ("nodeOnly", "true")], &[accepts, ("topic", "foreign-topic")]] {
         assert_eq!(tenant.call(31000, fields, b"").code, NO_PERMISSION, "{fields:?}");
@@ -154,6 +151,6 @@ fn with_a_metrics_token_a_console_user_cannot_scrape() {
     let scrape = |header: &str| http.call("GET /metrics", &[header], "").0;
     assert_eq!(["Accept: */*", &session, "Authorization: Bearer scraper-s3cret"].map(scrape), [401, 401, 200]);
     assert_eq!(http.get("/healthz").0, 200);
-    assert!(!text(&root.ok(26, &[], b"").body).contains("scraper-s3cret"));
+    assert!(!root.text(26, &[]).contains("scraper-s3cret"));
     assert_eq!(root.call(25, &[], b"metricsToken=another").code, NO_PERMISSION);
 }

@@ -1,8 +1,7 @@
 //! What tools read is not consumption.
-use super::{Http, admin, start, stdout};
+use super::{Http, admin, run, start};
 use crate::common::Pull;
 use crate::operating::PROM;
-use serde_json::Value;
 use uringmq_proto::codes::request;
 
 #[test]
@@ -10,10 +9,10 @@ fn searches_and_exports_do_not_count_as_deliveries() {
     let (server, mut client) = start("tool-reads", PROM);
     client.send_many("T", 0, "", 128);
     assert_eq!(admin(server.namesrv, "find -t T --body 127")["messages"][0]["body"], "127");
-    stdout(&server, &["export", "-t", "T", "-o", "all.jsonl"]);
+    run(&server, "export -t T -o all.jsonl").succeeds();
     assert_eq!(client.pull(&Pull { count: 5, ..Pull::at("T", 0, 0) }).messages.len(), 5);
 
-    let report: Value = serde_json::from_slice(&client.ok(request::GET_BROKER_REPORT, &[], b"").body).unwrap();
+    let report = client.json(request::GET_BROKER_REPORT, &[]);
     assert_eq!(report["node"]["delivered"]["messages"], 5);
     let http = Http::of(&server);
     let delivered_to = |group| http.metric("rocketmq_messages_out_total", &[("consumer_group", group)]);

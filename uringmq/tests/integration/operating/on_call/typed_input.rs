@@ -1,6 +1,7 @@
 //! The tools take what people type, refuse what is ambiguous, and say how many messages a change affects.
 use super::*;
-use crate::common::{Pop, free_port};
+use crate::common::tool::run_admin;
+use crate::common::{Pop, assert_remark, free_port, tool, wait_for};
 use crate::failover::group::Group;
 use crate::security::{acl, add_user, login, secured, signing};
 use crate::tiering;
@@ -9,9 +10,9 @@ use std::io::Write;
 /// Returns the standard error of a command that succeeds.
 #[track_caller]
 fn notes(server: &Server, line: &str) -> String {
-    let output = command(server, &Vec::from_iter(line.split(' '))).env("TZ", "CST-8").output().unwrap();
-    assert!(output.status.success() && !text(&output.stdout).contains("note:"), "{line}: {output:?}");
-    text(&output.stderr)
+    let ran = command(server, line).env("TZ", "CST-8").run();
+    assert!(!ran.succeeds().contains("note:"), "{ran:?}");
+    ran.stderr
 }
 
 #[track_caller]
@@ -22,7 +23,7 @@ fn assert_has(said: &str, part: &str) {
 /// Stores 10 messages in `T`, of which the group `g` has consumed 4.
 fn add_backlog(client: &mut Client) {
     client.send_many("T", 0, "", 10);
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     assert_eq!(client.commit("g", "T", 0, 4).code, 0);
 }
 
@@ -68,7 +69,7 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
         assert_has(&notes(&server, &reset(&format!("{time} --dry-run --timeout 1m"))), understood);
     }
     assert_eq!(client.committed("g", "T", 0), Some(4));
-    client.ok(200, &[], br#"{"groupName":"h"}"#);
+    client.create_group("h");
     assert_has(&notes(&server, "cloneGroupOffset -s g -d h -t T"), "offsets of g; messages skipped: 4,");
 }
 
@@ -86,7 +87,7 @@ fn a_preview_counts_pop_retries_pops_in_flight_and_removed_queues() {
     let effect = "messages skipped: 9, delivered again: 0, POP retries dropped: 2\n";
     let skip = "skipAccumulatedMessage -g g -t T";
     await_route(&server, "%RETRY%g_T");
-    until(effect, || notes(&server, &format!("{skip} --dry-run")).ends_with(effect).then_some(()));
+    wait_for(effect, || notes(&server, &format!("{skip} --dry-run")).ends_with(effect));
     assert!(!notes(&server, "resetOffsetByTime -g g -t T -s 0 --dry-run").contains("retries"));
     assert_has(&notes(&server, skip), effect);
     assert_has(&notes(&server, skip), "messages skipped: 0, delivered again: 0\n");
@@ -122,7 +123,7 @@ fn a_deletion_counts_what_it_loses() {
         client.create_topic(topic, 1);
         client.send_many(topic, 0, "", count);
     }
-    client.ok(200, &[], br#"{"groupName":"h"}"#);
+    client.create_group("h");
     client.commit("h", "T", 0, 9);
     for line in ["deleteTopic -t T,U", "deleteSubGroup -g g;h"] {
         assert_has(&refusal(&server, line), "one name, not a list");
@@ -147,8 +148,7 @@ fn a_count_that_cannot_be_read_is_unknown_and_does_not_stop_the_command() {
         ("deleteSubGroup -g g", "unconsumed messages: unknown, retries: unknown, dead letters: unknown"),
         ("deleteTopic -t T", "stored messages: unknown, waiting: unknown, unconsumed: unknown"),
     ] {
-        let output = run(&server, &Vec::from_iter(line.split(' ').chain(user.split(' '))));
-        assert_has(&text(&output.stderr), counts);
+        assert_has(&run(&server, &format!("{line} {user}")).stderr, counts);
     }
     assert_eq!(root.call(351, &[("topic", "T")], b"").code, 17);
 }
@@ -191,9 +191,7 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
         ("app;User:root", "Topic:C Pub Deny", "is not exist"),
     ] {
         for code in [3006, 3007] {
-            let response = root.call(code, &[], &acl(user, &[entry]));
-            assert_eq!(response.code, 16, "{entry}");
-            assert_has(&response.remark.unwrap(), why);
+            assert_remark(&root.call(code, &[], &acl(user, &[entry])), 16, why);
         }
     }
     for entries in [&["Topic:E Pub Deny", "Group:g Pub Deny"][..], &["Group:g Pub"], &["Topic:%RETRY%g Sub"]] {
@@ -222,9 +220,7 @@ fn a_policy_change_names_its_unexpected_effects() {
         ("Group:%DLQ%U Get", 0, "Deny of Update on Group:U. Group:%DLQ%U is stored as Group:U"),
         ("Group:%DLQ%* Sub", 16, "write Topic:%DLQ%*"),
     ] {
-        let response = root.call(3006, &[], &acl("app", &[entry]));
-        assert_eq!(response.code, code, "{entry}");
-        assert_has(&response.remark.unwrap(), remark);
+        assert_remark(&root.call(3006, &[], &acl("app", &[entry])), code, remark);
     }
     assert_eq!(root.ok(3006, &[], &acl("app", &["Topic:U All Deny"])).remark, None);
 }
@@ -235,13 +231,12 @@ fn a_stored_policy_that_can_never_match_loads_and_is_named_until_it_is_deleted()
     add_user(&mut root, "app", &[]);
     root.create_topic("T", 1);
     root.ok(3006, &[("uringmqCopy", "true")], &acl("app", &["Topic:C;Topic:D Pub Deny"]));
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     await_route(&server, "T");
     let finding = "User:app: The entry for 'Topic:C;Topic:D' can never match";
-    assert!(eventually(|| server.log().contains(finding)));
+    server.await_log(finding);
     let user = as_user(&server, "root");
-    let doctor = || text(&run(&server, &Vec::from_iter(format!("doctor {user}").split(' '))).stdout);
+    let doctor = || run(&server, &format!("doctor {user}")).stdout;
     assert_has(&doctor(), finding);
     notes(&server, &format!("deleteAcl -s User:app -r Topic:C;Topic:D {user}"));
     assert!(!doctor().contains(finding));
@@ -256,7 +251,7 @@ fn a_pattern_in_an_acl_1_account_is_logged_from_a_file_and_refused_in_a_request(
     std::fs::write(&file, accounts).unwrap();
     server.settings = format!("aclEnable=true\naclFilePath={}\n", file.display());
     server.start_stopped();
-    assert!(eventually(|| server.log().contains("'Topic:pay*' can never match")));
+    server.await_log("'Topic:pay*' can never match");
     let fields = [("accessKey", "shop-app"), ("topicPerms", "C;D=DENY")];
     let response = signing(server.broker, "operator", "operator").call(50, &fields, b"");
     assert_has(&response.remark.unwrap(), "no name contains ';'");
@@ -270,11 +265,10 @@ fn json_output_escapes_every_control_character() {
     let odd = "\u{9b}2J\u{7f}\u{85}°";
     client.sent("T", 0, &props(&[("TAGS", odd)]), odd.as_bytes());
     let lines = ["consume -t T --json", "find -t T --json", "export -t T"];
-    let mut outputs = Vec::from(lines.map(|line| stdout(&server, &Vec::from_iter(line.split(' ')))));
+    let mut outputs = Vec::from(lines.map(|line| run(&server, line).succeeds()));
     assert_eq!(serde_json::from_str::<Value>(&outputs[0]).unwrap()["body"], odd);
     server.stop();
-    let dump = uringmq().args(["store", "dump", "--topic", "T", "--from", "1d"]).arg(server.store()).output();
-    outputs.push(text(&dump.unwrap().stdout));
+    outputs.push(tool::command("store dump --topic T --from 1d").arg(server.store()).run().stdout);
     for output in outputs {
         assert_has(&output, r"\u009b2J\u007f\u0085°");
         assert!(!output.trim_end().contains(char::is_control), "{output:?}");
@@ -293,26 +287,25 @@ fn an_empty_slave_of_a_restored_master_lacks_only_the_bytes_that_exist() {
     let mut slave = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     let behind: u64 = until("the slave in doctor", || {
         slave.write_all(&[0; 8]).unwrap();
-        let report = text(&run(&server, &["doctor"]).stdout);
+        let report = run(&server, "doctor").stdout;
         report.split_once(" bytes behind")?.0.rsplit(' ').next()?.parse().ok()
     });
-    let log = tiering::log_range(&mut server.client());
+    let log = server.client().log_range();
     assert!(log.start >= 1 << 40 && behind <= log.end - log.start, "{behind} of {log:?}");
 }
 
 #[test]
 fn slaves_on_one_host_are_named_by_their_own_addresses() {
-    let group = Group::start("typed-slaves", 3, "");
-    group.in_sync(&[1, 2, 3]);
+    let group = Group::synced("typed-slaves", 3, "");
     let namesrv = group.servers[1].addr;
     let mut slaves = Vec::from_iter(group.brokers.iter().map(|broker| broker.addr.to_string()));
     let master = slaves.remove(group.master().0);
-    until("both slaves by name", || {
+    wait_for("both slaves by name", || {
         let status = admin(namesrv, &format!("haStatus -b {master}"));
-        let report = text(&try_admin(namesrv, "doctor").stdout);
+        let report = run_admin(namesrv, "doctor").stdout;
         let named = column(&status[&master]["slaves"], "slave");
         let is_named =
             |slave: &String| named.contains(&slave.as_str()) && report.contains(&format!("slave {slave} is"));
-        slaves.iter().all(is_named).then_some(())
+        slaves.iter().all(is_named)
     });
 }

@@ -21,7 +21,7 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
         client.sent("T", 0, &props(&[("UNIQ_KEY", id), delay]), id.as_bytes());
     }
     for delay in [("TIMER_DELAY_SEC", "1"), ("DELAY", "1")] {
-        drop(client.sent("T", 0, &props(&[delay]), b"due"));
+        client.sent("T", 0, &props(&[delay]), b"due");
     }
     let committed = send_half(&mut client, "T", 0, "p", "committed", &[]);
     send_half(&mut client, "T", 0, "p", "open", &[]);
@@ -37,8 +37,7 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
     admin(server.namesrv, "waiting recall -t T -i sooner");
     assert_eq!(column(&admin(server.namesrv, "waiting list -t T --kind timer")["messages"], "id"), ["later"]);
     assert!(refusal(&server, "waiting recall -t T -i sooner").contains("no message sooner waits"));
-    assert!(server.stop().success());
-    server.start_stopped();
+    server.restart();
     await_route(&server, "T");
     assert!(eventually(|| counts(&server) == [1, 1, 1, 0]), "{:?}", counts(&server));
     server.client().delete_topic("T");
@@ -52,7 +51,7 @@ fn a_recalled_timer_is_not_delivered() {
     let mut client = server.client();
     create(&server, &mut client, "T", 1);
     for id in ["recalled", "kept"] {
-        drop(client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "600")]), id.as_bytes()))
+        client.sent("T", 0, &props(&[("UNIQ_KEY", id), ("TIMER_DELAY_SEC", "600")]), id.as_bytes());
     }
     admin(server.namesrv, "waiting recall -t T -i recalled");
     clock.elapse(600).expect("set");
@@ -69,7 +68,7 @@ fn a_discarded_transaction_is_counted_and_checked_again_only_once() {
     send_half(&mut client, "T", 0, "p", "stuck", &[]);
     assert!(eventually(|| counts(&server) == [0, 0, 0, 1]), "{:?}", counts(&server));
     assert_eq!(Http::of(&server).metric("uringmq_discarded_transactions_total", &[]), Some(1.0));
-    client.ok(25, &[], b"transactionCheckMax=10000");
+    client.update_config("transactionCheckMax=10000");
     let row = admin(server.namesrv, "waiting list -t T")["messages"][0].clone();
     let recheck = format!("waiting recheck -t T -i {}", row["offsetId"].as_str().unwrap());
     admin(server.namesrv, &recheck);

@@ -2,7 +2,6 @@
 use crate::common::state::{GroupQueue, assert_success, bodies};
 use crate::common::{Pair, eventually, props};
 use crate::replication::promotion::promote;
-use uringmq_bench::Clock;
 
 const HOUR_S: i64 = 3600;
 const READER: GroupQueue<'_> = GroupQueue { group: "TOOLS_CONSUMER", topic: "T", queue: 0 };
@@ -12,13 +11,11 @@ fn a_timer_keeps_its_delay_at_a_slave_that_never_saw_the_masters_clock_step() {
     for logs_state in [true, false] {
         let settings = format!("replicateState={logs_state}\nslaveTablesPeriodMs=100");
         let mut pair = Pair::new(&format!("state-clock-{logs_state}"), &settings, "");
-        let clock = Clock::make(&pair.master.dir.join("clock")).expect("a clock");
-        pair.master.through = clock.command_prefix();
+        let clock = pair.master.use_clock();
         pair.slave.through = clock.command_prefix();
         pair.master.start();
         clock.set(-2 * HOUR_S).expect("a step");
-        let mut client = pair.master.client();
-        client.create_topic("T", 1);
+        let mut client = pair.master.client_with_topic("T", 1);
         client.sent("T", 0, &props(&[("TIMER_DELAY_SEC", "3600")]), b"long");
         client.sent("T", 0, "", b"plain");
         assert_success("a commit", READER.commit(&mut client, 1));

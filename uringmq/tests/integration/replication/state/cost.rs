@@ -2,8 +2,8 @@
 //! state.
 use super::start_slave;
 use crate::common::state::{GroupQueue, is_granted, queue_count};
-use crate::common::{Client, Node, Pair, needs, stays, until};
-use crate::replication::{PULL_NOT_FOUND, TOPIC, WAITING, number};
+use crate::common::{Client, Node, Pair, needs, stays, until, wait_for};
+use crate::replication::{PULL_NOT_FOUND, TOPIC, WAITING, master_log_end};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -11,14 +11,12 @@ use std::time::Instant;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
 
-fn log_end(master: &mut Client) -> i64 {
-    number(master, GET_BROKER_HA_STATUS, "masterCommitLogMaxOffset")
-}
-
 /// Waits until the commit log stops growing, so that all coalesced state records are written, and returns its end
 /// offset.
 fn settled_log_end(master: &mut Client) -> i64 {
-    until("a log that does not grow", || Some(log_end(master)).filter(|end| stays(|| log_end(master) == *end)))
+    until("a log that does not grow", || {
+        Some(master_log_end(master)).filter(|end| stays(|| master_log_end(master) == *end))
+    })
 }
 
 type Consumer<'a> = (Client, GroupQueue<'a>);
@@ -60,11 +58,9 @@ fn a_thousand_idle_consumers_write_under_a_megabyte_an_hour() {
     const QUEUES: i32 = 20;
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit of open files");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).expect("the hard limit");
-    let mut pair = Pair::new("state-idle", "", WAITING);
-    pair.master.start();
+    let mut pair = Pair::start_master("state-idle", "", WAITING);
     start_slave(&mut pair);
-    let mut client = pair.master.client();
-    client.create_topic(TOPIC, QUEUES);
+    let mut client = pair.master.client_with_topic(TOPIC, QUEUES);
     (0..QUEUES).for_each(|queue| _ = client.sent(TOPIC, queue, "", b"consumed"));
     let groups = Vec::from_iter((0..GROUPS).map(|n| format!("idle-{n}")));
     let queues =
@@ -94,8 +90,7 @@ fn changing_one_of_50_000_topics_sends_the_slave_under_4_kib() {
     if !needs::tools(&["ss"]) {
         return;
     }
-    let mut pair = Pair::new("state-many-topics", "", "");
-    pair.master.start();
+    let mut pair = Pair::start_master("state-many-topics", "", "");
     let mut client = pair.master.client();
     let topic = |n| json!({"topicName": format!("t{n}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6});
     let topics = json!({"topicConfigList": Value::from_iter((0..50_000).map(topic))});
@@ -109,14 +104,14 @@ fn changing_one_of_50_000_topics_sends_the_slave_under_4_kib() {
     // A slave that has just started also copies the end offsets of all queues, which may inflate the first
     // measurements.
     let mut queues = 1;
-    until("a change that sends under 4 KiB", || {
-        let (end, sent) = (log_end(&mut client), bytes_to_slave(&pair.master, &client));
+    wait_for("a change that sends under 4 KiB", || {
+        let (end, sent) = (master_log_end(&mut client), bytes_to_slave(&pair.master, &client));
         queues += 1;
         client.create_topic("t25000", queues);
-        until("the change at the slave", || (queue_count(&mut slave, "t25000") == Some(queues.into())).then_some(()));
+        wait_for("the change at the slave", || queue_count(&mut slave, "t25000") == Some(queues.into()));
         let (logged, sent) = (settled_log_end(&mut client) - end, bytes_to_slave(&pair.master, &client) - sent);
         println!("{logged} bytes logged, {sent} sent");
         assert!((1..4096).contains(&logged));
-        (logged..4096).contains(&sent).then_some(())
+        (logged..4096).contains(&sent)
     });
 }

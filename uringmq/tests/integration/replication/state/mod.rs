@@ -5,7 +5,7 @@ mod cost;
 use super::WAITING;
 use super::promotion::promote;
 use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, count_in_log, queue_count, shards};
-use crate::common::{Client, Pair, Pop, Pull, test_dir, until};
+use crate::common::{Client, Pair, Pop, Pull, test_dir, until, wait_for};
 use crate::failover::state::deliveries::{self, Deliveries};
 use crate::failover::state::holders::Holders;
 use crate::failover::state::tables::{self, READERS, Stage, as_root};
@@ -13,7 +13,7 @@ use crate::failover::state::unconfirmed::{is_revoked, revoke};
 use crate::faults::full_disk::Disk;
 use crate::security::ACL;
 use std::io::Write;
-use uringmq_proto::codes::request::{CLEAN_UNUSED_TOPIC, GET_ALL_TOPIC_CONFIG, UPDATE_BROKER_CONFIG};
+use uringmq_proto::codes::request::{CLEAN_UNUSED_TOPIC, GET_ALL_TOPIC_CONFIG};
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
@@ -25,8 +25,7 @@ pub fn start_slave(pair: &mut Pair) {
 
 /// A SYNC_MASTER and its slave at [`Stage::Established`], with access control, and a client of the master.
 fn established(name: &str, both: &str, of_master: &str) -> (Pair, Client) {
-    let mut pair = Pair::new(name, &format!("{ACL}{LOG_ONLY}\n{both}"), &format!("{WAITING}\n{of_master}"));
-    pair.master.start();
+    let mut pair = Pair::start_master(name, &format!("{ACL}{LOG_ONLY}\n{both}"), &format!("{WAITING}\n{of_master}"));
     start_slave(&mut pair);
     let mut client = pair.master.client();
     tables::establish(&mut client);
@@ -59,7 +58,7 @@ fn a_slave_fetches_the_users_that_it_has_missed() {
     assert_success("a user", tables::delete_user(&mut client, "deleted"));
     assert_success("a topic", tables::delete_topic(&mut client, "Deleted"));
     pair.namesrv.start();
-    until("the deletions at the slave", || is_revoked(&pair.slave).then_some(()));
+    wait_for("the deletions at the slave", || is_revoked(&pair.slave));
 }
 
 #[test]
@@ -77,7 +76,7 @@ fn clients_cannot_use_or_remove_the_state_topic() {
             tables::delete_topic(client, STATE_LOG_TOPIC).code,
         ];
         assert!(!codes.contains(&0), "send, batch, create, pull, pop, delete: {codes:?}");
-        assert!(!String::from_utf8_lossy(&client.ok(GET_ALL_TOPIC_CONFIG, &[], b"").body).contains(STATE_LOG_TOPIC));
+        assert!(!client.text(GET_ALL_TOPIC_CONFIG, &[]).contains(STATE_LOG_TOPIC));
         assert!(count_in_log(broker, STATE_LOG_TOPIC) > 0);
     }
     tables::await_at_slave(&pair.slave, Stage::Established);
@@ -93,33 +92,28 @@ fn clients_cannot_use_or_remove_the_state_topic() {
 #[test]
 fn a_lone_master_keeps_its_tables_over_a_kill_and_logs_no_password() {
     let _root = as_root();
-    let mut pair = Pair::new("state-killed", &format!("{ACL}{LOG_ONLY}"), "");
-    pair.master.start();
+    let mut pair = Pair::start_master("state-killed", &format!("{ACL}{LOG_ONLY}"), "");
     tables::establish(&mut pair.master.client());
     tables::change(&mut pair.master.client(), assert_success);
-    pair.master.kill();
-    pair.master.start();
+    pair.master.kill_and_start();
     tables::assert_at_master(&pair.master, Stage::Changed);
     tables::assert_no_password_in_log(&pair.master);
 }
 
 #[test]
 fn changes_wait_for_replicas_once_a_slave_has_followed_the_state_log() {
-    let mut pair = Pair::new("state-followed", "", &format!("{WAITING}\nslaveTimeout=100"));
-    pair.master.start();
+    let mut pair = Pair::start_master("state-followed", "", &format!("{WAITING}\nslaveTimeout=100"));
     assert_success("before the first slave", pair.master.client().try_create_topic("Early", 1));
     start_slave(&mut pair);
     pair.slave.kill();
-    pair.master.kill();
-    pair.master.start();
+    pair.master.kill_and_start();
     assert_not_replicated("after it", pair.master.client().try_create_topic("Late", 1));
 }
 
 #[test]
 fn a_broker_with_replicate_state_off_writes_no_state_record() {
     let _root = as_root();
-    let mut pair = Pair::new("state-alone", &format!("{ACL}{}", deliveries::SETTINGS), "replicateState=false");
-    pair.master.start();
+    let mut pair = Pair::start_master("state-alone", &format!("{ACL}{}", deliveries::SETTINGS), "replicateState=false");
     let mut client = pair.master.client();
     tables::establish(&mut client);
     tables::assert_at_master(&pair.master, Stage::Established);
@@ -127,8 +121,7 @@ fn a_broker_with_replicate_state_off_writes_no_state_record() {
     Holders::take(&mut client, "Held").assert_kept(&mut client);
     let mut deliveries = Deliveries::new(&mut client);
     deliveries.run(&mut client);
-    assert!(pair.master.stop().success());
-    pair.master.start();
+    pair.master.restart();
     tables::assert_at_master(&pair.master, Stage::Changed);
     deliveries.assert_each_once(&mut pair.master.client());
     assert_eq!(count_in_log(&pair.master, STATE_LOG_TOPIC), 0);
@@ -138,7 +131,7 @@ fn a_broker_with_replicate_state_off_writes_no_state_record() {
 /// `free` frees the disk space.
 fn revoke_on_a_full_disk(pair: &Pair, free: impl FnOnce()) {
     let mut client = pair.master.client();
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"slaveTimeout=1000");
+    client.update_config("slaveTimeout=1000");
     // A state record may still fit although messages are rejected. If the deletions report success, they must reach the
     // slave before space is freed.
     let mut is_replicated = true;
@@ -148,13 +141,13 @@ fn revoke_on_a_full_disk(pair: &Pair, free: impl FnOnce()) {
             assert_not_replicated(what, response);
         }
     });
-    let await_slave = || until("the deletions at the slave", || is_revoked(&pair.slave).then_some(()));
+    let await_slave = || wait_for("the deletions at the slave", || is_revoked(&pair.slave));
     if is_replicated {
         await_slave();
     }
     free();
     await_slave();
-    until("a replicated change", || (client.try_create_topic("Created", 1).code == 0).then_some(()));
+    wait_for("a replicated change", || client.try_create_topic("Created", 1).code == 0);
     until("the topic at the slave", || queue_count(&mut pair.slave.client(), "Created"));
 }
 
@@ -164,9 +157,9 @@ fn above_the_disk_limit_operators_and_consumers_go_on() {
     let (pair, mut client) =
         established("state-disk-limit", "", "cleanResourceInterval=100\ncleanFileForciblyEnable=false");
     assert!(READERS.lock(&mut client, "first"));
-    client.ok(UPDATE_BROKER_CONFIG, &[], b"diskFullFreeBytes=1000000000000000000");
-    until("a refusal", || (client.send("Resized", 0, "", b"x").code == SERVICE_NOT_AVAILABLE).then_some(()));
-    revoke_on_a_full_disk(&pair, || _ = client.ok(UPDATE_BROKER_CONFIG, &[], b"diskFullFreeBytes=0"));
+    client.update_config("diskFullFreeBytes=1000000000000000000");
+    wait_for("a refusal", || client.send("Resized", 0, "", b"x").code == SERVICE_NOT_AVAILABLE);
+    revoke_on_a_full_disk(&pair, || _ = client.update_config("diskFullFreeBytes=0"));
 }
 
 #[test]

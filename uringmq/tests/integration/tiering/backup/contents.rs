@@ -66,7 +66,7 @@ pub fn send_back(client: &mut Client, topic: &str, body: &str, level: &str) {
 fn no_copy_of_a_message_that_opts_out_is_uploaded_and_the_others_are_restored() {
     let (mut server, clock, mut client) =
         start_with_clock("opt-out", "transactionTimeOut=1800000\ntransactionCheckInterval=100");
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     client.create_topic("T", 1);
     client.create_topic_with("Out", "1", "+reserve.time=0");
     client.create_topic_with("Compacted", "1", "+reserve.time=0,+cleanup.policy=COMPACTION");
@@ -101,13 +101,13 @@ fn no_copy_of_a_message_that_opts_out_is_uploaded_and_the_others_are_restored() 
     join(&mut producer, "p");
     clock.elapse(3700).unwrap();
     let mut checked = std::collections::BTreeSet::new();
-    until("a check of each open transaction", || {
+    wait_for("a check of each open transaction", || {
         let (half, message) = next_check(&mut producer);
         assert_eq!(message.prop("REAL_TOPIC"), Some("T"));
         if checked.insert(message.prop("UNIQ_KEY").unwrap().to_owned()) {
             end(&mut producer, "p", &half, COMMIT);
         }
-        (checked.len() == 3).then_some(())
+        checked.len() == 3
     });
     // Six plain, two delayed, two timer and three transactional messages.
     assert!(eventually(|| client.bounds("T", 0).1 == 13));
@@ -120,7 +120,7 @@ fn no_copy_of_a_message_that_opts_out_is_uploaded_and_the_others_are_restored() 
 #[test]
 fn a_topic_that_opted_out_is_not_uploaded_after_its_deletion() {
     let (mut server, mut client) = start("opt-out-deleted", "tieredStoreGroupCommitTimeout=3600000");
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     for topic in ["Gone", "Again"] {
         client.create_topic_with(topic, "1", "+reserve.time=0");
         send_back(&mut client, topic, SECRET, "-1");
@@ -128,8 +128,7 @@ fn a_topic_that_opted_out_is_not_uploaded_after_its_deletion() {
     }
     client.create_topic("Again", 1);
     client.sent("Again", 0, "", PUBLIC.as_bytes());
-    server.kill();
-    server.start_stopped();
+    server.kill_and_start();
     assert!(server.stop().success());
     assert!(!objects_with(&server, PUBLIC).is_empty());
     assert_eq!(objects_with(&server, SECRET), [] as [PathBuf; 0]);

@@ -1,9 +1,11 @@
 //! Missing and damaged objects, and copies of a live bucket.
+use crate::common::files::flip;
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::bodies;
-use crate::common::{Node, Pair, copy_dir, eventually};
-use crate::tiering::proxy::Proxy;
-use crate::tiering::s3::stopped_on_s3;
+use crate::common::tool::admin_command;
+use crate::common::{Node, copy_dir, eventually, now_ms};
+use crate::tiering::pair::pair;
+use crate::tiering::s3::start_behind_proxy;
 use crate::tiering::*;
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,10 +17,7 @@ pub fn delete(path: &Path) {
 }
 
 pub fn damage(path: &Path) {
-    let mut bytes = fs::read(path).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(path, bytes).unwrap();
+    flip(path, path.metadata().unwrap().len() / 2, 1);
 }
 
 /// The folder's objects, without those that are being written.
@@ -26,19 +25,9 @@ pub fn stored(server: &Process, folder: &str) -> Vec<PathBuf> {
     objects(server, folder).into_iter().filter(|path| !path.to_string_lossy().contains('#')).collect()
 }
 
-pub fn verify(server: &Server) -> (bool, String) {
-    until("the broker is registered", || admin(server, "tier status").0.then_some(()));
+pub fn verify(server: &Server) -> Ran {
+    wait_for("the broker is registered", || admin(server, "tier status").is_success());
     admin(server, "tier verify")
-}
-
-/// Restores the stopped server's store, starts it, and returns all that the tool printed.
-fn restore(server: &mut Server, flags: &str) -> String {
-    fs::remove_dir_all(server.store()).unwrap();
-    let output = try_restore(server, &Vec::from_iter(flags.split(' ')));
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success(), "{text}");
-    server.start_stopped();
-    text
 }
 
 /// A running master whose tier has every kind of object.
@@ -62,7 +51,7 @@ impl SmallTier {
         delete(&stored(&server, "commit")[0]);
         assert!(eventually(|| !stored(&server, "state").is_empty()));
         sent.extend(send(&mut client, "T", 10..20));
-        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.create_group("g");
         client.commit("g", "T", 0, 12);
         client.sent("Later", 0, &props(&[("DELAY", "2")]), b"delayed");
         await_snapshot(&mut client);
@@ -88,20 +77,21 @@ fn for_each_deleted_or_damaged_object_verify_fails_or_the_restore_is_whole() {
     for harm in [delete, damage] {
         copy_dir(&intact, &bucket);
         // This broker repairs nothing.
-        restore(&mut tier.server, "--read-only");
-        assert!(verify(&tier.server).0);
+        restore_with(&mut tier.server, "--read-only");
+        verify(&tier.server).succeeds();
         let mut unnoticed = Vec::from_iter(stored(&tier.server, "").into_iter().filter(|path| path.is_file()));
         let mut noticed = BTreeSet::new();
         for folder in FOLDERS {
             for path in stored(&tier.server, folder) {
                 let bytes = fs::read(&path).unwrap();
                 harm(&path);
-                let (has_passed, report) = admin(&tier.server, "tier verify --json");
+                let ran = admin(&tier.server, "tier verify --json");
                 fs::write(&path, bytes).unwrap();
-                if has_passed {
+                if ran.is_success() {
                     unnoticed.push(path);
                 } else {
-                    assert!(report.contains(&format!("{folder}/{}", path.file_name().unwrap().display())), "{report}");
+                    let name = format!("{folder}/{}", path.file_name().unwrap().display());
+                    assert!(ran.said().contains(&name), "{ran:?}");
                     noticed.insert(folder);
                 }
             }
@@ -111,7 +101,7 @@ fn for_each_deleted_or_damaged_object_verify_fails_or_the_restore_is_whole() {
         for path in &unnoticed {
             harm(path);
         }
-        let report = restore(&mut tier.server, "--force");
+        let report = restore_with(&mut tier.server, "--force");
         assert!(!report.contains("missing"), "{report}");
         tier.assert_whole();
         tier.server.kill();
@@ -135,7 +125,7 @@ fn the_master_replaces_missing_objects_without_a_verification() {
         assert!(eventually(|| !stored(server, folder).is_empty()), "{folder}");
     }
     await_snapshot(&mut server.client());
-    assert!(verify(server).0);
+    verify(server).succeeds();
     // A start meets the loss before it has claimed the tier.
     assert!(tier.server.stop().success());
     delete(stored(&tier.server, "commit").last().unwrap());
@@ -153,9 +143,9 @@ fn the_master_replaces_the_damaged_objects_that_a_verification_finds() {
             damage(path);
         }
     }
-    let (has_passed, report) = verify(&tier.server);
-    assert!(!has_passed && report.contains("commit/"), "{report}");
-    assert!(eventually(|| verify(&tier.server).0));
+    let ran = verify(&tier.server);
+    assert!(!ran.is_success() && ran.said().contains("commit/"), "{ran:?}");
+    assert!(eventually(|| verify(&tier.server).is_success()));
     lose_and_restore(&mut tier.server);
     tier.assert_whole();
 }
@@ -175,10 +165,10 @@ fn doctor_fails_until_a_lost_pack_is_put_back_even_after_a_restart() {
     fs::write(&pack, vec![0; bytes.len()]).unwrap();
     server.start_stopped();
     await_finding(server.broker, "tierObjects", name);
-    let (is_healthy, _) = until("doctor names it", || Some(admin(&server, "doctor")).filter(|it| it.1.contains(name)));
-    assert!(!is_healthy);
+    let doctor = until("doctor names it", || Some(admin(&server, "doctor")).filter(|ran| ran.said().contains(name)));
+    assert!(!doctor.is_success());
     server.kill();
-    let report = restore(&mut server, "--force");
+    let report = restore_with(&mut server, "--force");
     assert!(report.contains(name) && !report.contains("earlier state"), "{report}");
     await_finding(server.broker, "tierObjects", name);
     fs::write(&pack, bytes).unwrap();
@@ -199,19 +189,19 @@ fn a_copy_of_a_live_bucket_restores_to_its_newest_whole_state_and_says_so() {
     {
         copy_dir(&late, &bucket);
         stored(&tier.server, copied_first).iter().filter(|path| !early.contains(path)).for_each(|path| delete(path));
-        let report = restore(&mut tier.server, "--force --yes");
+        let report = restore_with(&mut tier.server, "--force --yes");
         assert!(report.contains(says), "{copied_first}: {report}");
         tier.assert_whole();
         assert_eq!(tier.server.client().bounds("T", 1).1, i64::from(copied_first == "snapshot"));
-        assert!(verify(&tier.server).0, "{copied_first}");
+        assert!(verify(&tier.server).is_success(), "{copied_first}");
         tier.server.kill();
     }
     copy_dir(&late, &bucket);
     delete(stored(&tier.server, "commit").iter().find(|path| !early.contains(path)).unwrap());
-    let report = restore(&mut tier.server, "--force --yes");
+    let report = restore_with(&mut tier.server, "--force --yes");
     assert!(report.contains("is missing from the tier, so commits"), "{report}");
     tier.assert_whole();
-    assert!(verify(&tier.server).0);
+    verify(&tier.server).succeeds();
     tier.clock.elapse(7 * 3600).unwrap();
     assert!(eventually(|| bodies(&mut tier.server.client(), "Later") == ["delayed"]));
 }
@@ -223,20 +213,19 @@ fn a_restore_before_a_missing_commit_needs_consent_and_is_undone_once_the_commit
     let commit = stored(&server, "commit").pop().unwrap();
     let sent = send(&mut client, "T", 0..5);
     await_upload(&mut client);
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     client.commit("g", "T", 0, 3);
     assert!(server.stop().success());
-    let stopped_ms = crate::common::now_ms();
+    let stopped_ms = now_ms();
     let bytes = fs::read(&commit).unwrap();
     delete(&commit);
     fs::remove_dir_all(server.store()).unwrap();
-    let refusal = try_restore(&server, &["--force"]);
-    assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("--yes"), "{refusal:?}");
-    assert!(restore(&mut server, "--force --yes").contains("are left out"));
+    try_restore(&server, &["--force"]).fails_with("--yes");
+    assert!(restore_with(&mut server, "--force --yes").contains("are left out"));
     await_snapshot(&mut server.client());
     server.kill();
     fs::write(&commit, bytes).unwrap();
-    restore(&mut server, &format!("--force --yes --at {stopped_ms}"));
+    restore_with(&mut server, &format!("--force --yes --at {stopped_ms}"));
     assert_replays(&mut server.client(), &sent);
     assert_eq!(server.client().stored_offset("g", "T", 0), Some(3));
 }
@@ -249,29 +238,29 @@ fn a_restore_without_the_last_commits_is_undone_once_they_are_back() {
     let sent = send(&mut client, "T", 0..5);
     await_snapshot(&mut client);
     assert!(server.stop().success());
-    let stopped_ms = crate::common::now_ms();
+    let stopped_ms = now_ms();
     let last = Vec::from_iter(stored(&server, "commit").drain(early..).map(|path| (fs::read(&path).unwrap(), path)));
     for (_, path) in &last {
         delete(path);
     }
-    restore(&mut server, "--force");
+    restore_with(&mut server, "--force");
     assert_eq!(server.client().bounds("T", 0).1, 0);
     for (bytes, path) in &last {
         fs::write(path, bytes).unwrap();
     }
     await_snapshot(&mut server.client());
-    assert!(verify(&server).0);
+    verify(&server).succeeds();
     let dropped = stored(&server, "pack").pop().unwrap();
     server.kill();
-    restore(&mut server, &format!("--force --yes --at {stopped_ms}"));
+    restore_with(&mut server, &format!("--force --yes --at {stopped_ms}"));
     let mut hours = 0;
-    until("deletion has passed the free numbers", || {
+    wait_for("deletion has passed the free numbers", || {
         hours += 25;
         clock.elapse(hours * 3600).unwrap();
         await_snapshot(&mut server.client());
-        (!dropped.exists()).then_some(())
+        !dropped.exists()
     });
-    assert!(verify(&server).0);
+    verify(&server).succeeds();
     assert_replays(&mut server.client(), &sent);
 }
 
@@ -285,7 +274,7 @@ fn a_restore_warns_of_an_unfinished_late_upload() {
     assert!(server.stop().success());
     // Each pass is a crash one commit earlier.
     for commit in stored(&server, "commit").iter().rev() {
-        let report = restore(&mut server, "--read-only");
+        let report = restore_with(&mut server, "--read-only");
         let is_whole = server.client().bounds("T", 0) == (0, 5);
         assert_eq!(report.contains("late upload was not finished"), !is_whole, "{report}");
         if !is_whole {
@@ -308,7 +297,7 @@ fn a_restore_names_a_missing_pack_and_keeps_all_later_ones() {
         let sent = send(&mut client, "T", 0..5);
         assert!(server.stop().success());
         delete(&pack);
-        let report = restore(&mut server, "--force --yes");
+        let report = restore_with(&mut server, "--force --yes");
         assert!(report.contains(pack.file_name().unwrap().to_str().unwrap()), "{report}");
         assert_replays(&mut server.client(), &sent);
     }
@@ -316,33 +305,24 @@ fn a_restore_names_a_missing_pack_and_keeps_all_later_ones() {
 
 #[test]
 fn verify_fails_while_a_whole_group_is_unreachable() {
-    let mut pair =
-        Pair::new("tiering-unreachable", &format!("{SETTINGS}metricsPromExporterPort=0\ngrpcPort=-1\nTIER"), "");
-    let url = format!("tieredStoreUrl=file://{}", pair.master.dir.with_file_name("tier").display());
-    pair.master.set("TIER", &url);
-    pair.slave.set("TIER", &format!("{url}\nbrokerName=broker-b"));
+    let mut pair = pair("unreachable");
+    pair.slave.set("brokerName=broker-a", "brokerName=broker-b");
     pair.slave.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER");
     [&mut pair.master, &mut pair.slave].into_iter().for_each(Node::start);
-    let namesrv = pair.namesrv.addr.to_string();
-    let verify =
-        |more: &[&str]| uringmq().args(["admin", "tier", "verify", "-n", &namesrv]).args(more).output().unwrap();
-    assert!(eventually(|| ["broker-a", "broker-b"].iter().all(|name| verify(&["-b", name]).status.success())));
+    let verify = |more: &[&str]| admin_command(pair.namesrv.addr, "tier verify").args(more).run();
+    assert!(eventually(|| ["broker-a", "broker-b"].iter().all(|name| verify(&["-b", name]).is_success())));
     // The group is first registered but silent, and then gone.
     for signal in ["STOP", "KILL"] {
         pair.slave.signal(signal);
-        let output = verify(&[]);
-        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("broker-b"), "{output:?}");
+        verify(&[]).fails_with("broker-b");
     }
-    assert!(verify(&["-b", "broker-a"]).status.success());
+    verify(&["-b", "broker-a"]).succeeds();
 }
 
 #[test]
 #[ignore = "needs MinIO and a network namespace"]
 fn refused_commits_make_no_copies_of_a_round() {
-    let (mut server, minio) = stopped_on_s3("s3-refused-commits");
-    let proxy = Proxy::before(&minio);
-    server.settings += &proxy.settings();
-    server.start_stopped();
+    let (mut server, _minio, proxy) = start_behind_proxy("s3-refused-commits", "");
     let mut client = server.client();
     await_snapshot(&mut client);
     let puts = |folder| proxy.requests().iter().filter(|line| line.starts_with("PUT") && line.contains(folder)).count();
@@ -350,7 +330,7 @@ fn refused_commits_make_no_copies_of_a_round() {
     proxy.refuse(|line| line.starts_with("PUT") && line.contains("/commit/"));
     let sent = send(&mut client, "T", 0..1);
     assert!(eventually(|| puts("/commit/") > commits + 4));
-    assert!(!admin(&server, "doctor").0);
+    assert!(!admin(&server, "doctor").is_success());
     proxy.refuse(|_| false);
     await_upload(&mut client);
     assert_eq!(puts("/pack/"), packs + 1);

@@ -1,8 +1,10 @@
 //! A clean stop uploads the rest.
+use crate::common::test_dir;
 use crate::failover::ALL_ACK;
 use crate::failover::group::Group;
 use crate::tiering::s3::stopped_on_s3;
 use crate::tiering::*;
+use nix::fcntl::{RenameFlags, renameat2};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -11,14 +13,12 @@ fn a_restore_after_a_clean_stop_has_the_last_message_and_offset() {
         let settings = format!("{settings}\ntieredStoreGroupCommitTimeout=3600000\nflushIntervalCommitLog=60000");
         let (mut server, mut client) = start(name, &settings);
         let sent = send(&mut client, "T", 0..10);
-        client.ok(200, &[], br#"{"groupName":"g"}"#);
+        client.create_group("g");
         client.commit("g", "T", 0, 7);
         assert!(server.stop().success());
         let log = server.log();
         assert!(log.contains("stopped clean") && !log.contains("failed to finish the uploads"), "{log}");
-        std::fs::remove_dir_all(server.store()).unwrap();
-        assert!(try_restore(&server, &["--force"]).status.success());
-        server.start_stopped();
+        restore_with(&mut server, "--force");
         assert_replays(&mut server.client(), &sent);
         assert_eq!(server.client().stored_offset("g", "T", 0), Some(7));
     }
@@ -27,10 +27,9 @@ fn a_restore_after_a_clean_stop_has_the_last_message_and_offset() {
 #[test]
 fn a_group_uploads_the_rest_whether_its_replicas_stop_in_turn_or_at_once() {
     for at_once in [1, 2] {
-        let dir = crate::common::test_dir(&format!("tiering-stop-group-{at_once}-tier"));
+        let dir = test_dir(&format!("tiering-stop-group-{at_once}-tier"));
         let tier = format!("tieredStoreGroupCommitTimeout=3600000\ntieredStoreUrl=file://{}/tier", dir.display());
-        let mut group = Group::start(&format!("tiering-stop-group-{at_once}"), 2, &format!("{ALL_ACK}\n{tier}"));
-        group.in_sync(&[1, 2]);
+        let mut group = Group::synced(&format!("tiering-stop-group-{at_once}"), 2, &format!("{ALL_ACK}\n{tier}"));
         send(&mut group.client_of_master(), "T", 0..10);
         for brokers in group.brokers.chunks_mut(at_once) {
             std::thread::scope(|scope| {
@@ -41,28 +40,31 @@ fn a_group_uploads_the_rest_whether_its_replicas_stop_in_turn_or_at_once() {
         }
         std::fs::remove_dir_all(group.brokers[0].store()).unwrap();
         let output = try_restore(&group.brokers[0], &["--read-only"]);
-        assert!(String::from_utf8_lossy(&output.stdout).contains("messages: 10 in"), "{at_once}: {output:?}");
+        assert!(output.stdout.contains("messages: 10 in"), "{at_once}: {output:?}");
     }
 }
 
 #[test]
-fn a_master_that_hands_over_warns_if_nobody_can_upload_the_rest() {
-    let tier = crate::common::test_dir("tiering-stop-warns-tier").join("tier");
-    let mut group =
-        Group::start("tiering-stop-warns", 2, &format!("{ALL_ACK}\ntieredStoreUrl=file://{}", tier.display()));
-    group.in_sync(&[1, 2]);
+fn without_the_tiers_directory_a_handover_warns_and_the_successor_serves_and_uploads_later() {
+    let tier = test_dir("tiering-stop-warns-tier").join("tier");
+    let settings = format!("{ALL_ACK}\ntieredStoreGroupCommitTimeout=1000\ntieredStoreUrl=file://{}", tier.display());
+    let mut group = Group::synced("tiering-stop-warns", 2, &settings);
     let (master, _) = group.master();
     let mut client = group.client_of_master();
-    until("the master's claim", || (status(&mut client)["isWriter"] == true).then_some(()));
-    // The tier's own directory stays, because the successor needs it to start.
-    let entries = std::fs::read_dir(&tier).unwrap().flatten();
-    let cluster = entries.map(|entry| entry.path()).find(|path| path.is_dir()).expect("the cluster's directory");
-    // An upload can recreate the directory between the two steps.
-    until("a file in its place", || std::fs::remove_dir_all(&cluster).and_then(|()| std::fs::write(&cluster, "")).ok());
+    wait_for("the master's claim", || status(&mut client)["isWriter"] == true);
+    let file = tier.with_extension("swapped");
+    std::fs::write(&file, "").unwrap();
+    let swap_with_file = || renameat2(None, &tier, None, &file, RenameFlags::RENAME_EXCHANGE).unwrap();
+    swap_with_file();
     send(&mut client, "T", 0..1);
     assert!(group.brokers[master].stop().success());
     let log = group.brokers[master].log();
     assert!(log.contains("failed to finish the uploads"), "{log}");
+    client = group.client_of_master();
+    until("the problem", || status(&mut client)["problem"].as_str()?.find("cannot create the directory"));
+    wait_for("a send", || client.send("T", 0, "", b"x").code == 0);
+    swap_with_file();
+    await_upload(&mut client);
 }
 
 #[test]

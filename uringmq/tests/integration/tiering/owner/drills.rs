@@ -7,10 +7,7 @@ use std::process::Command;
 
 /// Restores into the store of `target` with the configuration file of `source`. Returns the error, if any.
 fn restore(source: &Process, target: &Process, flags: &[&str]) -> Result<(), String> {
-    let mut command = uringmq();
-    command.args(["store", "restore", "-c"]).arg(source.conf_path()).arg(target.store()).args(flags);
-    let output = command.output().unwrap();
-    output.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    restore_command(source, &target.store()).args(flags).run().into_result().map(drop)
 }
 
 #[test]
@@ -47,7 +44,7 @@ fn a_read_only_store_with_productions_file_displaces_nobody() {
     await_finding(drill.addr, "readOnlyStore", "never writes");
     assert_replays(&mut drill.client(), &sent);
     assert_eq!(send(&mut drill.client(), "T", 10..11)[0].queue_offset, 10);
-    let brokers = || String::from_utf8_lossy(&group.servers[1].client().ok(106, &[], b"").body).into_owned();
+    let brokers = || group.servers[1].client().text(106, &[]);
     assert!(stays(|| !brokers().contains(&drill.addr.to_string()) && group.master() == master));
     assert!(!drill.store().join("brokerIdentity").exists());
     assert_wrote_nothing(&mut drill.client());
@@ -67,8 +64,8 @@ fn an_earlier_state_is_inspected_and_then_restored_with_consent() {
     restore(&server, &drill, &["--read-only", "--at", &at]).unwrap();
     drill.start_stopped();
     assert_replays(&mut drill.client(), &sent);
-    let (has_succeeded, output) = tier_command(&drill, "takeover --yes --force");
-    assert!(!has_succeeded && output.contains("read-only"), "{output}");
+    let ran = tier_command(&drill, "takeover --yes --force");
+    assert!(!ran.is_success() && ran.said().contains("read-only"), "{ran:?}");
     server.kill();
     fs::remove_dir_all(server.store()).unwrap();
     let refusal = restore(&server, &server, &["--at", &at]).unwrap_err();
@@ -77,14 +74,14 @@ fn an_earlier_state_is_inspected_and_then_restored_with_consent() {
     server.start_stopped();
     assert_owns(&mut server.client(), &sent);
     assert_eq!(server.client().bounds("Later", 0).1, 0);
-    assert!(tier_command(&server, "verify").0);
+    tier_command(&server, "verify").succeeds();
 }
 
 #[test]
 fn a_retention_that_was_raised_at_run_time_outlasts_a_restore_and_the_grace_period() {
     let (mut server, clock, mut client) = start_with_clock("drill-retention", "");
     let deployed = fs::read(server.conf_path()).unwrap();
-    client.ok(25, &[], b"tieredStoreFileReservedTime=8760");
+    client.update_config("tieredStoreFileReservedTime=8760");
     client.create_topic_with("Short", "1", "+reserve.time=72");
     let sent = send(&mut client, "T", 0..10);
     send(&mut client, "Short", 0..1);
@@ -92,12 +89,12 @@ fn a_retention_that_was_raised_at_run_time_outlasts_a_restore_and_the_grace_peri
     fs::write(server.conf_path(), deployed).unwrap();
     lose_and_restore(&mut server);
     let mut hours = 0;
-    until("the expiry of a topic with the file's retention", || {
+    wait_for("the expiry of a topic with the file's retention", || {
         hours += 100;
         clock.elapse(hours * 3600).unwrap();
         expire_log(&server);
         await_snapshot(&mut server.client());
-        (server.client().bounds("Short", 0).0 == 1).then_some(())
+        server.client().bounds("Short", 0).0 == 1
     });
     assert_replays(&mut server.client(), &sent);
 }
@@ -109,8 +106,7 @@ fn read_only_credentials(minio: &Minio) -> [(&'static str, String); 3] {
     let mut curl = Command::new("curl");
     curl.args(["-s", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:sts", "--user", &format!("test:{SECRET}")]);
     curl.args(["-d", "Action=AssumeRole&Version=2011-06-15", "--data-urlencode", POLICY]);
-    let xml =
-        String::from_utf8(curl.arg(format!("http://127.0.0.1:{}/", minio.port)).output().unwrap().stdout).unwrap();
+    let xml = curl.arg(format!("http://127.0.0.1:{}/", minio.port)).run().stdout;
     let element = |name| xml.split(['<', '>']).skip_while(|part| *part != name).nth(1).expect(&xml).to_owned();
     [
         ("AWS_ACCESS_KEY_ID", element("AccessKeyId")),
@@ -130,20 +126,14 @@ fn a_drill_needs_only_the_rights_to_list_and_get() {
     let mut drill =
         stopped("drill-s3-copy", &format!("{}objectStoreAccessKey=\nobjectStoreSecretKey=", minio.settings()));
     fs::write(drill.conf_path(), &drill.settings).unwrap();
-    let restore = |flag| {
-        let mut command = uringmq();
-        command.args(["store", "restore", flag, "-c"]).arg(drill.conf_path()).arg(drill.store());
-        command.envs(credentials.clone()).output().unwrap()
-    };
-    assert!(String::from_utf8_lossy(&restore("--force").stderr).contains("rights"));
-    let output = restore("--read-only");
-    assert!(output.status.success(), "{output:?}");
+    let restore = |flag| restore_command(&drill, &drill.store()).arg(flag).envs(credentials.clone()).run();
+    restore("--force").fails_with("rights");
+    restore("--read-only").succeeds();
     drill.through = vec!["env".to_owned()];
     drill.through.extend(credentials.map(|(name, value)| format!("{name}={value}")));
     drill.start_stopped();
     assert_replays(&mut drill.client(), &sent);
-    let (is_sound, report) = tier_command(&drill, "verify");
-    assert!(is_sound, "{report}");
+    tier_command(&drill, "verify").succeeds();
     assert_wrote_nothing(&mut drill.client());
     assert_owns(&mut production.client(), &sent);
 }
@@ -173,8 +163,7 @@ fn a_takeover_by_the_original_undoes_a_mistaken_restore() {
     restore(&original, &stopped("drill-back-mistake", ""), &["--at", &at, "--yes", "--force"]).unwrap();
     original.start_stopped();
     await_problem(&original, "has replaced this store");
-    let (has_succeeded, output) = tier_command(&original, "takeover --yes");
-    assert!(has_succeeded, "{output}");
+    tier_command(&original, "takeover --yes").succeeds();
     assert_owns(&mut original.client(), &sent);
 }
 

@@ -39,7 +39,7 @@ fn a_new_replica_without_the_url_is_reported_and_does_not_start_again() {
     await_finding(replica.addr, "tierLocation", "has no tieredStoreUrl");
     assert!(replica.stop().success());
     replica.launch();
-    assert!(eventually(|| replica.log().contains("tieredStoreLeave=")));
+    replica.await_log("tieredStoreLeave=");
 }
 
 #[test]
@@ -60,9 +60,8 @@ fn a_topic_that_is_recreated_while_the_tier_is_off_keeps_its_new_messages() {
     clock.elapse(60 * 86_400).unwrap();
     server.client().delete_topic("Filler");
     let sent = send(&mut server.client(), "T", 103..106);
-    assert!(server.stop().success());
     server.settings = settings;
-    server.start_stopped();
+    server.restart();
     await_snapshot(&mut server.client());
     expire_log(&server);
     assert_eq!(server.client().bounds("T", 0), (3, 6));

@@ -33,7 +33,7 @@ fn start_on_another_host(server: &mut Server) {
 #[test]
 fn an_outdated_snapshot_is_refused_while_production_is_down_and_a_moved_volume_goes_on() {
     let (mut server, sent) = with_history("volume-outdated", "");
-    server.client().ok(200, &[], br#"{"groupName":"g"}"#);
+    server.client().create_group("g");
     server.signal("STOP");
     copy_dir(&server.store(), &server.dir.join("clone"));
     server.signal("CONT");
@@ -47,7 +47,7 @@ fn an_outdated_snapshot_is_refused_while_production_is_down_and_a_moved_volume_g
     start_on_another_host(&mut server);
     await_problem(&server, "changes that this store did not make");
     assert_history_is_refused(&server);
-    assert!(!tier_command(&server, "rewind").0);
+    assert!(!tier_command(&server, "rewind").is_success());
     assert_wrote_nothing(&mut server.client());
     server.kill();
     attach(&server, "production");
@@ -77,8 +77,8 @@ fn production_takes_its_whole_history_back_from_a_clone_that_passed_for_a_moved_
         assert_wrote_nothing(&mut server.client());
     }
     sent.extend(send(&mut server.client(), "T", 10..13));
-    let (has_succeeded, output) = tier_command(&server, "takeover --yes --json");
-    assert!(has_succeeded && output.replace(' ', "").contains(r#""T":7"#), "{output}");
+    let output = tier_command(&server, "takeover --yes --json").succeeds();
+    assert!(output.replace(' ', "").contains(r#""T":7"#), "{output}");
     assert_owns(&mut server.client(), &sent);
     lose_and_restore(&mut server);
     assert_replays(&mut server.client(), &sent);

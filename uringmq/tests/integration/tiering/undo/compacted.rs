@@ -1,5 +1,6 @@
 //! A compaction topic comes back from its compacted files and from the records that the commit log still had.
 use super::*;
+use crate::common::with_fields;
 use crate::compaction::{NEWEST, create, put_some, read};
 
 const BEFORE_DELETION: [&str; 3] = ["3 c=4", "4 a=5", "5 b=6"];
@@ -10,10 +11,9 @@ fn put(client: &mut Client, queue: i32, key: &str, body: &[u8]) -> i64 {
 
 #[track_caller]
 fn await_values(client: &mut Client, values: &[&str]) {
-    until("the files", || (client.call(11, &pull_header("State"), b"").code == 0).then_some(()));
-    let mut last = pull_header("State");
-    last.iter_mut().filter(|(name, _)| *name == "queueOffset").for_each(|(_, offset)| *offset = "5");
-    until("the last file", || (client.call(11, &last, b"").code == 0).then_some(()));
+    wait_for("the files", || client.call(11, &pull_header("State"), b"").code == 0);
+    let last = with_fields(pull_header("State"), &[("queueOffset", "5")]);
+    wait_for("the last file", || client.call(11, &last, b"").code == 0);
     assert!(eventually(|| read(client, 0) == values), "{:?}", read(client, 0));
 }
 
@@ -26,7 +26,7 @@ fn fill_and_delete(client: &mut Client, other: &mut Client) {
     await_snapshot(client);
     put(client, 0, "b", b"6");
     put(client, 1, "z", b"0");
-    client.heartbeat("g", "State", ("TAG", "*"), "CONSUME_FROM_FIRST_OFFSET");
+    client.subscribe("g", "State");
     client.commit("g", "State", 0, 4);
     client.delete_topic("State");
 }
@@ -49,9 +49,7 @@ fn the_newest_values_come_back_after_a_restore_and_outlast_every_retention() {
         assert_eq!(read(&mut client, 1), ["0 z=0"]);
         assert_eq!(client.stored_offset("g", "State", 0), Some(4));
         await_values(&mut client, &BEFORE_DELETION);
-        server.kill();
-        server.start_stopped();
-        client = server.client();
+        client = server.kill_and_start();
         assert_eq!(put(&mut client, 0, "d", b"7"), 6);
         (0..3).for_each(|_| pass_hours(&time, &mut client, 100));
         lose_and_restore(&mut server);
@@ -75,7 +73,7 @@ fn a_second_deletion_keeps_the_values_when_the_deletion_of_a_successor_becomes_f
     await_removals(&mut client, 2);
     pass_hours(&time, &mut client, 5);
     await_removals(&mut client, 1);
-    until("the successor's erasure", || server.log().contains("rewrote packs").then_some(()));
+    server.await_log("rewrote packs");
     succeeds(&server, "tier undelete -t State");
     await_values(&mut client, &["3 c=4", "5 b=6", "6 a=7"]);
 }
@@ -112,7 +110,7 @@ fn a_slave_fetches_the_values_from_the_tier_when_its_master_is_gone() {
     assert!(pair.master.stop().success());
     pair.slave.kill();
     std::fs::remove_dir_all(pair.slave.store().join("compacted")).unwrap();
-    let mut promoted = promote(&mut pair.slave);
+    let mut promoted = pair.slave.promote();
     await_values(&mut promoted, &BEFORE_DELETION);
     assert_eq!(put(&mut promoted, 0, "d", b"7"), 6);
 }

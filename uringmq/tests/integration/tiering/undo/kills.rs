@@ -12,9 +12,7 @@ fn interrupt(server: &mut Server, code: i32, file: &str, text: &str) -> Client {
     client.ask(code, 0, &[("topic", "T")], b"");
     let response = std::thread::spawn(move || drop(client.receive()));
     assert!(eventually(|| response.is_finished() || has_saved(server, file, text)));
-    server.kill();
-    server.start_stopped();
-    server.client()
+    server.kill_and_start()
 }
 
 #[test]
@@ -46,12 +44,38 @@ fn an_undelete_that_only_the_tier_has_can_be_repeated_after_the_deletion_of_a_su
     // No snapshot has the undelete, and the restore creates a topic for the rows that it finds.
     server.kill();
     server.settings += "\ntieredStoreGroupCommitTimeout=200";
-    std::fs::remove_dir_all(server.store()).unwrap();
-    assert!(try_restore(&server, &["--force"]).status.success());
-    server.start_stopped();
+    restore_with(&mut server, "--force");
     client = server.client();
     client.delete_topic("T");
     await_removals(&mut client, 2);
     succeeds(&server, &format!("tier undelete -t T --deletion {deletion}"));
     assert_replays(&mut client, &sent);
+}
+
+#[test]
+fn the_next_start_finishes_an_undelete_that_only_the_tier_has() {
+    let settings = "tieredStoreGroupCommitTimeout=3600000\nmessageIndexEnable=false\ntimerWheelEnable=false";
+    let (mut server, mut client) = start("undelete-abandoned", settings);
+    until("the first snapshot", || status(&mut client)["snapshotMs"].as_i64());
+    let sent = send(&mut client, "T", 0..10);
+    client.delete_topic("T");
+    succeeds(&server, "tier purge -t T"); // only commits the deletion
+    let before = server.dir.join("before");
+    let copy = || std::process::Command::new("cp").arg("-aT").args([&server.store(), &before]).status();
+    // The copy fails if a file is renamed meanwhile.
+    server.signal("STOP");
+    assert!(eventually(|| copy().unwrap().success()));
+    server.signal("CONT");
+    succeeds(&server, "tier undelete -t T");
+    server.kill();
+    // The store's directory stays, because the tier refuses a copy.
+    for path in files_in(&server.store()) {
+        std::fs::remove_dir_all(&path).or_else(|_| std::fs::remove_file(&path)).unwrap();
+    }
+    for path in files_in(&before) {
+        std::fs::rename(&path, server.store().join(path.file_name().unwrap())).unwrap();
+    }
+    server.start_stopped();
+    until("the undelete", || server.log().find("finished an interrupted undelete"));
+    assert_replays(&mut server.client(), &sent);
 }

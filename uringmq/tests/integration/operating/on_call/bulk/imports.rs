@@ -1,6 +1,7 @@
 //! An import keeps each queue's order and can be resumed, whatever stops it.
 use super::relay::Fault;
 use super::*;
+use crate::common::tool::run_admin;
 use crate::failover::{ALL_ACK, group::Group};
 use std::io::Write;
 use std::path::Path;
@@ -49,10 +50,10 @@ fn tags_keys_and_ids_are_imported_as_consume_prints_them() {
     let (server, mut client) = start_with_topic("import-tags", "");
     let typed = json!({"topic": "T", "body": "1", "tags": "paid", "keys": "a b", "id": "m1", "bornTime": 77, "x": 1});
     admin(server.namesrv, &(write(&server.dir, &[typed]) + " --ignore-unknown"));
-    let printed = serde_json::from_str(&stdout(&server, &["consume", "-t", "T", "--json"])).unwrap();
+    let printed = serde_json::from_str(&run(&server, "consume -t T --json").succeeds()).unwrap();
     admin(server.namesrv, &(write(&server.dir, &[printed]) + " -t To"));
     for topic in ["T", "To"] {
-        let copy = &stored(&mut client, topic, 0)[0];
+        let copy = &client.stored_messages(topic, 0)[0];
         assert_eq!(["TAGS", "KEYS", "UNIQ_KEY"].map(|name| copy.prop(name)), ["paid", "a b", "m1"].map(Some));
         assert_eq!(copy.born_timestamp_ms, 77);
     }
@@ -72,7 +73,7 @@ fn nothing_overtakes_a_refused_line_and_resuming_repeats_nothing() {
     let said = refusal(&server, &format!("{} {}", write(&server.dir, &bad), resume_flags(&said)));
     admin(server.namesrv, &format!("{} {}", write(&server.dir, &lines()), resume_flags(&said)));
     assert_eq!(imported(&mut client), expected());
-    let copies = stored(&mut client, "To", 2);
+    let copies = client.stored_messages("To", 2);
     assert_eq!(Vec::from_iter(copies.iter().map(|copy| copy.born_timestamp_ms as usize)), expected()[2]);
     assert!(copies.iter().all(|copy| copy.prop("UNIQ_KEY").is_some()));
 }
@@ -95,7 +96,7 @@ fn a_broker_that_reorders_requests_keeps_the_order_of_each_queue() {
 fn an_import_resumes_after_a_lost_response() {
     let (server, mut client) = start_with_topic("import-broken", "");
     let import = write(&server.dir, &lines());
-    let said = text(&command_at(relay::start(&server, Fault::LosesResponse), &import).output().unwrap().stderr);
+    let said = run_admin(relay::start(&server, Fault::LosesResponse), &import).stderr;
     assert!(said.contains("unconfirmed lines may have been stored"), "{said}");
     admin(server.namesrv, &format!("{import} {}", resume_flags(&said)));
     assert_eq!(imported(&mut client).map(without_repeats), expected());
@@ -103,21 +104,17 @@ fn an_import_resumes_after_a_lost_response() {
 
 #[test]
 fn a_pipe_is_imported_as_it_arrives_and_resumed_after_a_failover() {
-    let mut group = Group::start("import-failover", 2, ALL_ACK);
-    group.in_sync(&[1, 2]);
-    let mut client = group.client_of_master();
-    client.create_topic("To", 3);
+    let mut group = Group::synced("import-failover", 2, ALL_ACK);
+    let mut client = group.client_with_topic("To", 3);
     let await_master = |group: &Group, index: usize| {
         let master = format!("\"0\":\"{}\"", group.brokers[index].addr);
         let ext = [("topic", "To"), ("acceptStandardJsonOnly", "true")];
-        assert!(eventually(
-            || text(&Client::connect(group.servers[1].addr).call(105, &ext, b"").body).contains(&master)
-        ));
+        assert!(eventually(|| text(&group.servers[1].client().call(105, &ext, b"").body).contains(&master)));
     };
     let master = group.master().0;
     await_master(&group, master);
     let mut first =
-        command_at(group.servers[1].addr, "import -").stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        admin_command(group.servers[1].addr, "import -").stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut feed = |lines: &[Value]| first.stdin.as_mut().unwrap().write_all(text_of(lines).as_bytes());
     feed(&lines()[..60]).unwrap();
     assert!(eventually(|| client.bounds("To", 2).1 == 20));
@@ -157,7 +154,7 @@ fn copies_that_would_leave_their_queue_are_refused_with_their_whole_request() {
 fn a_terminated_import_says_where_to_resume() {
     let (server, mut client) = start_with_topic("import-terminated", "");
     let mut first =
-        command_at(server.namesrv, "import -").stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        admin_command(server.namesrv, "import -").stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     first.stdin.as_mut().unwrap().write_all(text_of(&lines()[..60]).as_bytes()).unwrap();
     assert!(eventually(|| client.bounds("To", 2).1 == 20));
     let said = terminate(first);

@@ -2,6 +2,7 @@
 use super::super::dead_letters::{add_letters, retries};
 use super::relay::Fault;
 use super::*;
+use crate::common::tool::run_admin;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
@@ -14,7 +15,7 @@ fn a_second_redrive_waits_for_the_first_and_no_letter_is_sent_twice() {
     let ext = [("group", "g"), ("queueId", "0"), ("claim", "true")];
     assert_eq!(first.ok(31025, &ext, b"{}").get("claim"), Some("granted"));
     let mut waiting = [(); 2].map(|()| {
-        let mut redrive = command_at(server.namesrv, "dlq redrive -g g --rate 500");
+        let mut redrive = admin_command(server.namesrv, "dlq redrive -g g --rate 500");
         redrive.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     });
     for redrive in &mut waiting {
@@ -34,8 +35,8 @@ fn a_second_redrive_waits_for_the_first_and_no_letter_is_sent_twice() {
 fn a_lost_response_repeats_one_batch_in_order() {
     let (server, mut client) = start("redrive-broken", "");
     add_letters(&server, &mut client, 0..250);
-    let broken = command_at(relay::start(&server, Fault::LosesResponse), "dlq redrive -g g").output().unwrap();
-    assert!(text(&broken.stderr).contains("redriven so far"), "{broken:?}");
+    let broken = run_admin(relay::start(&server, Fault::LosesResponse), "dlq redrive -g g");
+    assert!(broken.stderr.contains("redriven so far"), "{broken:?}");
     admin(server.namesrv, "dlq redrive -g g");
     let all = retries(&mut client);
     assert!((251..=350).contains(&all.len()), "{}", all.len());
@@ -58,7 +59,7 @@ fn a_refused_letter_stays_pending_and_the_others_keep_their_order() {
 fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
     let (server, mut client) = start("redrive-to-topic", "");
     create(&server, &mut client, "Wide", 4);
-    client.ok(200, &[], br#"{"groupName":"g"}"#);
+    client.create_group("g");
     for n in 0..12 {
         let sent = client.sent("Wide", n % 4, "", n.to_string().as_bytes());
         let offset = client.pull_all("Wide", n % 4, sent.queue_offset, 1)[0].phy_offset.to_string();
@@ -76,7 +77,7 @@ fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
     let key = ["a", "b", "c", "d"].into_iter().find(|key| uringmq_proto::sharding::queue_of(key, 4) != 0).unwrap();
     client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "Wide"), ("__SHARDINGKEY", key)]), b"20");
     client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "Wide")]), b"21");
-    let said = text(&run(&server, &["dlq", "redrive", "-g", "g", "--to-topic"]).stderr);
+    let said = run(&server, "dlq redrive -g g --to-topic").stderr;
     assert!(said.contains("not found in topic Wide go to queue 0 of broker-a"), "{said}");
     assert_eq!(numbers(&mut client, "Wide", uringmq_proto::sharding::queue_of(key, 4) as i32)[9..], [20]);
     assert_eq!(numbers(&mut client, "Wide", 0)[9..], [21]);
@@ -86,7 +87,7 @@ fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
 fn a_terminated_redrive_marks_what_it_has_sent() {
     let (server, mut client) = start("redrive-terminated", "");
     add_letters(&server, &mut client, 0..500);
-    let mut slow = command_at(server.namesrv, "dlq redrive -g g --rate 5");
+    let mut slow = admin_command(server.namesrv, "dlq redrive -g g --rate 5");
     let first = slow.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     assert!(eventually(|| client.bounds("%RETRY%g", 0).1 > 0));
     assert!(terminate(first).contains("run the command again"));

@@ -1,7 +1,8 @@
 //! Exports read every queue, and a search by key finds with the index what it finds without.
 use super::relay::Fault;
 use super::*;
-use crate::common::{Pull, batch_of, send_ext};
+use crate::common::tool::run_admin;
+use crate::common::{Pull, batch_of, send_ext, with_fields};
 use crate::tiering;
 
 /// Returns the number of matches and the number of messages that were read for them.
@@ -25,13 +26,13 @@ fn an_export_includes_the_queues_beyond_read_queue_nums() {
         client.sent("Shrunk", queue, "", b"x");
     }
     client.create_topic("Shrunk", 1);
-    let route = || text(&server.namesrv_client().ok(105, &[("topic", "Shrunk")], b"").body);
+    let route = || server.namesrv_client().text(105, &[("topic", "Shrunk")]);
     assert!(eventually(|| route().contains("\"readQueueNums\":1")));
-    let lines = stdout(&server, &["export", "-t", "Shrunk"]);
+    let lines = run(&server, "export -t Shrunk").succeeds();
     let queues = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["queue"].clone());
     assert_eq!(Vec::from_iter(queues), [0, 2, 5]);
-    let partial = command_at(relay::start(&server, Fault::LikeApache), "export -t Shrunk").output().unwrap();
-    assert!(text(&partial.stderr).contains("queue 5 of broker-a has messages, but is left out"), "{partial:?}");
+    let partial = run_admin(relay::start(&server, Fault::LikeApache), "export -t Shrunk");
+    assert!(partial.stderr.contains("queue 5 of broker-a has messages, but is left out"), "{partial:?}");
 }
 
 #[test]
@@ -44,12 +45,13 @@ fn a_search_by_key_reads_only_its_matches_and_survives_a_time_without_the_index(
     let cursor = admin(server.namesrv, "find -t T -k k3 -l 1")["cursor"].clone();
     let rest = admin(server.namesrv, &format!("find -t T -k k3 --cursor {}", cursor.as_str().unwrap()));
     assert_eq!(column(&rest["messages"], "body"), ["13", "3"]);
+    let later = admin(server.namesrv, &format!("find -t T -k k3 --from now --cursor {}", cursor.as_str().unwrap()));
+    assert_eq!(column(&later["messages"], "body"), ["3", "13"], "a cursor replaces the start time");
     assert_eq!(admin(relay::start(&server, Fault::LikeApache), "find -t T -k k3")["scanned"], 30);
     let settings = server.settings.clone();
     for (is_on, numbers, expected) in [(false, 30..40, (4, 40)), (true, 40..50, (5, 5))] {
-        assert!(server.stop().success());
         server.settings = format!("{settings}\nmessageIndexEnable={is_on}");
-        server.start_stopped();
+        server.restart();
         await_route(&server, "T");
         tiering::send(&mut server.client(), "T", numbers);
         assert_eq!(find(&server, "T", "k3"), expected);
@@ -69,9 +71,7 @@ fn a_search_by_key_scans_what_the_index_does_not_list() {
     client.create_batch_topic("Batches", "1");
     await_route(&server, "Batches");
     let whole = props(&[("UNIQ_KEY", "whole")]);
-    let mut ext = send_ext("Batches", "0", &whole, "0");
-    ext.retain(|(name, _)| *name != "m");
-    ext.push(("m", "true"));
+    let ext = with_fields(send_ext("Batches", "0", &whole, "0"), &[("m", "true")]);
     client.ok(320, &ext, &batch_of(&items[..2]));
     assert_eq!(client.pull(&Pull::at("Batches", 0, 0)).messages.len(), 1);
     assert_eq!(find(&server, "Batches", "hot"), (2, 2));

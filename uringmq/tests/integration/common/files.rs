@@ -1,0 +1,39 @@
+//! Lists, edits and damages the files of a server.
+use serde_json::Value;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The entries of a directory, sorted; none if it does not exist.
+pub fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::from_iter(fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()));
+    files.sort();
+    files
+}
+
+/// Opens an existing file for changes in place.
+pub fn open(path: &Path) -> File {
+    File::options().read(true).write(true).open(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+}
+
+/// Inverts the bits of `mask` in one byte.
+pub fn flip(path: &Path, at: u64, mask: u8) {
+    let file = open(path);
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ mask], at).unwrap();
+}
+
+pub fn zero(path: &Path, at: u64, bytes: usize) {
+    open(path).write_all_at(&vec![0; bytes], at).unwrap();
+}
+
+pub fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))).expect("JSON")
+}
+
+pub fn edit_json(path: &Path, change: impl FnOnce(&mut Value)) {
+    let mut value = read_json(path);
+    change(&mut value);
+    fs::write(path, value.to_string()).unwrap();
+}
