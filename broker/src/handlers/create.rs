@@ -185,13 +185,17 @@ fn with_topic(
     Ok(Answer::Later)
 }
 
+/// Returns the retry limit: the client's `maxReconsumeTimes` if its version supports that, or else the group's.
+pub(super) fn retry_limit(asked: Option<i32>, group: &SubscriptionGroupConfig, version: i32) -> i32 {
+    asked.filter(|_| version >= OWN_LIMIT_FROM_VERSION).unwrap_or(group.retry_max_times)
+}
+
 /// Handles a send to a retry topic, which a consumer falls back to when `CONSUMER_SEND_MSG_BACK` fails. `rest` is the
 /// topic's name without `%RETRY%`.
 fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &str) -> Result<Answer, BrokerError> {
     let name = rest.split_once('+').map_or(rest, |(group, _)| group);
     let config = group(shard, name)?;
-    let limit = h.max_reconsume_times.filter(|_| req.origin.version >= OWN_LIMIT_FROM_VERSION);
-    let limit = limit.unwrap_or(config.retry_max_times);
+    let limit = retry_limit(h.max_reconsume_times, &config, req.origin.version);
     if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.steady_ms()) {
         if req.cmd.code == request::SEND_COPIES {
             let remark = format!("group {name} takes no retries now, so the messages would become dead letters");

@@ -7,6 +7,7 @@ use crate::control::confirm::check_receipt;
 use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::delay;
 use crate::delivery::pop::{retry, source};
+use crate::handlers::create::retry_limit;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, query};
 use crate::metadata::snapshot::{Group, Topic};
@@ -26,8 +27,6 @@ use uringmq_runtime::spawn_local;
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
 
-/// Client version 3.4.9. The `maxReconsumeTimes` of older clients is ignored.
-const OWN_LIMIT_FROM_VERSION: i32 = 121;
 /// The delay level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
 
@@ -68,7 +67,8 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         phy: h.offset,
         topic: h.origin_topic.and_then(|name| shard.topic(name)),
         level: h.delay_level,
-        limit: limit(h.max_reconsume_times, &group, req.origin.version),
+        limit: retry_limit(h.max_reconsume_times, &group.config, req.origin.version),
+        is_failure: req.cmd.ext.get("uncounted") != Some("true"),
         group,
         retry_topic: topic,
     };
@@ -85,11 +85,6 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
     Ok(Answer::Later)
 }
 
-/// Returns the retry limit: the client's `maxReconsumeTimes` if its version supports that, or else the group's.
-fn limit(asked: Option<i32>, group: &Group, version: i32) -> i32 {
-    asked.filter(|_| version >= OWN_LIMIT_FROM_VERSION).unwrap_or(group.config.retry_max_times)
-}
-
 /// A validated request to retry or dead-letter one message.
 struct SendBack {
     sender: Sender,
@@ -100,6 +95,8 @@ struct SendBack {
     /// The requested delay level. 0 lets the broker choose, and a negative value means no more retries.
     level: i32,
     limit: i32,
+    /// False with `uncounted=true`, which UringMQ's gateway adds for a retry that it gave to no consumer.
+    is_failure: bool,
     group: Arc<Group>,
     retry_topic: Arc<Topic>,
 }
@@ -181,12 +178,13 @@ impl SendBack {
             }
         };
         let refused = |e: StoreError| BrokerError::refused(code::SYSTEM_ERROR, put_status(&e));
-        let source = Source::Queued(Record { reconsume_times: record.reconsume_times.saturating_add(1), ..record });
+        let reconsume_times = record.reconsume_times.saturating_add(self.is_failure.into());
+        let source = Source::Queued(Record { reconsume_times, ..record });
         let copy = append::unless_obsolete(NewCopy::new(shard, source, to, edits)).map_err(refused)?;
         let Some(copy) = copy else { return Ok(()) };
         check_receipt(shard, copy.durable(shard.logs_state()).store().await.map_err(refused)?)?;
         // Repeated failures are counted under the original topic, not the retry topic.
-        if let Some(topic) = shard.topic(first_topic(&record)) {
+        if let Some(topic) = shard.topic(first_topic(&record)).filter(|_| self.is_failure) {
             shard.count_sent_back(topic.id, &self.group.name, stored.len());
         }
         Ok(())
@@ -243,9 +241,8 @@ mod tests {
     #[test]
     fn the_clients_retry_limit_applies_from_version_3_4_9() {
         let config = SubscriptionGroupConfig { retry_max_times: 16, ..SubscriptionGroupConfig::default() };
-        let group = Group { name: "g".into(), config, online: None, forbidden: Vec::new() };
-        assert_eq!((limit(Some(3), &group, 121), limit(Some(3), &group, 120)), (3, 16));
-        assert_eq!(limit(None, &group, 513), 16);
+        assert_eq!((retry_limit(Some(3), &config, 121), retry_limit(Some(3), &config, 120)), (3, 16));
+        assert_eq!(retry_limit(None, &config, 513), 16);
     }
 
     #[test]

@@ -74,12 +74,7 @@ pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) 
         let text = handle::text_of(&receipt, record.phy_offset);
         all.push(Popped {
             stored: frame.body.slice(at..at + record.bytes),
-            handle: Handle {
-                subject: subject.clone(),
-                lite_topic: lite_topic.map(str::to_owned),
-                text,
-                first_pop_ms: None,
-            },
+            handle: Handle::new(subject.clone(), lite_topic, text),
             queue_offset: receipt.queue_offset,
             failures: ordered_failures.unwrap_or(record.reconsume_times),
             is_new: ordered_failures.is_none() && receipt.source == Source::Topic,

@@ -7,7 +7,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse, status_of};
 use crate::clients::client::Client;
-use crate::clients::client::handle::{Handle, Subject};
+use crate::clients::client::handle::{Attempt, Handle, Subject};
 use std::sync::Arc;
 
 const ENTRIES_MAX: usize = 1024;
@@ -21,12 +21,7 @@ fn subject_of(call: &Call, group: &Option<Resource>, topic: &Option<Resource>) -
 }
 
 fn handle_of(subject: Arc<Subject>, text: &str, lite_topic: &Option<String>) -> Outcome<Handle> {
-    Ok(Handle {
-        subject,
-        lite_topic: check::optional_lite_topic(lite_topic)?.map(str::to_owned),
-        text: text.to_owned(),
-        first_pop_ms: None,
-    })
+    Ok(Handle::new(subject, check::optional_lite_topic(lite_topic)?, text.to_owned()))
 }
 
 pub async fn ack_message(call: &Call, request: AckMessageRequest) -> Outcome<Reply> {
@@ -73,6 +68,6 @@ pub async fn forward_to_dead_letters(call: &Call, request: ForwardMessageToDeadL
         handle_of(subject_of(call, &request.group, &request.topic)?, &request.receipt_handle, &request.lite_topic)?;
     let client = call.client()?;
     let claim = client.renewals.claim(handle).await;
-    let outcome = claim.handle().dead_letter(&client).await;
+    let outcome = claim.handle().dead_letter(&client, Attempt::Counted).await;
     claim.settle(outcome).map(|()| Reply::ok())
 }

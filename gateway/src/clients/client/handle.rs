@@ -34,6 +34,8 @@ pub struct Handle {
     pub text: String,
     /// The pop time of the original handle, which the client still holds. Set only after a renewal.
     pub first_pop_ms: Option<i64>,
+    /// Whether a push consumer holds the message, and its next failure makes it a dead letter.
+    pub is_last_attempt: bool,
 }
 
 /// Whether a delivery counts against the group's retry limit if the message comes again.
@@ -51,6 +53,10 @@ pub fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
 }
 
 impl Handle {
+    pub fn new(subject: Arc<Subject>, lite_topic: Option<&str>, text: String) -> Self {
+        Handle { subject, lite_topic: lite_topic.map(str::to_owned), text, first_pop_ms: None, is_last_attempt: false }
+    }
+
     fn receipt(&self) -> Outcome<Receipt<'_>> {
         if self.text.len() > BYTES_MAX {
             return refuse(Code::InvalidReceiptHandle, format!("receipt_handle has more than {BYTES_MAX} bytes"));
@@ -104,6 +110,8 @@ impl Handle {
     /// as another attempt.
     pub async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
         let attempt = if suspend { Attempt::Uncounted } else { Attempt::Counted };
+        // A push consumer reports a failure by setting the pause before the retry. No retry follows the last attempt.
+        let invisible_ms = if self.is_last_attempt && !suspend { 0 } else { invisible_ms };
         self.replace(client, invisible_ms, attempt, None).await
     }
 
@@ -148,8 +156,8 @@ impl Handle {
     }
 
     /// Stores the message as a dead letter, and then acknowledges it. An expired handle is accepted, because clients
-    /// retry a rejected call forever.
-    pub async fn dead_letter(&self, client: &Client) -> Outcome<()> {
+    /// retry a rejected call forever. `attempt` says whether this delivery is one more failure.
+    pub async fn dead_letter(&self, client: &Client, attempt: Attempt) -> Outcome<()> {
         let (receipt, topic) = self.receipt_and_topic()?;
         let Some(offset) = self.log_offset(&receipt).filter(|offset| *offset >= 0) else {
             return refuse(Code::InvalidReceiptHandle, "receipt_handle has no commit log offset");
@@ -163,7 +171,9 @@ impl Handle {
             unit_mode: false,
             max_reconsume_times: Some(0),
         };
-        let stored = self.ask(client, receipt.broker_name, request::CONSUMER_SEND_MSG_BACK, &header.ext()).await;
+        let mut ext = header.ext();
+        ext.extend((attempt == Attempt::Uncounted).then(|| ("uncounted", true.into())));
+        let stored = self.ask(client, receipt.broker_name, request::CONSUMER_SEND_MSG_BACK, &ext).await;
         stored.map(drop).or_else(|fault| if fault.message.ends_with(GONE) { Ok(()) } else { Err(fault) })?;
         match self.acknowledge_alone(client, false).await {
             Err(fault) if fault.code != Code::InvalidReceiptHandle => Err(fault),

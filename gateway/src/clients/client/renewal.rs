@@ -262,7 +262,8 @@ pub fn save(client: &Client) -> Vec<Saved> {
 /// Resumes the renewal of a saved message. It is due at once, and the broker refuses it if the handle has expired.
 pub fn restore(client: &Client, saved: Saved, peer: &Arc<Peer>) {
     let Saved { group, topic, lite_topic, first_handle, handle, first_pop_ms, renewed_for_ms } = saved;
-    let handle = Handle { subject: Arc::new(Subject { group, topic }), lite_topic, text: handle, first_pop_ms };
+    let subject = Arc::new(Subject { group, topic });
+    let handle = Handle { first_pop_ms, ..Handle::new(subject, lite_topic.as_deref(), handle) };
     let current = Current { handle, expires: Instant::now() + lead_time(client), is_given_up: false };
     hold(client, first_handle, current, peer, Duration::from_millis(renewed_for_ms));
 }
