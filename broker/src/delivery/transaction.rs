@@ -285,19 +285,7 @@ pub(crate) fn set_lists_from(shard: &Shard, offset: u64) {
 async fn store_op(shard: &Rc<Shard>, body: &str) -> Result<u64, StoreError> {
     let (topic, ..) = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
     let properties = op_properties();
-    let op = NewMessage {
-        topic: &topic,
-        queue: 0,
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp_ms: shard.now_ms(),
-        born_host: shard.store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: body.as_bytes(),
-        properties: &properties,
-        wait_durable: false,
-    };
+    let op = NewMessage::own(shard, &topic, &properties, body.as_bytes());
     append::store(shard, op).await.map(|receipt| receipt.queue_offset.0)
 }
 

@@ -65,18 +65,11 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     marked.next = None;
     let (topic, mut properties) = (control::ensure_saved_topic(shard, names::REDRIVEN_TOPIC).await?, String::new());
     message::push_property(&mut properties, prop::TAGS, &tag(&h));
+    let body = serde_json::to_vec(&marked).expect("serializable");
     let mark = NewMessage {
-        topic: &topic,
-        queue: 0,
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp_ms: shard.now_ms(),
         born_host: req.origin.peer,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: &serde_json::to_vec(&marked).expect("serializable"),
-        properties: &properties,
         wait_durable: true,
+        ..NewMessage::own(shard, &topic, &properties, &body)
     };
     check_receipt(shard, append::store(shard, mark).await?)?;
     Ok(response)

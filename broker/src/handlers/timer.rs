@@ -20,7 +20,6 @@ use uringmq_proto::{fastjson, names};
 
 const RECALL_TAG: &str = "_RECALL_TAG_";
 const RECALL_BODY: &[u8] = b"0";
-const WRITABLE: u32 = 2;
 
 fn no_timer() -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, "The timer message store is null")
@@ -57,7 +56,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
         return refused(code::SLAVE_NOT_AVAILABLE, unavailable);
     }
     let now = Now::of(shard);
-    let writable = config.broker_permission & WRITABLE != 0 || config.recall_when_not_writable;
+    let writable = config.broker_permission & names::perm::WRITE as u32 != 0 || config.recall_when_not_writable;
     if now.wall_ms < config.accept_sends_from_ms || !writable {
         return refused(code::SERVICE_NOT_AVAILABLE, unavailable);
     }
@@ -138,17 +137,9 @@ async fn store_deletion(
     let topic = shard.topic(names::WHEEL_TIMER_TOPIC);
     let topic = topic.ok_or_else(|| BrokerError::NoTopic(names::WHEEL_TIMER_TOPIC.to_owned()))?;
     let deletion = NewMessage {
-        topic: &topic,
-        queue: 0,
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp_ms: now_ms,
         born_host: req.origin.peer,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: RECALL_BODY,
-        properties: &text,
         wait_durable: true,
+        ..NewMessage::own(shard, &topic, &text, RECALL_BODY)
     };
     let slot_ms = put::steady_slot(out_ms, now.skew_ms, config.timer_precision_ms);
     let Some(stored) = recalls::store(shard, deletion, slot_ms, slot_ms + 1).await else {

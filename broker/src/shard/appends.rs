@@ -218,6 +218,23 @@ pub struct NewMessage<'a> {
 }
 
 impl<'a> NewMessage<'a> {
+    /// A message that the broker itself produces now, for queue 0. Its acknowledgement does not wait for a sync.
+    pub(crate) fn own(shard: &Shard, topic: &'a Arc<Topic>, properties: &'a str, body: &'a [u8]) -> Self {
+        NewMessage {
+            topic,
+            queue: 0,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp_ms: shard.now_ms(),
+            born_host: shard.store_host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties,
+            wait_durable: false,
+        }
+    }
+
     /// Copies a stored message to another topic and queue, with new properties. Its acknowledgement does not wait for a
     /// sync.
     pub fn copy_of(record: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> Self {

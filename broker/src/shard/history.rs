@@ -165,14 +165,19 @@ impl Shard {
         if entry.is_hole() {
             return Ok(false);
         }
-        match self.read_logged(entry.phy, entry.bytes, out).await {
-            Ok(()) => Ok(true),
-            Err(StoreError::OutOfRange(_)) => Ok(false),
-            Err(e @ StoreError::Corrupt { .. }) => {
-                error!(error = %e, "skipped a damaged record");
-                Ok(false)
-            }
-            Err(e) => Err(e),
+        was_read(self.read_logged(entry.phy, entry.bytes, out).await)
+    }
+}
+
+/// Returns false if a read failed because its record has expired or is damaged, so that the reader skips it.
+pub(crate) fn was_read(outcome: Result<(), StoreError>) -> Result<bool, StoreError> {
+    match outcome {
+        Ok(()) => Ok(true),
+        Err(StoreError::OutOfRange(_)) => Ok(false),
+        Err(e @ StoreError::Corrupt { .. }) => {
+            error!(error = %e, "skipped a damaged record");
+            Ok(false)
         }
+        Err(e) => Err(e),
     }
 }

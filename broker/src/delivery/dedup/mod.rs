@@ -80,17 +80,9 @@ async fn write_lists(shard: &Rc<Shard>) {
         let bytes_max = LIST_BYTES.min(shard.config.borrow().segment_bytes as usize / 2);
         let body = table.borrow_mut().take_list(written, bytes_max).encode();
         let list = NewMessage {
-            topic: &topic,
             queue: LIST_QUEUE,
-            body: &body,
-            properties: "",
             prepared_transaction_offset: LIST_MARK,
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp_ms: shard.now_ms(),
-            born_host: shard.store_host,
-            reconsume_times: 0,
-            wait_durable: false,
+            ..NewMessage::own(shard, &topic, "", &body)
         };
         drop(append::gather(shard, &list));
         shard.push_appends();

@@ -347,20 +347,7 @@ fn gather_in(
     properties: &str,
     body: &[u8],
 ) -> Result<Gathered, StoreError> {
-    let new = NewMessage {
-        topic,
-        queue,
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp_ms: shard.now_ms(),
-        born_host: shard.store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body,
-        properties,
-        wait_durable: true,
-    };
-    append::gather(shard, &new)
+    append::gather(shard, &NewMessage { queue, wait_durable: true, ..NewMessage::own(shard, topic, properties, body) })
 }
 
 #[cfg(test)]

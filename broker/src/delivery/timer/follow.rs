@@ -177,9 +177,9 @@ impl<'s> Batch<'s> {
             Err(why) => return log_skip(self.shard, entry.phy, why),
         };
         timers.carried.observe_lag(times.skew_ms, times.out_ms, timers.saved.get().read_ms);
-        if let Some(date) = times.date {
+        if times.date.is_some() {
             timers.carried.observe_skew(self.shard.skew_ms());
-            timers.carried.observe_date(entry.phy, date.skew_ms);
+            timers.carried.observe_date(entry.phy, times.skew_ms);
         }
         if timers.known.borrow_mut().remove(&entry.phy) {
             return; // already on the wheel since before the restart

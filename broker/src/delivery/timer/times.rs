@@ -24,21 +24,20 @@ pub(super) struct Times {
 pub(super) struct Date {
     pub out_ms: i64,
     pub due_ms: i64,
-    pub skew_ms: i64,
 }
 
 impl Date {
-    fn steady(self, stored_ms: i64, precision_ms: i64) -> Times {
-        let out_ms = steady_slot(self.out_ms, self.skew_ms, precision_ms);
-        let due_ms = self.due_ms.saturating_sub(self.skew_ms).max(out_ms.saturating_add(1));
-        Times { out_ms, due_ms, stored_ms, skew_ms: self.skew_ms, date: Some(self) }
+    fn steady(self, skew_ms: i64, stored_ms: i64, precision_ms: i64) -> Times {
+        let out_ms = steady_slot(self.out_ms, skew_ms, precision_ms);
+        let due_ms = self.due_ms.saturating_sub(skew_ms).max(out_ms.saturating_add(1));
+        Times { out_ms, due_ms, stored_ms, skew_ms, date: Some(self) }
     }
 }
 
 impl Times {
     /// The times that a copy would have if it were stored with this skew.
     pub fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
-        self.date.map_or(self, |date| Date { skew_ms, ..date }.steady(self.stored_ms, precision_ms))
+        self.date.map_or(self, |date| date.steady(skew_ms, self.stored_ms, precision_ms))
     }
 
     /// Gives a copy these times: the same date, or for a duration the same steady slot, where its recall finds it. If
@@ -85,7 +84,7 @@ pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, 
     let of_copy = deliver_ms.filter(|ms| (rolled || is_level) && is_near(ms));
     let due_ms = of_copy.unwrap_or_else(|| requested.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms));
     let mut times =
-        Date { out_ms, due_ms, skew_ms }.steady(record.store_timestamp_ms.saturating_sub(skew_ms), precision_ms);
+        Date { out_ms, due_ms }.steady(skew_ms, record.store_timestamp_ms.saturating_sub(skew_ms), precision_ms);
     if requested.is_relative() || is_level || is_pop {
         times.date = None;
     }

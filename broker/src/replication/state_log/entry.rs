@@ -184,18 +184,11 @@ impl Lines {
     }
 
     pub fn message<'a>(&self, shard: &Shard, topic: &'a Arc<Topic>, body: &'a [u8]) -> NewMessage<'a> {
+        let properties = if self.names_users { USERS_CHANGED } else { "" };
         NewMessage {
-            topic,
-            queue: 0,
             flag: if self.written > 0 { CONTINUES } else { 0 },
-            sys_flag: 0,
-            born_timestamp_ms: shard.now_ms(),
-            born_host: shard.store_host,
-            reconsume_times: 0,
             prepared_transaction_offset: AUTHENTIC_MARK,
-            body,
-            properties: if self.names_users { USERS_CHANGED } else { "" },
-            wait_durable: false,
+            ..NewMessage::own(shard, topic, properties, body)
         }
     }
 
