@@ -62,13 +62,15 @@ pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerE
         let remark = format!("the topic[{name}] sending message is forbidden");
         return Err(BrokerError::refused(code::NO_PERMISSION, remark));
     }
+    let failures = req.cmd.ext.get("failures").map(str::parse::<i32>).transpose();
     let back = SendBack {
         sender: req.sender(),
         phy: h.offset,
         topic: h.origin_topic.and_then(|name| shard.topic(name)),
         level: h.delay_level,
         limit: retry_limit(h.max_reconsume_times, &group.config, req.origin.version),
-        is_failure: req.cmd.ext.get("uncounted") != Some("true"),
+        failures: failures
+            .map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "failures is not a 32-bit integer"))?,
         group,
         retry_topic: topic,
     };
@@ -95,8 +97,9 @@ struct SendBack {
     /// The requested delay level. 0 lets the broker choose, and a negative value means no more retries.
     level: i32,
     limit: i32,
-    /// False with `uncounted=true`, which UringMQ's gateway adds for a retry that it gave to no consumer.
-    is_failure: bool,
+    /// The number of failed deliveries, which UringMQ's gateway adds. A POP retry has counted all of them already, and
+    /// the record of an ordered message none.
+    failures: Option<i32>,
     group: Arc<Group>,
     retry_topic: Arc<Topic>,
 }
@@ -178,13 +181,14 @@ impl SendBack {
             }
         };
         let refused = |e: StoreError| BrokerError::refused(code::SYSTEM_ERROR, put_status(&e));
-        let reconsume_times = record.reconsume_times.saturating_add(self.is_failure.into());
+        let counted = record.reconsume_times;
+        let reconsume_times = self.failures.unwrap_or(counted.saturating_add(1)).max(counted);
         let source = Source::Queued(Record { reconsume_times, ..record });
         let copy = append::unless_obsolete(NewCopy::new(shard, source, to, edits)).map_err(refused)?;
         let Some(copy) = copy else { return Ok(()) };
         check_receipt(shard, copy.durable(shard.logs_state()).store().await.map_err(refused)?)?;
         // Repeated failures are counted under the original topic, not the retry topic.
-        if let Some(topic) = shard.topic(first_topic(&record)).filter(|_| self.is_failure) {
+        if let Some(topic) = shard.topic(first_topic(&record)).filter(|_| reconsume_times > counted) {
             shard.count_sent_back(topic.id, &self.group.name, stored.len());
         }
         Ok(())

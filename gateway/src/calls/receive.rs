@@ -5,7 +5,7 @@ use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessag
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
-use crate::clients::client::handle::{Attempt, Handle, Subject};
+use crate::clients::client::handle::{Handle, Subject};
 use crate::clients::client::receives::Receive;
 use crate::clients::client::renewal;
 use crate::cluster::link::{Frame, Request};
@@ -236,14 +236,13 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         let current = call.cluster.group(target.address, group_name, true).await;
         attempts_max = current.map_or(attempts_max, |group| group.attempts_max);
     }
-    let is_ordered = group.is_ordered || is_lite;
-    let messages = retain_deliverable(&client, all, &filter, attempts_max, is_ordered).await;
+    let messages = retain_deliverable(&client, all, &filter, attempts_max).await;
     if messages.is_empty() {
         return refuse(Code::MessageNotFound, "no match message");
     }
     if request.auto_renew {
         let handles = messages.iter().map(|popped| Handle {
-            is_last_attempt: !is_ordered && popped.failures >= attempts_max - 1,
+            is_last_attempt: !group.is_ordered && !is_lite && popped.failures >= attempts_max - 1,
             ..popped.handle.clone()
         });
         renewal::begin(&client, handles, &call.caller.peer, attempt_id);
@@ -259,7 +258,6 @@ async fn retain_deliverable(
     all: Vec<Popped>,
     filter: &SubscriptionData,
     attempts_max: i32,
-    is_ordered: bool,
 ) -> Vec<Popped> {
     let matches = |popped: &Popped| {
         let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
@@ -267,11 +265,9 @@ async fn retain_deliverable(
     };
     let (kept, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|popped| matches(popped) && !popped.has_exhausted(attempts_max));
-    // The broker counted the last failure when it stored the retry. Ordered messages have no such copies.
-    let attempt = if is_ordered { Attempt::Counted } else { Attempt::Uncounted };
     let settle = async |popped: &Popped| {
         if matches(popped) {
-            popped.handle.dead_letter(client, attempt).await
+            popped.handle.dead_letter(client, Some(popped.failures)).await
         } else {
             popped.handle.acknowledge(client).await
         }

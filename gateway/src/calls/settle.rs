@@ -7,7 +7,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse, status_of};
 use crate::clients::client::Client;
-use crate::clients::client::handle::{Attempt, Handle, Subject};
+use crate::clients::client::handle::{Handle, Subject};
 use std::sync::Arc;
 
 const ENTRIES_MAX: usize = 1024;
@@ -68,6 +68,7 @@ pub async fn forward_to_dead_letters(call: &Call, request: ForwardMessageToDeadL
         handle_of(subject_of(call, &request.group, &request.topic)?, &request.receipt_handle, &request.lite_topic)?;
     let client = call.client()?;
     let claim = client.renewals.claim(handle).await;
-    let outcome = claim.handle().dead_letter(&client, Attempt::Counted).await;
+    let failures = Some(request.delivery_attempt).filter(|attempt| *attempt > 0);
+    let outcome = claim.handle().dead_letter(&client, failures).await;
     claim.settle(outcome).map(|()| Reply::ok())
 }

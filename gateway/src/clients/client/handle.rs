@@ -156,8 +156,8 @@ impl Handle {
     }
 
     /// Stores the message as a dead letter, and then acknowledges it. An expired handle is accepted, because clients
-    /// retry a rejected call forever. `attempt` says whether this delivery is one more failure.
-    pub async fn dead_letter(&self, client: &Client, attempt: Attempt) -> Outcome<()> {
+    /// retry a rejected call forever. `failures` is the number of failed deliveries, if it is known.
+    pub async fn dead_letter(&self, client: &Client, failures: Option<i32>) -> Outcome<()> {
         let (receipt, topic) = self.receipt_and_topic()?;
         let Some(offset) = self.log_offset(&receipt).filter(|offset| *offset >= 0) else {
             return refuse(Code::InvalidReceiptHandle, "receipt_handle has no commit log offset");
@@ -172,7 +172,7 @@ impl Handle {
             max_reconsume_times: Some(0),
         };
         let mut ext = header.ext();
-        ext.extend((attempt == Attempt::Uncounted).then(|| ("uncounted", true.into())));
+        ext.extend(failures.map(|count| ("failures", i64::from(count).into())));
         let stored = self.ask(client, receipt.broker_name, request::CONSUMER_SEND_MSG_BACK, &ext).await;
         stored.map(drop).or_else(|fault| if fault.message.ends_with(GONE) { Ok(()) } else { Err(fault) })?;
         match self.acknowledge_alone(client, false).await {

@@ -110,7 +110,8 @@ fn an_ordered_group_gets_no_further_message_until_it_has_settled_the_last() {
         let got = grpc.receive_all(&one, 1).remove(0);
         assert_eq!((body(&got), grpc.ack("o", &got)), (text, Code::Ok));
     }
-    assert_eq!(server.client().pull_all("%DLQ%o", 0, 0, 1)[0].body, b"0");
+    let dead = server.client().pull_all("%DLQ%o", 0, 0, 1).remove(0);
+    assert_eq!((dead.body, dead.reconsume_times), (b"0".to_vec(), 2));
 }
 
 #[test]
@@ -221,7 +222,8 @@ fn only_the_failed_message_of_an_ordered_batch_comes_again_and_is_a_dead_letter(
     assert!(grpc.change("o", &again, 0).status.unwrap().is_ok());
     grpc.send(&in_order("3"));
     assert_eq!(body(&grpc.receive_all(&ask("o", "t"), 1)[0]), "3");
-    assert_eq!(server.client().pull_all("%DLQ%o", 0, 0, 1)[0].body, b"0");
+    let dead = server.client().pull_all("%DLQ%o", 0, 0, 1).remove(0);
+    assert_eq!((dead.body, dead.reconsume_times), (b"0".to_vec(), 2));
     assert_eq!(server.client().bounds("%DLQ%o", 0), (0, 1));
 }
 

@@ -195,6 +195,7 @@ impl Grpc {
 
     pub fn forward(&self, group: &str, message: &Message) -> Status {
         let request = ForwardMessageToDeadLetterQueueRequest {
+            delivery_attempt: system(message).delivery_attempt(),
             group: Resource::named(group),
             topic: message.topic.clone(),
             receipt_handle: system(message).receipt_handle().to_owned(),
