@@ -2,7 +2,6 @@
 //! by its pid only.
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
-use futures_lite::future::or;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -16,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use uringmq_runtime::Timer;
+use uringmq_runtime::timeout;
 
 /// Lines of output kept to explain a failure.
 const TAIL_LINES: usize = 30;
@@ -79,11 +78,9 @@ impl Server {
             }
             Err(self.failure(&format!("exited without printing '{text}'")))
         };
-        let over = async {
-            Timer::new(most).await;
-            Err(self.failure(&format!("no line '{text}' within {} s", most.as_secs())))
-        };
-        or(seen, over).await
+        timeout(most, seen)
+            .await
+            .ok_or_else(|| self.failure(&format!("no line '{text}' within {} s", most.as_secs())))?
     }
 
     /// The first line that contains `text`, among those read so far. It and the lines before it are consumed.
@@ -104,11 +101,8 @@ impl Server {
             times.sort(); // Lines from stdout and stderr can arrive out of order.
             Ok(times)
         };
-        let over = async {
-            Timer::new(OUTPUT_MAX).await;
-            Err(self.failure("exited, but another process still holds its output open"))
-        };
-        or(read, over).await
+        let times = timeout(OUTPUT_MAX, read).await;
+        times.ok_or_else(|| self.failure("exited, but another process still holds its output open"))?
     }
 
     /// Returns a receiver that disconnects when the process exits.
