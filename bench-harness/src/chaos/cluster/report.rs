@@ -57,8 +57,11 @@ fn failovers(events: &[Event]) -> BTreeMap<&'static str, (u32, u32)> {
                 cause = kind;
                 counts.entry(cause).or_default().0 += 1;
             }
-            Event::Master { broker, .. } if master.replace(broker).is_some_and(|old| old != broker) => {
-                counts.entry(cause).or_default().1 += 1
+            Event::Master { broker, .. } => {
+                let previous = master.replace(broker);
+                if previous.is_some_and(|old| old != broker) {
+                    counts.entry(cause).or_default().1 += 1;
+                }
             }
             _ => {}
         }
