@@ -205,7 +205,8 @@ impl Cluster {
         let mut client = Client::new(stream, Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: true });
         if let Some(user_address) = self.acts_for.filter(|_| self.namesrv.iter().all(|namesrv| namesrv != address)) {
             let header = ForwardForClient { client_address: &user_address.to_string() };
-            let (ext, signer) = (header.ext(), self.transport.credentials());
+            let ext = header.ext();
+            let signer = self.transport.credentials();
             let answer = client.call(Request { code: request::ACT_FOR_ADDRESS, ext: &ext, body: b"", signer })?;
             if answer.code != response::SUCCESS {
                 let why = answer.remark.unwrap_or_default();

@@ -257,7 +257,8 @@ pub(crate) fn main(args: CompareArgs) -> Result<(), BenchError> {
         let args = CompareArgs { port: args.port + at as u16 * step, ..args.clone() };
         targets.push(ConfiguredSide { side: sides::named(&args, name)?, args });
     }
-    let (limiter, measured) = (WriteRateLimiter::new(args.disk_mbs), Measured::new(args.rounds()));
+    let limiter = WriteRateLimiter::new(args.disk_mbs);
+    let measured = Measured::new(args.rounds());
     let mut suite = Comparison { fio: Fio::on(&args.dir)?, limiter, measured, failures: Vec::new() };
     if suite.fio.is_none() {
         eprintln!("fio is not installed: no disk baseline for syncs, large writes and cold reads");
@@ -514,7 +515,8 @@ impl Bench<'_> {
         if !self.side.stores() {
             return self.drain_after(sends, &load);
         }
-        let (after, messages) = (ResourceUsage::of(pid), sent.acknowledged.max(1) as f64);
+        let after = ResourceUsage::of(pid);
+        let messages = sent.acknowledged.max(1) as f64;
         let calls = counters.as_mut().and_then(Counters::system_calls).map(|calls| calls as f64 / messages);
         let cycles = counters.as_mut().and_then(Counters::cycles).map(|cycles| cycles as f64 / messages / 1000.0);
         drop(counters);

@@ -126,7 +126,8 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
             for (index, load) in LOADS.into_iter().enumerate() {
                 let sessions = loads::connect(server.grpc, args, args.conns, index == 1).await?;
                 let pause_watch = PauseWatch::start();
-                let (begun, cpu_us) = (Instant::now(), server.cpu_us());
+                let begun = Instant::now();
+                let cpu_us = server.cpu_us();
                 let count = match index {
                     0 => loads::send(&sessions, args, begun + time).await.inspect(|sent| *backlog += sent)?,
                     _ => loads::receive(&sessions, args, begun + time, backlog).await?,
@@ -186,12 +187,11 @@ async fn idle(args: &GrpcArgs, consumers: u32) -> Result<(), BenchError> {
         loads::drain(server.grpc, args).await?;
         let before_kb = memory_kb(pid, "VmRSS")?;
         let sessions = loads::connect(server.grpc, args, consumers, true).await?;
-        let (cpu_us, begun) = (server.cpu_us(), Instant::now());
+        let cpu_us = server.cpu_us();
+        let begun = Instant::now();
         let after_kb = loads::wait(&sessions, Duration::from_secs_f64(args.secs), || memory_kb(pid, "VmRSS")).await?;
-        let (each_kb, cores) = (
-            (after_kb - before_kb) / f64::from(consumers),
-            (server.cpu_us() - cpu_us) / begun.elapsed().as_micros() as f64,
-        );
+        let each_kb = (after_kb - before_kb) / f64::from(consumers);
+        let cores = (server.cpu_us() - cpu_us) / begun.elapsed().as_micros() as f64;
         println!(
             "{}, {consumers} idle consumers: {each_kb:.1} KiB of resident memory each, {:.1} % of a core",
             server.grpc,

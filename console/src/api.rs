@@ -93,8 +93,9 @@ fn is_local(peer: Peer, head: &Parts) -> bool {
 fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: ServerStatus) -> Result<Value, Refusal> {
     let (password, broker) =
         port.settings.console.as_ref().zip(server_status.broker).expect("only a broker has a console");
-    let (name, is_post, is_local) =
-        (head.uri.path().trim_start_matches("/api/"), head.method == Method::POST, is_local(peer, head));
+    let name = head.uri.path().trim_start_matches("/api/");
+    let is_post = head.method == Method::POST;
+    let is_local = is_local(peer, head);
     // CSRF protection: another site can set a custom header only after a CORS preflight, which is never granted.
     if is_post && header(head, "x-requested-with") != Some("uringmq") {
         return Err((StatusCode::FORBIDDEN, "a POST needs the header X-Requested-With: uringmq".to_owned()));
@@ -135,8 +136,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
         _ => Some("A change needs a login."),
     };
     why.map_or(Ok(()), |why| Err((StatusCode::UNAUTHORIZED, why.to_owned())))?;
-    let (signer, can_act) =
-        (user.clone().filter(|_| broker.users.authenticates()), server_status.transport.credentials().is_some());
+    let signer = user.clone().filter(|_| broker.users.authenticates());
+    let can_act = server_status.transport.credentials().is_some();
     let needs_address = signer.as_ref().is_some_and(|user| depends_on_address(&broker.users, user));
     let mut cluster = Cluster::new(&broker.namesrv, server_status.transport, signer);
     cluster.fallback = Some(broker.own.clone());
@@ -153,7 +154,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     let result = call.run(&cluster, form);
     if call.access() == Access::Change {
         let fields = logged_fields(form);
-        let (user, error) = (user.as_ref().map(Credentials::name), result.as_ref().err().map(|failure| &failure.text));
+        let user = user.as_ref().map(Credentials::name);
+        let error = result.as_ref().err().map(|failure| &failure.text);
         let outcome = if error.is_none() { "changed from the console" } else { "change from the console failed" };
         info!(user, peer = %peer.ip, call = name, ?fields, error, "{outcome}");
     }

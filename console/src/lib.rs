@@ -101,7 +101,8 @@ fn may_scrape(port: &Port, request: &Request<Incoming>) -> bool {
 }
 
 async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
-    let (path, has_console) = (request.uri().path(), port.settings.console.is_some());
+    let path = request.uri().path();
+    let has_console = port.settings.console.is_some();
     match path {
         _ if !["/healthz", "/readyz"].contains(&path) && !port.hosts.admits(request.headers()) => {
             replies::text(StatusCode::FORBIDDEN, "this host name is not in the broker's consoleAllowedHosts")

@@ -38,7 +38,8 @@ pub(crate) async fn accept(socket: std::net::TcpListener, port: Arc<Port>) {
     };
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let (permit, port) = (permits.clone().acquire_owned().await, port.clone());
+        let permit = permits.clone().acquire_owned().await;
+        let port = port.clone();
         let (socket, peer) = acceptor.next().await;
         tokio::spawn(async move {
             let served = timeout(EXCHANGE_MAX, serve(socket, peer.ip().to_canonical(), port)).await;

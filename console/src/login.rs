@@ -123,7 +123,8 @@ impl Sessions {
 
     /// Opens a session after a successful login and returns its token.
     pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
-        let (token, mut tables) = (generate_secret()?, self.tables());
+        let token = generate_secret()?;
+        let mut tables = self.tables();
         tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
         if tables.open.len() == SESSIONS_MAX {
             tables.open.pop_front();

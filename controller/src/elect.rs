@@ -52,7 +52,8 @@ pub(crate) fn keep_candidates(
     alive: &mut Vec<Alive>,
     is_unverified: impl Fn(i64) -> bool,
 ) -> (Option<i64>, Vec<i64>) {
-    let (substitute, withheld) = (substitute(group, alive, &is_unverified), withheld(group, alive, &is_unverified));
+    let substitute = substitute(group, alive, &is_unverified);
+    let withheld = withheld(group, alive, &is_unverified);
     alive.retain(|one| substitute.map_or(!withheld.contains(&one.id), |id| id == one.id));
     (substitute, withheld)
 }

@@ -126,7 +126,8 @@ impl Controller {
     }
 
     fn notify_brokers(&self, name: &str, group: &Group) {
-        let (living, transport) = (self.alive_ids(name, &group.cluster), self.config().transport.clone());
+        let living = self.alive_ids(name, &group.cluster);
+        let transport = self.config().transport.clone();
         for (_, broker) in group.brokers.iter().filter(|(id, _)| living.contains(id)) {
             tokio::spawn(notify::send(transport.clone(), broker.address.clone(), notify::notice(&transport, group)));
         }

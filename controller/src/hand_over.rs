@@ -178,10 +178,12 @@ impl Controller {
         };
         // An unverified log wins only in a comparison with the others.
         let awaited = if self.live().is_unverified(&group.cluster, name, best) { ids.clone() } else { [best].into() };
-        let (begun, begun_ms) = (Instant::now(), self.now_ms());
+        let begun = Instant::now();
+        let begun_ms = self.now_ms();
         let mut calls = JoinSet::new();
         for (&id, broker) in group.brokers.iter().filter(|(id, _)| ids.contains(id)) {
-            let (transport, address) = (self.config().transport.clone(), broker.address.clone());
+            let transport = self.config().transport.clone();
+            let address = broker.address.clone();
             calls.spawn(async move { call(&transport, &address, request::GET_BROKER_EPOCH_CACHE).await.map(|_| id) });
         }
         let mut present = BTreeSet::new();
@@ -199,7 +201,8 @@ impl Controller {
     /// Lets the master complete its sends before an election. Returns the members that have its whole log, if it names
     /// them. Apache's broker does not know `PREPARE_HAND_OVER`.
     async fn prepare_master(&self, name: &str, group: &Group) -> Option<BTreeSet<i64>> {
-        let (address, transport) = (group.master_address()?, self.config().transport.clone());
+        let address = group.master_address()?;
+        let transport = self.config().transport.clone();
         let response = timeout(PREPARATION_MAX, call(&transport, address, request::PREPARE_HAND_OVER)).await;
         match response.unwrap_or_else(|late| Err(late.into())) {
             Ok(response) => Some(response.get(HOLDERS)?.split(',').filter_map(|id| id.parse().ok()).collect()),

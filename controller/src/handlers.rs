@@ -312,7 +312,8 @@ pub async fn update_config(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     }
     let mut pending = server.pending.lock().await;
     let update = Update::of_request(&*server.config(), &pending, text)?;
-    let (changes, path) = (update.changes(), update.running.store_path.clone());
+    let changes = update.changes();
+    let path = update.running.store_path.clone();
     uringmq_monitor::logs::follow(&server.config().monitor, &update.running.monitor);
     server.set_config(update.running);
     *pending = update.pending;

@@ -96,7 +96,9 @@ impl Change {
             ));
         }
         if !WAIT_SECONDS.contains(&header.wait_seconds) {
-            let (given, min, max) = (header.wait_seconds, WAIT_SECONDS.start(), WAIT_SECONDS.end());
+            let given = header.wait_seconds;
+            let min = WAIT_SECONDS.start();
+            let max = WAIT_SECONDS.end();
             return Err(Refused::Field(format!("header field waitSeconds is {given}; expected {min} to {max}")));
         }
         Ok(Change { add, remove, wait: Duration::from_secs(header.wait_seconds as u64), force: header.force })
@@ -136,7 +138,8 @@ fn ask_status(server: &Controller, number: u64, address: &str) -> impl Future<Ou
 async fn unresponsive(server: &Controller, members: &Peers) -> BTreeMap<u64, String> {
     let mut asked = JoinSet::new();
     for (number, address) in members.iter().filter(|(number, _)| *number != server.node.number) {
-        let (status, name) = (ask_status(server, number, address), format!("n{number} at {address}"));
+        let status = ask_status(server, number, address);
+        let name = format!("n{number} at {address}");
         asked.spawn(async move { status.await.err().map(|why| (number, format!("{name} ({why})"))) });
     }
     asked.join_all().await.into_iter().flatten().collect()
@@ -199,7 +202,8 @@ async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
 
 /// Checks the change against the current members, and returns the resulting voters.
 fn target(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused> {
-    let (members, retired) = (server.node.members(), server.node.applied().retired.clone());
+    let members = server.node.members();
+    let retired = server.node.applied().retired.clone();
     let mut target = members.voters.clone();
     if let Some((number, address)) = &change.add {
         if server.node.peers.is_empty() {
@@ -234,7 +238,8 @@ fn target(server: &Controller, change: &Change) -> Result<BTreeSet<u64>, Refused
 async fn check_majority(server: &Controller, target: &BTreeSet<u64>) -> Result<(), Refused> {
     let mut missing = unresponsive(server, &server.node.members().all).await;
     missing.retain(|number, _| target.contains(number));
-    let (responding, voters) = (target.len() - missing.len(), target.len());
+    let responding = target.len() - missing.len();
+    let voters = target.len();
     if responding > voters / 2 {
         Ok(())
     } else {
@@ -249,7 +254,8 @@ async fn admit(
     (number, address): (u64, &str),
     target: &BTreeSet<u64>,
 ) -> Result<(), Refused> {
-    let (node, until) = (&server.node, Instant::now() + change.wait);
+    let node = &server.node;
+    let until = Instant::now() + change.wait;
     let late = |why| Refused::NotReady { number, seconds: change.wait.as_secs(), why };
     let status = || async {
         ask_status(server, number, address).await.map_err(|why| format!("it does not respond at {address} ({why})"))

@@ -125,7 +125,8 @@ impl Node {
             if !stored.is_empty() && !stored.iter().eq(members.keys()) {
                 let names = |numbers: Vec<&u64>| numbers.iter().map(|n| format!("n{n}")).collect::<Vec<_>>().join(",");
                 let is_voter = stored.contains(&number);
-                let (configured, stored) = (names(members.keys().collect()), names(stored.iter().collect()));
+                let configured = names(members.keys().collect());
+                let stored = names(stored.iter().collect());
                 if peers.is_empty() {
                     let _ = raft.shutdown().await; // startup fails anyway, so ignore errors
                     return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });

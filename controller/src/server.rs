@@ -84,7 +84,8 @@ async fn serve(server: &Arc<Front>, stream: TcpStream, mut ends: Endpoints) -> i
     let writer = Arc::new(Mutex::new(writer));
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let broken = Arc::new(Notify::new()); // Signals a partly written response, after which the connection is unusable.
-    let (mut buffer, mut first) = (Vec::with_capacity(4096), true);
+    let mut buffer = Vec::with_capacity(4096);
+    let mut first = true;
     loop {
         let late = |_| io::Error::other("idle timeout (serverChannelMaxIdleTimeSeconds)");
         let read = tokio::select! {

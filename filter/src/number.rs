@@ -117,7 +117,8 @@ fn scaled(bits: u64, rest: bool, power: i64) -> f64 {
     }
     // The exponent of the result's lowest bit. A double has 53 significant bits, or fewer if it is subnormal.
     let last = (top - 52).max(-1074);
-    let (sticky, power) = (u128::from(bits) << 1 | u128::from(rest), power - 1);
+    let sticky = u128::from(bits) << 1 | u128::from(rest);
+    let power = power - 1;
     let kept = match last - power {
         drop @ 1.. => {
             let (kept, below, half) = (sticky >> drop, sticky & ((1 << drop) - 1), 1 << (drop - 1));

@@ -69,7 +69,8 @@ impl Client {
     }
 
     pub fn sign(&mut self, credentials: &Credentials, date: &str) -> io::Result<()> {
-        let (name, signature) = (credentials.name(), hex::encode(credentials.sign_text(date.as_bytes())));
+        let name = credentials.name();
+        let signature = hex::encode(credentials.sign_text(date.as_bytes()));
         let signed = header::DATE_TIME;
         self.set(signed, date)?;
         self.set(

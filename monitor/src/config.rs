@@ -58,7 +58,8 @@ impl MonitorConfig {
     /// Returns the valid name-value pairs of `metricsLabel`, and warnings about ignored labels or an unsupported
     /// exporter.
     pub fn extra_labels(&self) -> (Vec<(String, String)>, Vec<String>) {
-        let (mut labels, mut warnings) = (Vec::<(String, String)>::new(), Vec::new());
+        let mut labels = Vec::<(String, String)>::new();
+        let mut warnings = Vec::new();
         if !self.serves_http() && !self.exporter.eq_ignore_ascii_case("DISABLE") {
             warnings.push(format!("metricsExporterType={} is ignored: the only exporter is PROM", self.exporter));
         }

@@ -190,7 +190,8 @@ impl Collector for Scrape {
                         Value::Buckets(buckets, units) => {
                             let bounds =
                                 buckets.bounds.iter().map(|bound| *bound as f64 / units).chain([f64::INFINITY]);
-                            let (sum, count) = (buckets.sum as f64 / units, buckets.counts.iter().sum());
+                            let sum = buckets.sum as f64 / units;
+                            let count = buckets.counts.iter().sum();
                             sample.encode_histogram::<NoLabelSet>(
                                 sum,
                                 count,

@@ -112,7 +112,8 @@ impl Saver {
                 if paths[newest + 1..].contains(&paths[newest]) {
                     continue;
                 }
-                let (path, bytes) = (paths[newest].clone(), std::mem::take(&mut jobs[newest].bytes));
+                let path = paths[newest].clone();
+                let bytes = std::mem::take(&mut jobs[newest].bytes);
                 let saving = move || save(&path, &bytes).map_err(|error| format!("{}: {error}", path.display()));
                 let outcome = blocking::in_order(saving).await;
                 for at in (0..=newest).filter(|at| paths[*at] == paths[newest]) {

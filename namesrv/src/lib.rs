@@ -203,8 +203,11 @@ impl Namesrv {
 
     /// Saves `changes` to the configuration file, and responds to the request once the write has succeeded or failed.
     fn save_config(&self, changes: Changes, req: &Request<'_>) {
-        let (conn, opaque, oneway) = (req.conn.clone(), req.cmd.opaque, req.cmd.is_oneway());
-        let (path, file) = (self.config.borrow().store_path.clone(), self.config_file.clone());
+        let conn = req.conn.clone();
+        let opaque = req.cmd.opaque;
+        let oneway = req.cmd.is_oneway();
+        let path = self.config.borrow().store_path.clone();
+        let file = self.config_file.clone();
         spawn_local(async move {
             let _writing = file.acquire_permit(1).await;
             let response = blocking::in_order(move || changes.save(Some(&path))).await;
@@ -245,7 +248,9 @@ impl Namesrv {
 }
 
 fn respond_when_saved(req: &Request<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
-    let (conn, opaque, oneway) = (req.conn.clone(), req.cmd.opaque, req.cmd.is_oneway());
+    let conn = req.conn.clone();
+    let opaque = req.cmd.opaque;
+    let oneway = req.cmd.is_oneway();
     move |outcome| {
         let response = match outcome {
             Ok(()) => Response::ok(),
@@ -299,7 +304,8 @@ impl Service for Namesrv {
 /// # Errors
 /// Fails if the TLS settings are invalid, the address cannot be bound, or the key-value file is unreadable or damaged.
 pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
-    let (addr, security) = (config.listen_addr(), config.security.clone());
+    let addr = config.listen_addr();
+    let security = config.security.clone();
     let risk = "register brokers and change its configuration";
     // Inside `standalone`, the NameServer starts again whenever the broker restarts itself.
     let open = move || kept_files::load(|| Transport::load_for("NameServer", &security, addr.ip(), risk));

@@ -74,7 +74,8 @@ impl Client {
     }
 
     fn read_response(&mut self) -> Result<OwnedCommand, CallError> {
-        let (sent, mut buffer) = (Instant::now(), [0; Exchange::READ_BYTES]);
+        let sent = Instant::now();
+        let mut buffer = [0; Exchange::READ_BYTES];
         loop {
             match self.response_timeout.map(|timeout| timeout.saturating_sub(sent.elapsed())) {
                 Some(Duration::ZERO) => return Err(CallError::Socket(ErrorKind::TimedOut.into())),

@@ -124,7 +124,8 @@ pub fn set_language(frame: &mut Vec<u8>, language: u8) {
     const FIELD: &[u8] = b"\"language\":\"";
     let header = u32::from_be_bytes([0, frame[5], frame[6], frame[7]]) as usize;
     let at = memchr::memmem::rfind(&frame[..PREFIX_BYTES + header], FIELD).expect("it has a language") + FIELD.len();
-    let (old, new) = (LANGUAGE_NAMES[0], language_name(language));
+    let old = LANGUAGE_NAMES[0];
+    let new = language_name(language);
     frame.splice(at..at + old.len(), new.bytes());
     let prefix = ((frame.len() - 4) as u64) << 32 | (header + new.len() - old.len()) as u64;
     frame[..PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());

@@ -174,7 +174,8 @@ impl Reply {
         let mut fields = Fields(bytes);
         fields.state(HANDSHAKE)?;
         let body = fields.bytes("epoch list length", EPOCHS_MAX * ENTRY_BYTES)?;
-        let (end, master_epoch) = (fields.offset("end of the master's log")?, fields.i32());
+        let end = fields.offset("end of the master's log")?;
+        let master_epoch = fields.i32();
         if fields.0.len() < body {
             return Ok(None);
         }

@@ -125,14 +125,16 @@ fn split_property(item: &str) -> Option<(&str, &str)> {
 
 /// Iterates over the `name 0x01 value 0x02` pairs without allocating. Entries with an empty name or value are skipped.
 pub fn properties(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let (ends, mut start) = (memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]), 0);
+    let ends = memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]);
+    let mut start = 0;
     ends.filter_map(move |end| split_property(&text[std::mem::replace(&mut start, end + 1)..end]))
 }
 
 /// The value of one property (the last one given wins, as in Java's map).
 pub fn property<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     // Search for the name's last byte followed by the separator, which is faster than splitting every property.
-    let (bytes, mut limit) = (text.as_bytes(), text.len());
+    let bytes = text.as_bytes();
+    let mut limit = text.len();
     let ending = [*name.as_bytes().last()?, NAME_END as u8];
     let mut name_ends = std::iter::from_fn(|| rfind_pair(&bytes[..limit], ending).inspect(|at| limit = *at));
     name_ends.find_map(|at| {

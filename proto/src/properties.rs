@@ -65,7 +65,8 @@ pub fn edit(text: &str, changes: &[(String, String)]) -> Result<String, Properti
         match pairs.iter().rfind(|pair| pair.key == change.0) {
             Some(pair) => {
                 let (first, rest) = edited[pair.line - 1..].split_first_mut().expect("the line of a pair");
-                let (mut old, mut rest) = (first.replace(line), rest.iter_mut());
+                let mut old = first.replace(line);
+                let mut rest = rest.iter_mut();
                 while old.as_deref().is_some_and(continues) {
                     old = rest.next().and_then(Option::take);
                 }

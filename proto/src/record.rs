@@ -242,7 +242,8 @@ pub fn finish(record: &mut [u8], reserved: usize, text: &str) -> usize {
     assert!(text.len() <= reserved && reserved < record.len(), "{} bytes for {}", reserved, text.len());
     let parts = layout(record).expect("an encoded record");
     let end = record.len() - prop_crc::bytes_in(&record[parts.properties..]);
-    let (at, less) = (end - reserved, reserved - text.len());
+    let at = end - reserved;
+    let less = reserved - text.len();
     record[at..at + text.len()].copy_from_slice(text.as_bytes());
     record.copy_within(end.., end - less);
     let bytes = record.len() - less;

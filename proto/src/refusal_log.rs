@@ -28,7 +28,8 @@ impl RefusalLog {
             // The remark may echo client input, so it is truncated and escaped to prevent log injection.
             let reason: String =
                 response.remark.as_deref().unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
-            let (request, refusal) = (request::name(code), response::name(response.code));
+            let request = request::name(code);
+            let refusal = response::name(response.code);
             format!("refused request {request} ({code}) from {peer} with {refusal} ({}): {reason:?}", response.code)
         })
     }

@@ -8,7 +8,9 @@ pub fn queue_of(key: &str, queues: usize) -> usize {
 
 /// Lamping and Veach's jump consistent hash.
 fn jump_hash(key: i32, buckets: usize) -> usize {
-    let (mut key, mut bucket, mut next) = (i64::from(key) as u64, 0, 0);
+    let mut key = i64::from(key) as u64;
+    let mut bucket = 0;
+    let mut next = 0;
     while next < buckets as u64 {
         bucket = next;
         key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);

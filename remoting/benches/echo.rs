@@ -31,7 +31,9 @@ fn main() {
     let bound = listener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
     let addr = bound.addr;
     let server = Executor::for_tool("server").expect("a back end").cpu(Some(0)).spawn(move || async move {
-        let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+        let gate = Gate::new();
+        let balancer = ConnectionBalancer::new(1);
+        let conns = Rc::new(Conns::default());
         spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
         listener::serve(balancer, 0, conns, Rc::new(Responder), Limits::default(), gate).await;
     });

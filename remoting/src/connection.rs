@@ -517,7 +517,8 @@ impl Conn {
             return;
         }
         let is_over = |since: Instant| now.saturating_duration_since(since) > idle;
-        let (is_quiet, ms) = (is_over(self.quiet_since.get()), self.limits.idle_ms);
+        let is_quiet = is_over(self.quiet_since.get());
+        let ms = self.limits.idle_ms;
         let stalled = ROUND.saturating_mul(self.backlog.usage.stalled_rounds(self.shared.round()) as u32);
         if stalled > idle || (is_quiet && self.sending_bytes.get() > 0) {
             self.evict(&format!("has not read its responses for {ms} ms"));

@@ -60,7 +60,8 @@ impl ConnectionPermit {
     pub fn take() -> Result<Self, String> {
         let by_files = CONNECTIONS_MAX.load(Ordering::Relaxed);
         let most = by_files.min(CONFIGURED_MAX.load(Ordering::Relaxed));
-        let (before, permit) = (CONNECTIONS.fetch_add(1, Ordering::Relaxed), ConnectionPermit(()));
+        let before = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        let permit = ConnectionPermit(());
         match before < most {
             true => Ok(permit),
             false if most < by_files => Err(format!("maxConnections allows {most} connections")),

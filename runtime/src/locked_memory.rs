@@ -49,7 +49,8 @@ fn raise_to(wanted_bytes: u64) -> u64 {
 /// not fit.
 pub fn check(executors: usize) -> Result<Option<String>, Unavailable> {
     let executors = executors.max(1);
-    let (need_bytes, wanted_bytes) = (needed_bytes(executors), wanted_bytes(executors));
+    let need_bytes = needed_bytes(executors);
+    let wanted_bytes = wanted_bytes(executors);
     let limit_bytes = raise_to(wanted_bytes);
     if limit_bytes < need_bytes {
         return Err(Unavailable::LockedMemory { limit_bytes, need_bytes, executors });

@@ -287,10 +287,12 @@ impl SecurityConfig {
         }
         let text = file::read(path).map_err(|error| TlsFileError::Read(Box::new(error)))?;
         let pairs = properties::parse(&text).map_err(|source| TlsFileError::Syntax { path: path.clone(), source })?;
-        let (given, defaults) = (self.rows(), Self::default().rows());
+        let given = self.rows();
+        let defaults = Self::default().rows();
         let is_default = |key: &str, text: &str| defaults.iter().any(|row| row.0 == key && row.1 == text);
         for pair in pairs {
-            let (key, line) = (pair.key.trim(), pair.line);
+            let key = pair.key.trim();
+            let line = pair.line;
             // Apache's servers do not read these two keys from this file, so an existing file may hold values that
             // never took effect.
             let is_dormant = self.has_default_file() && ["tls.enable", "tls.server.mode"].contains(&key);

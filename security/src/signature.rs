@@ -96,7 +96,8 @@ impl Credentials {
     /// always rejected.
     #[inline]
     pub fn signed(&self, cmd: &Command<'_>) -> bool {
-        let (fields, mut letters) = (&cmd.ext.0, Letters::default());
+        let fields = &cmd.ext.0;
+        let mut letters = Letters::default();
         if !letters.read(fields.iter().map(|field| &*field.0)) {
             return self.signed_with_any_names(cmd);
         }
@@ -106,7 +107,8 @@ impl Credentials {
 
     #[inline(never)]
     fn signed_with_any_names(&self, cmd: &Command<'_>) -> bool {
-        let (fields, mut order) = (&cmd.ext.0, Order::new());
+        let fields = &cmd.ext.0;
+        let mut order = Order::new();
         let Some(signature) = cmd.ext.get(SIGNATURE) else { return false };
         if !sort_by_name(&mut order, fields.len(), |index| &fields[index].0) {
             return false;
@@ -144,7 +146,8 @@ impl Credentials {
         let name_of = |index: usize| ext.get(index).map_or(ACCESS_KEY, |field| field.0);
         let mut order = Order::new();
         let are_distinct = sort_by_name(&mut order, ext.len() + 1, name_of);
-        let (mut signed, mut digits) = (Vec::with_capacity(order.len() + 1), itoa::Buffer::new());
+        let mut signed = Vec::with_capacity(order.len() + 1);
+        let mut digits = itoa::Buffer::new();
         let (mut mac, mut joined) = (self.keyed.clone(), [0; JOINED_BYTES]);
         let mut digest = Digest { mac: &mut mac, joined: &mut joined, length: 0 };
         for (at, key) in order.iter().enumerate() {

@@ -69,7 +69,8 @@ impl Transport {
                 None
             })
         };
-        let (inner, administrator) = (usable(config.inner()), usable(config.administrator()));
+        let inner = usable(config.inner());
+        let administrator = usable(config.administrator());
         let signs = inner.is_some() || config.authentication;
         let contexts = contexts::watched(&config, !is_optional && config.requires_tls())?;
         Ok(Arc::new(Transport { config, contexts, users: inner.into_iter().chain(administrator).collect(), signs }))
@@ -172,7 +173,8 @@ impl Transport {
     /// Like [`Transport::load`], but also warns if a NameServer or controller is unprotected. `risk` describes what any
     /// host could then do.
     pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, risk: &str) -> Result<Arc<Self>, TlsError> {
-        let (transport, risk) = (Self::load(config)?, format!("{risk} (authenticationEnabled, nodeAddresses)"));
+        let transport = Self::load(config)?;
+        let risk = format!("{risk} (authenticationEnabled, nodeAddresses)");
         transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &risk)]);
         Ok(transport)
     }

@@ -168,7 +168,8 @@ async fn append(options: &Options, group: usize, warm: bool, durable: bool) {
         assert!(!durable || written.durable);
         messages += group;
     }
-    let (cpu, seconds) = (cpu_time() - cpu, begin.elapsed().as_secs_f64());
+    let cpu = cpu_time() - cpu;
+    let seconds = begin.elapsed().as_secs_f64();
     stop.set(true);
     keeper.await;
     times_us.sort_unstable();
@@ -203,7 +204,8 @@ async fn drain(options: &Options) {
     for ahead in [false, true] {
         let reader = Rc::new(LogReader::new(GlommioIo::new(), &config(&options.dir, true, options.quick)));
         let mut out = Vec::new();
-        let (cpu, start) = (cpu_time(), Instant::now());
+        let cpu = cpu_time();
+        let start = Instant::now();
         let (mut read, mut sum) = (0, 0u64);
         for pull in places.chunks(32) {
             out.clear();

@@ -666,7 +666,8 @@ impl<I: Io> Shared<I> {
 
     async fn write_parts(&self, batch: &mut Batch<I::File>, to_zero: &mut Vec<(u64, u64)>) -> Result<(), StoreError> {
         for part in batch.parts_mut() {
-            let (from, to) = (part.from, part.written_to());
+            let from = part.from;
+            let to = part.written_to();
             let segment = self.segment(from).expect("the segment was created before the first write");
             to_zero.push((from, to));
             self.write_part(&segment, part, false).await?;
@@ -680,7 +681,8 @@ impl<I: Io> Shared<I> {
         part: &mut Part<I::File>,
         synced: bool,
     ) -> Result<(), StoreError> {
-        let (from, to) = (part.from, part.written_to());
+        let from = part.from;
+        let to = part.written_to();
         self.idle.set(false);
         while self.warming.get().is_some_and(|(warm_from, warm_to)| warm_from < to && from < warm_to) {
             self.warmed.changed().await;

@@ -187,7 +187,8 @@ impl<'a, I: Io> Recovery<'a, I> {
     /// If a truncation is pending, lowers the checkpoint so that it does not point into the removed range.
     async fn lower_to_cut(&mut self) -> Result<(), StoreError> {
         let Some(cut) = &self.report.ordered_cut else { return Ok(()) };
-        let (last, before) = (PhyOffset(cut.last), self.checkpoint);
+        let last = PhyOffset(cut.last);
+        let before = self.checkpoint;
         let checkpoint = &mut self.checkpoint;
         if checkpoint.logics_phy > last {
             (checkpoint.logics_phy, checkpoint.logics_ms) = (last, 0);
@@ -482,7 +483,8 @@ impl<'a, I: Io> Recovery<'a, I> {
                 if let Some(passed_ms) = passed_ms {
                     let bytes_per_s = (at - reported_at) * 1000 / passed_ms;
                     reported_at = at;
-                    let (from, to) = (PhyOffset(from), PhyOffset(segments.limit()));
+                    let from = PhyOffset(from);
+                    let to = PhyOffset(segments.limit());
                     progress(Progress { at: PhyOffset(at), from, to, bytes_per_s });
                 }
             }

@@ -392,7 +392,8 @@ mod tests {
                 let prev = store.wheel.get(slot_ms).map(|slot| slot.last);
                 let write_ms = floor_ms(NOW, 1000);
                 let delay_ms = (slot_ms - write_ms) as i32;
-                let (phy, bytes) = (PhyOffset(n * 100), 100);
+                let phy = PhyOffset(n * 100);
+                let bytes = 100;
                 let at = store.log.append(&Unit { prev, magic: PLAIN, write_ms, delay_ms, phy, bytes, topic_hash: 0 });
                 let written = block_on(store.log.write());
                 store.wheel.add(slot_ms, at, 1);
@@ -427,10 +428,12 @@ mod tests {
         block_on(cut(&io, &files(), path, PhyOffset(0), 0)).unwrap();
         let store = start(&io, TimerCheck::default(), EVERYTHING);
         (0..60).for_each(|n| add(&store, n, 5 + n as i64 % 7));
-        let (want, kept_to) = (pending(&store), store.log.end() as i64);
+        let want = pending(&store);
+        let kept_to = store.log.end() as i64;
         (60..90).for_each(|n| add(&store, n, 5 + n as i64 % 9));
         block_on(store.wheel.flush()).unwrap();
-        let (queue_offset, log_at) = (90, store.log.end() as i64);
+        let queue_offset = 90;
+        let log_at = store.log.end() as i64;
         let check = TimerCheck { log_at, queue_offset, master_queue_offset: queue_offset, ..TimerCheck::default() };
         block_on(timer_check::write(&io, path, &check)).unwrap();
         for _ in 0..2 {

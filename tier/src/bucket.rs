@@ -195,7 +195,8 @@ impl Bucket {
     }
 
     async fn put_as(&self, name: &str, payload: PutPayload, mode: PutMode) -> Result<()> {
-        let (path, bytes) = (self.path(name), payload.content_length() as u64);
+        let path = self.path(name);
+        let bytes = payload.content_length() as u64;
         self.counters.puts.fetch_add(1, Relaxed);
         self.request(name, bytes, self.store().await?.put_opts(&path, payload, mode.into())).await?;
         self.counters.uploaded_bytes.fetch_add(bytes, Relaxed);

@@ -35,7 +35,8 @@ pub fn sections(data: &[u8]) {
 
 /// Decodes `data` as a state or as commits, and applies their changes.
 pub fn manifest(data: &[u8]) {
-    let (mut state, mut rest) = (State::decode(data.to_vec()).unwrap_or_default(), data);
+    let mut state = State::decode(data.to_vec()).unwrap_or_default();
+    let mut rest = data;
     while let Ok((commit, later)) = postcard::take_from_bytes::<Commit>(rest)
         && commit.changes.iter().try_for_each(|change| state.apply(change)).is_ok()
     {

@@ -57,7 +57,8 @@ impl LogFiles {
     }
 
     fn open(&self, start: u64) -> Result<(File, PathBuf)> {
-        let (name, flags) = (format!("{start:020}"), if self.reads_direct { libc::O_DIRECT } else { 0 });
+        let name = format!("{start:020}");
+        let flags = if self.reads_direct { libc::O_DIRECT } else { 0 };
         for path in self.dirs.iter().map(|dir| dir.join(&name)) {
             match File::options().read(true).custom_flags(flags).open(&path) {
                 Ok(file) => return Ok((file, path)),
@@ -69,7 +70,8 @@ impl LogFiles {
     }
 
     pub fn read(&self, range: Range<u64>, buffer: &mut LogBuffer) -> Result<()> {
-        let (from, to) = (range.start - range.start % ALIGN as u64, range.end.next_multiple_of(ALIGN as u64));
+        let from = range.start - range.start % ALIGN as u64;
+        let to = range.end.next_multiple_of(ALIGN as u64);
         let needed = (to - from) as usize + ALIGN;
         if buffer.memory.len() < needed {
             buffer.memory = Vec::new(); // free it first, so that both never exist at once

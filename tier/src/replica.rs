@@ -71,7 +71,8 @@ impl Replica {
         let place =
             format!("{}/{}/{}", settings.location.to_string().trim_end_matches('/'), settings.cluster, settings.broker);
         let saved = load(&settings.store_root.join(SAVED), &place);
-        let (has_manifest, state) = (saved.is_some().into(), Arc::new(saved.unwrap_or_default()));
+        let has_manifest = saved.is_some().into();
+        let state = Arc::new(saved.unwrap_or_default());
         // A round needs up to 3.5 times its size in memory: for the records, their index, the pack being built and the
         // packs being uploaded. The cache gets the rest.
         let round_bytes = ROUND_BYTES_MAX.min(settings.memory_bytes / 6);
@@ -130,7 +131,8 @@ impl Replica {
 
     /// Saves and publishes `state`, unless a newer one is known.
     pub async fn install(self: &Arc<Self>, state: State) -> Result<()> {
-        let (mut previous, replica) = (self.installing.lock().await, self.clone());
+        let mut previous = self.installing.lock().await;
+        let replica = self.clone();
         if state.number <= self.state().number && self.has_manifest.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -207,7 +209,8 @@ impl Replica {
     /// Compares the commit log with the tier. Lets retention delete the uploaded part of the log, or nothing if the two
     /// have diverged.
     pub async fn compare_log(self: &Arc<Self>, progress: Progress, is_master: bool) -> Result<Agreement> {
-        let (replica, state) = (self.clone(), self.state());
+        let replica = self.clone();
+        let state = self.state();
         let (tier_end, last) = (state.log_end, state.last_record);
         let agreement = blocking(move || replica.log.compare(&progress, tier_end, last)).await??;
         // A log that ends before the tier does has diverged only on a master, because a slave may still be catching up.
@@ -218,7 +221,8 @@ impl Replica {
 
     /// Reads the store time of the oldest record that is not in the tier, once for each committed end.
     pub async fn measure_lag(self: &Arc<Self>, progress: &Progress) -> Result<()> {
-        let (tier_end, replica) = (self.state().log_end, self.clone());
+        let tier_end = self.state().log_end;
+        let replica = self.clone();
         let at = tier_end.max(progress.log_min);
         if at >= progress.log_end || self.waiting_at.load(Ordering::Acquire) == tier_end {
             return Ok(());

@@ -160,9 +160,11 @@ impl Tier {
     ) -> Result<T> {
         self.replica.membership.check()?;
         let busy = |_| TierError::Unavailable(format!("{READS_MAX} reads are waiting for it").into());
-        let (permit, replica) = (self.reads.clone().try_acquire_owned().map_err(busy)?, self.replica.clone());
+        let permit = self.reads.clone().try_acquire_owned().map_err(busy)?;
+        let replica = self.replica.clone();
         let attempts = async move {
-            let (_permit, view) = (permit, || Lookup { cache: replica.cache.clone(), state: replica.shown_state() });
+            let _permit = permit;
+            let view = || Lookup { cache: replica.cache.clone(), state: replica.shown_state() };
             match read(view()).await {
                 Err(error) if error.is_loss() => {
                     replica.report_loss(&error).await;
@@ -219,7 +221,8 @@ impl Tier {
 
     /// Searches for a key for at most 2 s.
     pub async fn find_key(&self, query: KeyQuery) -> KeyMatches {
-        let (end_ms, query) = (*query.store_ms.end(), Arc::new(query));
+        let end_ms = *query.store_ms.end();
+        let query = Arc::new(query);
         let found = self.call(move |lookup| {
             let query = query.clone();
             async move { Ok(lookup.find_key(&query, READ_TIME * 9 / 10).await) }.boxed()
@@ -271,7 +274,8 @@ impl Tier {
 /// A slave's background task: polls the manifest, and lets retention delete what the master has uploaded.
 async fn follow(replica: Arc<Replica>, host: Arc<dyn Host>) {
     while let Ok(progress) = host.progress().await {
-        let (refreshed, agreement) = (replica.refresh().await, replica.compare_log(progress, false).await);
+        let refreshed = replica.refresh().await;
+        let agreement = replica.compare_log(progress, false).await;
         let outcome = match refreshed.and(replica.measure_lag(&progress).await).and(agreement) {
             Ok(Agreement::Differs) => Err(TierError::Diverged(replica.state().log_end)),
             other => other,

@@ -24,7 +24,9 @@ pub(crate) async fn walk(
     object: ObjectRef,
     mut each: impl FnMut(Vec<u8>) -> Result<()>,
 ) -> Result<()> {
-    let (name, mut at, mut unparsed) = (object.id.name(), 0, Vec::new());
+    let name = object.id.name();
+    let mut at = 0;
+    let mut unparsed = Vec::new();
     while at < object.bytes() {
         let wanted = at..object.bytes().min(at + WALK_BYTES);
         let piece = bucket.get_range(&name, wanted.clone()).await?;

@@ -184,7 +184,8 @@ impl<'b> Stock<'b> {
         let mut lacks = self.lacks(state).await?;
         lacks.extend(state.lost.iter().filter(|damaged| self.present.contains(&damaged.id)));
         let objects = lacks.first().map(|first| {
-            let (count, name) = (lacks.len(), first.id.name());
+            let count = lacks.len();
+            let name = first.id.name();
             format!("missing or damaged objects: {count}, such as {name}; their messages are not restored")
         });
         let late = (!state.rewrites.late.is_empty()).then(|| UNFINISHED_LATE_UPLOAD.to_owned());

@@ -77,7 +77,8 @@ fn breaks(released: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
 /// With `UPDATE=1`, new items are added to the snapshot. Nothing is ever removed from it.
 #[test]
 fn subcommands_flags_keys_and_metrics_only_grow() {
-    let (released, now) = (released(), interface(Cli::command()));
+    let released = released();
+    let now = interface(Cli::command());
     assert_eq!(breaks(&released, &now), [""; 0], "scripts that were written against a release would fail");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(SNAPSHOT, released.union(&now).fold(String::new(), |text, line| text + line + "\n")).unwrap();

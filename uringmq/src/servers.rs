@@ -93,7 +93,8 @@ pub fn serve_broker(config: BrokerConfig) -> Exit {
     allocator::tune_for(&config);
     let gateway = Gateway::of(&config, true);
     let (stop, _) = watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch)))?;
-    let (name, namesrv) = (config.broker_name.clone(), config.to_namesrv_text());
+    let name = config.broker_name.clone();
+    let namesrv = config.to_namesrv_text();
     let for_ready = config.clone();
     let ready = move |addr: SocketAddr| {
         let listens = for_ready.broker_addr(addr.port());
@@ -152,7 +153,8 @@ pub fn namesrv(args: NamesrvArgs) -> Exit {
     let inside = loaded.config.controller_inside.then(|| ControllerConfig::load_inside(file)).transpose()?;
     if let Some((_, others)) = &inside {
         // The NameServer and the controller share the file, so warn about an unknown key only if neither knows it.
-        let (own, holds) = (&mut loaded.warnings, |warning: &String| !warning.contains(reader::UNKNOWN));
+        let own = &mut loaded.warnings;
+        let holds = |warning: &String| !warning.contains(reader::UNKNOWN);
         own.retain(|warning| holds(warning) || others.contains(warning));
         let more: Vec<String> = others.iter().filter(|other| holds(other) && !own.contains(other)).cloned().collect();
         own.extend(more);

@@ -20,7 +20,8 @@ const STEP_TIME: Duration = Duration::from_secs(2);
 /// Runs one step of a redrive. The console page calls again with the returned cursor, and limits the rate by pausing
 /// between the calls.
 pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
-    let (filter, begun) = (form.filter()?, Instant::now());
+    let filter = form.filter()?;
+    let begun = Instant::now();
     let most =
         form.number("most", 1..=i32::MAX)?.map_or(if is_dry_run { u64::MAX } else { 5 * BATCH }, |most| most as u64);
     let plan =
@@ -56,7 +57,8 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
 /// Returns the masters that have the topic or group in the form's field `name`. If the field `create` is true, returns
 /// all masters of the cluster instead, and fails if one of them already has that topic or group.
 fn masters(cluster: &Cluster, form: &Form<'_>, has_it: impl Fn(&str) -> Outcome<bool>) -> Outcome<Vec<Broker>> {
-    let (name, creates) = (form.need("name")?, form.flag("create")? == Some(true));
+    let name = form.need("name")?;
+    let creates = form.flag("create")? == Some(true);
     let only = creates
         .then(|| form.get("cluster").map_or_else(|| cluster.only_cluster(), |name| Ok(name.to_owned())))
         .transpose()?;
@@ -82,8 +84,11 @@ fn on_each<T>(masters: Vec<Broker>, change: impl Fn(&str) -> Outcome<T>) -> Outc
 
 /// Creates or updates a topic. Settings that are not in the form keep their values.
 pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (name, queues) = (form.need("name")?, |field| form.number(field, 0..=i32::MAX));
-    let (read, write, perm) = (queues("readQueueNums")?, queues("writeQueueNums")?, form.number("perm", 0..=7)?);
+    let name = form.need("name")?;
+    let queues = |field| form.number(field, 0..=i32::MAX);
+    let read = queues("readQueueNums")?;
+    let write = queues("writeQueueNums")?;
+    let perm = form.number("perm", 0..=7)?;
     let apply = &|config: &mut TopicConfig| {
         set(&mut config.read_queue_nums, read);
         set(&mut config.write_queue_nums, write);
@@ -105,7 +110,8 @@ pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 
 /// Creates or updates a consumer group. Settings that are not in the form keep their values.
 pub(super) fn save_group(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (name, retries) = (form.need("name")?, form.number("retryMaxTimes", 0..=i32::MAX)?);
+    let name = form.need("name")?;
+    let retries = form.number("retryMaxTimes", 0..=i32::MAX)?;
     let (enabled, orderly) = (form.flag("consumeEnable")?, form.flag("consumeMessageOrderly")?);
     let broadcasts = form.flag("consumeBroadcastEnable")?;
     let apply = &|config: &mut SubscriptionGroupConfig| {
@@ -128,15 +134,16 @@ pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
         let (name, value) = line.split_once('=').ok_or_else(|| format!("the property '{line}' is not NAME=VALUE"))?;
         pairs.push((name.trim(), Some(value)));
     }
-    let (properties, body) = (sending::encode_properties(&pairs)?, form.need("body")?);
+    let properties = sending::encode_properties(&pairs)?;
+    let body = form.need("body")?;
     Ok(json!(Sender::new(cluster, form.need("topic")?, None, None)?.send(&properties, body.as_bytes())?))
 }
 
 /// Imports some lines of an export file, or only validates them if the field `check` is true. The field `firstLine` is
 /// the number of the first of these lines in the file, for error messages.
 pub(super) fn import(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (first, only_checks) =
-        (form.number("firstLine", 1..=i32::MAX)?.unwrap_or(1), form.flag("check")? == Some(true));
+    let first = form.number("firstLine", 1..=i32::MAX)?.unwrap_or(1);
+    let only_checks = form.flag("check")? == Some(true);
     let mut lines = Vec::new();
     for (number, line) in (first as u64..).zip(form.need("lines")?.lines()).filter(|(_, line)| !line.trim().is_empty())
     {

@@ -54,7 +54,9 @@ fn page<'a>(
     order: Order,
     matches: usize,
 ) -> Outcome<(Vec<Message>, Marks, Scan<'a>)> {
-    let (filter, cursor, is_pending) = (form.filter()?, form.get("cursor"), form.flag("pending")? == Some(true));
+    let filter = form.filter()?;
+    let cursor = form.get("cursor");
+    let is_pending = form.flag("pending")? == Some(true);
     let (marks, mut scan) = match form.get("group") {
         Some(group) => {
             let scan = cluster.scan_dead_letters(group, &filter, order, cursor)?;
@@ -105,7 +107,8 @@ pub(super) fn body(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 }
 
 pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (message, topic) = (find_message(cluster, form)?, form.get("traceTopic").unwrap_or(names::TRACE_TOPIC));
+    let message = find_message(cluster, form)?;
+    let topic = form.get("traceTopic").unwrap_or(names::TRACE_TOPIC);
     let events = unless(TOPIC_NOT_EXIST, cluster.trace(topic, &message.id(), ALWAYS, 64));
     // The events are null for a user who may not read the trace topic.
     let events = unless(NO_PERMISSION, events)?.map(Option::unwrap_or_default);
@@ -114,6 +117,7 @@ pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 }
 
 pub(super) fn waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let (id, kind) = (form.get("id"), form.parsed("kind", waiting::KINDS, waiting::kind)?);
+    let id = form.get("id");
+    let kind = form.parsed("kind", waiting::KINDS, waiting::kind)?;
     Ok(json!(cluster.waiting(Query { id, kind, pages_max: WAITING_PAGES_MAX, ..Query::of(form.need("topic")?) })?))
 }

@@ -96,7 +96,9 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
     let ask = |draining| cluster.ok(&master.address, request::DRAIN_BROKER, &DrainBroker { draining }.ext(), b"");
     // A message can move from a timer to a queue, and back again on a retry. Count pending timers both before and after
     // fetching the lag, so that such a message is not missed.
-    let (before, report, after) = (ask(draining)?, cluster.report(&master, &Scope::All)?, ask(None)?);
+    let before = ask(draining)?;
+    let report = cluster.report(&master, &Scope::All)?;
+    let after = ask(None)?;
     let count = |field| Ok::<_, Error>(number(&before, field)?.max(number(&after, field)?));
     let (timers, delayed, halves) = (count("timers")?, count("delayed")?, count("halves")?);
     let is_draining = |response: &OwnedCommand| response.get("draining") == Some("true");
@@ -104,7 +106,8 @@ fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result
     let sum =
         |is_wanted: fn(&Backlog) -> bool| left.iter().filter(|row| is_wanted(row)).map(|row| row.messages).sum::<u64>();
     let retries = sum(|row| row.group.is_some() && row.topic.starts_with(names::RETRY_PREFIX));
-    let (lag, unread) = (sum(|row| row.group.is_some()) - retries, sum(|row| row.group.is_none()));
+    let lag = sum(|row| row.group.is_some()) - retries;
+    let unread = sum(|row| row.group.is_none());
     if report.omitted > 0 {
         cluster.warn(format!("the broker's report omits {} rows, so more may be unread", report.omitted));
     }

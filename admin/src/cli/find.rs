@@ -213,7 +213,8 @@ impl PageArgs {
         is_redriven: IsRedriven<'_>,
     ) -> Result<()> {
         let budget = Budget { matches: self.limit.get_or(20)?, scanned: self.scan.get_or(100_000)?, deadline: None };
-        let (found, cursor) = (scan.page(&budget, is_wanted)?, scan.cursor());
+        let found = scan.page(&budget, is_wanted)?;
+        let cursor = scan.cursor();
         if out.is_json {
             let messages = Vec::from_iter(found.iter().map(|message| to_json(message, filter, is_redriven)));
             let mut page = json!({"messages": messages, "scanned": scan.scanned, "cursor": cursor});
@@ -238,8 +239,10 @@ impl PageArgs {
     fn show(&self, out: &Output<'_>, messages: &[Message], filter: &Filter, is_redriven: IsRedriven<'_>) -> Result<()> {
         if self.view == View::Table && !out.is_json {
             return out.print(&Vec::from_iter(messages.iter().map(|message| {
-                let (view, body) = (message.view(0), text_of(message, filter).chars().take(PREVIEW_CHARS).collect());
-                let (first_topic, redriven) = (message.first_topic(), is_redriven(message));
+                let view = message.view(0);
+                let body = text_of(message, filter).chars().take(PREVIEW_CHARS).collect();
+                let first_topic = message.first_topic();
+                let redriven = is_redriven(message);
                 Row {
                     id: view.id,
                     store_time: view.store_time,
@@ -316,7 +319,8 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
     out.print_warnings();
     let mut left = args.page.limit.get_or(usize::MAX)?;
     while left > 0 {
-        let (budget, before) = (Budget { matches: left.min(100), scanned: 1000, deadline: None }, scan.scanned);
+        let budget = Budget { matches: left.min(100), scanned: 1000, deadline: None };
+        let before = scan.scanned;
         let found = scan.page(&budget, |message| filter.matches(message))?;
         if !found.is_empty() {
             args.page.show(out, &found, &filter, &|_| None)?;

@@ -156,7 +156,8 @@ pub(super) struct DeleteSubGroupArgs {
 
 fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     check_single(&args.group_name)?;
-    let (group, masters) = (args.group_name.as_str(), args.targets.masters(cluster)?);
+    let group = args.group_name.as_str();
+    let masters = args.targets.masters(cluster)?;
     let with_offsets = args.remove_offset.get_or(false)?;
     if args.targets.broker_addr.is_none() {
         warn_unless(cluster, config(cluster, group));

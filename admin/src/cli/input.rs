@@ -37,7 +37,8 @@ pub(super) fn each_numbered_line(
         false if resembles_utf16(&start) => return Err(Error::InputUnmarked),
         false => Encoding::Bytes,
     };
-    let (mut input, line_feed) = (Cursor::new(start).chain(input), encoding.encode("\n"));
+    let mut input = Cursor::new(start).chain(input);
+    let line_feed = encoding.encode("\n");
     let mut number = 0;
     loop {
         number += 1;
@@ -85,7 +86,8 @@ fn resembles_utf16(start: &[u8]) -> bool {
 /// Reads one line, including its line feed. `line_feed` is one encoded code unit and matches only on a code unit
 /// boundary, because in UTF-16 the same bytes also occur inside other characters.
 fn read_line(input: impl BufRead, line_feed: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut input, mut line) = (input.take(LARGE_FRAME_BYTES_MAX as u64), Vec::new());
+    let mut input = input.take(LARGE_FRAME_BYTES_MAX as u64);
+    let mut line = Vec::new();
     while input.read_until(line_feed[line_feed.len() - 1], &mut line)? > 0 {
         if line.ends_with(line_feed) && line.len().is_multiple_of(line_feed.len()) {
             break;

@@ -224,7 +224,8 @@ struct KeyMatch {
 
 fn by_key(cluster: &Cluster, args: &QueryMsgByKeyArgs) -> Result<Vec<KeyMatch>> {
     let index = args.key_type.get_or(Index::Keys)?;
-    let (span, most) = (span(&args.begin_timestamp, &args.end_timestamp)?, args.max_num.get_or(64)?);
+    let span = span(&args.begin_timestamp, &args.end_timestamp)?;
+    let most = args.max_num.get_or(64)?;
     let holders = cluster.holders(&args.topic, args.cluster.as_deref())?;
     let found = cluster.find_by_key(&holders, &args.topic, (index, &args.msg_key), span, most)?;
     let row = |message: Message| KeyMatch {
@@ -262,7 +263,8 @@ pub(super) struct QueryMsgByOffsetArgs {
 
 fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageView> {
     let charset = args.body_format.get()?;
-    let (topic, offset) = (args.topic.as_str(), args.offset.get()?);
+    let topic = args.topic.as_str();
+    let offset = args.offset.get()?;
     let via = args.route_topic.as_deref().filter(|_| is_light_queue(topic));
     let mut reader = Reader::new(cluster, topic);
     reader.open(&broker_named(cluster, topic, via, &args.broker_name)?, args.queue_id.get()?, Start::Offset(offset))?;
@@ -291,7 +293,8 @@ pub(super) struct QueryMsgTraceByIdArgs {
 }
 
 fn trace(cluster: &Cluster, args: &QueryMsgTraceByIdArgs) -> Result<Vec<TraceEvent>> {
-    let (span, most) = (span(&args.begin_timestamp, &args.end_timestamp)?, args.max_num.get_or(64)?);
+    let span = span(&args.begin_timestamp, &args.end_timestamp)?;
+    let most = args.max_num.get_or(64)?;
     Ok(cluster.trace_events(args.trace_topic.as_deref().unwrap_or(TRACE_TOPIC), &args.msg_id, span, most)?)
 }
 

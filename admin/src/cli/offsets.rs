@@ -159,7 +159,8 @@ pub(super) struct CloneGroupOffsetArgs {
 }
 
 fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Result<Vec<NewOffset>> {
-    let (topic, mut rows) = (args.topic.as_str(), Vec::new());
+    let topic = args.topic.as_str();
+    let mut rows = Vec::new();
     let mut effect = Effect::NONE;
     for (broker, queues) in cluster.holders(topic, None)? {
         let positions = cluster.positions(&broker, &args.dest_group, topic);

@@ -95,7 +95,8 @@ impl Connection {
 
     /// Creates the cluster client. `namesrv` is used only if these options name no NameServer.
     pub fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
-        let (credentials, transport) = (self.credentials()?, self.transport()?);
+        let credentials = self.credentials()?;
+        let transport = self.transport()?;
         Ok(Cluster::new(self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT), transport, credentials))
     }
 

@@ -91,7 +91,8 @@ impl ProduceArgs {
 
 fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()> {
     let properties = args.encoded_properties()?;
-    let (mut sender, mut count) = (Sender::new(cluster, &args.topic, None, args.queue.get()?)?, 0);
+    let mut sender = Sender::new(cluster, &args.topic, None, args.queue.get()?)?;
+    let mut count = 0;
     let mut send = |body: &[u8]| {
         let result = sender.send(&properties, body).map_err(|cause| match count {
             0 => Error::Request(cause),
@@ -172,7 +173,8 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         opened => opened?,
     }
     out.print_warnings();
-    let (mut left, mut refreshed) = (args.count.get_or(i64::MAX)?, Instant::now());
+    let mut left = args.count.get_or(i64::MAX)?;
+    let mut refreshed = Instant::now();
     while left > 0 {
         let mut step = || {
             if refreshed.elapsed() >= REFRESH {

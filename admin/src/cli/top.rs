@@ -29,7 +29,8 @@ pub(super) struct TopArgs {
 }
 
 pub(super) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result<()> {
-    let (pause, rows_max) = (Duration::from_secs(args.interval.get_or(2)?), args.rows.get_or(10)? as usize);
+    let pause = Duration::from_secs(args.interval.get_or(2)?);
+    let rows_max = args.rows.get_or(10)? as usize;
     let mut rates = Rates::default();
     for index in 0..args.count.get_or(i64::MAX)? {
         if index > 0 {

@@ -180,7 +180,8 @@ struct QueueStatus {
 }
 
 fn status(cluster: &Cluster, args: &TopicStatusArgs) -> Result<Vec<QueueStatus>> {
-    let (topic, mut rows) = (args.topic.as_str(), Vec::new());
+    let topic = args.topic.as_str();
+    let mut rows = Vec::new();
     for broker in brokers_with(cluster, topic, args.cluster.as_deref())? {
         let stats: TopicStatsTable =
             cluster.get(&broker.address, request::GET_TOPIC_STATS_INFO, &[("topic", topic.into())])?;
@@ -240,7 +241,8 @@ pub(super) struct UpdateTopicArgs {
 
 fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
     let (read, write, perm) = (args.read_queue_nums.get()?, args.write_queue_nums.get()?, args.perm.get()?);
-    let (order, flags) = (args.order.get()?, [args.unit.get()?, args.has_unit_sub.get()?]);
+    let order = args.order.get()?;
+    let flags = [args.unit.get()?, args.has_unit_sub.get()?];
     let apply = &|config: &mut TopicConfig| {
         set(&mut config.read_queue_nums, read);
         set(&mut config.write_queue_nums, write);
@@ -251,7 +253,8 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
         }
     };
     let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: args.merge };
-    let (masters, ordered) = (args.targets.masters(cluster)?, RefCell::new(BTreeMap::new()));
+    let masters = args.targets.masters(cluster)?;
+    let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
     let done = change_each(&masters, |address| {
@@ -288,7 +291,8 @@ pub(super) struct UpdateTopicPermArgs {
 }
 
 fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
-    let (topic, perm) = (args.topic.as_str(), args.perm.get()?);
+    let topic = args.topic.as_str();
+    let perm = args.perm.get()?;
     let brokers = match &args.targets {
         Targets { broker_addr: None, cluster_name } => {
             brokers_with(cluster, topic, Some(&cluster_or_only(cluster, cluster_name)?))?

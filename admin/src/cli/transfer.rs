@@ -90,7 +90,8 @@ pub(super) fn export(
     path: Option<&Path>,
 ) -> Result<()> {
     let mut each_line = |write: &mut dyn FnMut(&[u8]) -> Result<()>, shows_progress: bool| {
-        let (bar, mut count) = (shows_progress.then(|| progress::bar("exporting", scan.left())), 0u64);
+        let bar = shows_progress.then(|| progress::bar("exporting", scan.left()));
+        let mut count = 0u64;
         while let Some(message) = scan.next()? {
             if let Some(bar) = &bar {
                 bar.set_position(scan.scanned);

@@ -47,7 +47,9 @@ impl Command {
         let Self::Waiting(action) = self;
         match action {
             Action::List(args) => {
-                let (id, kind, listed_max) = (args.msg_id.as_deref(), args.kind.get()?, args.limit.get_or(20)?);
+                let id = args.msg_id.as_deref();
+                let kind = args.kind.get()?;
+                let listed_max = args.limit.get_or(20)?;
                 let mut found =
                     cluster.waiting(Query { id, kind, listed_max, pages_max: usize::MAX, ..Query::of(&args.topic) })?;
                 // Recall handles are too wide for a table.

@@ -37,7 +37,8 @@ impl Cluster {
     /// Fetches the offsets of the redriven dead letters in one queue. Returns `None` if the broker does not record
     /// them, like the Apache broker.
     pub(crate) fn redriven(&self, broker: &Broker, group: &str, queue_id: i32) -> Outcome<Option<Ranges>> {
-        let (mut offsets, mut next) = (Ranges::default(), Some(0));
+        let mut offsets = Ranges::default();
+        let mut next = Some(0);
         while let Some(from) = next {
             let header = DeadLetterQueue { group, queue_id, from: from as i64 };
             let asked = self.get::<Redriven>(&broker.address, request::GET_REDRIVEN, &header.ext());

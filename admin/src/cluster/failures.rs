@@ -19,7 +19,8 @@ const RETRY_PAGES_MAX: usize = 8;
 impl Cluster {
     /// As [`Cluster::group_details`], with the group's failures.
     pub(crate) fn diagnose(&self, group: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
-        let (mut details, brokers) = (self.group_details(group, topic)?, self.leaders()?);
+        let mut details = self.group_details(group, topic)?;
+        let brokers = self.leaders()?;
         let mut failures = Failures::default();
         for broker in &brokers {
             if let Err(failure) = self.add_failures(broker, group, &details, &mut failures) {
@@ -49,7 +50,8 @@ impl Cluster {
                 apache::traffic(self, broker, "SNDBCK_PUT_NUMS", &format!("{}@{group}", row.topic))?.rate;
         }
         self.add_dead_letters(broker, group, 0, sum)?;
-        let (retry, mut waiting) = (names::retry_topic(group), Waiting::default());
+        let retry = names::retry_topic(group);
+        let mut waiting = Waiting::default();
         let query = Query { listed_max: 0, pages_max: RETRY_PAGES_MAX, delay_levels_only: true, ..Query::of(&retry) };
         self.add_waiting(broker, query, &mut waiting)?;
         sum.retrying += waiting.delayed as u64;

@@ -55,7 +55,8 @@ impl Message {
     /// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
     /// instead, which is mapped back here.
     pub(crate) fn first_topic(&self) -> Option<&str> {
-        let (topic, group) = (self.property(prop::RETRY_TOPIC)?, self.topic.strip_prefix(names::DLQ_PREFIX)?);
+        let topic = self.property(prop::RETRY_TOPIC)?;
+        let group = self.topic.strip_prefix(names::DLQ_PREFIX)?;
         Some(names::retried_topic(group, topic).unwrap_or(topic))
     }
 }

@@ -201,7 +201,8 @@ impl Cluster {
         let delta = number(&answer, "offsetDelta").unwrap_or(0);
         let messages = Message::all(&broker.name, &answer.body)?.into_iter();
         let messages = messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted);
-        let (next, is_at_end) = (number(&answer, "nextBeginOffset")?, answer.code == response::PULL_NOT_FOUND);
+        let next = number(&answer, "nextBeginOffset")?;
+        let is_at_end = answer.code == response::PULL_NOT_FOUND;
         let is_held_back = next == offset && answer.remark.as_deref() == Some("NO_MATCHED_MESSAGE");
         Ok(Pulled { messages: messages.collect(), next, is_at_end, is_held_back })
     }

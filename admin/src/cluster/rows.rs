@@ -197,7 +197,8 @@ pub(crate) fn has_responded(node: &Node) -> bool {
 }
 
 pub(crate) fn broker(node: &Node) -> BrokerRow {
-    let (slaves, known) = (&node.replication.ha_connection_info, has_responded(node).then_some(node));
+    let slaves = &node.replication.ha_connection_info;
+    let known = has_responded(node).then_some(node);
     BrokerRow {
         cluster: node.cluster.clone(),
         broker: node.name.clone(),

@@ -223,7 +223,9 @@ impl<'a> Scan<'a> {
 
     /// Returns the next messages that satisfy `is_wanted`.
     pub fn page(&mut self, budget: &Budget, is_wanted: impl Fn(&Message) -> bool) -> Outcome<Vec<Message>> {
-        let (mut found, mut bytes, end) = (Vec::new(), 0, self.scanned.saturating_add(budget.scanned));
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let end = self.scanned.saturating_add(budget.scanned);
         while found.len() < budget.matches
             && self.scanned < end
             && bytes < PAGE_BYTES_MAX

@@ -48,7 +48,8 @@ impl Cluster {
     pub(crate) fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
         let broker = self.leaders()?.into_iter().find(|broker| broker.name == message.broker);
         let broker = broker.ok_or_else(|| format!("broker {} is gone", message.broker))?;
-        let (report, mut all) = (self.visible_report(&broker, &Scope::Topic(message.topic.clone()))?, Vec::new());
+        let report = self.visible_report(&broker, &Scope::Topic(message.topic.clone()))?;
+        let mut all = Vec::new();
         for row in report.subscriptions.iter().filter(|row| *row.topic == *message.topic) {
             let Some(by_offsets) = state_by_offsets(row, message) else { continue };
             let mut state = GroupState { group: row.group.to_string(), state: by_offsets, retries: None, note: None };
@@ -85,7 +86,9 @@ impl Cluster {
     /// Asks the broker for the message's state in its own queue. Returns `None` if the broker does not support
     /// `GET_GROUP_POSITION`.
     fn state_in_queue(&self, broker: &Broker, group: &str, message: &Message) -> Outcome<Option<State>> {
-        let (topic, queue_id, offset) = (message.topic.as_str(), message.queue, Some(message.offset));
+        let topic = message.topic.as_str();
+        let queue_id = message.queue;
+        let offset = Some(message.offset);
         let header = GetGroupPosition { consumer_group: group, topic, queue_id, offset };
         let asked = self.ok(&broker.address, request::GET_GROUP_POSITION, &header.ext(), b"");
         Ok(unless(response::REQUEST_CODE_NOT_SUPPORTED, asked)?.map(|response| match response.get("state") {
@@ -102,7 +105,9 @@ impl Cluster {
         group: &str,
         message: &Message,
     ) -> Outcome<Option<(State, Option<i32>)>> {
-        let (id, retry, dead) = (message.id(), names::retry_topic(group), names::dlq_topic(group));
+        let id = message.id();
+        let retry = names::retry_topic(group);
+        let dead = names::dlq_topic(group);
         // A retry moves from a delay level to the retry topic, so look in that order.
         let mut waiting = Waiting::default();
         self.add_waiting(broker, Query { id: Some(&id), delay_levels_only: true, ..Query::of(&retry) }, &mut waiting)?;
@@ -110,7 +115,8 @@ impl Cluster {
             return Ok(Some((State::Retrying, None)));
         }
         let [pop_v1, pop_v2] = [false, true].map(|is_v2| names::pop_retry_topic(group, &message.topic, is_v2));
-        let (holder, mut copies) = ([(broker.clone(), 0)], Vec::new());
+        let holder = [(broker.clone(), 0)];
+        let mut copies = Vec::new();
         for topic in [&retry, &pop_v1, &pop_v2, &dead] {
             match self.find_by_key(&holder, topic, (Index::Id, &id), (0, i64::MAX), 32) {
                 // Until this topic exists, the broker takes its name for the retry topic of another group.

@@ -48,7 +48,8 @@ impl Message {
 /// yields several messages if its record is a stored batch.
 pub(crate) fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool) -> Result<Vec<Message>, String> {
     let mut line = ReadLine::parse(text, ignores_unknown)?;
-    let (properties, stored_body) = (line.encoded_properties()?, line.take_body()?);
+    let properties = line.encoded_properties()?;
+    let stored_body = line.take_body()?;
     let topic = topic.map(str::to_owned).or(line.topic).ok_or("it has no topic, and none was given")?;
     names::check_topic(&topic).map_err(|error| error.to_string())?;
     let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));

@@ -77,7 +77,9 @@ impl Cluster {
     /// Apache broker.
     pub(super) fn add_waiting(&self, broker: &Broker, query: Query<'_>, all: &mut Waiting) -> Outcome<bool> {
         // A recall can come before or after its timer, so the timers are counted at the end, by a hash of their ids.
-        let (hasher, mut timers, mut recalled) = (RandomState::new(), Vec::new(), HashSet::new());
+        let hasher = RandomState::new();
+        let mut timers = Vec::new();
+        let mut recalled = HashSet::new();
         let (mut listed, mut halves, mut discarded) = (Vec::new(), HashSet::new(), Vec::new());
         let mut cursor = None;
         for page in 1.. {

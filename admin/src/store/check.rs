@@ -82,7 +82,8 @@ fn check(store: &LockedStore) -> Result<Report, ToolError> {
     loop {
         match walk.next()? {
             Step::Record => {
-                let (at, r) = (walk.at(), walk.record());
+                let at = walk.at();
+                let r = walk.record();
                 bar.at(at);
                 report.records += 1;
                 report.record_bytes += r.bytes as u64;

@@ -95,7 +95,8 @@ fn print<W: Write>(store: &LockedStore, from: Option<u64>, printer: &mut Printer
     let log = store.log()?;
     let start = match from {
         Some(at) if log.part_of(at).is_none() && at != log.end() => {
-            let (first, end) = (log.first(), log.end());
+            let first = log.first();
+            let end = log.end();
             return Err(ToolError::Unusable(format!(
                 "--offset {at} is outside the log, which is from {first} to {end}"
             )));
@@ -201,7 +202,8 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     for dir in &dledger {
         print_dledger(dir, &mut printer)?;
     }
-    let (records, status) = (printer.records, printer.status());
+    let records = printer.records;
+    let status = printer.status();
     let file: File = printer.out.into_inner().map_err(|e| ToolError::Output(e.into_error()))?;
     file.sync_all().map_err(ToolError::io("sync", &part))?;
     fs::rename(&part, &args.output).map_err(ToolError::io("rename", &part))?;

@@ -154,7 +154,10 @@ impl<'a> LogScanner<'a> {
     }
 
     fn probe(&mut self) -> Result<Probe, ToolError> {
-        let (part, segment_end, at, check_crc) = (self.part(), self.segment_end(), self.at, self.check_crc);
+        let part = self.part();
+        let segment_end = self.segment_end();
+        let at = self.at;
+        let check_crc = self.check_crc;
         let rest = (part.end() - at) as usize;
         if rest == 0 {
             return Ok(Probe::FileEnd);

@@ -177,7 +177,8 @@ impl StoreLocation {
 
     /// Fails if the commit log directories are missing, so that a mistyped path is not reported as an undamaged store.
     fn require_log(&self, store: &LockedStore) -> Result<(), ToolError> {
-        let (root, dirs) = (self.root.display(), store.log_dirs());
+        let root = self.root.display();
+        let dirs = store.log_dirs();
         // Do not fall back on the directories recorded in the store: in a copied store they point to the original's
         // log.
         if store.config.is_none() && self.root.join(known_dirs::RECORD).exists() {

@@ -119,7 +119,9 @@ fn last_record(log: &SegmentFiles) -> Result<Option<u64>, ToolError> {
 }
 
 async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
-    let (root, staging, old) = (&store.root, store.root.join(STAGING_DIR), store.root.join(OLD));
+    let root = &store.root;
+    let staging = store.root.join(STAGING_DIR);
+    let old = store.root.join(OLD);
     for dir in [&staging, &old] {
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;

@@ -167,7 +167,8 @@ impl Run {
             flaws::age(&mut self.nodes, master, &self.history)?;
         }
         let brokers = NodeId::all(Role::Broker).map(|id| self.nodes.at(id)).collect();
-        let (selected, pause) = (self.args.workloads(), Duration::from_millis(self.args.state_pause_ms));
+        let selected = self.args.workloads();
+        let pause = Duration::from_millis(self.args.state_pause_ms);
         println!("state that is checked besides messages: {selected:?}");
         let workloads = Workloads::start(&selected, brokers, self.history.clone(), pause);
         wait::sleep(TABLES_COPIED)?;
@@ -244,7 +245,8 @@ impl Run {
 
     fn inject(&mut self, fault: &Fault) -> Result<(), BenchError> {
         let before = self.history.live();
-        let (broker, at_ms) = ((fault.target.role == Role::Broker).then_some(fault.target.index), now_ms());
+        let broker = (fault.target.role == Role::Broker).then_some(fault.target.index);
+        let at_ms = now_ms();
         self.history.add(Event::Fault {
             at_ms,
             kind: fault.kind.word(),

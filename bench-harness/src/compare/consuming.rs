@@ -45,7 +45,8 @@ impl Bench<'_> {
     /// Runs and records one round of a consumer load against the server process `pid`.
     pub(super) fn consuming(&mut self, load: &Consuming, pid: u32) -> Result<(), BenchError> {
         self.await_idle();
-        let (args, log_dir) = (self.args, self.dir().join("store/commitlog"));
+        let args = self.args;
+        let log_dir = self.dir().join("store/commitlog");
         let prepared = match load.method {
             Method::AsItIs => Ok(()),
             Method::Cached => run(args, load.command).map(drop),

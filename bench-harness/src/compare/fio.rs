@@ -44,7 +44,8 @@ impl Fio {
     }
 
     fn run(&self, more: &[&str]) -> Result<serde_json::Value, BenchError> {
-        let (file, size) = (format!("--filename={}", self.file.display()), format!("--size={FILE_BYTES}"));
+        let file = format!("--filename={}", self.file.display());
+        let size = format!("--size={FILE_BYTES}");
         run(&[&["--name=disk", &file, &size], more].concat())
     }
 }
@@ -72,13 +73,15 @@ impl Log {
     /// Copies at `bytes_per_s` for `secs` with minimal impact on other I/O: one small read and one small write at a
     /// time, with frequent syncs.
     pub(super) fn copy_gently(&self, to: &Path, bytes_per_s: f64, secs: f64) -> Result<(), BenchError> {
-        let (rate, runtime) = (format!("--rate={bytes_per_s:.0}"), format!("--runtime={:.0}", secs.ceil()));
+        let rate = format!("--rate={bytes_per_s:.0}");
+        let runtime = format!("--runtime={:.0}", secs.ceil());
         self.copy(to, &["--bs=256k", &rate, &runtime], "--fdatasync=2").map(drop)
     }
 
     fn copy(&self, to: &Path, how: &[&str], syncs: &str) -> Result<serde_json::Value, BenchError> {
         let copy = Fio { file: to.join("fio.copy") };
-        let (file, size) = (format!("--filename={}", copy.file.display()), format!("--size={}", self.bytes()));
+        let file = format!("--filename={}", copy.file.display());
+        let size = format!("--size={}", self.bytes());
         self.read(how, &["--name=copy", "--rw=write", syncs, &file, &size])
     }
 
@@ -91,7 +94,8 @@ impl Log {
         let found = std::fs::read_dir(&dir).map_err(BenchError::io(format!("listing {}", dir.display())))?;
         let mut segments: Vec<String> = found.flatten().map(|entry| entry.path().display().to_string()).collect();
         segments.sort();
-        let (files, size) = (format!("--filename={}", segments.join(":")), format!("--io_size={}", self.bytes()));
+        let files = format!("--filename={}", segments.join(":"));
+        let size = format!("--io_size={}", self.bytes());
         let log = ["--group_reporting", "--name=log", "--rw=read", "--file_service_type=sequential", &files, &size];
         run(&[how, &log, beside].concat())
     }

@@ -118,7 +118,8 @@ impl<'a> Load<'a> {
     }
 
     pub(super) fn create(&self) -> Result<(), BenchError> {
-        let (topic, queues) = (self.topic.to_owned(), self.queues);
+        let topic = self.topic.to_owned();
+        let queues = self.queues;
         query(broker(self.args), async move |caller| caller.create_topic(&topic, queues).await)
     }
 

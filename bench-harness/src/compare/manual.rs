@@ -90,7 +90,8 @@ pub(super) fn run(suite: &mut Comparison, targets: &[ConfiguredSide]) {
         bench.record_of(loads::DRAIN, &drained);
         Ok(())
     });
-    let (mut brokers, mut backlog) = (filled, Some(loads::BATCHES));
+    let mut brokers = filled;
+    let mut backlog = Some(loads::BATCHES);
     for load in loads::CONSUMING {
         brokers.retain(|one| {
             one.target.side.fills() && suite.with(one.target, &[], |bench| bench.prepare(load, backlog)).is_some()
@@ -192,7 +193,9 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         let cells = sides.iter().map(|side| cell(measured, load, metrics, side).unwrap_or_else(|| "-".to_owned()));
         out += &table::line(std::iter::once((*title).to_owned()).chain(cells));
     }
-    let (secs, rounds, notes) = (args.secs, args.rounds, table::notes(measured, sides));
+    let secs = args.secs;
+    let rounds = args.rounds;
+    let notes = table::notes(measured, sides);
     out + &format!(
         "\nMessages have 1 KiB unless stated, and topics have {QUEUES} queues. Each figure is the median of {rounds} alternating rounds of \
          {secs} s; a drain reads its whole backlog.{notes}\n"

@@ -123,7 +123,8 @@ impl Bench<'_> {
     /// copies at the target fraction of that rate.
     fn catch_up_by_fio(&mut self, load: &Load<'_>) -> Result<(), BenchError> {
         let ([alone, beside, _, disturbed], secs) = (loads::CATCH_UP, self.args.secs);
-        let (log, to) = (Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb }, self.slave_dir());
+        let log = Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb };
+        let to = self.slave_dir();
         let mut bytes_per_s = 0.0;
         calm::wait(&to);
         self.record_fio(alone, |_| {
@@ -233,7 +234,8 @@ async fn send_until_closed(at: SocketAddr) -> Result<Acknowledged, BenchError> {
 /// Returns the max offsets of a slave's queues, once it has finished dispatching.
 fn queues_of(slave: SocketAddr) -> Result<Vec<i64>, BenchError> {
     query(slave, async |caller| {
-        let (mut seen, mut since) = (Vec::new(), Instant::now());
+        let mut seen = Vec::new();
+        let mut since = Instant::now();
         while since.elapsed() < SETTLED {
             let ends = caller.max_offsets(LOST_TOPIC, QUEUES).await?;
             if ends != seen {

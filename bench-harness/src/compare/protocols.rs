@@ -57,7 +57,8 @@ impl Bench<'_> {
     /// the first UringMQ broker chose, so that all use the same one.
     fn start_servers(&self, core: &mut Option<usize>) -> Result<Servers, BenchError> {
         self.clear(&[&self.dir()])?;
-        let (name_server, is_jvm) = (self.name_server(&self.dir())?, self.side.is_jvm());
+        let name_server = self.name_server(&self.dir())?;
+        let is_jvm = self.side.is_jvm();
         let pinning = |core: Option<usize>| Vec::from_iter(core.map(|core| format!("writerCpu={core}")));
         let command = self.side.gateway_command(self.args, &self.dir(), self.args.port + GRPC_PORT, pinning(*core))?;
         let open = Server::start(&command)?
@@ -81,7 +82,8 @@ impl Bench<'_> {
 
     fn start_secured(&self, mut lines: Vec<String>) -> Result<Server, BenchError> {
         const AUTH: &str = "org.apache.rocketmq.auth";
-        let (address, secret) = (broker(&self.secured_args()), format!("s{:x}", fastrand::u128(..)));
+        let address = broker(&self.secured_args());
+        let secret = format!("s{:x}", fastrand::u128(..));
         lines.extend([
             format!("listenPort={}", address.port()),
             format!("haListenPort={}", address.port() + 1),
@@ -122,7 +124,8 @@ impl Bench<'_> {
 
     /// Runs a load, and returns the values of its rows.
     fn protocol_values(&self, protocol: Protocol, servers: &Servers, secs: f64) -> Result<Vec<[f64; 2]>, BenchError> {
-        let (args, credentials) = (CompareArgs { secs, ..self.args.clone() }, self.credentials_of(USER));
+        let args = CompareArgs { secs, ..self.args.clone() };
+        let credentials = self.credentials_of(USER);
         let (args, server, flags): (_, _, &[&str]) = match protocol {
             Protocol::Grpc => return generator::grpc(&args, args.port + GRPC_PORT, servers.open.pid()),
             Protocol::Plain => (args, &servers.open, &[]),
@@ -132,7 +135,8 @@ impl Bench<'_> {
         let mut words = vec!["send", "--topic", TOPIC, "--conns", "8", "--inflight", "32", "--warmup", "0.5"];
         words.extend(flags);
         words.extend(credentials.to_str().filter(|_| protocol == Protocol::Acl));
-        let (before, sent) = (ResourceUsage::of(server.pid()), generator::bench(&args, &words)?);
+        let before = ResourceUsage::of(server.pid());
+        let sent = generator::bench(&args, &words)?;
         if sent.acknowledged == 0 {
             return Err(server.failure("acknowledged no send"));
         }
@@ -154,7 +158,9 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         };
         out += &table::line(std::iter::once(rate.load.to_owned()).chain(sides.iter().map(cell)));
     }
-    let (secs, rounds, notes) = (args.secs, args.rounds, table::notes(measured, &sides));
+    let secs = args.secs;
+    let rounds = args.rounds;
+    let notes = table::notes(measured, &sides);
     out + &format!(
         "\nEach cell has messages of 1 KiB per second, and the server's CPU time per message in µs. Each figure is the median of \
          {rounds} alternating rounds of {secs} s.{notes}\n"

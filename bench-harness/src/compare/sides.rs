@@ -135,7 +135,8 @@ impl Side {
         if !self.is_jvm() {
             return Ok(command);
         }
-        let (file, names) = (dir.join("proxy.json"), format!("127.0.0.1:{}", name_server_port(args)));
+        let file = dir.join("proxy.json");
+        let names = format!("127.0.0.1:{}", name_server_port(args));
         let proxy = serde_json::json!({
             "rocketMQClusterName": "DefaultCluster",
             "localServeAddr": "127.0.0.1",
@@ -180,7 +181,8 @@ impl Side {
         }
         let file = dir.join("broker.conf");
         std::fs::write(&file, conf.join("\n") + "\n").map_err(BenchError::io(format!("writing {}", file.display())))?;
-        let (mut command, home) = (self.command.join(" "), shown(&dir));
+        let mut command = self.command.join(" ");
+        let home = shown(&dir);
         match self.kind {
             Kind::Apache => {
                 command = command.replacen("java ", &format!("java -Drocketmq.home.dir={home} -Duser.home={home} "), 1);
@@ -258,7 +260,8 @@ fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
 
 /// UringMQ with `asyncFlushAck=MEMORY`, and its rings in a new directory below `shared_memory`.
 fn memory(args: &CompareArgs, shared_memory: &Path) -> Result<Side, BenchError> {
-    let (mut side, rings) = (ours(args)?, RingDir::below(shared_memory)?);
+    let mut side = ours(args)?;
+    let rings = RingDir::below(shared_memory)?;
     side.conf.extend(["asyncFlushAck=MEMORY".to_owned(), format!("asyncFlushRingDir={}", rings.0.display())]);
     Ok(Side { name: "memory", rings: Some(rings), ..side })
 }

@@ -178,7 +178,9 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
         measured: Duration::from_secs_f64(args.secs),
         count: None,
     };
-    let (closed, open, conns) = (load(Pace::Closed(args.inflight)), load(Pace::Open(args.rate)), args.conns);
+    let closed = load(Pace::Closed(args.inflight));
+    let open = load(Pace::Open(args.rate));
+    let conns = args.conns;
     let (server, tallies) = on_executor(None, move || async move {
         server.ready("uringmq ready", READY_MAX).await?;
         let caller = Caller::dial(broker).await?;

@@ -224,7 +224,8 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
 
 /// Median and spread of sorted values.
 fn cell(metric: Metric, values: &[f64]) -> String {
-    let (middle, unit) = (number(median(values)), metric.unit());
+    let middle = number(median(values));
+    let unit = metric.unit();
     match values {
         [_] => format!("{middle} {unit}"),
         _ => format!("{middle} {unit} ({} - {})", number(values[0]), number(values[values.len() - 1])),

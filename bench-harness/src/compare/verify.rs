@@ -27,7 +27,9 @@ pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>
 /// correct, and that a sample can be found by key. `earlier` holds the [`queue_ends`] before the load, and is empty for
 /// a new topic.
 pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier: &[i64]) -> Result<(), BenchError> {
-    let (broker, topic, acknowledged) = (broker(args), load.topic.to_owned(), sent.acknowledged);
+    let broker = broker(args);
+    let topic = load.topic.to_owned();
+    let acknowledged = sent.acknowledged;
     // All queues are read from one offset, so the drain also returns some earlier messages.
     let from = earlier.iter().copied().min();
     let read_again = earlier.iter().map(|end| end - from.unwrap_or(0)).sum::<i64>() as u64;

@@ -63,7 +63,8 @@ pub(super) async fn drain(address: SocketAddr, args: &GrpcArgs) -> Result<(), Be
 
 /// Sends in a closed loop up to the time `until`, and returns how many messages were acknowledged.
 pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) -> Result<usize, BenchError> {
-    let (body, sent) = (bytes::Bytes::from_iter((0..args.size).map(|_| fastrand::u8(..))), Cell::new(0));
+    let body = bytes::Bytes::from_iter((0..args.size).map(|_| fastrand::u8(..)));
+    let sent = Cell::new(0);
     let lane = async |session: &Session| {
         while Instant::now() < until {
             session.send(&body).await?;
@@ -83,7 +84,8 @@ pub(super) async fn receive(
     until: Instant,
     backlog: &mut usize,
 ) -> Result<usize, BenchError> {
-    let (unclaimed, batch) = (Cell::new(*backlog), BATCH.min(args.inflight as usize));
+    let unclaimed = Cell::new(*backlog);
+    let batch = BATCH.min(args.inflight as usize);
     let lane = async |session: &Session| {
         while Instant::now() < until && unclaimed.get() > 0 {
             let claimed = unclaimed.get().min(batch);

@@ -42,7 +42,8 @@ async fn dial(address: SocketAddr) -> Result<Client, BenchError> {
 pub(super) async fn await_route(address: SocketAddr, topic: &str, until: Instant) -> Result<(), BenchError> {
     let addresses = vec![Address { host: address.ip().to_string(), port: address.port().into() }];
     let endpoints = Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses });
-    let (client, request) = (dial(address).await?, QueryRouteRequest { topic: Resource::named(topic), endpoints });
+    let client = dial(address).await?;
+    let request = QueryRouteRequest { topic: Resource::named(topic), endpoints };
     loop {
         tokio::time::sleep(ROUTE_POLL).await;
         let response: StatusResponse = client.call("QueryRoute", &request).await.map_err(failed("QueryRoute"))?;
@@ -55,7 +56,8 @@ pub(super) async fn await_route(address: SocketAddr, topic: &str, until: Instant
 
 impl Session {
     pub(super) async fn open(address: SocketAddr, topic: &str, is_consumer: bool) -> Result<Self, BenchError> {
-        let (client, group) = (dial(address).await?, Resource::named(GROUP).filter(|_| is_consumer));
+        let client = dial(address).await?;
+        let group = Resource::named(GROUP).filter(|_| is_consumer);
         let entry = SubscriptionEntry { topic: Resource::named(topic), expression: everything() };
         let (kind, pub_sub) = if is_consumer {
             (
@@ -123,8 +125,8 @@ impl Session {
             long_polling_timeout: Some(uringmq_gateway::api::Duration::of_ms(poll.as_millis() as i64)),
             ..ReceiveMessageRequest::default()
         };
-        let (mut stream, mut messages) =
-            (self.client.start(METHOD, &request).await.map_err(failed(METHOD))?, Vec::new());
+        let mut stream = self.client.start(METHOD, &request).await.map_err(failed(METHOD))?;
+        let mut messages = Vec::new();
         while let Some(ReceiveMessageResponse { content }) = stream.next().await.map_err(failed(METHOD))? {
             match content {
                 Some(Content::Message(message)) => messages.push(*message),

@@ -76,10 +76,13 @@ impl Tally {
         secs: f64,
         rate: Option<f64>,
     ) -> Result<(f64, f64), BenchError> {
-        let (begun, sent, accepted) = (Instant::now(), self.sent.get(), self.accepted.get());
+        let begun = Instant::now();
+        let sent = self.sent.get();
+        let accepted = self.accepted.get();
         let messages = |bytes: u64| (bytes / u64::from(size)).max(1);
         let window = messages(if rate.is_some() { BACKLOG_BYTES_MAX } else { WINDOW_BYTES });
-        let (mut body, mut senders) = (vec![b'o'; size as usize], senders.iter().cycle());
+        let mut body = vec![b'o'; size as usize];
+        let mut senders = senders.iter().cycle();
         while begun.elapsed().as_secs_f64() < secs {
             let due =
                 rate.map_or(u64::MAX, |rate| (rate * begun.elapsed().as_secs_f64()) as u64 - (self.sent.get() - sent));
@@ -136,7 +139,9 @@ impl Tally {
 
 pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     let subject = Subject::start(args, "warmAheadBytes=0").await?;
-    let (tally, conns, mut senders) = (Rc::new(Tally::default()), Rc::new(Conns::default()), Vec::new());
+    let tally = Rc::new(Tally::default());
+    let conns = Rc::new(Conns::default());
+    let mut senders = Vec::new();
     let mut stalled = Stalled::consumers(subject.broker, args.stalled).await?;
     Caller::dial(subject.broker).await?.create_topic(TOPIC, QUEUES).await?;
     for _ in 0..SENDERS {
@@ -150,7 +155,8 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
             .0
     };
     let ((offered, accepted), health) = subject.beside(args.size as usize, load).await?;
-    let (summary, all) = (subject.summary(&health)?, idle.len() as u32 + SENDERS + args.stalled);
+    let summary = subject.summary(&health)?;
+    let all = idle.len() as u32 + SENDERS + args.stalled;
     let ledgers = try_join_all((0..QUEUES).map(|queue| tally.judge(subject.broker, queue))).await?;
     let lost: u64 = ledgers.iter().map(|ledger| ledger.counts.lost + ledger.counts.misplaced).sum();
     println!(

@@ -33,7 +33,9 @@ impl Stalled {
 
     /// Stores the messages, and opens the consumers that will pull them.
     pub(super) async fn consumers(broker: SocketAddr, count: u32) -> Result<Self, BenchError> {
-        let (caller, body, mut pulls) = (Caller::dial(broker).await?, vec![b's'; MIB], Vec::new());
+        let caller = Caller::dial(broker).await?;
+        let body = vec![b's'; MIB];
+        let mut pulls = Vec::new();
         caller.create_topic(TOPIC, 1).await?;
         caller.create_group().await?;
         for nth in 0..PULLS {

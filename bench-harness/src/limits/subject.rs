@@ -93,19 +93,22 @@ impl Subject {
         bytes: usize,
         work: impl Future<Output = Result<T, BenchError>>,
     ) -> Result<(T, Health), BenchError> {
-        let (caller, body) = (Caller::dial(self.broker).await?, vec![b'h'; bytes]);
+        let caller = Caller::dial(self.broker).await?;
+        let body = vec![b'h'; bytes];
         let message =
             Outgoing { topic: HEALTHY_TOPIC, half: false, queue: 0, properties: "", body: &body, batch: false };
         caller.create_topic(HEALTHY_TOPIC, 1).await?;
         let first = caller.send_for_offset(&message).await?;
         let mut last = first.ok_or_else(|| self.server.failure("refused the healthy client's first message"))?;
-        let (done, mut health) = (Cell::new(false), Health::default());
+        let done = Cell::new(false);
+        let mut health = Health::default();
         let healthy = async {
             while !done.get() {
                 sleep(HEALTHY_PAUSE).await;
                 let begun = Instant::now();
                 caller.pull(HEALTHY_TOPIC, &PullRequest { queue: 0, offset: last, max_msgs: 1, hold: true }).await?;
-                let (pulled, answer) = (Instant::now(), caller.send(&message).await?);
+                let pulled = Instant::now();
+                let answer = caller.send(&message).await?;
                 health.slowest = health.slowest.max(pulled - begun).max(pulled.elapsed());
                 match answer.code {
                     response::SUCCESS => last += 1,

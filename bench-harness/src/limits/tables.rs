@@ -99,7 +99,8 @@ pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchE
 }
 
 pub(super) async fn routes(args: &LimitsArgs) -> Result<(), BenchError> {
-    let (mut subject, entries) = (Subject::start(args, "").await?, args.entries.last().copied().unwrap_or_default());
+    let mut subject = Subject::start(args, "").await?;
+    let entries = args.entries.last().copied().unwrap_or_default();
     let names: Vec<String> = (0..entries).map(|nth| format!("Long{nth:0116}")).collect();
     let caller = Caller::dial(subject.broker).await?;
     for names in names.chunks(LIST_TOPICS) {
@@ -111,7 +112,8 @@ pub(super) async fn routes(args: &LimitsArgs) -> Result<(), BenchError> {
     }
     let begun = Instant::now();
     subject.kill_and_restart().await?;
-    let (namesrv, broker) = (Caller::dial(subject.namesrv).await?, Caller::dial(subject.broker).await?);
+    let namesrv = Caller::dial(subject.namesrv).await?;
+    let broker = Caller::dial(subject.broker).await?;
     let check = async {
         let what = "listing the routed topics";
         while begun.elapsed() < ROUTES_MAX {
@@ -132,7 +134,8 @@ pub(super) async fn routes(args: &LimitsArgs) -> Result<(), BenchError> {
         )))
     };
     let ((routed, bytes), health) = subject.beside(HEALTHY_BYTES, check).await?;
-    let (secs, summary) = (routed.as_secs_f64(), subject.summary(&health)?);
+    let secs = routed.as_secs_f64();
+    let summary = subject.summary(&health)?;
     println!(
         "routes: {entries} topics have theirs {secs:.1} s after kill -9, and are listed in {bytes} bytes; {summary}"
     );

@@ -13,11 +13,16 @@ pub(super) struct JsonBodies {
 impl JsonBodies {
     pub(super) fn new(body_bytes: usize) -> Self {
         const STATES: [&str; 4] = ["created", "paid", "shipped", "cancelled"];
-        let (mut random, mut text) = (fastrand::Rng::with_seed(1), String::new());
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut text = String::new();
         while text.len() < TEXT_BYTES + body_bytes {
-            let (order, user, state) = (random.u64(..), random.u32(..1_000_000), STATES[random.usize(..STATES.len())]);
-            let (sku, count, cents, ms) =
-                (random.u32(..50_000), random.u8(1..10), random.u32(..100_000), random.u32(..));
+            let order = random.u64(..);
+            let user = random.u32(..1_000_000);
+            let state = STATES[random.usize(..STATES.len())];
+            let sku = random.u32(..50_000);
+            let count = random.u8(1..10);
+            let cents = random.u32(..100_000);
+            let ms = random.u32(..);
             write!(
                 text,
                 r#"{{"orderId":"{order:016x}","userId":{user},"state":"{state}","currency":"EUR","items":[{{"sku":"SKU-{sku}","count":{count},"priceCents":{cents}}}],"createdAt":179{ms:010}}}"#

@@ -170,7 +170,8 @@ pub(super) async fn consume(
             let now = arrivals.load.now();
             arrivals.arrived.set(arrivals.arrived.get() + 1);
             if now < intended {
-                let (offset, early) = (record.queue_offset, Duration::from_nanos(intended - now));
+                let offset = record.queue_offset;
+                let early = Duration::from_nanos(intended - now);
                 return Err(BenchError::Wrong(format!("queue {queue}, offset {offset}: early by {early:?}")));
             }
             if arrivals.load.is_measured(intended.saturating_sub(arrivals.waits.as_nanos() as u64)) {
@@ -186,6 +187,7 @@ pub(super) async fn consume(
 
 /// Returns the intended send time stamped in `body`, or `None` if the message is from another run.
 fn intended(body: &[u8], run: u64) -> Option<u64> {
-    let (stamp, intended) = (body.first_chunk::<8>()?, body.get(8..)?.first_chunk::<8>()?);
+    let stamp = body.first_chunk::<8>()?;
+    let intended = body.get(8..)?.first_chunk::<8>()?;
     (u64::from_be_bytes(*stamp) == run).then_some(u64::from_be_bytes(*intended))
 }

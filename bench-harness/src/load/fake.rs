@@ -210,7 +210,9 @@ fn serve(faults: Faults) -> SocketAddr {
     let addr = bound.addr;
     std::thread::spawn(move || {
         on_executor(None, move || async move {
-            let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+            let gate = Gate::new();
+            let balancer = ConnectionBalancer::new(1);
+            let conns = Rc::new(Conns::default());
             spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
             let fake = Rc::new(Fake { faults, ..Fake::default() });
             listener::serve(balancer, 0, conns, fake, Limits::default(), gate).await;

@@ -40,7 +40,8 @@ pub(crate) fn main(args: MixedArgs) -> Result<(), BenchError> {
 
 async fn run(args: MixedArgs) -> Result<(), BenchError> {
     let topics = Vec::from_iter((0..TOPICS).map(|number| format!("{}-{number}", args.target.topic)));
-    let (mut report, mut missing) = (Report::new("mixed", args.timing.json, args.timing.hlog.as_deref())?, 0);
+    let mut report = Report::new("mixed", args.timing.json, args.timing.hlog.as_deref())?;
+    let mut missing = 0;
     for _ in 0..args.timing.rounds {
         let mut groups = Vec::new();
         for (number, topics) in topics.chunks(GROUP_TOPICS).enumerate() {
@@ -61,7 +62,8 @@ async fn run(args: MixedArgs) -> Result<(), BenchError> {
 }
 
 async fn round(args: &MixedArgs, topics: &[String], groups: &[Caller]) -> Result<Tally, BenchError> {
-    let (broker, queues) = (args.target.addr()?, args.target.queues);
+    let broker = args.target.addr()?;
+    let queues = args.target.queues;
     let shape = send::Shape { inflight: 1, rate: None, size: 1024, batch: 1 };
     let plan = |topics: &[String], share: f64, kind| Plan {
         topics: topics.to_vec(),
@@ -94,7 +96,8 @@ async fn round(args: &MixedArgs, topics: &[String], groups: &[Caller]) -> Result
     let producing = async {
         try_join_all([&unread, &plain.load, &timers.load].map(|load| load.run(broker, args.target.conns, |_, _| {})))
             .await?;
-        let (tally, of_timers) = (plain.finish(1).await, timers.finish(1).await);
+        let tally = plain.finish(1).await;
+        let of_timers = timers.finish(1).await;
         Ok(Tally { missing: tally.missing + of_timers.missing, ..tally })
     };
     or(consuming, producing).await

@@ -66,7 +66,9 @@ pub(crate) fn main(args: NullArgs) -> Result<(), BenchError> {
 
 /// Serves until the process ends.
 pub(crate) async fn serve(bound: Bound, null: Null) {
-    let (gate, balancer, conns) = (Gate::new(), ConnectionBalancer::new(1), Rc::new(Conns::default()));
+    let gate = Gate::new();
+    let balancer = ConnectionBalancer::new(1);
+    let conns = Rc::new(Conns::default());
     spawn_local(listener::accept(bound, balancer.clone(), gate.clone())).detach();
     listener::serve(balancer, 0, conns, Rc::new(null), Limits::default(), gate).await;
 }

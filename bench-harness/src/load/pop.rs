@@ -45,12 +45,14 @@ pub(crate) fn main(args: PopArgs) -> Result<(), BenchError> {
 }
 
 async fn run(args: PopArgs) -> Result<(), BenchError> {
-    let (group, mut callers) = (format!("{GROUP}_{}", now_ms()), Vec::new());
+    let group = format!("{GROUP}_{}", now_ms());
+    let mut callers = Vec::new();
     for _ in 0..args.target.conns {
         callers.push(Caller::dial(args.target.addr()?).await?.of_group(&group));
     }
     callers[0].create_group().await?;
-    let (broker_name, mut report) = (callers[0].broker_name().await?, Report::new("pop", args.json, None)?);
+    let broker_name = callers[0].broker_name().await?;
+    let mut report = Report::new("pop", args.json, None)?;
     let pause_watch = PauseWatch::start();
     let run = Run { args, group, broker_name, started: Instant::now(), tally: RefCell::default() };
     let consumed = try_join_all(callers.iter().map(|caller| run.consume(caller))).await;
@@ -86,7 +88,8 @@ impl Run {
             order: false,
             attempt_id: None,
         };
-        let (begun, answer) = (Instant::now(), caller.ask(request::POP_MESSAGE, &header.ext(), b"").await?);
+        let begun = Instant::now();
+        let answer = caller.ask(request::POP_MESSAGE, &header.ext(), b"").await?;
         match answer.code {
             response::SUCCESS => {}
             // Other connections may be popping the queues that have messages.

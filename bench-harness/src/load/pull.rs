@@ -96,7 +96,9 @@ pub(crate) async fn drain_all(
     let started = Instant::now();
     let mut tasks = Vec::new();
     for queue in drain.queues.clone() {
-        let (caller, drain, tally) = (callers[queue as usize % callers.len()].clone(), drain.clone(), tally.clone());
+        let caller = callers[queue as usize % callers.len()].clone();
+        let drain = drain.clone();
+        let tally = tally.clone();
         tasks.push(spawn_local(async move {
             let draining = drain_queue(&caller, &drain, queue, &tally);
             match drain.follow {

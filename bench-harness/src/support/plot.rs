@@ -87,7 +87,8 @@ pub(crate) fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], li
             .y_label_formatter(&f64::to_string)
             .draw()?;
         for (colour, name, points) in lines {
-            let (style, points) = (colour.stroke_width(2), points.into_iter().map(|(x, ms)| (x, ms.max(LATENCY_MIN))));
+            let style = colour.stroke_width(2);
+            let points = points.into_iter().map(|(x, ms)| (x, ms.max(LATENCY_MIN)));
             let sample = move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style);
             chart.draw_series(LineSeries::new(points, style))?.label(name).legend(sample);
         }

@@ -44,7 +44,9 @@ impl Judge<'_> {
 
     #[cold]
     fn refuse(&self, kind: Kind, name: &str, why: &str) -> Verdict {
-        let (user, peer, name) = (self.user.name(), self.peer, String::from_iter(name.chars().take(NAME_CHARS_SHOWN)));
+        let user = self.user.name();
+        let peer = self.peer;
+        let name = String::from_iter(name.chars().take(NAME_CHARS_SHOWN));
         let remark = format!("User:{user} has no permission to access {kind:?}:{name} from {peer}, {why}");
         Err(self.shard.get::<Access>().refusal(remark))
     }

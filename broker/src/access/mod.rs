@@ -141,7 +141,8 @@ impl Access {
         if !self.keeper.authenticates() {
             return;
         }
-        let (mut clients, sender) = (self.clients.borrow_mut(), sender());
+        let mut clients = self.clients.borrow_mut();
+        let sender = sender();
         if clients.get(&conn).is_none_or(|known| &*known.id != id || known.sender.name != sender.name) {
             let since = self.claims.replace(self.claims.get() + 1);
             clients.insert(conn, Client { sender, id: id.into(), since });
@@ -185,7 +186,9 @@ fn admit_checked(
     if conn.is_servers_own() {
         return Ok(());
     }
-    let (keeper, table, peer) = (&access.keeper, access.keeper.table(), conn.peer().ip());
+    let keeper = &access.keeper;
+    let table = access.keeper.table();
+    let peer = conn.peer().ip();
     let caller = table.identify(cmd, peer).map_err(|error| match keeper.why_incomplete() {
         Some(why) => BrokerError::refused(response::SERVICE_NOT_AVAILABLE, why.to_owned()),
         None => access.refusal(error.to_string()),

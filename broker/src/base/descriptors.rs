@@ -16,7 +16,8 @@ pub(crate) fn kept_files() -> usize {
 
 /// Sets the limits on open store files and client connections. Pass 0 as `shards` for a process without a store.
 pub fn share_out(shards: usize) {
-    let (limit, files) = (machine::open_files_max(), if shards > 0 { kept_files() } else { 0 });
+    let limit = machine::open_files_max();
+    let files = if shards > 0 { kept_files() } else { 0 };
     let reserve = (RESERVE + RESERVE_PER_SHARD * shards).min(limit / 2);
     uringmq_store::io::glommio::limit_kept_files(files);
     uringmq_remoting::listener::limit_connections(limit - files - reserve);

@@ -29,7 +29,8 @@ pub(crate) fn serving(shards: u16) -> Range<ShardId> {
 pub fn owner(key: QueueKey, shards: u16) -> ShardId {
     /// A prime, so that the first queues of different topics are spread over all shards regardless of the shard count.
     const TOPIC_STRIDE: u32 = 307;
-    let (serving, place) = (serving(shards), key.topic.0.wrapping_mul(TOPIC_STRIDE).wrapping_add(key.queue));
+    let serving = serving(shards);
+    let place = key.topic.0.wrapping_mul(TOPIC_STRIDE).wrapping_add(key.queue);
     serving.start + (place % serving.len() as u32) as ShardId
 }
 

@@ -78,7 +78,8 @@ impl BrokerConfig {
     pub(crate) fn with_group_values(&self) -> BrokerConfig {
         let mut config = self.clone();
         config.put_group_values(&self.group.stored.load());
-        let (wanted, all_ack) = (config.group_values(), config.all_ack_in_sync_state_set);
+        let wanted = config.group_values();
+        let all_ack = config.all_ack_in_sync_state_set;
         for (key, running) in self.group_values() {
             if Self::key(&key).is_some_and(|row| row.effect == Effect::Restart) {
                 config.put(&key, &running).expect("a running value is valid");

@@ -75,7 +75,8 @@ impl BrokerConfig {
     }
 
     pub(super) fn check_memory(&self) -> Result<(), Fault> {
-        let (limit, caches) = (self.memory_limit_bytes, self.large_cache_bytes());
+        let limit = self.memory_limit_bytes;
+        let caches = self.large_cache_bytes();
         let why = match limit {
             0 => return Ok(()),
             1..LIMIT_BYTES_MIN => format!("must be 0 or at least {LIMIT_BYTES_MIN}"),

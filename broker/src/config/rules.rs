@@ -147,11 +147,13 @@ impl BrokerConfig {
         };
         let range = extension::EXTENSION_FILE_BYTES_MIN..=FILE_BYTES_MAX;
         if self.extended && !range.contains(&self.extension_file_bytes) {
-            let (least, most) = (range.start(), range.end());
+            let least = range.start();
+            let most = range.end();
             return Err(("mappedFileSizeConsumeQueueExt", format!("must be from {least} to {most}")));
         }
         if self.extended && bloom.map_bytes() > extension::MAP_BYTES_MAX {
-            let (bytes, most) = (bloom.map_bytes(), extension::MAP_BYTES_MAX);
+            let bytes = bloom.map_bytes();
+            let most = extension::MAP_BYTES_MAX;
             let why = format!("needs a bitmap of {bytes} bytes per message; an extension unit holds at most {most}");
             return Err(("expectConsumerNumUseFilter", why));
         }

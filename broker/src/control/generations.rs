@@ -56,7 +56,9 @@ pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
 pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations) + Send + 'static) {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
-    let (current, log_min, now_ms) = (shard.generations.borrow().clone(), oldest_record(shard), shard.steady_ms());
+    let current = shard.generations.borrow().clone();
+    let log_min = oldest_record(shard);
+    let now_ms = shard.steady_ms();
     let keep_ms = keep_ms(shard);
     let changed = run_off_shard(current.count(), move || {
         let mut table = Generations::clone(&current);
@@ -86,7 +88,9 @@ fn keep_ms(shard: &Shard) -> i64 {
 
 /// Merges a patch from the state log into the generations table, then publishes and saves the table.
 pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
-    let (current, log_min, keep_ms) = (shard.generations.borrow().clone(), shard.marks.min(), keep_ms(shard));
+    let current = shard.generations.borrow().clone();
+    let log_min = shard.marks.min();
+    let keep_ms = keep_ms(shard);
     let merged = run_off_shard(current.count(), move || {
         let mut table = Generations::clone(&current);
         table.merge(patch, log_min, keep_ms);
@@ -105,7 +109,8 @@ pub(crate) async fn copy(shard: &Rc<Shard>, table: Generations) {
 }
 
 async fn publish(shard: &Rc<Shard>, table: Generations) {
-    let (table, former) = (Arc::new(table), shard.generations.borrow().clone());
+    let table = Arc::new(table);
+    let former = shard.generations.borrow().clone();
     let show = move |s: Rc<Shard>| {
         *s.generations.borrow_mut() = table.clone();
         async {}

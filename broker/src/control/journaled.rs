@@ -148,7 +148,8 @@ pub(super) fn start(shard: &Rc<Shard>) {
 /// Rewrites the table's file. `version`, if given, is written in place of the table's current data version.
 async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Result<(), StoreError> {
     let control = shard.get::<Control>();
-    let (file, mut written) = (T::file(control), DataVersion::default());
+    let file = T::file(control);
+    let mut written = DataVersion::default();
     let text = async {
         let mut table = T::copy(shard).await;
         written = version.unwrap_or(*table.version());
@@ -173,7 +174,8 @@ struct JournalWriter<T> {
 async fn run<T: Table>(shard: Rc<Shard>) {
     let journal = Journal::new(shard.io.clone(), &shard.config().store_root);
     let mut writer = JournalWriter::<T> { shard: shard.clone(), journal, fold: None };
-    let (file, mut tick) = (T::file(shard.get::<Control>()), Instant::now() + RETRY);
+    let file = T::file(shard.get::<Control>());
+    let mut tick = Instant::now() + RETRY;
     file.saver.table.note(&shard, T::FILE).await;
     loop {
         let folded = async {
@@ -211,8 +213,10 @@ impl<T: Table> JournalWriter<T> {
     /// Makes all changes so far durable.
     async fn save(&mut self) -> Result<(), StoreError> {
         let control = self.shard.get::<Control>();
-        let (file, end) = (T::file(control), self.journal.end());
-        let (patch, whole) = (T::take_patch(control), file.whole.take());
+        let file = T::file(control);
+        let end = self.journal.end();
+        let patch = T::take_patch(control);
+        let whole = file.whole.take();
         if let Some(mut patch) = patch.filter(|_| !whole) {
             if patch.names.is_empty() && *patch.table.version() == end.map_or(file.version.get(), |end| end.version) {
                 return Ok(());

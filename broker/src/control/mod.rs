@@ -243,7 +243,8 @@ impl Control {
         if changes.is_empty() {
             return;
         }
-        let (own, aftermath) = (changes.clone(), shard.change_topics(&changes));
+        let own = changes.clone();
+        let aftermath = shard.change_topics(&changes);
         shard.mesh.push(shard.id, Msg::Run(Box::new(move |shard| shard.follow_topics(&own, aftermath))));
         push_to_others(shard, || {
             let changes = changes.clone();
@@ -269,7 +270,8 @@ impl Control {
     /// Builds the snapshot of a group that is published to the shards.
     fn group(&self, name: &Arc<str>) -> Option<Arc<Group>> {
         let groups = self.groups.borrow();
-        let (config, forbidden) = (groups.get(name)?.clone(), groups.unreadable(name));
+        let config = groups.get(name)?.clone();
+        let forbidden = groups.unreadable(name);
         let online = self.clients.borrow().group(name).map(metadata::clients::ConsumerGroup::online);
         Some(Arc::new(Group { name: name.clone(), config, online, forbidden }))
     }
@@ -448,7 +450,8 @@ pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Re
 /// As [`ensure_topic`] with one queue, but waits until the topic is durable and visible on every shard. Even an
 /// existing topic may still be unsaved, and a crash would then hide its messages.
 pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<Arc<Topic>, BrokerError> {
-    let (control, topic) = (shard.get::<Control>(), ensure_topic(shard, name, 1, 0)?);
+    let control = shard.get::<Control>();
+    let topic = ensure_topic(shard, name, 1, 0)?;
     if !control.saved_topics.borrow().contains(&topic.id) {
         control.topics_saved(control.topics_made()).await?;
         shard.barrier().await;
@@ -488,9 +491,12 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
 /// # Errors
 /// Fails if that would exceed `maxQueues`, or `maxLmqConsumeQueueNum` when `enableLmqQuota` is on.
 pub fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
-    let (control, config) = (shard.get::<Control>(), shard.config());
+    let control = shard.get::<Control>();
+    let config = shard.config();
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
-    let (mut made, mut over, mut within_limit) = (false, None, Ok(()));
+    let mut made = false;
+    let mut over = None;
+    let mut within_limit = Ok(());
     {
         let mut topics = control.topics.borrow_mut();
         for name in names.filter(|name| names::is_light_queue(name)) {
@@ -543,7 +549,8 @@ pub fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig
 pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
     let control = shard.get::<Control>();
     let auto = auto_create(&shard.config.borrow());
-    let (count, is_new) = (control.groups.borrow().count(), control.groups.borrow().get(name).is_none());
+    let count = control.groups.borrow().count();
+    let is_new = control.groups.borrow().get(name).is_none();
     ranges::check_group_count(&shard.config.borrow(), count, is_new.into())?;
     let found = control.groups.borrow_mut().find_or_make(name, auto, shard.now_ms()).map(|(c, made)| (c.clone(), made));
     let Some((config, made)) = found else { return Ok(None) };
@@ -612,8 +619,9 @@ pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
     control.members.save(shard).await;
-    let (topics, groups, modes) =
-        (control.topics_file.want_whole(), control.groups_file.want_whole(), control.modes_file.want());
+    let topics = control.topics_file.want_whole();
+    let groups = control.groups_file.want_whole();
+    let modes = control.modes_file.want();
     control.topics_file.saved(topics).await?;
     control.groups_file.saved(groups).await?;
     control.modes_file.saved(modes).await?;

@@ -161,7 +161,8 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
 /// requests.
 pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
-    let (config, name) = (shard.config(), offsets_file(&shard.config()));
+    let config = shard.config();
+    let name = offsets_file(&shard.config());
     let file = &shard.get::<Control>().offsets_file;
     let parse_own = |text: &[u8]| {
         file.was_marked.set(has_mark(text));
@@ -349,7 +350,8 @@ pub(crate) async fn save_or_warn(shard: &Rc<Shard>) {
 /// state log is in use, it saves them instead, together with its position.
 pub async fn save_offsets_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
-    let (mut shortest, mut longest) = (Duration::ZERO, OFFSETS_FIRST.min(period));
+    let mut shortest = Duration::ZERO;
+    let mut longest = OFFSETS_FIRST.min(period);
     loop {
         let early = async {
             sleep(shortest).await;

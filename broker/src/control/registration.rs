@@ -393,7 +393,8 @@ fn lacks_master(shard: &Shard) -> bool {
 /// Keeps the broker registered with one NameServer, until shutdown or until that NameServer leaves the list.
 async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
     let registration = &shard.get::<Control>().registration;
-    let (mut due, mut master_pause) = (Instant::now(), MASTER_PAUSE_FIRST);
+    let mut due = Instant::now();
+    let mut master_pause = MASTER_PAUSE_FIRST;
     loop {
         server.wait(due).await;
         if is_stopping(&shard) {

@@ -30,7 +30,8 @@ pub(crate) fn stored(shard: &Shard) -> Arc<Stored> {
 /// Changes the group's settings, and puts them in force. A master also logs them. Call [`save`] afterwards.
 pub(crate) fn change<T>(shard: &Shard, edit: impl FnOnce(&mut Stored) -> T) -> T {
     shard.assert_shard_zero();
-    let (config, before) = (shard.config(), stored(shard));
+    let config = shard.config();
+    let before = stored(shard);
     let mut after = Stored::clone(&before);
     let outcome = edit(&mut after);
     if after == *before {
@@ -54,7 +55,8 @@ pub(crate) fn change<T>(shard: &Shard, edit: impl FnOnce(&mut Stored) -> T) -> T
 
 /// Writes the group's settings to their files, unless they are there. Returns whether they are now.
 pub(crate) async fn save(shard: &Shard) -> bool {
-    let (config, stored) = (shard.config(), stored(shard));
+    let config = shard.config();
+    let stored = stored(shard);
     let (root, sequence) = (config.store_root.clone(), stored.sequence);
     if config.group.saved.load(Ordering::Relaxed) == sequence {
         return true;

@@ -118,7 +118,8 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Saves the slave's own commits. Call before saving the consumer offsets, so that a local commit is never mistaken for
 /// a copy from the master.
 pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let (file, commits) = (&shard.get::<Control>().commits_file, gather(shard).await);
+    let file = &shard.get::<Control>().commits_file;
+    let commits = gather(shard).await;
     if file.has_rows.replace(!commits.is_empty()) || !commits.is_empty() {
         file.table.mark_changed();
     }

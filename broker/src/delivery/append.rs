@@ -270,7 +270,8 @@ pub(crate) fn is_deleted(shard: &Shard, topic: &str, record: &Record<'_>) -> boo
 
 /// Whether the destination topic or group of a waiting record was deleted after the record was stored.
 pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
-    let (properties, phy) = (record.properties, PhyOffset(held::offset_of(shard, record)));
+    let properties = record.properties;
+    let phy = PhyOffset(held::offset_of(shard, record));
     message::property(properties, prop::REAL_TOPIC)
         .is_some_and(|topic| shard.generations.borrow().is_orphan(topic, properties, phy))
 }

@@ -306,7 +306,8 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
     let delay = level.shard.get::<Delay>();
     // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
     // turned earlier entries into timers, which must be delivered first.
-    let (mut ahead_at, mut follows_timers) = (delay.offset(number), true);
+    let mut ahead_at = delay.offset(number);
+    let mut follows_timers = true;
     while !level.shard.stopping.is_closed() {
         if ahead_at != delay.offset(number) {
             (ahead_at, follows_timers) = (delay.offset(number), true);
@@ -444,7 +445,8 @@ impl Level {
         let reads =
             system_queue::records_of(&self.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index]))).await;
         let _delivery = Delivery::begin(&self.shard);
-        let (mut failed, mut due) = (None, Vec::with_capacity(pending.len()));
+        let mut failed = None;
+        let mut due = Vec::with_capacity(pending.len());
         for (index, read) in pending.into_iter().zip(reads) {
             match read {
                 Ok(stored) => due.push((index, stored.unwrap_or_default())),

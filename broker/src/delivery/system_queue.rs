@@ -174,7 +174,8 @@ pub async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched
     let Some(queue) = owner.queues.get(key) else {
         return Ok(Fetched { min: 0, max: 0, entries: Vec::new() });
     };
-    let (min, max) = (queue.cq.min().0, queue.cq.max().0);
+    let min = queue.cq.min().0;
+    let max = queue.cq.max().0;
     let mut entries = Vec::new();
     if (min..max).contains(&from) {
         queue.cq.read(QueueOffset(from), FETCH_ENTRIES.min((max - from) as usize), &mut entries).await?;

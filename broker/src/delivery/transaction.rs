@@ -147,7 +147,8 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
-        let (service, halves) = (shard.get::<HalfMessages>(), read_halves(shard).await?);
+        let service = shard.get::<HalfMessages>();
+        let halves = read_halves(shard).await?;
         service.passed.replace(Passed::new(halves.next(), halves.copies().map(|(older, _)| older)));
         service.halves.replace(halves);
         for first in Delivered::of(shard).take_inherited_halves() {
@@ -205,7 +206,8 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
 
 /// Calls `each` with the queue offset and entry of every open half message, except those that the master would discard.
 pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
-    let (halves, policy) = (read_halves(shard).await?, Policy::of(shard));
+    let halves = read_halves(shard).await?;
+    let policy = Policy::of(shard);
     let walked = system_queue::each_record(
         shard,
         queue_of(shard, names::TRANS_HALF_TOPIC)?.2,
@@ -257,7 +259,8 @@ async fn write_ops(shard: Rc<Shard>) {
 /// Writes op messages for all transactions ended so far.
 pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
-    let (bytes, next_list) = (shard.config.borrow().transaction_op_bytes, Delivered::of(shard).next_list.get());
+    let bytes = shard.config.borrow().transaction_op_bytes;
+    let next_list = Delivered::of(shard).next_list.get();
     loop {
         let offsets = shard.get::<HalfMessages>().halves.borrow_mut().take_unwritten(bytes);
         if offsets.is_empty() {
@@ -373,8 +376,10 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Whether a pass would do nothing but copy half messages that are held or have no connected producer. These can wait
 /// for days, so they are left in place until a later half message needs processing.
 async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, StoreError> {
-    let (halves, policy) = (&shard.get::<HalfMessages>().halves, Policy::of(shard));
-    let (mut at, mut settled) = (halves.borrow().next(), 0);
+    let halves = &shard.get::<HalfMessages>().halves;
+    let policy = Policy::of(shard);
+    let mut at = halves.borrow().next();
+    let mut settled = 0;
     let first = at;
     while !shard.stopping.is_closed() {
         let entries = system_queue::step(shard, key, at).await?.into_entries();

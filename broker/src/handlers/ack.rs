@@ -165,7 +165,9 @@ pub async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     if h.lite_topic.is_some() && shard.topic(h.topic).is_some() {
         lite::check_bound(shard, h.consumer_group, h.topic)?;
     }
-    let (named, offset, allows_end) = (AckTarget::find(shard, req, &h)?, h.offset, h.lite_topic.is_none());
+    let named = AckTarget::find(shard, req, &h)?;
+    let offset = h.offset;
+    let allows_end = h.lite_topic.is_none();
     let done = shard.run_on(shard.owner(named.place.key()), move |owner| async move {
         settle::acknowledge(&owner, &[(named.check(&owner, allows_end)?, vec![offset])]).await
     });
@@ -195,7 +197,8 @@ pub async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response,
         return Err(nothing());
     }
     request.acks.iter().try_for_each(|ack| offsets_of(ack).map(drop))?;
-    let (is_strict, mut expired) = (is_strict(req), Vec::new());
+    let is_strict = is_strict(req);
+    let mut expired = Vec::new();
     for (first, acks) in (0..).step_by(PARTS_MAX).zip(request.acks.chunks(PARTS_MAX)) {
         let mut by_owner = BTreeMap::<_, Vec<Part>>::new();
         for (index, ack) in (first..).zip(acks) {
@@ -231,7 +234,8 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
 /// Acknowledges batch entries on their queues' owner shard. Returns `INDEX:OFFSET` for each message that was skipped
 /// because its receipt handle has expired.
 async fn ack_parts(owner: Rc<Shard>, parts: Vec<Part>, is_strict: bool) -> Result<Vec<String>, BrokerError> {
-    let (mut acks, mut expired) = (Vec::with_capacity(parts.len()), Vec::new());
+    let mut acks = Vec::with_capacity(parts.len());
+    let mut expired = Vec::new();
     for (index, handle, mut offsets) in parts {
         let late = offsets.extract_if(.., |offset| is_strict && handle.is_expired(&owner, *offset));
         expired.extend(late.map(|offset| format!("{index}:{offset}")));

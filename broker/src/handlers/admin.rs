@@ -126,7 +126,8 @@ fn put(table: &mut Table, key: &str, value: impl ToString) {
 }
 
 fn add_process(table: &mut Table, shard: &Shard) {
-    let (config, now_ms) = (shard.config(), shard.now_ms());
+    let config = shard.config();
+    let now_ms = shard.now_ms();
     let started_ms = match shard.get::<AdminState>().started_ms.get() {
         0 => now_ms,
         ms => ms,
@@ -215,7 +216,8 @@ fn add_times(table: &mut Table, history: &History) {
 }
 
 async fn add_log(table: &mut Table, shard: &Shard) {
-    let (min, max) = (shard.marks.min(), shard.marks.readable());
+    let min = shard.marks.min();
+    let max = shard.marks.readable();
     put(table, "commitLogMinOffset", min);
     put(table, "commitLogMaxOffset", max);
     // Shows `doctor` that this release checks for resends.
@@ -232,7 +234,8 @@ async fn add_disk(table: &mut Table, shard: &Shard) {
     let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes) as f64;
     let ratio =
         |space: Option<Space>| format!("{:?}", space.map_or(-1.0, |it| used(it) / it.total_bytes.max(1) as f64));
-    let (dirs, mut writable) = (config.log_dirs(), Vec::new());
+    let dirs = config.log_dirs();
+    let mut writable = Vec::new();
     for (dir, space) in dirs.all().iter().zip(places::spaces(&shard.io, &dirs).await) {
         let space = space.ok();
         put(table, &format!("commitLogDiskRatio_{}", dir.display()), ratio(space));

@@ -78,7 +78,8 @@ pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broker
     let control = shard.get::<Control>();
     let now_ms = shard.steady_ms();
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
-        let (mut clients, name) = (control.clients.borrow_mut(), &producer.group_name);
+        let mut clients = control.clients.borrow_mut();
+        let name = &producer.group_name;
         let is_new = clients.producers(name).is_none();
         let allowed = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
         match allowed.and_then(|()| ranges::check_length("groupName", name)) {

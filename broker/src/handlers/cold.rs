@@ -63,7 +63,8 @@ pub fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
 
 /// Handles `GET_COLD_DATA_FLOW_CTR_INFO`.
 pub fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let (config, table) = (shard.config(), shard.get::<Control>().cold.borrow());
+    let config = shard.config();
+    let table = shard.get::<Control>().cold.borrow();
     let info = Info {
         runtime_table: BTreeMap::new(),
         config_table: &table,

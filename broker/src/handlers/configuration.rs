@@ -99,7 +99,8 @@ fn set_group_keys(shard: &Shard, values: &Values) -> Replicas {
     let mut replicas = Replicas::Unconcerned;
     settings::change(shard, |stored| {
         for (key, value) in values {
-            let (keeps, before) = (GROUP_KEYS[key.as_str()], stored.table.value(key).unwrap_or(value).clone());
+            let keeps = GROUP_KEYS[key.as_str()];
+            let before = stored.table.value(key).unwrap_or(value).clone();
             stored.own.request(key, value, &stored.table);
             if !shard.is_slave() {
                 stored.table.set(key, value, Source::Request, true);

@@ -122,9 +122,11 @@ fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Resu
     if shard.get::<Control>().topics.borrow().get(h.topic).is_none() {
         ranges::check_new_topic(&shard.config(), h.topic)?;
     }
-    let (default_topic, enabled) = (h.default_topic, shard.config().auto_create_topic);
+    let default_topic = h.default_topic;
+    let enabled = shard.config().auto_create_topic;
     let template = Template { default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
-    let (now_ms, most) = (shard.now_ms(), shard.topic(h.default_topic).map_or(0, |t| t.config.write_queue_nums));
+    let now_ms = shard.now_ms();
+    let most = shard.topic(h.default_topic).map_or(0, |t| t.config.write_queue_nums);
     with_topic(shard, req, (h.topic, h.default_topic_queue_nums.min(most)), |topics| {
         topics.auto_create(h.topic, template, now_ms)
     })
@@ -137,7 +139,8 @@ fn topic_for_retries(
     queues: i32,
     unit: bool,
 ) -> Result<Answer, BrokerError> {
-    let (flag, now_ms) = (if unit { topics::UNIT_SUB } else { 0 }, shard.now_ms());
+    let flag = if unit { topics::UNIT_SUB } else { 0 };
+    let now_ms = shard.now_ms();
     with_topic(shard, req, (name, queues), |topics| {
         topics.ensure(name, queues, flag, None, now_ms).map(|(topic, _)| Some(topic))
     })
@@ -168,7 +171,8 @@ fn with_topic(
     info!(topic = %topic.name, queues = topic.config.write_queue_nums, by = %req.origin.peer, "topic auto-created by a send");
     control.making.begin(name, forward_of(req));
     control.making.count(name, shard.memory.task(req.frame.len()));
-    let (saved, shard) = (control.topics_made(), shard.clone());
+    let saved = control.topics_made();
+    let shard = shard.clone();
     spawn_local(async move {
         let control = shard.get::<Control>();
         // A failed save does not block the sends: the topic stays in memory, and the save is retried.

@@ -56,7 +56,8 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
         Some(topic) => groups_of_topic(shard, topic.id).await,
         None => Vec::new(),
     };
-    let (mut to_delete, mut shared) = (vec![Arc::<str>::from(name)], Vec::new());
+    let mut to_delete = vec![Arc::<str>::from(name)];
+    let mut shared = Vec::new();
     for group in consumers.iter().filter(|_| shard.config().clear_retry_topic_with_topic) {
         for retry in pop_retry_topics(shard, name, group) {
             if is_shared(shard, &retry.name, group) {
@@ -85,14 +86,16 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
 
 /// Deletes a group with its retries; its dead letters stay. Returns whether it existed.
 pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bool) -> Result<bool, BrokerError> {
-    let (control, group) = (shard.get::<Control>(), Arc::<str>::from(name));
+    let control = shard.get::<Control>();
+    let group = Arc::<str>::from(name);
     control.deletions.over().await;
     let deleting = control.deletions.begin();
     // Record the cutoff that invalidates the group's pops and retries before deleting the group. A running consumer
     // recreates the group immediately, and a later cutoff would invalidate its new pops too.
     let is_known = control.groups.borrow().get(name).is_some();
     if is_known {
-        let (group, next) = (group.clone(), generations::next(shard));
+        let group = group.clone();
+        let next = generations::next(shard);
         generations::change(shard, move |table| table.end_group(group, next)).await;
     }
     let existed = control.groups.borrow_mut().delete(name, shard.now_ms());
@@ -213,7 +216,8 @@ async fn skip(
         return Ok(());
     }
     let ended = Ended::Skipped { group: group.clone(), topics: voided.iter().map(|topic| topic.id).collect() };
-    let (name, next_ms) = (group.clone(), generations::next(shard).ms);
+    let name = group.clone();
+    let next_ms = generations::next(shard).ms;
     let before_ms = if time_ms < 0 { next_ms } else { shard.clock.steady_of_date(time_ms).min(next_ms) };
     let void = move |table: &mut Generations| {
         for topic in &voided {

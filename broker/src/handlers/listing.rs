@@ -56,7 +56,8 @@ fn answer(
     (range, total_field, total): (Range, &'static str, usize),
     make: impl AsyncFnOnce(&Shard, Range) -> Result<Response, BrokerError> + 'static,
 ) -> Result<Answer, BrokerError> {
-    let (entries, by_name) = (total.min(range.take), range.after.is_some());
+    let entries = total.min(range.take);
+    let by_name = range.after.is_some();
     let marked = move |response: Response| {
         let response = response.with(total_field, total as u64);
         if by_name { response.with(AFTER, true) } else { response }
@@ -84,7 +85,8 @@ fn answer(
 /// Handles `GET_ALL_TOPIC_CONFIG`.
 pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllTopicConfig::decode(req.cmd)?;
-    let (range, total) = (range_of(req, h.topic_seq, h.max_topic_num), shard.get::<Control>().topics.borrow().count());
+    let range = range_of(req, h.topic_seq, h.max_topic_num);
+    let total = shard.get::<Control>().topics.borrow().count();
     answer(shard, req, (range, "totalTopicNum", total), async |shard, range| {
         let mut table = listing::topics(shard, range).await;
         {

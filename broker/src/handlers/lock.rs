@@ -83,7 +83,9 @@ fn is_strict(shard: &Shard, ask: &LockBatchRequest) -> bool {
 /// Sends the request to the other replicas of this broker name, and returns the responses that arrive in time.
 async fn call_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
     ask.only_this_broker = true;
-    let (control, config, body) = (shard.get::<Control>(), shard.config(), fastjson::to_vec(&ask));
+    let control = shard.get::<Control>();
+    let config = shard.config();
+    let body = fastjson::to_vec(&ask);
     let replicas = control.registration.replicas_of(&config.broker_name).await.unwrap_or_default();
     let others = replicas.into_iter().filter(|(id, _)| *id != config.broker_id);
     let calls = others.map(|(_, addr)| {

@@ -187,8 +187,10 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
 
 /// Creates a light queue that does not exist yet, then commits the offset.
 fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
-    let (shard, topic, group, offset) =
-        (shard.clone(), h.topic.to_owned(), h.consumer_group.to_owned(), h.commit_offset);
+    let shard = shard.clone();
+    let topic = h.topic.to_owned();
+    let group = h.consumer_group.to_owned();
+    let offset = h.commit_offset;
     spawn_local(async move {
         let name = topic.clone();
         let made = shard.run_on(0, move |s| async move {
@@ -299,7 +301,8 @@ pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         Ok(offset) if h.queue_id >= 0 => Target::Offset(offset),
         _ => Target::Time(h.timestamp_ms),
     };
-    let (group, readable) = (Arc::<str>::from(h.group), topic.config.read_queue_nums.max(0) as u32);
+    let group = Arc::<str>::from(h.group);
+    let readable = topic.config.read_queue_nums.max(0) as u32;
     let (queues, removed) = match u32::try_from(h.queue_id) {
         Ok(queue) => (queue..queue + 1, Vec::new()),
         Err(_) => (0..readable, removed_queues(shard, topic.id, readable).await),

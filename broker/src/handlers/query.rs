@@ -162,7 +162,9 @@ pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     let _reserved = shard.reserve_response(req.origin, ANSWER_BYTES_MAX / 2).await?;
     // A cache or the log may still hold records that have expired or were deleted.
     let begins = shard.generations.borrow().topic(h.topic).phy;
-    let (topic, key, first) = (h.topic.to_owned(), h.key.to_owned(), shard.marks.min().max(PhyOffset(begins)));
+    let topic = h.topic.to_owned();
+    let key = h.key.to_owned();
+    let first = shard.marks.min().max(PhyOffset(begins));
     let range = (h.begin_timestamp_ms, h.end_timestamp_ms);
     let search = move |indexer: Rc<Shard>| async move {
         indexer.caught_up().await;
@@ -202,7 +204,9 @@ async fn add_tiered(
     let bytes_max = (ANSWER_BYTES_MAX / 2).saturating_sub(found.iter().map(Vec::len).sum());
     let is_wanted = |tier: &&Tier| count_max > 0 && bytes_max > 0 && !log.is_empty() && tier.hours(h.topic).is_some();
     let Some(tier) = shard.tier().filter(is_wanted) else { return Ok(()) };
-    let (topic, key, store_ms) = (h.topic.to_owned(), h.key.to_owned(), h.begin_timestamp_ms..=h.end_timestamp_ms);
+    let topic = h.topic.to_owned();
+    let key = h.key.to_owned();
+    let store_ms = h.begin_timestamp_ms..=h.end_timestamp_ms;
     // A restore copies the messages of light queues into the log, where they have other commit log offsets.
     let place = |record: &Record<'_>| (record.queue_id, record.queue_offset);
     let local = Vec::from_iter(found.iter().filter_map(|bytes| match record::parse(bytes, false) {
@@ -238,7 +242,8 @@ async fn find(
     let hash = kind.hash(topic, key);
     // The index assumes that store times ascend.
     let setback_ms = shard.clock.setback_ms();
-    let (from_ms, to_ms) = (begin_ms.saturating_sub(INDEX_STEP_MS + setback_ms), end_ms.saturating_add(setback_ms));
+    let from_ms = begin_ms.saturating_sub(INDEX_STEP_MS + setback_ms);
+    let to_ms = end_ms.saturating_add(setback_ms);
     // The index can return false matches (coarse times, hash collisions, repeated keys), so widen the query until there
     // are enough results or no more candidates.
     let mut candidates = most.saturating_mul(2);
@@ -311,7 +316,8 @@ pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     let count = u64::try_from(h.count).unwrap_or(0).min(ENTRIES_MAX).min(range.end - index) as usize;
     let mut entries = Vec::with_capacity(count);
     while entries.len() < count {
-        let (had, from) = (entries.len(), entries.last().map_or(index, Entry::end));
+        let had = entries.len();
+        let from = entries.last().map_or(index, Entry::end);
         queue.cq.read(QueueOffset(from), count - had, &mut entries).await?;
         if entries.len() == had {
             break; // retention removed the entries during the read
@@ -362,7 +368,8 @@ fn entry_data(entry: &Entry, subscription: Option<&Arc<Subscription>>) -> Consum
 fn add_extension_data(data: &mut ConsumeQueueData, stored_ms: i64, map: &[u8]) {
     let signed: Vec<String> = map.iter().map(|byte| (*byte as i8).to_string()).collect();
     let bytes = if map.is_empty() { String::new() } else { format!("\"filterBitMap\":[{}],", signed.join(",")) };
-    let (size, tags_code) = (map.len() + 20, data.tags_code);
+    let size = map.len() + 20;
+    let tags_code = data.tags_code;
     let text = format!("{{{bytes}\"msgStoreTime\":{stored_ms},\"size\":{size},\"tagsCode\":{tags_code}}}");
     data.extend_data_json = Some(text);
     if !map.is_empty() {

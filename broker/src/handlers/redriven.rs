@@ -57,13 +57,15 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     }
     let key = key.ok_or_else(|| BrokerError::NoTopic(names::dlq_topic(h.group)))?;
     let end = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
-    let (end, signed) = (end.ok_or_else(stopping)? as i64, |offset| i64::try_from(offset).unwrap_or(i64::MAX));
+    let end = end.ok_or_else(stopping)? as i64;
+    let signed = |offset| i64::try_from(offset).unwrap_or(i64::MAX);
     ranges::check("the number of ranges", marked.ranges.len() as i64, 0..=MARK_RANGES_MAX)?;
     for (from, to) in &marked.ranges {
         ranges::check("the end of a range", signed(*to), signed(*from)..=end)?;
     }
     marked.next = None;
-    let (topic, mut properties) = (control::ensure_saved_topic(shard, names::REDRIVEN_TOPIC).await?, String::new());
+    let topic = control::ensure_saved_topic(shard, names::REDRIVEN_TOPIC).await?;
+    let mut properties = String::new();
     message::push_property(&mut properties, prop::TAGS, &tag(&h));
     let body = serde_json::to_vec(&marked).expect("serializable");
     let mark = NewMessage {
@@ -79,7 +81,9 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
 pub(crate) async fn list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeadLetterQueue::decode(req.cmd)?;
     ranges::check("from", h.from, 0..=i64::MAX)?;
-    let (letters, tag, from) = (dead_letter_queue(shard, &h)?, tag(&h), h.from as u64);
+    let letters = dead_letter_queue(shard, &h)?;
+    let tag = tag(&h);
+    let from = h.from as u64;
     let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
     let mut page = Redriven::default();
     if let Some((letters, marks)) = letters.zip(queue_key(shard, names::REDRIVEN_TOPIC, 0))

@@ -122,7 +122,8 @@ pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
         body = found.ok_or_else(missing)?;
         req.sender().check(shard, |judge| judge.record(Some(h.consumer_group), &body, Actions::SUB))?;
     }
-    let (broker, groups) = (shard.config().broker_name.clone(), shard.groups.borrow().clone());
+    let broker = shard.config().broker_name.clone();
+    let groups = shard.groups.borrow().clone();
     h.broker_name = Some(&broker);
     h.topic_sys_flag = h.topic.and_then(|name| shard.topic(name)).map(|topic| topic.config.topic_sys_flag);
     h.group_sys_flag = groups.get(h.consumer_group).map(|group| group.config.group_sys_flag);
@@ -178,7 +179,8 @@ pub async fn reset_by_clients(
     let mut offsets = BTreeMap::new();
     for queue in 0..topic.config.write_queue_nums.max(0) as u32 {
         let key = QueueKey { topic: topic.id, queue };
-        let (group, timestamp_ms) = (h.group.to_owned(), h.timestamp_ms);
+        let group = h.group.to_owned();
+        let timestamp_ms = h.timestamp_ms;
         let asked = shard.run_on(shard.owner(key), move |owner| async move {
             let by_time = time_target(&owner, key, timestamp_ms).await?;
             Ok((by_time, owner.offsets.get(key, &group)))

@@ -41,7 +41,8 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
     if req.cmd.body.is_empty() || req.cmd.body.len() > config.message_bytes_max {
-        let (bytes, max) = (req.cmd.body.len(), config.message_bytes_max);
+        let bytes = req.cmd.body.len();
+        let max = config.message_bytes_max;
         let remark = format!("the message is illegal: a body of {bytes} bytes, limit {max}");
         return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
     }

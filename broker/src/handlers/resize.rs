@@ -62,7 +62,8 @@ async fn sum_over(
 ) -> u64 {
     let group = group.clone();
     let sums = shard.run_on_all(move |owner| {
-        let (keys, group) = (queues.clone().map(move |queue| QueueKey { topic, queue }), group.clone());
+        let keys = queues.clone().map(move |queue| QueueKey { topic, queue });
+        let group = group.clone();
         async move {
             owner.caught_up().await;
             let mut sum = 0;

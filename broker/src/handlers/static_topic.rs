@@ -194,7 +194,8 @@ pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<R
     if row.home != Home::Owner || shard.mappings.borrow().is_empty() {
         return None;
     }
-    let (topic, queue) = (req.cmd.ext.get("topic")?, req.cmd.ext.get("queueId")?.trim().parse::<i32>().ok()?);
+    let topic = req.cmd.ext.get("topic")?;
+    let queue = req.cmd.ext.get("queueId")?.trim().parse::<i32>().ok()?;
     if !is_logical(shard, req.cmd, topic) {
         return None;
     }

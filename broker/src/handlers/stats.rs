@@ -137,7 +137,8 @@ async fn add_lag(
 ) -> Result<(), StoreError> {
     let broker = shard.config().broker_name.clone();
     for owner in 0..shard.shards {
-        let (group, asked) = (Arc::from(group), topic.clone());
+        let group = Arc::from(group);
+        let asked = topic.clone();
         let rows = shard.run_on(owner, move |owner| own_lags(owner, group, asked, until)).await.ok_or_else(stopping)?;
         for (queue, row) in rows? {
             stats.offset_table.insert(message_queue(&broker, topic, queue), row);
@@ -176,7 +177,8 @@ pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
         (None, None) => topics_of(shard, h.consumer_group).await,
     };
     let group = find_group(shard, h.consumer_group);
-    let (mut stats, until) = (ConsumeStats::default(), tier_deadline());
+    let mut stats = ConsumeStats::default();
+    let until = tier_deadline();
     for topic in topics {
         if listed.is_some() || !is_unsubscribed(group.as_deref(), &topic.name) {
             add_lag(shard, h.consumer_group, &topic, until, &mut stats).await?;
@@ -246,7 +248,8 @@ pub async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
     let topic = find_topic(shard, h.topic)?;
     let wanted = Wanted { first: true, last: true, before: true, at: true };
     let all = gather(shard, &topic, topic.config.write_queue_nums, Some(h.group), wanted).await?;
-    let (broker, now_ms) = (shard.config().broker_name.clone(), shard.now_ms());
+    let broker = shard.config().broker_name.clone();
+    let now_ms = shard.now_ms();
     let spans = all.iter().map(|facts| time_span(message_queue(&broker, &topic, facts.queue), facts, now_ms));
     Ok(Response::ok().body(fastjson::to_vec(&ConsumeTimeSpanBody { consume_time_span_set: spans.collect() })))
 }
@@ -331,7 +334,8 @@ pub async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
 /// Handles `GET_TRAFFIC_HISTORY` on shard 0: returns one series of `VIEW_BROKER_STATS_DATA` as three lists of
 /// `(start in ms, messages per second)`, for the last minute, hour and day.
 pub(crate) async fn traffic_history(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let (h, history) = (ViewBrokerStats::decode(req.cmd)?, shard.get::<History>());
+    let h = ViewBrokerStats::decode(req.cmd)?;
+    let history = shard.get::<History>();
     history.collect(shard).await;
     let chart = series_named(shard, h.stats_name, h.stats_key).map(|series| history.chart(&series, shard.now_ms()));
     Ok(Response::ok().body(serde_json::to_vec(&chart.unwrap_or_default()).expect("numbers serialize to JSON")))

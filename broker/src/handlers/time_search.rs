@@ -39,7 +39,8 @@ pub async fn offset_by_time(
     timestamp_ms: i64,
     boundary: Boundary,
 ) -> Result<u64, StoreError> {
-    let (local_min, max) = (queue.local_min(), queue.cq.max().0);
+    let local_min = queue.local_min();
+    let max = queue.cq.max().0;
     let time_at = async |offset| steady_time_at(shard, queue, offset).await;
     let mut found = search(local_min, max, shard.clock.steady_of_date(timestamp_ms), boundary, time_at).await?;
     if found == local_min {

@@ -65,8 +65,11 @@ pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, B
         phy: h.commit_log_offset,
         from_check: h.from_transaction_check,
     };
-    let (shard, group, origin) = (shard.clone(), h.producer_group.to_owned(), req.origin);
-    let (task, sender) = (shard.memory.task(group.len()), req.sender());
+    let shard = shard.clone();
+    let group = h.producer_group.to_owned();
+    let origin = req.origin;
+    let task = shard.memory.task(group.len());
+    let sender = req.sender();
     spawn_unboxed(async move {
         let _task = task;
         shard.await_append_memory().await;

@@ -63,7 +63,8 @@ pub(super) fn remind_lock_holders(shard: &Rc<Shard>, group: &str) {
     if !control.is_locked(group, shard.steady_ms()) || !control.members.reset_checks.borrow_mut().insert(group.into()) {
         return;
     }
-    let (shard, group) = (shard.clone(), Arc::<str>::from(group));
+    let shard = shard.clone();
+    let group = Arc::<str>::from(group);
     spawn_local(async move {
         shard.sleep(PULL_WAIT).await;
         shard.get::<Control>().members.reset_checks.borrow_mut().remove(&group);

@@ -17,7 +17,8 @@ use uringmq_security::signature::ACCESS_KEY;
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
 /// updates.
 pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let (cmd, may_repeat) = (OwnedCommand::from(req.cmd), relay::may_repeat(shard));
+    let cmd = OwnedCommand::from(req.cmd);
+    let may_repeat = relay::may_repeat(shard);
     let by_super = req.sender().is_super(shard);
     let cluster = shard.config().cluster_name.clone();
     let response = with_keeper(shard, move |keeper| keeper.manage_in(Some(&cluster), &cmd, by_super, may_repeat)).await;
@@ -58,7 +59,8 @@ pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
 
 /// Handles `GET_BROKER_CLUSTER_ACL_INFO`.
 pub async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let (cmd, config) = (OwnedCommand::from(req.cmd), shard.config());
+    let cmd = OwnedCommand::from(req.cmd);
+    let config = shard.config();
     let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
     Ok(response
         .with("brokerName", config.broker_name.clone())
@@ -69,7 +71,8 @@ pub async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 fn log_change(req: &Request<'_>, response: &Response) {
     if response.code == response::SUCCESS {
         let field = |name| req.cmd.ext.get(name);
-        let (by, of) = (field(ACCESS_KEY), field("username").or(field("subject")).or(field("accessKey")));
+        let by = field(ACCESS_KEY);
+        let of = field("username").or(field("subject")).or(field("accessKey"));
         info!(request = request::name(req.cmd.code), ?of, ?by, peer = %req.origin.peer, "access control changed");
     }
 }

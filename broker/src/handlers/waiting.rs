@@ -85,7 +85,8 @@ impl Source {
                     (row.kind, row.id) = (WaitingKind::Recall, clip(key.split_once('+').map_or(key, |(_, id)| id)));
                     return Some(row);
                 }
-                let (topic, broker) = (property(prop::REAL_TOPIC)?, &shard.config().broker_name);
+                let topic = property(prop::REAL_TOPIC)?;
+                let broker = &shard.config().broker_name;
                 let id = property(prop::UNIQ_KEY).filter(|id| id.len() <= TEXT_BYTES_MAX);
                 row.recall_handle = id.map(|id| recall::handle(topic, broker, handle_ms, id));
                 row.due_time = Some(due_ms);
@@ -106,7 +107,9 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
     let (mut number, mut offset) = parse_cursor(h.cursor.unwrap_or(if h.delay_levels_only { "3:0" } else { "0:0" }))?;
     let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
     shard.run_on_all(|each| async move { each.caught_up().await }).await;
-    let (mut page, mut scanned, mut read_bytes) = (WaitingPage::default(), 0, 0);
+    let mut page = WaitingPage::default();
+    let mut scanned = 0;
+    let mut read_bytes = 0;
     while let Some(source) = Source::numbered(shard, number) {
         if shard.stopping.is_closed() {
             return Err(stopping().into());

@@ -63,7 +63,8 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
         }
         let expires_ms = now_ms.saturating_add(self.live_ms);
         let held = self.groups.entry_ref(group).or_default();
-        let (mut mine, mut seen) = (Vec::with_capacity(queues.len()), HashSet::new());
+        let mut mine = Vec::with_capacity(queues.len());
+        let mut seen = HashSet::new();
         for queue in queues.iter().filter(|queue| seen.insert(*queue)) {
             let free = || {
                 self.count += 1;

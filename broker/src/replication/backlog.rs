@@ -72,14 +72,16 @@ impl Backlog {
     }
 
     fn start(&self, from: PhyOffset, written: PhyOffset) -> Read {
-        let (reader, to) = (self.reader.clone(), self.reader.stretch_end(from, READ_BYTES, written));
+        let reader = self.reader.clone();
+        let to = self.reader.stretch_end(from, READ_BYTES, written);
         Read { from, task: spawn_local(async move { reader.read_stretch(from, to).await }).detach() }
     }
 
     /// Whether to pause reading in favour of producers (`haProducersFirst`). Never pauses while sends wait for these
     /// bytes to be replicated.
     fn must_pause(&mut self, shard: &Shard, at: PhyOffset, written: PhyOffset) -> bool {
-        let (marks, config) = (&shard.marks, shard.config.borrow());
+        let marks = &shard.marks;
+        let config = shard.config.borrow();
         let awaited = config.awaits_slaves(marks.in_sync()) && marks.replicated.load(Ordering::Acquire) <= at.0;
         self.priority.must_pause(READ_BYTES, written.0, Instant::now()) && config.ha_producers_first && !awaited
     }

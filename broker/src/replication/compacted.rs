@@ -48,7 +48,8 @@ pub(super) async fn copy(
 
 /// Lists the queues of all compaction topics. Static topics are left out, because their pulls use logical offsets.
 async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
-    let (mut keys, ids) = (Vec::new(), shard.topics.borrow().by_id.len());
+    let mut keys = Vec::new();
+    let ids = shard.topics.borrow().by_id.len();
     for id in (0..ids as u32).map(TopicId) {
         if let Some(topic) = shard.topics.borrow().by_id(id).filter(|topic| attributes::is_compaction(&topic.config))
             && !shard.mappings.borrow().contains_key(&*topic.name)

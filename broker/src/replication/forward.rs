@@ -36,7 +36,9 @@ pub(super) async fn commit_at_master(
     table: &ConsumerOffsetTable,
     has_resets: bool,
 ) -> Result<Settled, SyncError> {
-    let (mut newer, mut older, mut taken) = (Vec::new(), Settled::new(), Settled::new());
+    let mut newer = Vec::new();
+    let mut older = Settled::new();
+    let mut taken = Settled::new();
     for (index, commit) in slave_commits::gather(shard).await.into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
         let at_master = offset_in(table, &commit).unwrap_or(-1);

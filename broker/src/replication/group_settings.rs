@@ -92,7 +92,8 @@ async fn poll_member(shard: &Shard, address: &str) {
 }
 
 fn forget_absent(shard: &Shard, present: &[String], absent_since: &mut BTreeMap<String, i64>) {
-    let (now_ms, before) = (shard.steady_ms(), std::mem::take(absent_since));
+    let now_ms = shard.steady_ms();
+    let before = std::mem::take(absent_since);
     settings::change(shard, |stored| {
         for other in stored.others.iter().filter(|other| !present.contains(&other.address)) {
             absent_since.insert(other.address.clone(), before.get(&other.address).copied().unwrap_or(now_ms));

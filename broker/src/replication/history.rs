@@ -22,7 +22,8 @@ struct Copied {
 
 /// Copies any missing older data once per `PERIOD`, until shutdown begins.
 pub(super) async fn follow(shard: Rc<Shard>) {
-    let (mut copied, mut failing) = (Copied::default(), false);
+    let mut copied = Copied::default();
+    let mut failing = false;
     while !shard.stopping.is_closed() {
         if let Some(master) = calls::followed_master(&shard) {
             let outcome = copy(&shard, &master, &mut copied).await;

@@ -17,7 +17,8 @@ const CONTROLLER_MAX: Duration = Duration::from_secs(3);
 
 /// Without a controller: waits until the slaves have the whole log, because an operator may promote any of them.
 pub(crate) async fn await_slaves(shard: Rc<Shard>) {
-    let (slaves, end) = (&shard.get::<Replication>().slaves, shard.marks.written.load(Ordering::Acquire));
+    let slaves = &shard.get::<Replication>().slaves;
+    let end = shard.marks.written.load(Ordering::Acquire);
     let least = || slaves.borrow().iter().filter(|it| it.next.get().is_some()).map(|it| it.confirmed(&shard)).min();
     if !poll::until(COPY_MAX, || least().is_none_or(|copied| copied >= end)).await {
         warn!(copied = least(), end, "a slave lacks the end of this log; do not promote it");
@@ -44,7 +45,8 @@ pub(crate) async fn keep_only_holders(shard: Rc<Shard>, end: u64) {
     let behind = || &other_members(&shard) - &holders(&shard, end);
     // A second attempt is needed if another change of the set overtakes the first.
     for _ in 0..2 {
-        let (master, late) = (shard.clone(), behind());
+        let master = shard.clone();
+        let late = behind();
         if late.is_empty() {
             return;
         }

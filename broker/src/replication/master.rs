@@ -67,13 +67,17 @@ fn closing(shard: &Shard) -> &Rc<Gate> {
 /// Accepts slaves on the HA port until the broker stops.
 pub async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, closing(&shard).clone());
-    let (refusals, pending) = (Rc::new(RefCell::new(RefusalLog::default())), Rc::default());
+    let refusals = Rc::new(RefCell::new(RefusalLog::default()));
+    let pending = Rc::default();
     while let Some(stream) = accepting.accept().await {
         let link = match stream.bind_to_executor().and_then(Link::over) {
             Ok(link) => link,
             Err(_) => continue, // the peer has already disconnected
         };
-        let (shard, refusals, pending, peer) = (shard.clone(), refusals.clone(), Rc::clone(&pending), link.peer);
+        let shard = shard.clone();
+        let refusals = refusals.clone();
+        let pending = Rc::clone(&pending);
+        let peer = link.peer;
         spawn_local(async move {
             match admit(&shard, link, &pending).await {
                 Ok(link) => run(shard, link).await,
@@ -90,7 +94,8 @@ pub async fn serve(shard: Rc<Shard>, bound: Bound) {
 /// Checks a new connection's address and the connection limits, and performs the TLS handshake. `pending` has the peer
 /// address of each handshake in progress, so that one host cannot take all slots.
 async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
-    let (transport, host) = (shard.config().transport.clone(), link.peer.ip());
+    let transport = shard.config().transport.clone();
+    let host = link.peer.ip();
     transport.check_address(host)?;
     let of_host = pending.borrow().iter().filter(|other| **other == host).count();
     if of_host >= HANDSHAKES_PER_HOST_MAX || pending.borrow().len() >= HANDSHAKES_MAX {
@@ -234,7 +239,8 @@ async fn shake_hands(
         slave.learner.set(handshake.learner);
         slave.from_last_file.set(handshake.from_last_file);
         let reply = {
-            let (epochs, view) = (switch.epochs.borrow().clone(), switch.view.borrow());
+            let epochs = switch.epochs.borrow().clone();
+            let view = switch.view.borrow();
             Reply { end: shard.marks.written.load(Ordering::Acquire), master_epoch: view.epoch, epochs }
         };
         info!(peer = %slave.link.peer, ?handshake, end = reply.end, "handshake from replica");
@@ -265,7 +271,8 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
         };
         assert!(slave.acked.get() <= at, "a slave's accepted report never exceeds what it was sent");
         out.clear();
-        let (min, written) = (shard.marks.min().0, shard.marks.written.load(Ordering::Acquire));
+        let min = shard.marks.min().0;
+        let written = shard.marks.written.load(Ordering::Acquire);
         if at < min {
             return Err(Disconnect::Behind { at, min });
         }

@@ -50,7 +50,8 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
     let mut topics = Vec::new();
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
-        let (begins, end) = (PhyOffset(begins(&queue.topic.name)), queue.cq.max());
+        let begins = PhyOffset(begins(&queue.topic.name));
+        let end = queue.cq.max();
         // Skip the queue unless the topic's last deletion (`begins`) lies within the retained, dispatched log. If the
         // deletion is earlier, expired messages may belong to the recreated topic. If it is later, messages of the
         // deleted topic may still arrive.
@@ -84,7 +85,8 @@ pub(super) async fn await_dispatch(shard: &Rc<Shard>) -> Result<(), StoreError> 
 }
 
 pub(super) fn warn_of_kept<'a>(names: impl Iterator<Item = &'a Arc<str>> + Clone) {
-    let (count, examples) = (names.clone().count(), Vec::from_iter(names.take(EXAMPLES_MAX)));
+    let count = names.clone().count();
+    let examples = Vec::from_iter(names.take(EXAMPLES_MAX));
     if count > 0 {
         warn!(count, ?examples, "keeping topics and groups that the master lacks but is not known to have deleted");
     }

@@ -88,7 +88,8 @@ impl Received {
         let from = end - fresh.len() as u64;
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
         let before = (entries.len(), hashes.len());
-        let (mut needs, mut records_to) = (Needs::default(), from);
+        let mut needs = Needs::default();
+        let mut records_to = from;
         // `misfit` is the offset of the first record or blank that does not fit this broker's segments, which happens
         // if the master's segment size differs.
         let (mut misfit, room) = (None, |at: u64| rules.segment_bytes - at % rules.segment_bytes);

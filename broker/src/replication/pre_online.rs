@@ -135,7 +135,8 @@ async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, 
 /// there. An Apache slave returns its whole table: offsets of queues that consumers pulled at the slave are always
 /// used, and the others only if the table's version is at least the master's (`stored`), as in the Apache broker.
 fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, SyncError> {
-    let (code, is_own) = (request::GET_ALL_CONSUMER_OFFSET, answer.get(FIELD).is_some());
+    let code = request::GET_ALL_CONSUMER_OFFSET;
+    let is_own = answer.get(FIELD).is_some();
     let text = calls::decompressed_body(code, answer)?;
     if is_own {
         return slave_commits::parse(&text).map_err(SyncError::body(code));
@@ -172,7 +173,8 @@ async fn take(shard: &Rc<Shard>, fetched: Fetched<'_>) -> Result<usize, SlaveOff
         let theirs = polling::groups(&conn).await?.subscription_group_table;
         accepted.retain(|row| is_known(row) || theirs.contains_key(&*row.group));
     }
-    let (count, accepted) = (accepted.len(), Arc::new(accepted));
+    let count = accepted.len();
+    let accepted = Arc::new(accepted);
     let apply = move |owner: Rc<Shard>| {
         let own = accepted.iter().filter(|row| owner.owner(row.key) == owner.id);
         own.for_each(|row| owner.offsets.set(row.key, &row.group, row.offset));

@@ -74,7 +74,8 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &MasterLogClient<'_>) -> Res
 
 /// Waits until this log reaches the present end of the master's, and returns that end.
 async fn await_log(shard: &Shard, master: &MasterLogClient<'_>) -> Result<PhyOffset, SyncError> {
-    let (end, conn) = (master.bounds().await?.max, master.conn());
+    let end = master.bounds().await?.max;
+    let conn = master.conn();
     while shard.marks.written.load(Ordering::Acquire) < end {
         if !conn.is_open() {
             return Err(CallError::Closed(conn.peer()).into());
@@ -97,7 +98,8 @@ async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncErro
 }
 
 async fn all_queues(shard: &Shard) -> Vec<QueueKey> {
-    let (mut keys, ids) = (Vec::new(), shard.topics.borrow().by_id.len());
+    let mut keys = Vec::new();
+    let ids = shard.topics.borrow().by_id.len();
     for topic in (0..ids as u32).map(TopicId) {
         yield_periodically(topic.0 as usize, OFFSET_ROWS).await;
         let queues = shard.topics.borrow().by_id(topic).map_or(0, |topic| queues_of(&topic.config));

@@ -8,7 +8,8 @@ pub(super) const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `pass` every `scrubIntervalSeconds` until shutdown begins. One that returns false stays due.
 pub(super) async fn repeat(shard: &Shard, pass: impl AsyncFn() -> bool) {
-    let (mut since, mut pause_max) = (Instant::now(), FIRST_PAUSE_MAX);
+    let mut since = Instant::now();
+    let mut pause_max = FIRST_PAUSE_MAX;
     while !shard.stopping.is_closed() {
         let pause = Duration::from_secs(shard.config().scrub_interval_s.max(1)).min(pause_max);
         shard.sleep(pause.min(SLEEP_MAX)).await;

@@ -107,7 +107,9 @@ impl Ended {
 
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
-    let (mut last_error, mut last_master, mut changed) = (String::new(), String::new(), Instant::now());
+    let mut last_error = String::new();
+    let mut last_master = String::new();
+    let mut changed = Instant::now();
     while !shard.stopping.is_closed() {
         if let Some(master) = master_name(&shard).await {
             let ended = future::or(follow_master(&shard, &master), async {
@@ -527,11 +529,9 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
             if quiet >= heartbeat {
                 // A master that sends only heartbeats has sent all its records in full. If the last record is still
                 // incomplete, its size field is corrupt.
-                let (next, read_ms, partial) = (
-                    intake.next.get(),
-                    following(shard).last_read_ms.get(),
-                    intake.received.borrow().bytes.len() as u64,
-                );
+                let next = intake.next.get();
+                let read_ms = following(shard).last_read_ms.get();
+                let partial = intake.received.borrow().bytes.len() as u64;
                 let is_stuck =
                     last_quiet.replace((next, read_ms)).is_some_and(|last| last.0 == next && last.1 != read_ms);
                 if let Some(next) = next.filter(|_| is_stuck && partial > 0) {

@@ -218,7 +218,8 @@ impl ControllerModeState {
 
     /// Members that are disconnected, or have lagged for too long.
     fn laggards(&self, shard: &Shard) -> BTreeSet<i64> {
-        let (now, limit) = (Instant::now(), Duration::from_millis(shard.config.borrow().ha_not_caught_up_ms));
+        let now = Instant::now();
+        let limit = Duration::from_millis(shard.config.borrow().ha_not_caught_up_ms);
         let (view, caught_up, left) = (self.view.borrow(), self.caught_up.borrow(), self.left.borrow());
         let late = |id: &i64| {
             let since = caught_up.get(id).copied().unwrap_or(self.started);
@@ -230,7 +231,8 @@ impl ControllerModeState {
     /// Returns the members to remove in a change that adds `added` members. Either all or none of the lagging ones are
     /// removed, because the controller refuses a set with a dead member. Slow ones follow if enough remain.
     fn leaving(&self, shard: &Shard, added: usize) -> BTreeSet<i64> {
-        let (late, members) = (self.laggards(shard), &self.view.borrow().set);
+        let late = self.laggards(shard);
+        let members = &self.view.borrow().set;
         let least = members.len().min(shard.config.borrow().min_in_sync_replicas as usize);
         let Some(spare) = (members.len() + added - late.len()).checked_sub(least) else { return BTreeSet::new() };
         let delays = self.delays.borrow();
@@ -368,7 +370,8 @@ async fn watch_delays(shard: Rc<Shard>) {
 async fn resign_if_cut_off(shard: Rc<Shard>) {
     let mut seconds = 0;
     while !shard.stopping.is_closed() {
-        let (config, members) = (shard.config(), switch(&shard).view.borrow().set.len() as u32);
+        let config = shard.config();
+        let members = switch(&shard).view.borrow().set.len() as u32;
         let is_cut_off = config.all_in_sync() && config.too_few(shard.marks.in_sync()) && !config.too_few(members);
         seconds = if is_cut_off { seconds + 1 } else { 0 };
         if seconds > CUT_OFF_SECONDS {

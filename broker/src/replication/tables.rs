@@ -42,8 +42,10 @@ impl Source {
 
 /// Syncs metadata from the current master until shutdown begins.
 pub async fn follow(shard: Rc<Shard>) {
-    let (conns, mut source) = (Rc::new(Conns::default()), None::<Source>);
-    let (mut failing, mut history) = (false, Some(history::follow(shard.clone())));
+    let conns = Rc::new(Conns::default());
+    let mut source = None::<Source>;
+    let mut failing = false;
+    let mut history = Some(history::follow(shard.clone()));
     while !shard.stopping.is_closed() {
         // Check for a pending request for a full metadata sync before looking up the master. In the other order, a sync
         // from the previous master could complete a request that was made after a failover.
@@ -58,7 +60,8 @@ pub async fn follow(shard: Rc<Shard>) {
             }
             let round = async {
                 if source.is_none() {
-                    let (address, conn) = (master.broker.clone(), connect(&shard, &conns, &master.broker).await?);
+                    let address = master.broker.clone();
+                    let conn = connect(&shard, &conns, &master.broker).await?;
                     source = Some(Source { address, conn, session: Session::default(), polled: None });
                 }
                 source.as_mut().expect("set above").round(&shard, ticket).await

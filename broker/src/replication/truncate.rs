@@ -116,7 +116,8 @@ async fn decide(
 /// # Errors
 /// Returns `Settled` if confirmed records would be removed and `slaveTruncateBytesMax` does not allow that.
 pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Result<u64, Disagreement> {
-    let (replication, limit) = (shard.get::<Replication>(), shard.config().slave_truncate_bytes_max);
+    let replication = shard.get::<Replication>();
+    let limit = shard.config().slave_truncate_bytes_max;
     let refusal = || {
         Disagreement::Settled(format!(
             "{why}; the master lacks confirmed messages, which this replica keeps. The master may have newer \
@@ -196,7 +197,8 @@ impl LocalLog {
     /// Finds where this log diverges from the master's. Returns `None` if they share no record.
     async fn compare(&self, master: &MasterLogClient<'_>) -> Result<Option<Divergence>, Disagreement> {
         let there = master.bounds().await?;
-        let (low, top) = (self.own.min.max(there.min), self.own.max.min(there.max));
+        let low = self.own.min.max(there.min);
+        let top = self.own.max.min(there.max);
         let starts: Vec<u64> = (low..top).step_by(self.segment_bytes as usize).collect();
         let Some(segment) = self.last_common(master, &starts).await? else { return Ok(None) };
         // Search sampled records first, and then every record after the last matching sample.
@@ -280,7 +282,8 @@ impl LocalLog {
     /// Binary-searches the ascending log offsets `records` for the last record that the master also has. Assumes that
     /// no record matches after the first mismatch.
     async fn last_common(&self, master: &MasterLogClient<'_>, records: &[u64]) -> Result<Option<u64>, Disagreement> {
-        let (mut known, mut lacking) = (0, records.len());
+        let mut known = 0;
+        let mut lacking = records.len();
         while known < lacking {
             let middle = known + (lacking - known) / 2;
             if self.common(master, records[middle]).await? { known = middle + 1 } else { lacking = middle }

@@ -26,7 +26,8 @@ const PEER_WAIT: Duration = Duration::from_secs(60);
 
 /// Reports what the start found in the files of users. If they are lost, first waits for the users of another replica.
 pub(super) async fn restore(shard: Rc<Shard>) {
-    let (keeper, begun) = (&shard.get::<Access>().keeper, Instant::now());
+    let keeper = &shard.get::<Access>().keeper;
+    let begun = Instant::now();
     if shard.is_slave() {
         keeper.follow_master();
     }

@@ -85,7 +85,9 @@ pub(super) async fn start_embedded_service(
     embedded: EmbeddedService,
     host: Host,
 ) -> Result<(), RunError> {
-    let (watched, config, cut_off) = (shard.clone(), Arc::downgrade(&host.config), host.cut_off.clone());
+    let watched = shard.clone();
+    let config = Arc::downgrade(&host.config);
+    let cut_off = host.cut_off.clone();
     // Keep the normal thread priority, because the service's threads inherit it.
     run_off_shard_with(|| (), usize::MAX, move || embedded(host)).await.map_err(RunError::EmbeddedServer)?;
     spawn_local(async move {

@@ -85,7 +85,8 @@ async fn carry_all(
 ) -> Result<(), DeletionBlocked> {
     let segment = Expiring { end: expiring.end, mode: if expiring.may_copy { Mode::Copy } else { Mode::Check } };
     for round in 0..ROUNDS {
-        let (mut carried, mut outcome) = (0, Ok(()));
+        let mut carried = 0;
+        let mut outcome = Ok(());
         // After a failure, still re-append the other kinds of pending messages, because a full disk may force the
         // segment's deletion anyway.
         for kind in Kind::ALL {

@@ -90,7 +90,9 @@ pub(super) fn take_over() -> Vec<Socket> {
 }
 
 fn read(file: File) -> io::Result<Vec<Socket>> {
-    let (mut input, mut line, mut sockets) = (BufReader::new(file), String::new(), Vec::new());
+    let mut input = BufReader::new(file);
+    let mut line = String::new();
+    let mut sockets = Vec::new();
     while input.read_line(&mut line)? > 0 {
         let (kind, fd, bytes): (Kind, RawFd, usize) = serde_json::from_str(&std::mem::take(&mut line))?;
         let mut unread = vec![0; bytes];

@@ -168,7 +168,9 @@ fn postponed(
     req: &Request<'_>,
     step: fn(&Rc<Shard>, &'static Row, &Request<'_>),
 ) -> impl FnOnce(&Rc<Shard>) + use<> {
-    let (frame, origin, retried) = (req.frame.to_vec(), req.origin, req.retried);
+    let frame = req.frame.to_vec();
+    let origin = req.origin;
+    let retried = req.retried;
     move |shard: &Rc<Shard>| {
         with_frame(&frame, |cmd| step(shard, row, &Request { cmd, frame: &frame, origin, retried }));
         shard.push_appends();
@@ -200,7 +202,9 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
         code::SEND_REPLY_MESSAGE_V2,
     ];
     const LARGE_BYTES: usize = 64 * 1024;
-    let (is_send, sends, work) = (SENDS.contains(&req.cmd.code), &shard.appends.memory, &shard.memory.work);
+    let is_send = SENDS.contains(&req.cmd.code);
+    let sends = &shard.appends.memory;
+    let work = &shard.memory.work;
     if is_send && !sends.is_below(4) {
         return Some(busy("messages that wait for the disk or for slaves", sends));
     }
@@ -266,7 +270,9 @@ fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
         }
         Handler::Task(handler) => {
             let shard = shard.clone();
-            let (origin, code, charge) = (req.origin, row.code, shard.memory.task(req.frame.len()));
+            let origin = req.origin;
+            let code = row.code;
+            let charge = shard.memory.task(req.frame.len());
             let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
             spawn_unboxed(async move {
                 let since = Instant::now();

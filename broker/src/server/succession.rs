@@ -187,7 +187,8 @@ impl ShutdownContext {
     /// Forwards the remaining requests, then closes the connections or keeps them for the restart. Call after the store
     /// is closed.
     pub async fn finish(&self, shard: &Rc<Shard>) {
-        let (restarts, ids) = (self.stop.should_restart(), 0..shard.shards);
+        let restarts = self.stop.should_restart();
+        let ids = 0..shard.shards;
         let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };
         join_all(ids.clone().map(|id| shard.run_on(id, flush))).await;
         self.stop_embedded().await;

@@ -398,7 +398,8 @@ impl<'s> RunBuilder<'s> {
         if group.runs.is_empty() {
             group.stamps.begun = Instant::now();
         }
-        let (topic, messages) = (self.start.key.topic, self.start.record_count.max(self.start.late.messages.into()));
+        let topic = self.start.key.topic;
+        let messages = self.start.record_count.max(self.start.late.messages.into());
         let in_flight =
             InFlight { pending, topic, messages, bytes, since: group.stamps.begun, originals: Box::default() };
         let token = self.appends.pending.borrow_mut().insert(in_flight) as u32;
@@ -582,7 +583,8 @@ impl Shard {
     /// Responds to the sends that have waited longer than `timeout`, and returns their count. Their appends are not
     /// cancelled.
     pub(crate) fn answer_overdue(&self, timeout: Duration, answer: impl Fn(&PendingSend)) -> usize {
-        let (now, mut count) = (Instant::now(), 0);
+        let now = Instant::now();
+        let mut count = 0;
         for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
             if let Pending::Send(send) = pending
                 && !send.oneway

@@ -26,7 +26,8 @@ impl Default for ColdPace {
 
 impl Shard {
     pub(super) fn is_log_growing(&self) -> bool {
-        let (log_end, now) = (&self.cold_pace.log_end, (self.marks.readable(), Instant::now()));
+        let log_end = &self.cold_pace.log_end;
+        let now = (self.marks.readable(), Instant::now());
         log_end.update(|known| if known.0 == now.0 { known } else { now });
         now.1 - log_end.get().1 < GROWING
     }
@@ -35,7 +36,8 @@ impl Shard {
     pub(super) async fn await_cold_turn(&self) {
         if self.is_log_growing() {
             // Cannot fail, because the semaphore is never closed.
-            let (_first, begun) = (self.cold_pace.queue.acquire_permit(1).await, Instant::now());
+            let _first = self.cold_pace.queue.acquire_permit(1).await;
+            let begun = Instant::now();
             if begun > self.cold_pace.open_until.get() {
                 yield_to_io().await;
                 self.cold_pace.open_until.set(Instant::now() + begun.elapsed());

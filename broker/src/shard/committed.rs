@@ -59,7 +59,8 @@ impl Committed {
             return;
         }
         let owners = Vec::from_iter(self.entries.iter().map(|entry| usize::from(placement::owner(entry.key, shards))));
-        let (mut next, mut sum) = (vec![0; shards.into()], 0);
+        let mut next = vec![0; shards.into()];
+        let mut sum = 0;
         for owner in &owners {
             next[*owner] += 1;
         }
@@ -73,7 +74,8 @@ impl Committed {
 
     /// Returns the entries of the queues on shard `owner`. Requires a prior [`Committed::group_by_owner`].
     pub(crate) fn entries_of(&self, owner: ShardId, shards: u16) -> &[Entry] {
-        let (rank, owner_of) = (self.rank(owner, shards), |entry: &Entry| placement::owner(entry.key, shards));
+        let rank = self.rank(owner, shards);
+        let owner_of = |entry: &Entry| placement::owner(entry.key, shards);
         let rest = &self.entries[self.entries.partition_point(|entry| self.rank(owner_of(entry), shards) < rank)..];
         &rest[..rest.partition_point(|entry| owner_of(entry) == owner)]
     }

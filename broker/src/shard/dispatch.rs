@@ -126,7 +126,8 @@ pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash
 /// Keeps the places of the records before the offset `next`, which the catch-up has skipped as damaged.
 #[cold]
 fn fill_gap(queue: &Queue, next: QueueOffset, log_min: PhyOffset) {
-    let (expected, phy) = (queue.cq.max(), PhyOffset(queue.known_to.get().0.saturating_sub(1)).max(log_min));
+    let expected = queue.cq.max();
+    let phy = PhyOffset(queue.known_to.get().0.saturating_sub(1)).max(log_min);
     let Some(missing) = u16::try_from(next.0 - expected.0).ok().filter(|count| *count <= BATCH_COUNT_MAX) else {
         return;
     };

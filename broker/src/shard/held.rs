@@ -41,7 +41,8 @@ impl Shard {
             ask.commit = None;
             let now = self.steady_ms();
             self.offsets.record_pull(ask.key, &ask.group.name, None, (now, ask.origin.conn.serial));
-            let (until_ms, recheck_ms) = (now.saturating_add(suspend_ms as i64), now + RECHECK_MS);
+            let until_ms = now.saturating_add(suspend_ms as i64);
+            let recheck_ms = now + RECHECK_MS;
             let held = Held { looked_to: ask.offset, until_ms, recheck_ms, ask };
             return self.hold(held);
         }

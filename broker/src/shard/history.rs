@@ -61,7 +61,8 @@ impl Shard {
         count: usize,
         out: &mut Vec<Entry>,
     ) -> Result<bool, StoreError> {
-        let (first, is_tiered) = (out.len(), |from| from < queue.cq.min().0 && queue.tier_min().is_some());
+        let first = out.len();
+        let is_tiered = |from| from < queue.cq.min().0 && queue.tier_min().is_some();
         loop {
             if is_tiered(from) {
                 let local_min = queue.cq.min().0;

@@ -59,7 +59,8 @@ pub(crate) struct Memory {
 
 /// Builds the SYSTEM_BUSY error for an exhausted memory `account`. `what` names its users in the remark.
 pub(crate) fn busy(what: &str, account: &Account) -> BrokerError {
-    let (used, limit) = (account.used() >> 10, account.limit() >> 10);
+    let used = account.used() >> 10;
+    let limit = account.limit() >> 10;
     BrokerError::Busy(format!("[OVERLOAD]system busy, {what} take {used} KiB of {limit} (memoryLimitBytes)").into())
 }
 

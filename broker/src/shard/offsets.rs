@@ -83,7 +83,8 @@ impl Tables {
         if let Some(no) = self.numbers.get(name) {
             return *no;
         }
-        let (no, name) = (self.names.len() as GroupNo, Arc::<str>::from(name));
+        let no = self.names.len() as GroupNo;
+        let name = Arc::<str>::from(name);
         self.numbers.insert(name.clone(), no);
         self.names.push(name);
         no
@@ -108,7 +109,8 @@ impl Tables {
 
     /// Removes the rows that `gone` selects; true when there were any.
     fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo) -> bool) -> bool {
-        let (before, rows) = (self.progress.len(), &mut self.rows);
+        let before = self.progress.len();
+        let rows = &mut self.rows;
         self.progress.retain(|(key, no), _| {
             let keep = !gone(*key, *no);
             if !keep && let Some(count) = rows.get_mut(&key.topic) {
@@ -357,7 +359,8 @@ impl Offsets {
     /// Like `export`, but keeps the dirty flag and leaves the slow formatting of names to [`Rows::into_named`].
     pub(crate) fn rows(&self, topics: &TopicTable) -> Rows {
         let tables = self.tables.borrow();
-        let (mut rows, mut resets) = (Vec::with_capacity(tables.progress.len()), Vec::new());
+        let mut rows = Vec::with_capacity(tables.progress.len());
+        let mut resets = Vec::new();
         for ((key, no), row) in tables.progress.iter().filter(|(_, row)| row.committed >= 0) {
             rows.push((*key, *no, row.committed));
             if row.reset != NONE
@@ -459,7 +462,8 @@ impl Offsets {
 
     /// Removes the offsets that were loaded for `topic` while it was unknown.
     pub(crate) fn drop_unknown(&self, topic: &str) {
-        let (unknown, prefix) = (&mut self.tables.borrow_mut().unknown, format!("{topic}{AT}"));
+        let unknown = &mut self.tables.borrow_mut().unknown;
+        let prefix = format!("{topic}{AT}");
         let names = unknown.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
         let names = names.filter(|name| split_topic_group(name).is_some_and(|(of, _)| of == topic));
         for name in names.cloned().collect::<Vec<_>>() {

@@ -150,7 +150,8 @@ impl Shard {
         };
         let (owner, filter, reader) = (self.clone(), ask.filter.clone(), ask.origin.conn.shard);
         spawn_local(async move {
-            let (records, _permit) = (look_up(&queue, offsets, &filter).await, permit);
+            let records = look_up(&queue, offsets, &filter).await;
+            let _permit = permit;
             owner.mesh.push(reader, Msg::Run(Box::new(move |shard| shard.start_prefetch(at, records))));
         })
         .detach();
@@ -163,7 +164,8 @@ impl Shard {
         if self.reader.is_dense(at) || records.chunks(records.len() / SAMPLES + 1).all(is_cached) {
             return;
         }
-        let (was_idle, mut waiting) = (self.prefetch.is_idle(), self.prefetch.waiting.borrow_mut());
+        let was_idle = self.prefetch.is_idle();
+        let mut waiting = self.prefetch.waiting.borrow_mut();
         let budget = (WAITING_MAX - waiting.len()).min(self.prefetch_budget() / 2 / LISTED_BYTES);
         let added = records.into_iter().take(budget).filter(|record| waiting.insert(*record)).count();
         drop(waiting);

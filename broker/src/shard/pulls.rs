@@ -73,7 +73,8 @@ impl Shard {
         self.reset_if_stale(ask.key, &ask.group.name, ask.offset);
         if self.commits_start(&ask) {
             self.commit_of(&mut ask);
-            let (shard, task) = (self.clone(), self.memory.task(ask.filter.expression.len()));
+            let shard = self.clone();
+            let task = self.memory.task(ask.filter.expression.len());
             let serve = async move {
                 shard.events.start_committed(shard.clone()).await;
                 shard.caught_up().await;
@@ -119,7 +120,8 @@ impl Shard {
                 self.hold_or_answer(ask, scan, first);
             }
             None => {
-                let (shard, task) = (self.clone(), self.memory.task(0));
+                let shard = self.clone();
+                let task = self.memory.task(0);
                 spawn_unboxed(async move {
                     let _task = task;
                     let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
@@ -160,7 +162,8 @@ impl Shard {
     fn bounds(&self, key: QueueKey) -> (Option<Rc<Queue>>, i64, i64) {
         match self.queues.get(key) {
             Some(q) => {
-                let (min, max) = (q.min() as i64, q.cq.max().0 as i64);
+                let min = q.min() as i64;
+                let max = q.cq.max().0 as i64;
                 (Some(q), min, max)
             }
             None => (None, 0, 0),
@@ -287,7 +290,8 @@ impl Shard {
         matches: impl Fn(usize, &Entry) -> Option<bool>,
     ) -> Option<ScanResult> {
         let config = self.config.borrow();
-        let (log_min, hot_from) = (self.readable_from(), self.hot_from(&config));
+        let log_min = self.readable_from();
+        let hot_from = self.hot_from(&config);
         let mut positions = Positions::new();
         let (mut bytes, mut messages) = (0usize, 0usize);
         let mut next = from;
@@ -453,14 +457,16 @@ impl Shard {
         cached: usize,
         records: &mut Records,
     ) -> Result<(), StoreError> {
-        let (since, positions) = (Instant::now(), &found.positions[cached..]);
+        let since = Instant::now();
+        let positions = &found.positions[cached..];
         let has_waited = records.wait_for(self.admit_consumer(positions)).await;
         let mut read = std::pin::pin!(self.gather_records(positions, records));
         if !has_waited && let Some(ready) = poll_once(&mut read).await {
             self.count_read(Source::PageCache);
             return ready;
         }
-        let (outcome, waited) = (read.await, since.elapsed());
+        let outcome = read.await;
+        let waited = since.elapsed();
         self.count_disk_read(waited);
         if waited >= self.slow_limit() {
             tracing::warn!(peer = %found.origin.peer, read_ms = waited.as_millis() as u64, "slow pull");

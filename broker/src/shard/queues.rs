@@ -322,7 +322,8 @@ impl Queues {
     /// Schedules a check of the queue's held pulls at `due_ms`, unless an earlier check is scheduled.
     pub(super) fn check_at(&self, queue: &Queue, due_ms: i64) {
         if due_ms < queue.due_ms.get() {
-            let (key, mut due) = (queue.key, self.due.borrow_mut());
+            let key = queue.key;
+            let mut due = self.due.borrow_mut();
             due.remove(&(queue.due_ms.replace(due_ms), key.topic.0, key.queue));
             due.insert((due_ms, key.topic.0, key.queue));
             self.holding(key);

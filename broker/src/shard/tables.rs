@@ -37,7 +37,8 @@ impl Shard {
     /// Applies topic changes to this shard's table, where requests see them at once. Pass the result to
     /// [`Shard::follow_topics`] to update the queues.
     pub(crate) fn change_topics(&self, changes: &[TopicChange]) -> TopicChangeEffects {
-        let (mut topics, mut effects) = (self.topics.borrow_mut(), TopicChangeEffects::default());
+        let mut topics = self.topics.borrow_mut();
+        let mut effects = TopicChangeEffects::default();
         let topics = Arc::make_mut(&mut topics);
         for change in changes {
             match (topics.change(change), &change.topic) {

@@ -40,7 +40,8 @@ impl Shard {
     /// flush.
     pub(crate) fn charge_unflushed(&self) {
         let Unflushed { account, entries } = &self.memory.unflushed;
-        let (before, now) = (account.own(), entries.get() * ENTRY_BYTES + self.unwritten_index_bytes());
+        let before = account.own();
+        let now = entries.get() * ENTRY_BYTES + self.unwritten_index_bytes();
         if now >= before { account.add(now - before) } else { account.sub(before - now) }
     }
 
@@ -59,7 +60,8 @@ impl Shard {
     /// Runs `flush`, and then releases the charge for the entries that were added before it.
     pub(super) async fn release_after<T>(&self, flush: impl Future<Output = T>) -> T {
         let entries = &self.memory.unflushed.entries;
-        let (flushed, outcome) = (entries.get(), flush.await);
+        let flushed = entries.get();
+        let outcome = flush.await;
         entries.set(entries.get() - flushed);
         self.charge_unflushed();
         outcome

@@ -37,7 +37,8 @@ impl Shard {
     /// Runs `read` after [`Shard::caught_up`]. `bytes` is the size of the data that the closure captures, which
     /// counts against the memory ceiling during the wait.
     pub(crate) fn defer_read(self: &Rc<Self>, bytes: usize, read: impl FnOnce(&Rc<Shard>) + 'static) {
-        let (shard, charge) = (self.clone(), self.memory.task(bytes));
+        let shard = self.clone();
+        let charge = self.memory.task(bytes);
         spawn_local(async move {
             shard.caught_up().await;
             drop(charge);

@@ -52,7 +52,8 @@ fn failed(what: &str, error: impl std::fmt::Display) -> TierError {
 
 async fn progress(shard: Rc<Shard>) -> Progress {
     let copied = shard.run_on(shard.ha_shard, |there| async move { there.get::<Replication>().copied_by_all(&there) });
-    let (copied, config) = (copied.await.unwrap_or(0), shard.config());
+    let copied = copied.await.unwrap_or(0);
+    let config = shard.config();
     let topics_version = shard.get::<Control>().topics.borrow().version().counter;
     Progress {
         now_ms: shard.now_ms(),

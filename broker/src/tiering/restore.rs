@@ -161,7 +161,8 @@ pub fn restore_with(
     config.restore_group_settings(&snapshot.files).map_err(at(root))?;
     let mut tables = Tables::of(snapshot)?;
     settings::complete(&mut config, &tier, &tables).map_err(at(root))?;
-    let (done, total) = (std::cell::Cell::new(0), backup.bytes());
+    let done = std::cell::Cell::new(0);
+    let total = backup.bytes();
     let advance = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);
     backup.write_compacted(&advance)?;
     let mut waiting = Waiting::new(&tables, &root.join(MARKER))?;
@@ -252,7 +253,8 @@ fn is_listening(address: &str) -> bool {
 /// Creates the [`MARKER`] file in an empty store, and locks the store. If the marker already exists, removes the files
 /// that the interrupted restore wrote.
 fn prepare(root: &Path, dirs: &LogDirs) -> Result<lock::StoreLock, RestoreError> {
-    let (marker, log_dir) = (root.join(MARKER), &dirs.writable()[0]);
+    let marker = root.join(MARKER);
+    let log_dir = &dirs.writable()[0];
     let was_begun = marker.exists();
     for dir in dirs.all().iter().map(PathBuf::as_path).chain([root]).filter(|_| !was_begun) {
         // `lost+found` (on a mount point) and the commit log directories themselves do not count as content.

@@ -83,7 +83,8 @@ struct ShardQueues {
 /// Begins a snapshot: records the progress of timer and delayed messages, and saves the metadata tables to their files.
 /// Runs on shard 0.
 pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
-    let (log_min, control) = (shard.marks.min().0, shard.get::<Control>());
+    let log_min = shard.marks.min().0;
+    let control = shard.get::<Control>();
     let positions =
         Positions { timers: timers::current(&shard), delays: shard.get::<Delay>().progress(), ..Positions::default() };
     // Wait for topic deletions in progress, which a failover may still undo. A finished deletion has its record in the

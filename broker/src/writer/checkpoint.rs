@@ -53,7 +53,8 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
         clock_file::save(&shard).await;
         shard.take_quiet_hints();
-        let (at, now) = (shard.dispatch.at(), Instant::now());
+        let at = shard.dispatch.at();
+        let now = Instant::now();
         let min = shard.marks.min();
         if min > trimmed {
             trimmed = min;

@@ -41,7 +41,8 @@ impl Unsynced {
     /// Acknowledges the `WAIT=false` messages of a written batch, and passes the batch to replication, which runs in
     /// parallel with the sync. `commit` handles the other messages.
     pub(super) fn begin(shard: &Shard, mut waiting: PendingBatch, written: Written) -> Self {
-        let (marks, since) = (&shard.marks, Instant::now());
+        let marks = &shard.marks;
+        let since = Instant::now();
         marks::advance_written(marks, written.to);
         waiting.acknowledge(shard, OpKind::Acked, None, |run| !run.wait_durable);
         let slaves = marks.slaves.load(Ordering::Relaxed) > 0;

@@ -123,8 +123,10 @@ async fn copy(
     compacted: &CompactionStore,
     below: PhyOffset,
 ) -> Result<(), StoreError> {
-    let (mut at, mut draft) = (compacted.end().max(queue.cq.min().0), None::<Draft<Io>>);
-    let (mut entries, mut stored) = (Vec::<Entry>::new(), Vec::new());
+    let mut at = compacted.end().max(queue.cq.min().0);
+    let mut draft = None::<Draft<Io>>;
+    let mut entries = Vec::<Entry>::new();
+    let mut stored = Vec::new();
     loop {
         entries.clear();
         queue.cq.read(QueueOffset(at), STEP_ENTRIES, &mut entries).await?;

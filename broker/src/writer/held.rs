@@ -42,7 +42,8 @@ pub struct HeldAcks {
 impl HeldAcks {
     /// Holds `acks` until the log is replicated up to the offset `end`, or at most for `timeout`.
     pub fn hold(&self, end: u64, acks: Acks, timeout: Duration) {
-        let (mut batches, since) = (self.batches.borrow_mut(), Instant::now());
+        let mut batches = self.batches.borrow_mut();
+        let since = Instant::now();
         let until = since + timeout;
         // Batches are released in order, so a lowered `slaveTimeout` must also apply to batches that are already
         // waiting.

@@ -107,7 +107,8 @@ impl WriteBehind {
         }
         self.since.set(None);
         self.awaited.set(false);
-        let (begun, _pending) = (Instant::now(), shard.on_disk.watch.begin());
+        let begun = Instant::now();
+        let _pending = shard.on_disk.watch.begin();
         let outcome = self.with_log(|log| log.start(None, false)).run().await;
         let Written { from, to, .. } = self.with_log(|log| log.complete_write(outcome))?;
         shard.waited_for_disk(Stage::Write, begun);
@@ -192,7 +193,8 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     for (key, next) in writer.next.take() {
         log.set_next(key, next);
     }
-    let (mut waiting, refused) = (PendingBatch::new(), refused_now(shard));
+    let mut waiting = PendingBatch::new();
+    let refused = refused_now(shard);
     let mut inbox = writer.inbox.borrow_mut();
     while inbox.front().is_some_and(|group| log.ring_takes(group.bytes.len())) {
         waiting.place(shard, log, *inbox.pop_front().expect("front was there"), refused);

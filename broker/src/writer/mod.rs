@@ -316,7 +316,8 @@ impl PendingBatch {
     fn acknowledge(&mut self, shard: &Shard, kind: OpKind, slaves: Option<PhyOffset>, which: impl Fn(&Run) -> bool) {
         if let Some(&last) = self.placed.last() {
             let mark = if matches!(kind, OpKind::AckedDurable) { &shard.marks.durable } else { &shard.marks.written };
-            let (end, covered) = (self.end_of(last), mark.load(Ordering::Relaxed));
+            let end = self.end_of(last);
+            let covered = mark.load(Ordering::Relaxed);
             assert!(end <= covered, "{kind:?} for records up to {end}, but the log covers only {covered}");
         }
         if let Some(ops) = shard.try_get::<Writer>().and_then(|w| w.ops.as_ref()) {

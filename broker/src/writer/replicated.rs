@@ -25,7 +25,8 @@ pub(crate) async fn await_replicated(shard: &Rc<Shard>, end: u64) -> Result<(), 
 }
 
 async fn wait(shard: Rc<Shard>, end: u64) -> Result<(), Unreplicated> {
-    let (config, marks) = (shard.config(), &shard.marks);
+    let config = shard.config();
+    let marks = &shard.marks;
     if config.flush_disk_type == FlushDiskType::SyncFlush && marks.durable().0 < end {
         sync(&shard).await.map_err(|_| Unreplicated::NotWritten)?;
     }

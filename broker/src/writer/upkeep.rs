@@ -86,7 +86,8 @@ pub async fn keep_segments(shard: Rc<Shard>) {
                 }
             }
         }
-        let (keeper, before) = (&writer(&shard).keeper, writer(&shard).keeper.written());
+        let keeper = &writer(&shard).keeper;
+        let before = writer(&shard).keeper.written();
         let pause = if failing || keeper.is_idle() { Duration::from_millis(RETRY_MS) } else { IDLE_AFTER };
         let has_moved = timeout(pause, writer(&shard).tail_moved.wait()).await.is_some();
         if !has_moved && keeper.written() == before {
@@ -122,7 +123,8 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
 /// The retention task: deletes old segments, and blocks writes while the disk is nearly full. Runs periodically, and
 /// immediately when there is no space for a new segment.
 pub async fn retain(shard: Rc<Shard>) {
-    let (mut disks, mut warned) = (Disks::default(), false);
+    let mut disks = Disks::default();
+    let mut warned = false;
     loop {
         let pause = Duration::from_millis(shard.config().clean_interval_ms.max(100));
         timeout(pause, writer(&shard).space_short.wait()).await;
@@ -145,7 +147,8 @@ pub async fn retain(shard: Rc<Shard>) {
 /// deleted by force.
 async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Result<bool, StoreError> {
     let config = shard.config();
-    let (keeper, policy) = (&writer(shard).keeper, config.retention_policy());
+    let keeper = &writer(shard).keeper;
+    let policy = config.retention_policy();
     keeper.set_space_limits(policy.space_limits());
     let space = disks.measure(shard, &config.log_dirs(), &policy).await?;
     let closed = closed_segments(shard).await?;
@@ -181,7 +184,9 @@ pub(crate) async fn closed_segments(shard: &Rc<Shard>) -> Result<Vec<(PhyOffset,
 /// Publishes whether all sends (`full`) or those to `diskRefuseEarlyTopics` (`early`) are rejected, and logs any
 /// change.
 fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, early: bool) {
-    let (used, free, marks) = (space.used_percent(), space.free_bytes, &shard.marks);
+    let used = space.used_percent();
+    let free = space.free_bytes;
+    let marks = &shard.marks;
     let was_full = marks.disk_full.swap(full as u64, Ordering::Relaxed) != 0;
     if full != was_full {
         if full {

@@ -42,7 +42,8 @@ pub(crate) async fn check_in(server: &Controller, _: NoHeader, call: &Call<'_>) 
 
 impl Controller {
     async fn admit(&self, broker: &CheckIn) -> Result<Admission, NodeError> {
-        let (name, id) = (broker.group.name.as_str(), broker.broker_id);
+        let name = broker.group.name.as_str();
+        let id = broker.broker_id;
         self.node.up_to_date().await?;
         if let Some(why) = self.why_foreign(broker) {
             return Ok(Admission::Refused(why));
@@ -101,7 +102,8 @@ impl Controller {
     /// Explains why the store belongs to another group of the same name, if it certainly does.
     fn why_foreign(&self, broker: &CheckIn) -> Option<String> {
         let name = &broker.group.name;
-        let (group, note) = (self.group(name)?, self.note(name));
+        let group = self.group(name)?;
+        let note = self.note(name);
         let has_other_record =
             note.as_ref().zip(broker.record.as_ref()).is_some_and(|(note, record)| note.record_id != record.record_id);
         let id = note.and_then(|note| note.group_id);

@@ -26,7 +26,8 @@ impl Controller {
         group: &Group,
         note: &mut Note,
     ) -> Result<Option<String>, NodeError> {
-        let (name, id) = (broker.group.name.as_str(), broker.broker_id);
+        let name = broker.group.name.as_str();
+        let id = broker.broker_id;
         let may_start = match group.master {
             Some(master) => master != id && self.alive_ids_of(name).contains(&master),
             // Even an unclean election prefers a member, so an empty one must not take part.
@@ -40,7 +41,8 @@ impl Controller {
         let own = Alive { id, epoch, max_offset: broker.log_end, priority: 0 };
         if let Some(winner) = self.newest_log(name, group, own) {
             warn!(group = name, outdated = id, winner = winner.id, "a store is outdated; electing the newest log");
-            let (by, alive) = (Some(winner.id), vec![winner]);
+            let by = Some(winner.id);
+            let alive = vec![winner];
             let election = ChangeRequest::Elect { group: name.to_owned(), by, designate: true, unclean: true, alive };
             if self.hold_election(election).await?.refusal.is_none() && by == Some(id) {
                 note.serials.insert(id, broker.serial);

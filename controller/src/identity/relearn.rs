@@ -136,7 +136,8 @@ impl Controller {
         };
         // A group's first epoch follows the one that is given for its master's log.
         let epoch = present.iter().map(|one| one.epoch).fold(lost.epochs.0, i32::max).saturating_add(EPOCH_GAP);
-        let (by, alive) = (Some(winner.id), vec![Alive { epoch, ..winner.clone() }]);
+        let by = Some(winner.id);
+        let alive = vec![Alive { epoch, ..winner.clone() }];
         let election = ChangeRequest::Elect { group: name.to_owned(), by, designate: true, unclean: false, alive };
         let outcome = self.hold_election(election).await?;
         // The absent replicas may be running under other controllers, which must not take this record for a newer

@@ -17,7 +17,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Locks the controller's directory, and returns the lock and the checked contents.
 pub(crate) async fn open(config: &ControllerConfig, has_peers: bool) -> Result<(File, History), DiskError> {
-    let (dir, check) = (config.own_dir(), if has_peers { check_or_set_aside } else { check });
+    let dir = config.own_dir();
+    let check = if has_peers { check_or_set_aside } else { check };
     let acknowledged = if dir.join(journal::NAME).exists() { acknowledged_to_leader(config).await } else { None };
     blocking(move || Ok((journal::lock(&dir)?, check(&dir, acknowledged)?))).await
 }
@@ -25,7 +26,8 @@ pub(crate) async fn open(config: &ControllerConfig, has_peers: bool) -> Result<(
 /// Reveals that the whole directory was rolled back. A leader never sends an acknowledged entry again, whereas one that
 /// is elected later finds out what this controller lacks.
 async fn acknowledged_to_leader(config: &ControllerConfig) -> Option<LogId> {
-    let (number, mut queries) = (config.number(), JoinSet::new());
+    let number = config.number();
+    let mut queries = JoinSet::new();
     for (peer, address) in config.all_peers().iter().filter(|(peer, _)| *peer != number) {
         let mut client = PeerClient::new(peer, address.to_owned(), config.group.clone(), config.transport.clone());
         queries.spawn(async move {

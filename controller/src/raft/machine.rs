@@ -56,7 +56,8 @@ impl Machine {
     /// # Errors
     /// Fails if the snapshot is unreadable or damaged.
     pub fn open(dir: &Path) -> Result<Machine, DiskError> {
-        let (path, saved) = (dir.join(NAME), read_snapshot::<Saved>(dir)?);
+        let path = dir.join(NAME);
+        let saved = read_snapshot::<Saved>(dir)?;
         let applied = saved.as_ref().map(|saved| saved.applied.clone()).unwrap_or_default();
         Ok(Machine { applied: Arc::new(Mutex::new(applied)), saved: Arc::new(Mutex::new(saved)), path })
     }

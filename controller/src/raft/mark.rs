@@ -28,7 +28,8 @@ impl Mark {
 
     /// Overwrites the start of the file. Only a mark that moves back needs `sync`. Blocking.
     pub fn write(&self, dir: &Path, sync: bool) -> Result<(), DiskError> {
-        let (path, mut bytes) = (dir.join(NAME), Vec::new());
+        let path = dir.join(NAME);
+        let mut bytes = Vec::new();
         journal::frame(&mut bytes, self);
         let written = File::options().create(true).truncate(false).write(true).open(&path).and_then(|mut file| {
             file.write_all(&bytes)?;

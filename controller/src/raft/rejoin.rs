@@ -101,14 +101,18 @@ impl History {
 /// Waits until this controller may safely join its Raft group, copying a peer's files if needed. `own` holds its
 /// current files.
 pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
-    let (peers, number, dir) = (config.all_peers(), config.number(), config.own_dir());
+    let peers = config.all_peers();
+    let number = config.number();
+    let dir = config.own_dir();
     let mut addresses: BTreeMap<u64, String> = peers.iter().map(|(peer, address)| (peer, address.to_owned())).collect();
-    let (mut known, mut warned) = (vec![own], Instant::now());
+    let mut known = vec![own];
+    let mut warned = Instant::now();
     let mut majority_since = None;
     let consent = dir.join("acceptLoss");
     loop {
         known.truncate(1);
-        let (mut heard, mut missing) = (BTreeSet::from([number]), BTreeMap::new());
+        let mut heard = BTreeSet::from([number]);
+        let mut missing = BTreeMap::new();
         let mut empty = BTreeSet::from([number]);
         for (&peer, address) in addresses.iter().filter(|(peer, _)| **peer != number) {
             let mut client = PeerClient::new(peer, address.clone(), config.group.clone(), config.transport.clone());

@@ -42,7 +42,8 @@ impl Budget {
     /// Fails if the budget is exhausted and other callers hold at least a quarter of it. The caller's `own` bytes alone
     /// never cause a failure, so a maximum-size message passes under any memory limit.
     pub fn check(&self, own: usize) -> Outcome<()> {
-        let (used, limit) = (self.used(), self.limit());
+        let used = self.used();
+        let limit = self.limit();
         if used < limit || used.saturating_sub(own) < limit / 4 {
             return Ok(());
         }

@@ -130,7 +130,8 @@ fn text<'a>(field: &str, text: &'a str, bytes_max: usize, code: Code) -> Outcome
 
 /// Validates the user properties, tag and keys, and appends them to `to`.
 fn push_user_properties(message: &Message, system: &SystemProperties, to: &mut String) -> Outcome<()> {
-    let (users, tag) = (&message.user_properties, given(&system.tag));
+    let users = &message.user_properties;
+    let tag = given(&system.tag);
     if users.len() > PROPERTIES_MAX {
         let why = format!("the message has {} user properties, limit {PROPERTIES_MAX}", users.len());
         return refuse(Code::MessagePropertiesTooLarge, why);
@@ -168,7 +169,8 @@ fn push_user_properties(message: &Message, system: &SystemProperties, to: &mut S
 
 /// Appends the properties that select the queue: message group, lite topic and priority. Returns the sharding key.
 fn push_order<'a>(system: &'a SystemProperties, to: &mut String) -> Outcome<Option<&'a str>> {
-    let (group, lite) = (given(&system.message_group), check::optional_lite_topic(&system.lite_topic)?);
+    let group = given(&system.message_group);
+    let lite = check::optional_lite_topic(&system.lite_topic)?;
     if let Some(group) = group {
         push_property(
             to,

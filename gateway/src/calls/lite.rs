@@ -28,7 +28,8 @@ pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
 }
 
 pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest) -> Outcome<Reply> {
-    let (topic, name) = (check::topic(&request.topic)?, check::group(&request.group)?);
+    let topic = check::topic(&request.topic)?;
+    let name = check::group(&request.group)?;
     call.caller.may_consume(name, topic)?;
     request.lite_topic_set.iter().try_for_each(|lite| check::lite_topic(lite).map(drop))?;
     let route = call.cluster.route(topic).await?;
@@ -41,7 +42,8 @@ pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest
     if group.lite_parent.as_deref() != Some(topic) {
         return refuse(Code::IllegalTopic, format!("the group {name} does not have lite.bind.topic={topic}"));
     }
-    let (count, quota) = (request.lite_topic_set.len(), group.lite_quota);
+    let count = request.lite_topic_set.len();
+    let quota = group.lite_quota;
     if count > quota as usize + QUOTA_SLACK {
         let why = format!("lite_topic_set has {count} names, limit {quota} (lite.sub.client.quota)");
         return refuse(Code::LiteSubscriptionQuotaExceeded, why);
@@ -69,10 +71,8 @@ pub fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange
 
 pub async fn send_to_brokers(client: &Client, change: SubscriptionChange, timeout: Duration) -> Outcome<()> {
     let (topic, change) = (change.topic.clone(), SubscriptionChange { client_id: client.id.clone(), ..change });
-    let (route, body) = (
-        client.cluster.route(&topic).await?,
-        fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] }),
-    );
+    let route = client.cluster.route(&topic).await?;
+    let body = fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] });
     let request = || Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], timeout) };
     let sent = Vec::from_iter(route.masters().map(|(_, address)| client.ask_ok(&topic, address, request())));
     join_all(sent).await.into_iter().try_for_each(|outcome| outcome.map(drop))

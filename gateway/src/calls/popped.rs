@@ -98,7 +98,9 @@ fn of_queue<'a>(frame: &Frame, record: &Record<'a>, topic: &str, of_pop: &Receip
         stored_in if stored_in.contains('+') => Source::RetryV2,
         _ => Source::RetryV1,
     };
-    let (queue_id, queue_offset, queue) = (record.queue_id, record.queue_offset, record.queue_id.to_string());
+    let queue_id = record.queue_id;
+    let queue_offset = record.queue_offset;
+    let queue = record.queue_id.to_string();
     let start_offset = info(frame, "startOffsetInfo", source, &queue).unwrap_or(queue_offset);
     let count = info(frame, "orderCountInfo", source, &queue).map(|of_queue| {
         info(frame, "orderCountInfo", source, &format!("qo{queue}%{queue_offset}")).unwrap_or(of_queue)

@@ -88,7 +88,8 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
     let mut message_queues = Vec::new();
     for group in &route.groups {
         let (read, write) = (group.read_queues, group.write_queues);
-        let (both, any) = (read.min(write), read.max(write));
+        let both = read.min(write);
+        let any = read.max(write);
         let one_way = if read > write { Permission::Read } else { Permission::Write };
         // Only masters are used, but a group without a master is listed under a slave's id, so that the route is not
         // empty during a failover.
@@ -113,7 +114,8 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
 /// Returns the same assignments to all members of a group. A pop reads from any queue of its broker, regardless of the
 /// queue that the client names.
 pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
-    let (topic, group) = (check::topic(&request.topic)?, check::group(&request.group)?);
+    let topic = check::topic(&request.topic)?;
+    let group = check::group(&request.group)?;
     call.caller.may_consume(group, topic)?;
     let mut endpoints = endpoints_of(call, request.endpoints)?;
     let route = call.cluster.route(topic).await?;

@@ -56,7 +56,8 @@ pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<R
     let Some(first) = request.messages.first() else { return refuse(Code::MessageCorrupted, "no message to send") };
     let topic = check::topic(&first.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
-    let (mut route, mut all) = (call.cluster.route(topic).await?, Vec::with_capacity(request.messages.len()));
+    let mut route = call.cluster.route(topic).await?;
+    let mut all = Vec::with_capacity(request.messages.len());
     // The request's size limit and memory charge cover gzip bodies only as they arrived.
     let (mut inflated, mut body_bytes) = (None, 0);
     let bytes_max = call.cluster.settings.broker.message_bytes_max();

@@ -119,7 +119,8 @@ fn role_of(call: &Call, settings: &Settings) -> Outcome<Role> {
 /// Fetches the consumer group's configuration from a master of the first subscribed topic, or else from the local
 /// broker. Fails if the group's lite topic binding does not match the client.
 async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
-    let (name, first) = (role.group.as_deref().unwrap_or_default(), role.subscriptions.first());
+    let name = role.group.as_deref().unwrap_or_default();
+    let first = role.subscriptions.first();
     let route = match first {
         Some(first) => call.cluster.route(&first.topic).await.ok(),
         None => None,

@@ -90,7 +90,8 @@ impl Caller {
         let ip = self.peer.address.ip();
         match self.user.as_ref().filter(|_| self.needs_policy) {
             Some(user) if !user.decide(kind, name, actions, ip).is_some_and(Entry::allows) => {
-                let (user, needs) = (user.name(), actions.names().join(" or "));
+                let user = user.name();
+                let needs = actions.names().join(" or ");
                 let why =
                     format!("User:{user} has no permission to access {kind:?}:{name} from {ip}. It needs {needs}.");
                 refuse(Code::Unauthorized, why)

@@ -71,8 +71,10 @@ impl<T: Send + Sync + 'static> Cache<T> {
             }
             None => (None, true),
         };
-        let (entries, key, fetching, kept) =
-            (self.entries.clone(), Box::<str>::from(key), fetch(old.clone()), old.clone());
+        let entries = self.entries.clone();
+        let key = Box::<str>::from(key);
+        let fetching = fetch(old.clone());
+        let kept = old.clone();
         // Spawn a task, so that the fetch completes even if the caller stops waiting.
         let task = tokio::spawn(async move {
             let _in_progress = in_progress;

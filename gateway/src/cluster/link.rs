@@ -148,7 +148,8 @@ impl Link {
         request: Request<'_>,
         signer: Option<&Credentials>,
     ) -> impl Future<Output = Outcome<Frame>> + use<> {
-        let (started, timeout) = (self.start(&request, signer), request.timeout);
+        let started = self.start(&request, signer);
+        let timeout = request.timeout;
         async move {
             started?.await.map_err(|_| {
                 lock(&self.state).end.clone().unwrap_or_else(|| {
@@ -228,7 +229,8 @@ impl Link {
                 continue;
             };
             if timeout_at(first, self.has_deadline.notified()).await.is_err() {
-                let (mut state, now) = (lock(&self.state), Instant::now());
+                let mut state = lock(&self.state);
+                let now = Instant::now();
                 if state.calls.waiters().any(|(_, deadline)| *deadline <= now) {
                     state.overdue_since.get_or_insert(now);
                 }
@@ -259,7 +261,8 @@ impl Link {
         socket: &mut (impl AsyncRead + Unpin),
         listener: Option<Listener>,
     ) -> io::Result<std::convert::Infallible> {
-        let (mut buffer, mut reserved) = (BytesMut::new(), None);
+        let mut buffer = BytesMut::new();
+        let mut reserved = None;
         loop {
             let decoded = FRAMING.decode(&buffer, |command, frame| {
                 let body_start = frame.len() - command.body.len();

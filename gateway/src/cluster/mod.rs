@@ -49,7 +49,8 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(settings: Settings) -> Arc<Self> {
-        let (budgets, settings) = (Arc::new(Budgets::new(settings.pools.clone())), Arc::new(settings));
+        let budgets = Arc::new(Budgets::new(settings.pools.clone()));
+        let settings = Arc::new(settings);
         let links = Links::new(&settings, &budgets, Party::Server, None);
         let (is_stopping, routes, groups, name_server, avoided) = Default::default();
         Arc::new(Cluster { settings, budgets, is_stopping, links, routes, groups, name_server, avoided })
@@ -145,7 +146,8 @@ impl Cluster {
     /// Fetches a topic's route. All NameServers are tried before the topic counts as missing, because a NameServer that
     /// has just restarted may not know it yet.
     async fn ask_name_servers(&self, topic: &str) -> Outcome<Frame> {
-        let (servers, first) = (self.settings.broker.name_servers(), self.name_server.load(Relaxed));
+        let servers = self.settings.broker.name_servers();
+        let first = self.name_server.load(Relaxed);
         let mut why = Fault::internal("this broker has no NameServer (namesrvAddr)");
         let ext = [("topic", topic.into()), (ABSENT_QUEUES, true.into())];
         for index in (0..servers.len()).map(|step| (first + step) % servers.len()) {

@@ -192,7 +192,8 @@ impl Field {
                 Integer::Length { text, is_huffman: byte & 0x80 != 0 }.begin(byte, 0x7f)
             }
             Field::InText { mut text, is_huffman, length, mut left } => {
-                let (start, part) = (length - left, take(block, &mut left));
+                let start = length - left;
+                let part = take(block, &mut left);
                 match &mut text {
                     Text::Name { is_authority } => {
                         let name = if is_huffman { NAME_HUFFMAN } else { NAME_PLAIN };

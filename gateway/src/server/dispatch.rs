@@ -186,7 +186,8 @@ impl Exchange {
         let received = async {
             // The request's memory charge is dropped here. During the long poll, the call counts against the `held`
             // budget instead.
-            let (call, request) = (call?, decode(self.read(body).await?.0)?);
+            let call = call?;
+            let request = decode(self.read(body).await?.0)?;
             receive::receive_message(&call, request).await
         };
         let mut delivery = received.await.unwrap_or_else(Delivery::from);
@@ -210,7 +211,8 @@ impl Exchange {
         let mut responses = self.begin(respond, call.as_ref().map_or_else(|fault| fault.code, |_| Code::Ok))?;
         let (sender, mut commands) = mpsc::channel(commands::QUEUED_MAX);
         let reading = async {
-            let (mut telemetry, _charge) = (Telemetry::new(call?, sender), budgets.held.take(CALL_BYTES)?);
+            let mut telemetry = Telemetry::new(call?, sender);
+            let _charge = budgets.held.take(CALL_BYTES)?;
             let mut requests = Requests::new(body, self.encoding, REQUEST_BYTES_MAX, &budgets.requests);
             while let Some(received) = requests.next().await? {
                 telemetry.handle(decode(received)?).await?;

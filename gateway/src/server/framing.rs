@@ -84,7 +84,8 @@ impl Requests {
         bytes_max: usize,
         budget: &Arc<Budget>,
     ) -> Self {
-        let (charge, decoder) = (Arc::new(budget.charge(0)), AsBytes { growth_bytes: encoding.map_or(0, |_| 1) });
+        let charge = Arc::new(budget.charge(0));
+        let decoder = AsBytes { growth_bytes: encoding.map_or(0, |_| 1) };
         let messages =
             Streaming::new_request(decoder, Counted { body, charge: charge.clone() }, encoding, Some(bytes_max));
         Requests { messages: Box::new(messages), charge, inflated_bytes: encoding.map(|_| 0) }
@@ -168,7 +169,8 @@ impl<'a> Responses<'a> {
 
     /// Queues complete length-prefixed messages, without waiting for flow control.
     pub fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
-        let (_charge, period) = (self.budget.charge(framed.len()), self.peer.count_unsent());
+        let _charge = self.budget.charge(framed.len());
+        let period = self.peer.count_unsent();
         self.stream
             .send_data(Unsent { bytes: std::io::Cursor::new(framed), peer: self.peer.clone(), period, _charge }, false)
     }

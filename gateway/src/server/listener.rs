@@ -122,7 +122,9 @@ async fn serve(socket: std::net::TcpStream, from: SocketAddr, gateway: &Arc<Gate
         Ok::<_, io::Error>((connection, Arc::new(peer)))
     };
     let (mut connection, peer) = Box::pin(timeout(HANDSHAKE_MAX, open)).await??;
-    let (mut period, mut idle_periods, mut is_closing) = (tokio::time::interval(PERIOD), 0, false);
+    let mut period = tokio::time::interval(PERIOD);
+    let mut idle_periods = 0;
+    let mut is_closing = false;
     // A pause of this process counts as one period.
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut closing = pin!(await_closing(gateway.is_closing.subscribe(), &peer, connection.ping_pong()).fuse());

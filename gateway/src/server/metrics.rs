@@ -51,7 +51,8 @@ impl GatewayMetrics {
 
 pub(super) async fn answer(gateway: Arc<Gateway>, watch: Watch, is_up: bool) {
     loop {
-        let (question, settings) = (watch.next().await, &gateway.cluster.settings);
+        let question = watch.next().await;
+        let settings = &gateway.cluster.settings;
         let mut metrics = Metrics::of_node(&settings.cluster_name, "proxy", &settings.broker_name);
         if question.wants_metrics {
             metrics.set(m::PROXY_UP, is_up.into());

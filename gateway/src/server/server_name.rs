@@ -62,7 +62,8 @@ fn swap_invalid_name(hello: &mut [u8]) -> bool {
 fn key_share(hello: &[u8], group: u16) -> Option<&[u8]> {
     let mut shares = vector(&mut extension(hello, &[KEY_SHARE])?.1, 2)?;
     loop {
-        let (of_group, share) = (shares.split_off(..2)?, vector(&mut shares, 2)?);
+        let of_group = shares.split_off(..2)?;
+        let share = vector(&mut shares, 2)?;
         if of_group == group.to_be_bytes() {
             return Some(share);
         }
@@ -79,7 +80,8 @@ fn extension<'a>(hello: &'a [u8], types: &[[u8; 2]]) -> Option<(usize, &'a [u8])
     let mut extensions = vector(&mut rest, 2)?;
     loop {
         let at = hello.len() - rest.len() - extensions.len();
-        let (kind, data) = (extensions.split_off(..2)?, vector(&mut extensions, 2)?);
+        let kind = extensions.split_off(..2)?;
+        let data = vector(&mut extensions, 2)?;
         if types.iter().any(|wanted| wanted == kind) {
             return Some((at, data));
         }

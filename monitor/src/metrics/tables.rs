@@ -9,7 +9,8 @@ use uringmq_proto::names::{DLQ_PREFIX, RETRY_PREFIX, retried_topic};
 /// label. As in the Apache broker, POP retry topics are labelled with the original topic, so its v1 and v2 retry topics
 /// are merged.
 fn by_labels(report: &Report) -> Vec<(&str, Vec<&Subscription>)> {
-    let (mut all, mut retries) = (Vec::<(&str, Vec<_>)>::new(), HashMap::new());
+    let mut all = Vec::<(&str, Vec<_>)>::new();
+    let mut retries = HashMap::new();
     for row in &report.subscriptions {
         let retried = retried_topic(&row.group, &row.topic);
         let index = retried.map_or(all.len(), |topic| *retries.entry((&row.group, topic)).or_insert(all.len()));
@@ -44,7 +45,8 @@ impl Metrics {
         let system_groups: HashSet<&str> =
             report.groups.iter().filter(|row| row.is_system).map(|row| &*row.name).collect();
         for (topic, rows) in by_labels(report) {
-            let (group, is_retry) = (&rows[0].group, rows[0].topic.starts_with(RETRY_PREFIX));
+            let group = &rows[0].group;
+            let is_retry = rows[0].topic.starts_with(RETRY_PREFIX);
             let is_system = system_topics.contains(topic) || system_groups.contains(&**group);
             let labels: Arc<[Arc<str>]> = Arc::new([topic.into(), group.clone(), word(is_retry), word(is_system)]);
             let sum = |of: fn(&Subscription) -> Option<u64>| rows.iter().copied().filter_map(of).reduce(|a, b| a + b);
@@ -72,7 +74,8 @@ impl Metrics {
             let mut kinds: BTreeMap<(&str, i32), usize> = BTreeMap::new();
             group.members.iter().for_each(|member| *kinds.entry((&member.language, member.version)).or_default() += 1);
             for ((language, version), count) in kinds {
-                let (language, version) = (language.to_lowercase(), version.to_string());
+                let language = language.to_lowercase();
+                let version = version.to_string();
                 self.add(
                     m::CONSUMERS,
                     &[&group.name, &language, &version, &group.mode, "remoting", &word(group.is_system)],

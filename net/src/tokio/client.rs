@@ -19,7 +19,8 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Returns the first connection that succeeds. Attempts overlap, because an unreachable host sends no reset and would
 /// use up the caller's timeout.
 async fn first_to_accept(addresses: &Addresses) -> io::Result<TcpStream> {
-    let (mut untried, mut attempts) = (addresses.iter().copied(), JoinSet::new());
+    let mut untried = addresses.iter().copied();
+    let mut attempts = JoinSet::new();
     loop {
         if let Some(address) = untried.next() {
             attempts.spawn(TcpStream::connect(address));
@@ -62,7 +63,8 @@ impl Client {
         self.stream.flush().await?;
         loop {
             let read = self.stream.fill_buf().await?;
-            let (bytes, response) = (read.len(), self.exchange.receive(read)?);
+            let bytes = read.len();
+            let response = self.exchange.receive(read)?;
             self.stream.consume(bytes);
             if let Some(response) = response {
                 return Ok(response);

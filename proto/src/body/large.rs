@@ -33,7 +33,8 @@ pub fn without_defaults<T: Serialize + Default>(
     name: &str,
     entries: &BTreeMap<String, T>,
 ) -> Vec<u8> {
-    let (rest, defaults) = (members(rest), members(&T::default()));
+    let rest = members(rest);
+    let defaults = members(&T::default());
     fastjson::to_vec(&Table { rest, name, entries: Entries { entries, defaults } })
 }
 

@@ -70,7 +70,9 @@ pub const REQUEST_DEPTH_MAX: usize = 100;
 /// Rejects JSON that exceeds `REQUEST_ITEMS_MAX` or `REQUEST_DEPTH_MAX`, before parsing allocates memory for it.
 fn check_size(body: &[u8]) -> Result<(), BodyError> {
     let refused = |why: String| Err(BodyError::Json(serde_json::Error::custom(why)));
-    let (mut bytes, mut items, mut depth) = (body.iter(), 0, 0usize);
+    let mut bytes = body.iter();
+    let mut items = 0;
+    let mut depth = 0usize;
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' | b'\'' => {

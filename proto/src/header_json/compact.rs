@@ -28,7 +28,8 @@ pub(crate) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Option<Command<'a>
             None => return None,
         }
     }
-    let (code, ext) = (code?, Ext(ext));
+    let code = code?;
+    let ext = Ext(ext);
     Some(Command { code, language, version, opaque, flag, remark: None, ext, serialize: Serialize::Json, body })
 }
 

@@ -75,7 +75,8 @@ pub(super) fn find(key: &str) -> Option<&'static Variable> {
 /// Reads one key from the environment, for a tool that has no configuration.
 pub fn value<T: ConfigValue>(key: &str) -> Result<Option<T>, ConfigError> {
     let read = |Variable { name, value }: &'static Variable| {
-        let (place, shown) = (ValueSource::Environment(name), value.escape_debug().to_string());
+        let place = ValueSource::Environment(name);
+        let shown = value.escape_debug().to_string();
         T::read(value.trim()).map_err(|why| ConfigError::Value { place, key: key.to_owned(), value: shown, why })
     };
     find(key).map(read).transpose()

@@ -166,7 +166,8 @@ pub(super) fn simplified(name: &str) -> String {
 pub(super) fn most_similar<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
     // Allow an edit distance of one per eight characters, and at most two. Compare lengths first, because `name` may be
     // huge.
-    let (text, most) = (simplified(name), (name.len() / 8).min(2));
+    let text = simplified(name);
+    let most = (name.len() / 8).min(2);
     let near = keys.iter().filter(|known| simplified(known.name).len().abs_diff(text.len()) <= most);
     let distances = near.map(|known| (strsim::osa_distance(&simplified(known.name), &text), known));
     distances.filter(|pair| pair.0 <= most).min_by_key(|pair| pair.0).map(|pair| pair.1)

@@ -38,7 +38,8 @@ pub fn find<C: Listed>(key: &str, value: &str) -> Option<UnrecognizedSecuritySet
     let items = line.split(is_separator).filter(|item| !item.is_empty());
     let items = Vec::from_iter(items.take_while(|item| !["#", "//"].contains(item)));
     items.windows(2).find_map(|pair| {
-        let (name, text) = (pair[0].trim_start_matches("-D"), doubt::bare(pair[1]));
+        let name = pair[0].trim_start_matches("-D");
+        let text = doubt::bare(pair[1]);
         let similar =
             most_similar(C::keys(), name).or_else(|| C::keys().iter().find(|key| abbreviates(name, key.name)));
         let meant = similar.filter(|known| protects(known));
@@ -87,7 +88,8 @@ fn asks_by_name(name: &str, text: &str) -> bool {
 /// Whether a word of `name` starts with one of `words`. A match inside a word does not count, so that "ssl" is not
 /// found in "accessLog".
 fn has_word(name: &str, words: &[&str]) -> bool {
-    let (lower, bytes) = (name.to_ascii_lowercase(), name.as_bytes());
+    let lower = name.to_ascii_lowercase();
+    let bytes = name.as_bytes();
     let starts_word = |at: usize| {
         at == 0
             || !bytes[at - 1].is_ascii_alphabetic()

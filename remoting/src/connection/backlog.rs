@@ -80,10 +80,12 @@ impl Conn {
 
     /// Waits until memory for a response of `bytes` can be reserved. Returns `None` if the connection closes first.
     pub async fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reserved> {
-        let (backlog, shared) = (self.backlog(), self.shared());
+        let backlog = self.backlog();
+        let shared = self.shared();
         let wanted = PendingReservation(self, bytes.max(WAITER_BYTES));
         backlog.wanted_bytes.set(backlog.wanted_bytes.get() + wanted.1);
-        let (own, mut common) = (backlog.queue.waiter(), None);
+        let own = backlog.queue.waiter();
+        let mut common = None;
         poll_fn(|cx| {
             if !self.is_open() {
                 return Poll::Ready(None);
@@ -108,7 +110,8 @@ impl Conn {
     /// its limit, plus a quarter if this connection holds no response memory, plus another quarter if its peer can be
     /// expected to read the response.
     fn admission(&self, bytes: usize) -> Admission {
-        let (backlog, account) = (self.backlog(), &self.shared().responses.account);
+        let backlog = self.backlog();
+        let account = &self.shared().responses.account;
         let has = self.unsent_bytes() + backlog.reserved_bytes.get();
         let is_full = backlog.usage.is_stalled();
         if has >= if is_full { SOCKET_BYTES } else { self.limits().out_bytes_high } {

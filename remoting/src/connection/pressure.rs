@@ -72,7 +72,8 @@ impl ShardBudget {
     /// During a shortage, closes stalled connections in descending order of bytes held times stall duration. Stops once
     /// this shard has freed its proportional share of the memory above three eighths of the limit.
     pub(super) fn relieve(&self, conns: &Table, round: u64, of: fn(&Conn) -> &ConnectionUsage, what: &str) {
-        let (account, shortages) = (&self.account, self.account.pool().shortages());
+        let account = &self.account;
+        let shortages = self.account.pool().shortages();
         if self.shortages_seen.get() != shortages {
             self.shortages_seen.set(shortages);
             self.short_until.set(round + 2 * STALL_ROUNDS);
@@ -80,7 +81,8 @@ impl ShardBudget {
         if round >= self.short_until.get() || account.is_below(2) {
             return;
         }
-        let (used, mut stalled) = (account.used(), Vec::new());
+        let used = account.used();
+        let mut stalled = Vec::new();
         let mut excess =
             (used.saturating_sub(account.limit() / 8 * 3) as f64 / used as f64 * account.own() as f64) as usize;
         table::for_each(conns, |conn| {
@@ -92,7 +94,8 @@ impl ShardBudget {
         });
         stalled.sort_by_key(|(rounds, conn)| Reverse(rounds * of(conn).bytes() as u64));
         for (rounds, conn) in stalled {
-            let (bytes, ms) = (of(&conn).bytes(), u128::from(rounds) * ROUND.as_millis());
+            let bytes = of(&conn).bytes();
+            let ms = u128::from(rounds) * ROUND.as_millis();
             conn.evict(&format!("made no progress for {ms} ms with {bytes} bytes of {what}, and memory is short"));
             excess = excess.saturating_sub(bytes);
             if excess == 0 {

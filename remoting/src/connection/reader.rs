@@ -101,7 +101,8 @@ impl<'a, S: Service> Reader<'a, S> {
     }
 
     async fn read_small(&mut self) -> Result<(), End> {
-        let (kept, mut read_bytes) = (self.rest.len(), 0);
+        let kept = self.rest.len();
+        let mut read_bytes = 0;
         let shared = self.conn.shared().clone();
         let (mut scratch, read) = poll_fn(|cx| {
             read_bytes = self.read_bytes();
@@ -153,7 +154,9 @@ impl<'a, S: Service> Reader<'a, S> {
 
     async fn read_large(&mut self) -> Result<(), End> {
         let mut frame = std::mem::take(&mut self.rest);
-        let (mut got, mut counted, mut whole) = (frame.len(), frame.len(), None);
+        let mut got = frame.len();
+        let mut counted = frame.len();
+        let mut whole = None;
         self.conn.set_frame_since(Some(Instant::now()));
         while got < self.need {
             if got == frame.len() {
@@ -187,7 +190,8 @@ impl<'a, S: Service> Reader<'a, S> {
     /// guarantees progress.
     async fn await_memory(&self) -> Result<ReservedFrame<'a>, End> {
         let conn: &'a Conn = self.conn;
-        let (shared, place) = (conn.shared(), conn.shared().requests.queue.waiter());
+        let shared = conn.shared();
+        let place = conn.shared().requests.queue.waiter();
         conn.input().resume();
         poll_fn(|cx| {
             if !conn.is_open() {
@@ -271,7 +275,8 @@ impl<'a, S: Service> Reader<'a, S> {
     /// Sets the memory charged for this connection's buffered input, and restarts its stall timer. Zero bytes stop the
     /// timer.
     fn hold(&self, bytes: usize) {
-        let (input, shared) = (self.conn.input(), self.conn.shared());
+        let input = self.conn.input();
+        let shared = self.conn.shared();
         input.set(&shared.requests, bytes);
         if bytes > 0 { input.stall(&shared.requests, shared.watch()) } else { input.resume() }
     }

@@ -137,7 +137,8 @@ fn check_change(old: &User, context: &RequestContext<'_>) -> Result<(), Response
 fn put_user(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<(), Response> {
     let info: UserInfo = body(cmd, "a user")?;
     let name = named(cmd, "username", info.username.as_deref())?;
-    let (old, creates) = (table.user(name).map(|user| &**user), cmd.code == request::AUTH_CREATE_USER);
+    let old = table.user(name).map(|user| &**user);
+    let creates = cmd.code == request::AUTH_CREATE_USER;
     match old {
         Some(_) if creates && !context.may_repeat => return Err(refused("The user is existed")),
         None if !creates => return Err(refused("The user is not exist")),

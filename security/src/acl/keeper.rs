@@ -352,7 +352,8 @@ impl AclStore {
     /// invalid, the old table stays in use.
     pub fn reload(&self) -> bool {
         let Some(paths) = &self.plain else { return false };
-        let (mut state, now) = (self.state(), paths.read());
+        let mut state = self.state();
+        let now = paths.read();
         let seen = match &now {
             Ok(texts) => LastRead::Texts(texts.clone()),
             Err(error) => LastRead::Unreadable { message: error.to_string() },

@@ -225,7 +225,8 @@ impl Files {
     }
 
     pub(super) fn table(&self) -> Result<Table, AclError> {
-        let (mut table, mut sources) = (Table::default(), HashMap::new());
+        let mut table = Table::default();
+        let mut sources = HashMap::new();
         for (path, document) in self.by_precedence().map(|index| &self.0[index]) {
             document.add_to(&mut table).map_err(|source| AclError::InvalidRule { path: path.clone(), source })?;
             for account in document.accounts.iter().flatten() {

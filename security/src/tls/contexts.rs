@@ -55,7 +55,8 @@ pub(crate) fn watched(config: &SecurityConfig, is_required: bool) -> Result<Arc<
     }
     let mut warned = first.warn_of_expiry(&[]);
     let contexts = Arc::new(ArcSwap::from_pointee(first));
-    let (weak, config) = (Arc::downgrade(&contexts), config.clone());
+    let weak = Arc::downgrade(&contexts);
+    let config = config.clone();
     if seen.is_empty() {
         return Ok(contexts);
     }
@@ -108,7 +109,8 @@ impl Contexts {
 
     fn build(config: &SecurityConfig) -> Result<Self, TlsError> {
         check(config)?;
-        let (mut provider, versions) = (provider(&config.ciphers)?, versions(&config.protocols)?);
+        let mut provider = provider(&config.ciphers)?;
+        let versions = versions(&config.protocols)?;
         // Remove the suites of disabled versions, because the gateway infers the allowed TLS versions from the suites.
         provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
         let maker = ConfigBuilder { provider: Arc::new(provider), versions };
@@ -146,7 +148,8 @@ impl Contexts {
 
 /// Rejects settings that ask for protection but cannot provide it, such as client authentication without a CA file.
 fn check(c: &SecurityConfig) -> Result<(), TlsError> {
-    let (requires, has_hosts) = (c.requires_certificates(), !c.node_hosts.is_empty());
+    let requires = c.requires_certificates();
+    let has_hosts = !c.node_hosts.is_empty();
     let requirement = match c.client_auth {
         ClientAuth::Require => "tls.server.need.client.auth=require",
         _ => "tls.grpc.need.client.auth=require",
@@ -230,7 +233,8 @@ fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, TlsErr
 }
 
 fn provider(ciphers: &str) -> Result<CryptoProvider, TlsError> {
-    let (names, mut provider) = (items(ciphers), cryptography());
+    let names = items(ciphers);
+    let mut provider = cryptography();
     let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
     let supported = Vec::from_iter(provider.cipher_suites.iter().map(name));
     provider.cipher_suites.retain(|suite| names.is_empty() || names.contains(&name(suite).as_str()));

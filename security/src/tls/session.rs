@@ -71,7 +71,8 @@ impl Session {
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         thread_local!(static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]));
-        let (mut got, unread) = (0, std::mem::take(&mut self.unread));
+        let mut got = 0;
+        let unread = std::mem::take(&mut self.unread);
         let mut is_open = self.decrypt(&unread, buf, &mut got)?;
         CIPHERTEXT.with_borrow_mut(|ciphertext| {
             while is_open && got < buf.len() {

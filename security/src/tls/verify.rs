@@ -36,7 +36,8 @@ impl Trusted {
         if !is_set(path) {
             return Ok(None);
         }
-        let (mut roots, certificates) = (RootCertStore::empty(), files::chain(key, path)?);
+        let mut roots = RootCertStore::empty();
+        let certificates = files::chain(key, path)?;
         let unusable = |source| TlsError::UnusableRoot { key, path: path.to_owned(), source };
         certificates.iter().try_for_each(|certificate| roots.add(certificate.clone())).map_err(unusable)?;
         Ok(Some(Trusted { roots: Arc::new(roots), certificates }))

@@ -200,7 +200,9 @@ impl<I: Io> LogReader<I> {
         }
         let end = at.0 + sizes.clone().map(u64::from).sum::<u64>();
         let mut stretch = self.cached(at.0, end.min(limit.0), limit.0)?;
-        let (all, mut good, mut fetched) = (stretch.bytes(), 0, 0);
+        let all = stretch.bytes();
+        let mut good = 0;
+        let mut fetched = 0;
         let is_intact = |bytes: &u32| {
             let Some(record) = all.get(good..good + *bytes as usize) else { return false };
             let ahead = (good + record.len() + PREFETCH_BYTES).min(all.len());
@@ -293,7 +295,8 @@ impl<I: Io> LogReader<I> {
         if at.0 < self.min.get() || at >= to {
             return Err(StoreError::OutOfRange(at));
         }
-        let (segment, from) = (self.segment_start(at.0), align_down(at.0));
+        let segment = self.segment_start(at.0);
+        let from = align_down(at.0);
         let file = self.file(segment, at.0, true).await?;
         let read = file.read_at(from - segment, (align_up(to.0) - from) as usize).await;
         let buf = read.map_err(|e| store_error("read", from, e))?;

@@ -22,12 +22,14 @@ impl<I: Io> Patcher<I> {
 
     /// The bytes of a range within one segment, and the log offsets of its unreadable blocks.
     pub async fn read(&self, range: Range<u64>) -> Result<(Vec<u8>, Vec<u64>), StoreError> {
-        let (segment, failed) =
-            (range.start - range.start % self.segment_bytes, |e| store_error("read", range.start, e));
+        let segment = range.start - range.start % self.segment_bytes;
+        let failed = |e| store_error("read", range.start, e);
         let how = Open { access: Access::Read, direct: true };
         let (_, file) = self.places.open(&self.io, segment, how).await.map_err(failed)?;
-        let (from, mut bytes, mut unreadable, mut step) =
-            (align_down(range.start), Vec::new(), Vec::new(), blocks::BLOCK_BYTES);
+        let from = align_down(range.start);
+        let mut bytes = Vec::new();
+        let mut unreadable = Vec::new();
+        let mut step = blocks::BLOCK_BYTES;
         while let Some(at) = Some(from + bytes.len() as u64).filter(|at| *at < range.end) {
             match file.read_at(at - segment, step.min((align_up(range.end) - at) as usize)).await {
                 Ok(read) if read.as_ref().len() < ALIGN => {

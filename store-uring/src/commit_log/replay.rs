@@ -93,7 +93,8 @@ async fn write_missing<I: Io>(io: &I, config: &StoreConfig, ring: &Ring) -> Resu
     let failed = |op| move |e| store_error(op, ring.written, e);
     // Also read the 8 log bytes after `ring.end`, to detect a record that another broker wrote there. They are in the
     // same segment, because no record uses a segment's last 8 bytes.
-    let (from, to) = (align_down(ring.kept_from()), align_up(ring.end + 8));
+    let from = align_down(ring.kept_from());
+    let to = align_up(ring.end + 8);
     let mut blocks = segment.file.buffer((to - from) as usize);
     for (at, piece) in (from..).step_by(READ_BYTES as usize).zip(blocks.as_mut().chunks_mut(READ_BYTES as usize)) {
         let read = segment.file.read_at(at - start, piece.len()).await.map_err(failed("read"))?;

@@ -117,7 +117,8 @@ impl Space {
 /// `force_enabled`, unexpired segments are deleted too when the disk is over `force_percent`, full or out of space.
 /// Segments in excess of `log_bytes_max` are always deleted. Deletion goes oldest first and never skips a segment.
 pub fn decide(policy: &Policy, now: &Situation<'_>) -> Decision {
-    let (used, free) = (now.space.used_percent(), now.space.free_bytes);
+    let used = now.space.used_percent();
+    let free = now.space.free_bytes;
     let full = policy.is_full(now.space);
     let short = full || now.no_space || used > policy.force_percent || free < policy.force_free_bytes;
     let force = policy.force_enabled && short;
@@ -177,7 +178,8 @@ impl FillRate {
     /// the samples span too little time.
     pub fn hours_to(&self, limit_bytes: u64) -> Option<f64> {
         let ((from_ms, from), (to_ms, to)) = (*self.samples.front()?, *self.samples.back()?);
-        let (span_ms, grown) = (to_ms - from_ms, to.checked_sub(from)?);
+        let span_ms = to_ms - from_ms;
+        let grown = to.checked_sub(from)?;
         if span_ms < SPAN_MIN_MS || grown == 0 {
             return None;
         }

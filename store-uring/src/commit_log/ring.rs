@@ -170,7 +170,8 @@ impl Ring {
 }
 
 pub(super) async fn remove_marker<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    let (marker, dir) = (marker_path(root), root.join("config"));
+    let marker = marker_path(root);
+    let dir = root.join("config");
     io.remove(&marker).await.map_err(|e| file_failed("remove", &marker, e))?;
     io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
 }
@@ -195,7 +196,8 @@ impl<I: Io> Appender<I> {
     /// ring and the active segment.
     pub fn ring_takes(&self, bytes: usize) -> bool {
         let (Some(ring), Some(Filling { batch, .. })) = (&self.ring, &self.filling) else { return false };
-        let (written, end) = (self.shared.written.get(), batch.end() + bytes as u64);
+        let written = self.shared.written.get();
+        let end = batch.end() + bytes as u64;
         let segment = self.shared.start_of(written);
         let in_segment = written > segment && end + BLANK_BYTES_MIN as u64 <= segment + self.shared.segment_bytes;
         let in_ring = end - written + BLOCK <= ring.capacity() || (bug(Bug::RingOverrun) && bytes as u64 <= BLOCK);

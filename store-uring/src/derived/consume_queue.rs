@@ -145,7 +145,8 @@ impl<F: File> State<F> {
         let Some(chunk) = self.chunks.iter().find(|c| (c.from..c.from + c.count).contains(&from)) else { return false };
         let first = (from - chunk.from) as usize;
         let last = (first as u64 + count).min(chunk.count) as usize;
-        let (form, size) = (self.form, self.form.entry_bytes());
+        let form = self.form;
+        let size = self.form.entry_bytes();
         let bytes = chunk.bytes[first * size..last * size].chunks_exact(size);
         out.extend(
             bytes

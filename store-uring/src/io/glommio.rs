@@ -227,8 +227,8 @@ impl Io for GlommioIo {
     }
 
     async fn set_modified(&self, path: &Path, ms: i64) -> io::Result<()> {
-        let (path, time) =
-            (path.to_owned(), std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.max(0) as u64));
+        let path = path.to_owned();
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.max(0) as u64);
         self.run_blocking(move || std::fs::File::open(path)?.set_modified(time)).await
     }
 

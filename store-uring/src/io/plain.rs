@@ -42,7 +42,8 @@ impl PlainFile {
     }
 
     async fn open_with(options: OpenOptions, path: &Path, is_direct: bool, is_inline: bool) -> io::Result<Self> {
-        let (path, mut plain) = (path.to_owned(), PlainFile { file: None, is_direct, is_inline });
+        let path = path.to_owned();
+        let mut plain = PlainFile { file: None, is_direct, is_inline };
         let open = move || {
             let file = options.open(path)?;
             if is_direct { direct::enable(file.as_raw_fd()).map(|()| file) } else { Ok(file) }
@@ -75,7 +76,8 @@ impl PlainFile {
 
     pub(super) async fn read_direct(&self, at: u64, bytes: usize) -> io::Result<Pages> {
         // Allocate here, so that the memory returns to this thread's heap.
-        let (file, mut pages) = (self.file().clone(), Pages::with_capacity(bytes));
+        let file = self.file().clone();
+        let mut pages = Pages::with_capacity(bytes);
         self.run(Priority::Normal, move || pages.read_from(&file, at, bytes).map(|()| pages)).await
     }
 

@@ -73,7 +73,8 @@ impl StoreIdentity {
     const PREFIX: &str = "uringmq-ring-";
 
     fn of(store_root: &Path) -> io::Result<Self> {
-        let (root, path) = (std::fs::metadata(store_root)?, std::fs::canonicalize(store_root)?);
+        let root = std::fs::metadata(store_root)?;
+        let path = std::fs::canonicalize(store_root)?;
         Ok(StoreIdentity {
             device: format!("{:x}", root.dev()),
             inode: format!("{:x}", root.ino()),

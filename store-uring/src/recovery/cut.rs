@@ -100,7 +100,8 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Option<CutOrder>, StoreE
 
 /// Deletes the truncation request once it is completed or abandoned. Succeeds if there is none.
 pub async fn done<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    let (path, dir) = (path(root), root.join("config"));
+    let path = path(root);
+    let dir = root.join("config");
     match io.remove(&path).await {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed.map_err(|e| failed("remove", &path, e))?,

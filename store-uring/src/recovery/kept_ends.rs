@@ -61,7 +61,8 @@ impl<I: Io> Recovery<'_, I> {
         }
         let root = &self.config.root;
         self.io.sync_all(root).await.map_err(|e| file_failed("sync", root, e))?;
-        let (path, dir) = (self.kept_ends_path(), self.config.root.join("config"));
+        let path = self.kept_ends_path();
+        let dir = self.config.root.join("config");
         self.io.remove(&path).await.map_err(|e| file_failed("remove", &path, e))?;
         self.io.sync_dir(&dir).await.map_err(|e| file_failed("sync", &dir, e))
     }

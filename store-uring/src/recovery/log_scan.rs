@@ -135,7 +135,8 @@ impl Segments {
     /// Makes the segments that hold `from..to` durable.
     pub async fn sync<I: Io>(&self, io: &I, from: u64, to: u64) -> Result<(), StoreError> {
         for start in self.starts.iter().filter(|s| **s < to && **s + self.bytes > from) {
-            let (at, file) = (PhyOffset(*start), self.open(io, *start, Access::Write).await?);
+            let at = PhyOffset(*start);
+            let file = self.open(io, *start, Access::Write).await?;
             file.datasync().await.map_err(|source| StoreError::Io { op: "sync", at, source })?;
         }
         Ok(())

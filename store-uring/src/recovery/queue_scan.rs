@@ -78,7 +78,8 @@ pub(crate) async fn scan<I: Io>(
     notes: &mut Vec<String>,
 ) -> Result<Vec<QueueFound>, StoreError> {
     let mut found = Vec::new();
-    let (root, kind) = (root.join(form.dir()), form.dir());
+    let root = root.join(form.dir());
+    let kind = form.dir();
     for topic in names(io, &root).await? {
         let Some(name) = topic.to_str() else {
             notes.push(format!("{kind}/{}: not a valid topic name, ignored", topic.display()));
@@ -170,7 +171,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     }
     /// Returns the entry in slot `at`, or `None` if the slot is empty. Reads and caches the page that contains it.
     async fn entry(&mut self, at: u64) -> Result<Option<Entry>, StoreError> {
-        let (form, size) = (self.form, self.form.entry_bytes());
+        let form = self.form;
+        let size = self.form.entry_bytes();
         if let Some((from, page)) = &self.page
             && (*from..from + (page.as_ref().len() / size) as u64).contains(&at)
         {
@@ -319,7 +321,8 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             let Some(start) = path.file_name().and_then(|name| file_start(Path::new(name))) else { continue };
             let how = Open { access: Access::Read, direct: false };
             let file = self.io.open(path, how).await.map_err(|e| failed("open", path, e))?;
-            let (form, size) = (self.form, self.form.entry_bytes());
+            let form = self.form;
+            let size = self.form.entry_bytes();
             let entries = file.len().await.map_err(|e| failed("stat", path, e))? / size as u64;
             let (mut low, mut high) = (0, entries);
             let mut end = 0;

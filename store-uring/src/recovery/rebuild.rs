@@ -127,7 +127,8 @@ impl<I: Io> Recovery<'_, I> {
     /// Fills queue `i` with holes up to the offset `to`. The broker looks for their records whenever they are read.
     async fn append_holes(&mut self, i: usize, to: u64) -> Result<(), StoreError> {
         let q = &self.queues[i];
-        let (mut hole, phy) = (q.max, PhyOffset(q.last_phy.unwrap_or(0).max(self.segments.min())));
+        let mut hole = q.max;
+        let phy = PhyOffset(q.last_phy.unwrap_or(0).max(self.segments.min()));
         let most = if q.found.form == QueueType::Plain { 1 } else { BATCH_COUNT_MAX as u64 };
         self.report.note(format!("{}: no record in the log for offsets {hole}..{to}", q.found.name()));
         while hole < to {

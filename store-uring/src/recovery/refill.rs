@@ -54,7 +54,8 @@ impl<I: Io> SegmentFiles<I> {
 
     /// Reads at most 512 KiB of one segment. What is missing reads as zeros.
     pub async fn read(&self, at: u64, bytes: usize) -> Result<Vec<u8>, StoreError> {
-        let (start, skipped) = (self.start_of(at), at % BLOCK);
+        let start = self.start_of(at);
+        let skipped = at % BLOCK;
         let read = async {
             let (_, file) = self.places.open(&self.io, start, Open { access: Access::Read, direct: true }).await?;
             let blocks = file.read_at(at - skipped - start, (skipped as usize + bytes).next_multiple_of(ALIGN)).await?;

@@ -75,7 +75,8 @@ pub(super) async fn check_end<I: Io>(
     verified: &mut Verified,
 ) -> Result<(), StoreError> {
     let Some(last) = segments.starts().last() else { return Ok(()) };
-    let (limit, synced) = (segments.limit(), checkpoint::read_or_nothing(io, &config.root).await?.logics_phy.0);
+    let limit = segments.limit();
+    let synced = checkpoint::read_or_nothing(io, &config.root).await?.logics_phy.0;
     let evidence = if synced >= limit {
         format!("the checkpoint names a record at {synced}")
     } else if !verified.recorded && is_closed(io, segments, *last).await? {

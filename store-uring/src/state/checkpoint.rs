@@ -100,7 +100,8 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> 
 /// Corrects fields that differ from their CRC by one bit. Other mismatches prove nothing, because Apache's broker
 /// changes the fields but not the CRC. Zeroed fields only make recovery scan more.
 fn without_flipped_bit(bytes: &[u8]) -> Option<Checkpoint> {
-    let (crc, fields) = (bytes.get(CRC_AT)?, bytes.first_chunk::<{ FIELDS * 8 }>()?);
+    let crc = bytes.get(CRC_AT)?;
+    let fields = bytes.first_chunk::<{ FIELDS * 8 }>()?;
     let fits = |fields: &[u8]| crc32fast::hash(fields).to_be_bytes() == crc;
     if fits(fields) {
         return None;

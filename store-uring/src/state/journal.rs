@@ -77,7 +77,8 @@ fn line_of<T: Journaled>(patch: &Patch<T>) -> Vec<u8> {
 
 fn patch_of<T: Journaled>(line: &[u8]) -> Option<Patch<T>> {
     let (crc, rest) = line.split_at_checked(CRC_CHARS)?;
-    let (crc, json) = (u32::from_str_radix(std::str::from_utf8(crc).ok()?, 16).ok()?, rest.strip_prefix(b" ")?);
+    let crc = u32::from_str_radix(std::str::from_utf8(crc).ok()?, 16).ok()?;
+    let json = rest.strip_prefix(b" ")?;
     serde_json::from_slice(json).ok().filter(|_| crc32fast::hash(json) == crc)
 }
 
@@ -188,7 +189,8 @@ pub struct Journal<I: Io, T> {
 
 impl<I: Io, T: Journaled> Journal<I, T> {
     pub fn new(io: I, root: &Path) -> Self {
-        let (path, version) = (path::<T>(root), DataVersion::default());
+        let path = path::<T>(root);
+        let version = DataVersion::default();
         Journal { io, path, text: Vec::new(), version, file: None, table: std::marker::PhantomData }
     }
 
@@ -282,7 +284,8 @@ mod tests {
     /// Appends 12 patches to the journal. Merging the journal into the table file starts at steps 3 and 9, while
     /// appends continue, and once more at the end. Sets `acknowledged` to the last durable step.
     async fn work(io: &SimIo, acknowledged: &mut i64) -> Result<(), StoreError> {
-        let (file, mut saved) = (table_path::<Topics>(ROOT.as_ref()), version(0));
+        let file = table_path::<Topics>(ROOT.as_ref());
+        let mut saved = version(0);
         let (mut journal, mut folding) = (Journal::<_, Topics>::new(io.clone(), ROOT.as_ref()), None);
         json_table::save(io, &file, &fastjson::to_vec(&after(0))).await?;
         for step in 1..=12 {
@@ -304,7 +307,8 @@ mod tests {
     #[test]
     fn a_crash_at_any_operation_keeps_what_was_acknowledged() {
         let finished = (1..1000).find(|at| {
-            let (io, mut acknowledged) = (SimIo::new(*at, Faults::crash_at(*at)), 0);
+            let io = SimIo::new(*at, Faults::crash_at(*at));
+            let mut acknowledged = 0;
             io.plant_dir(Path::new("/s/config"));
             let done = block_on(work(&io, &mut acknowledged));
             for io in (0..4).map(|choice| io.after_crash_of(choice)) {
@@ -348,7 +352,8 @@ mod tests {
 
     #[test]
     fn a_damaged_line_costs_only_its_own_change() {
-        let (mut damaged, mut table) = (text(0, 3), after(0));
+        let mut damaged = text(0, 3);
+        let mut table = after(0);
         damaged[text(0, 1).len() + 30] ^= 1;
         damaged.extend(&line_of(&patch(4))[..40]);
         assert_eq!(apply(&damaged, &mut table), Ok(Replayed::Applied { changes: 2, damaged: 1 }));

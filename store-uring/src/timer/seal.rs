@@ -104,7 +104,8 @@ impl Seal {
     ) -> Result<bool, StoreError> {
         let (from, mut slots) = (self.wheel_from_ms / precision_ms, Vec::new());
         each_slot(io, path, |key, slot| slots.extend((key >= from).then_some((key, slot)))).await?;
-        let (mut sum, mut window) = (0, Window::default());
+        let mut sum = 0;
+        let mut window = Window::default();
         for (key, slot) in slots {
             let mut last = Some(slot.last);
             while let Some(at) = last.filter(|at| *at >= self.wheel_to) {

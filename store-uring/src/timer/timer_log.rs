@@ -340,7 +340,9 @@ impl<I: Io> TimerLog<I> {
             return Ok((Vec::new(), start + self.file_bytes));
         }
         let to = stop.min(from + WINDOW_BYTES / UNIT_BYTES as u64 * UNIT_BYTES as u64);
-        let (mut window, written, mut units) = (Window::default(), self.written.get(), Vec::new());
+        let mut window = Window::default();
+        let written = self.written.get();
+        let mut units = Vec::new();
         self.fill(&mut window, from, to).await?;
         for at in (from..to).step_by(UNIT_BYTES) {
             units.extend(self.unit_in(&window, at, written)?.map(|unit| (at, unit)));
@@ -374,7 +376,8 @@ impl<I: Io> TimerLog<I> {
 
     /// Like [`recover`](Self::recover), but starts exactly at `at`, which must be a unit boundary.
     pub async fn recover_from(&self, mut at: u64, mut keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
-        let (mut start, mut end) = (self.start(at), at);
+        let mut start = self.start(at);
+        let mut end = at;
         'files: loop {
             let stop = self.units_end(start);
             while at < stop {

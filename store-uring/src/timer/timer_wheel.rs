@@ -95,7 +95,8 @@ impl<I: Io> Wheel<I> {
         })
         .await?;
         let added_to = Cell::new(slots.values().map(|slot| slot.last + 1).max().unwrap_or(0));
-        let (sum, slots) = (Cell::new(sum_of(&slots)), RefCell::new(slots));
+        let sum = Cell::new(sum_of(&slots));
+        let slots = RefCell::new(slots);
         Ok(Wheel { io, path, precision_ms, slots, dirty: RefCell::default(), missing: !found, sum, added_to })
     }
 

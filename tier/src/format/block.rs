@@ -62,7 +62,9 @@ impl Decode for Block {
     const MEMORY_PERCENT: usize = 125;
 
     fn decode(bytes: Vec<u8>) -> Result<Self, Malformed> {
-        let (mut queues, mut slots, mut at) = (Vec::<(QueueId, Range<usize>)>::new(), Vec::new(), 0);
+        let mut queues = Vec::<(QueueId, Range<usize>)>::new();
+        let mut slots = Vec::new();
+        let mut at = 0;
         while at < bytes.len() {
             let Ok(Found::Record(record)) = record::parse(&bytes[at..], false) else {
                 return Err(Malformed("a block holds something that is not a record"));

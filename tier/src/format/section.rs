@@ -85,7 +85,8 @@ pub(crate) fn open(stored: &[u8]) -> Result<Vec<u8>, Malformed> {
     if crc32fast::hash(covered) != u32::from_be_bytes(*crc) {
         return Err(Malformed("a section has the wrong checksum"));
     }
-    let (payload, raw_bytes) = (&covered[HEAD_BYTES..], u32_at(covered, 6).unwrap_or_default());
+    let payload = &covered[HEAD_BYTES..];
+    let raw_bytes = u32_at(covered, 6).unwrap_or_default();
     let raw = match (covered[0], covered[1]) {
         (1..=VERSION, RAW) => Some(payload.to_vec()),
         (1..=VERSION, LZ4) if raw_bytes / RATIO_MAX <= payload.len() => {

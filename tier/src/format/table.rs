@@ -52,7 +52,8 @@ pub(crate) struct Page(Vec<Pair>);
 
 impl Page {
     pub fn within(&self, keys: &RangeInclusive<u32>) -> impl Iterator<Item = Pair> {
-        let (first, last) = (self.0.partition_point(|(key, _)| key < keys.start()), *keys.end());
+        let first = self.0.partition_point(|(key, _)| key < keys.start());
+        let last = *keys.end();
         self.0[first..].iter().copied().take_while(move |(key, _)| *key <= last)
     }
 }

@@ -99,7 +99,8 @@ pub(crate) async fn append(bucket: &Bucket, state: Arc<State>, base: u64, change
     let number = state.number + 1;
     let prepare = move || {
         let commit = Commit { number, previous_crc: state.crc, base: base.max(state.base), changes };
-        let (stored, mut next) = (Bytes::from(section::seal_value(&commit)), State::clone(&state));
+        let stored = Bytes::from(section::seal_value(&commit));
+        let mut next = State::clone(&state);
         advance(&mut next, &commit, crc_of(&stored)).map(|()| (stored, next))
     };
     let ((stored, next), name) = (blocking(prepare).await??, name(COMMITS, number));

@@ -118,7 +118,8 @@ impl Lookup {
 
     /// The packs of a span that have `key`, and the span's first store time.
     async fn packs_with(&self, span: Span, key: u32) -> Result<(Vec<PackRef>, Option<i64>)> {
-        let (summary, mut found) = (self.cache.root::<Summary>(span.summary).await?, PackSet::default());
+        let summary = self.cache.root::<Summary>(span.summary).await?;
+        let mut found = PackSet::default();
         let parts = summary.live_keys(span.live).filter(|part| (part.first_key..=part.last_key).contains(&key));
         for part in Vec::from_iter(parts) {
             let packs = self.values(part.object.id, &*self.cache.root::<Table>(part.object).await?, key).await?;

@@ -86,7 +86,8 @@ impl History {
         if let Target::StoreMs(ms) = target {
             spans = &spans[spans.partition_point(|span| span.last_ms < ms)..];
         }
-        let (mut search, mut found) = (Bisection { low: 0, high: spans.len() }, None);
+        let mut search = Bisection { low: 0, high: spans.len() };
+        let mut found = None;
         while let Some(index) = search.next() {
             let row = row_in(&self.cache, &spans[index], &self.queue, self.row.begins).await?;
             let row = row.filter(|row| row.end > self.row.min && target.is_reached(row.end, row.last_ms));
@@ -107,7 +108,8 @@ impl History {
     /// commit log offset `from`.
     pub async fn seek(&self, target: Target, from: u64) -> Result<Option<Position>> {
         let Some(mut rest) = self.packs(target, from).await? else { return Ok(None) };
-        let (mut search, mut loss) = (Bisection { low: 0, high: rest.packs.len() }, None);
+        let mut search = Bisection { low: 0, high: rest.packs.len() };
+        let mut loss = None;
         while let Some(index) = search.next() {
             match self.reaches(&rest.packs[index], target, index == 0).await {
                 // Continue the search without a missing or damaged pack, so that the other packs stay readable.

@@ -71,7 +71,8 @@ pub(super) fn count(state: &State, expiry: &Expiry) -> u64 {
 
 /// Returns the change that drops the span's unneeded packs, and the names of the objects that it drops.
 pub(crate) async fn sweep(cache: &Cache, state: &State, span: &Span) -> Result<(Change, Vec<String>)> {
-    let (summary, mut live) = (fetch_root::<Summary>(&cache.bucket, span.summary).await?, PackSet::default());
+    let summary = fetch_root::<Summary>(&cache.bucket, span.summary).await?;
+    let mut live = PackSet::default();
     let pages = Vec::from_iter(summary.pages.iter().map(|(_, page)| *page));
     for run in Vec::from_iter(runs(&pages, |page| *page)) {
         for page in fetch::<RowPage>(&cache.bucket, span.summary.id, run).await? {

@@ -110,8 +110,9 @@ impl<'s> PackWriter<'s> {
 
     fn close_block_at(&mut self, bytes: usize) {
         if let Some((first, last, item)) = self.open.take_if(|_| self.block.len() >= bytes) {
-            let (section, first, last) =
-                (self.out.push(&self.block), self.directory.number(first), self.directory.number(last));
+            let section = self.out.push(&self.block);
+            let first = self.directory.number(first);
+            let last = self.directory.number(last);
             self.directory.blocks.push(BlockRef { section, first, last, end: item.end(), last_ms: item.store_ms });
             self.block.clear();
         }
@@ -128,7 +129,8 @@ impl<'s> PackWriter<'s> {
                 self.add(id, item);
             }
             self.close_block_at(QUEUE_BLOCK_BYTES);
-            let (first, last) = (items[0], items[items.len() - 1]);
+            let first = items[0];
+            let last = items[items.len() - 1];
             let first_phy = self.scan.log.start + u64::from(first.at);
             runs.push(Run { queue: id.queue, first_phy, first: first.offset, end: last.end(), last_ms: last.store_ms });
         }

@@ -78,7 +78,8 @@ pub(crate) async fn scan(
         ..Scan::default()
     };
     loop {
-        let (log, wanted) = (log.clone(), range.start..range.end.min(range.start + bytes as u64));
+        let log = log.clone();
+        let wanted = range.start..range.end.min(range.start + bytes as u64);
         scan = blocking(move || log.read(wanted, &mut scan.buffer).map(|()| scan)).await??;
         loop {
             let stop;
@@ -158,7 +159,8 @@ impl Scan {
 
     /// Adds the next record to its queue's list, and returns the record's size.
     fn add(&mut self, record: &Record<'_>) -> usize {
-        let (d, keys_at) = (dispatch::of_record(record, PhyOffset(self.log.end), &[]), self.keys.len());
+        let d = dispatch::of_record(record, PhyOffset(self.log.end), &[]);
+        let keys_at = self.keys.len();
         if self.indexes_keys {
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| self.keys.push(table::spread(hash)));
         }
@@ -193,7 +195,9 @@ impl Scan {
     /// Replaces the damaged record with `copy`, a replica's version of it. Without a valid copy, skips to the next
     /// record.
     fn repair(mut self, size: Option<usize>, copy: Option<Vec<u8>>) -> Self {
-        let (at, phy, size_max) = (self.done(), self.log.end, self.size_max());
+        let at = self.done();
+        let phy = self.log.end;
+        let size_max = self.size_max();
         let is_record = |bytes: &[u8], phy: u64, checks_body| matches!(record::parse(bytes, checks_body), Ok(Found::Record(record)) if record.phy_offset as u64 == phy);
         let rest = &mut self.buffer.bytes_mut()[at..];
         if let Some(copy) = copy.filter(|copy| copy.len() <= size_max && is_record(copy, phy, true)) {

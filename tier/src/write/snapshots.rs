@@ -60,7 +60,8 @@ impl Snapshots {
         (snapshot, taken_ms): (Snapshot, i64),
         namer: &mut Namer,
     ) -> Result<()> {
-        let (bucket, root) = (replica.bucket(), &replica.store_root);
+        let bucket = replica.bucket();
+        let root = &replica.store_root;
         let state = replica.state();
         let lost = replica.lost.objects();
         let files = list_wanted(root, host).await?;
@@ -86,7 +87,8 @@ impl Snapshots {
                 compacted.push(file.clone());
                 continue;
             }
-            let (path, id) = (root.join(&identity.path), namer.next(Kind::Compacted, snapshot.log_end));
+            let path = root.join(&identity.path);
+            let id = namer.next(Kind::Compacted, snapshot.log_end);
             let Some((built, is_intact)) = blocking(move || encode_file(&path, id)).await?? else { return Ok(()) };
             if !is_intact && backed_up.has_all_of(identity) {
                 continue;

@@ -116,7 +116,8 @@ async fn merge_keys(
     let tables = stream::iter(packs).map(|(index, pack)| key_table(bucket, index, pack).boxed()).buffered(GETS_AT_ONCE);
     let tables: Vec<(u16, ObjectId, Table)> = tables.boxed().try_collect().await?;
     let entries: usize = tables.iter().map(|(.., table)| table.entries()).sum();
-    let (count, mut parts) = ((entries * KEY_BYTES).div_ceil(replica.round_bytes) as u64, Vec::new());
+    let count = (entries * KEY_BYTES).div_ceil(replica.round_bytes) as u64;
+    let mut parts = Vec::new();
     for part in 0..count {
         let keys = ((part << 32) / count) as u32..=(((part + 1) << 32) / count - 1) as u32;
         let reads = Vec::from_iter(tables.iter().map(|table| pairs_within(bucket, table, &keys).boxed()));

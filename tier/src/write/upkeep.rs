@@ -238,7 +238,9 @@ impl Writer {
 
     /// Drops the unneeded packs of up to `SWEEPS_MAX` spans. Returns whether any span needed a sweep.
     async fn sweep(&mut self) -> Result<bool> {
-        let (state, mut changes, mut garbage) = (self.state(), Vec::new(), Vec::new());
+        let state = self.state();
+        let mut changes = Vec::new();
+        let mut garbage = Vec::new();
         for span in Vec::from_iter(state.spans.iter().filter(|span| span.needs_sweep).take(SWEEPS_MAX)) {
             let (change, names) = match expiry::sweep(&self.replica.cache, &state, span).await {
                 Err(error) if error.is_loss() => {

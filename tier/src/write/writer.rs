@@ -230,7 +230,8 @@ impl Writer {
     /// Advances the tier's end to the start of the commit log, if the log begins later. That is normal for a new tier.
     /// Otherwise messages were deleted before their upload, and skipping them needs `tieredStoreAllowGaps`.
     async fn skip_gap(&mut self, progress: &Progress) -> Result<()> {
-        let (tier_end, log_min) = (self.state().log_end, progress.log_min);
+        let tier_end = self.state().log_end;
+        let log_min = progress.log_min;
         if log_min <= tier_end {
             return Ok(());
         }
@@ -276,7 +277,8 @@ impl Writer {
     }
 
     fn wants_round(&self, progress: &Progress) -> bool {
-        let (next, round_bytes) = (self.next_offset(), self.replica.round_bytes);
+        let next = self.next_offset();
+        let round_bytes = self.replica.round_bytes;
         let has_capacity =
             self.uploads.len() < UPLOADS_MAX && self.uploads.iter().map(|of| of.bytes).sum::<usize>() <= round_bytes;
         let completes_snapshot =
@@ -290,7 +292,8 @@ impl Writer {
     }
 
     async fn start_round(&mut self, progress: &Progress) -> Result<()> {
-        let (replica, range) = (self.replica.clone(), self.next_offset()..progress.safe_end);
+        let replica = self.replica.clone();
+        let range = self.next_offset()..progress.safe_end;
         let (round_bytes, (buffer, mut out)) = (replica.round_bytes, self.memory.take().unwrap_or_default());
         let (scan, retentions) = self.scan(range, round_bytes, buffer, progress).await?;
         let (named_from, mut namer) = (self.namer, self.namer);
@@ -320,7 +323,9 @@ impl Writer {
     /// Commits the oldest round once it is uploaded, and the pending snapshot once the tier has its log. Returns
     /// whether there was either.
     async fn commit_next(&mut self) -> Result<bool> {
-        let (state, mut changes, mut garbage) = (self.state(), Vec::new(), Vec::new());
+        let state = self.state();
+        let mut changes = Vec::new();
+        let mut garbage = Vec::new();
         let mut log_end = state.log_end;
         if let Some(next) = self.uploads.front_mut() {
             next.complete(&self.replica).await?;
@@ -336,8 +341,8 @@ impl Writer {
         if changes.is_empty() {
             return Ok(false);
         }
-        let (has_snapshot, has_deletion) =
-            (snapshot.is_some(), changes.iter().any(|of| matches!(of, Change::Deleted(..))));
+        let has_snapshot = snapshot.is_some();
+        let has_deletion = changes.iter().any(|of| matches!(of, Change::Deleted(..)));
         self.commit(changes, garbage).await?;
         self.uploads.pop_front();
         self.snapshots.pending.take_if(|_| has_snapshot);

@@ -199,7 +199,8 @@ impl IndexCheck {
         let mut matched = 0;
         while self.enter(report)? {
             let file = self.open.as_mut().expect("there is an item");
-            let (item, number) = (file.item.expect("there is an item"), file.number);
+            let item = file.item.expect("there is an item");
+            let number = file.number;
             self.begins.get_or_insert(item.phy);
             let item_at = file.layout.item_at(number);
             // An item that points beyond both its neighbours is corrupt. Waiting for the log scan to reach it would
@@ -239,7 +240,8 @@ impl IndexCheck {
     pub(super) fn finish(&mut self, report: &mut Report) -> Result<(), ToolError> {
         while self.enter(report)? {
             let file = self.open.as_mut().expect("there is an item");
-            let (item, number) = (file.item.expect("there is an item"), file.number);
+            let item = file.item.expect("there is an item");
+            let number = file.number;
             if item.phy >= self.log_min {
                 let what = format!("item {number}: leads to offset {}, where no record starts", item.phy);
                 report.found(!self.clean, file.fault(file.layout.item_at(number) + 4, what));

@@ -192,8 +192,8 @@ impl Queue {
             match units.unit(entry.unit)? {
                 Some((tags_code, stored_ms)) if stored_ms == d.store_timestamp_ms => entry.tags_code = tags_code,
                 found => {
-                    let (dir, place) =
-                        (self.dir.replacen(QueueType::Plain.dir(), EXTENSION_DIR, 1), place_of(entry.unit));
+                    let dir = self.dir.replacen(QueueType::Plain.dir(), EXTENSION_DIR, 1);
+                    let place = place_of(entry.unit);
                     let what = match found {
                         Some((_, ms)) => {
                             format!("points to a unit of {dir} at {place} with a different store time, {ms} ms")
@@ -385,7 +385,8 @@ impl Queue {
         });
         let size = self.entry_bytes();
         for part in self.files.parts.clone() {
-            let (mut at, to) = (part.start.div_ceil(size), part.end() / size);
+            let mut at = part.start.div_ceil(size);
+            let to = part.end() / size;
             while at < to {
                 if let Some(has) = has.as_ref().filter(|has| has.contains(&at)) {
                     at = has.end;

@@ -295,7 +295,8 @@ impl Clients {
         let known = or(async { caller.consumer_offset(TOPIC, queue).await.ok() }, self.deposed(peer)).await?;
         self.history.add(Event::Resume { at_ms: now_ms(), queue, broker, offset: known.unwrap_or(-1) });
         let mut next = known.unwrap_or(0);
-        let (mut committed, mut committed_ms) = (next, now_ms());
+        let mut committed = next;
+        let mut committed_ms = now_ms();
         while !self.controls.ended() && self.controls.consume.load(Ordering::Relaxed) && !self.is_deposed(peer) {
             let ask = PullRequest { queue, offset: next, max_msgs: 32, hold: false };
             let pulled = or(async { caller.pull(TOPIC, &ask).await.ok() }, self.deposed(peer)).await?;

@@ -21,7 +21,8 @@ pub(super) fn step(nodes: &Nodes, first: NodeId, seconds: i64) -> Result<(), Ben
     for (id, clock) in &nodes.clocks {
         let shift = if id.index % 2 == first.index % 2 { seconds } else { -seconds };
         let failed = || BenchError::io(format!("the clock of {id}"));
-        let (set_s, begun) = (now_ms() / 1000, Instant::now());
+        let set_s = now_ms() / 1000;
+        let begun = Instant::now();
         clock.set(shift).map_err(failed())?;
         // Skip a node that has exited; the run reports that as a violation.
         while nodes.is_running(*id) {

@@ -41,7 +41,8 @@ impl Net {
             mac(HOST)
         );
         for &node in nodes {
-            let (space, outer) = (net.space(node), net.outer(node));
+            let space = net.space(node);
+            let outer = net.outer(node);
             batch(None, &format!("netns add {space}\n"))?;
             lines += &format!("link add {outer} type veth peer name eth0 address {} netns {space}\n", mac(node));
             lines += &format!("link set {outer} master {bridge} up\n");
@@ -104,7 +105,8 @@ impl Net {
 
     /// Limits a node's bandwidth to `kbit` kbit/s in each direction. `None` removes the limit.
     pub(super) fn slow(&self, node: u8, kbit: Option<u32>) -> Result<(), BenchError> {
-        let (space, outer) = (self.space(node), self.outer(node));
+        let space = self.space(node);
+        let outer = self.outer(node);
         for (space, device) in [(Some(&space[..]), "eth0"), (None, &outer[..])] {
             let mut command = Command::new("tc");
             if let Some(space) = space {

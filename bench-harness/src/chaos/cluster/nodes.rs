@@ -259,7 +259,8 @@ impl Nodes {
     }
 
     fn configuration(&self, id: NodeId) -> String {
-        let (address, dir) = (self.net.address(self.host(id)), self.dir(id));
+        let address = self.net.address(self.host(id));
+        let dir = self.dir(id);
         let Setting { segment_bytes, of_controllers, .. } = self.setting;
         match id.role {
             Role::Namesrv => format!("listenPort={NAMESRV_PORT}\n"),
@@ -320,7 +321,8 @@ impl Nodes {
         conf: &Path,
     ) -> Result<Server, BenchError> {
         let [bin, log, conf] = [bin, &conf.with_extension("log"), conf].map(shown);
-        let (space, role) = (self.net.space(host), role.word());
+        let space = self.net.space(host);
+        let role = role.word();
         Server::start(&format!("ip netns exec {space} {through} {bin} {role} -c {conf} >>{log} 2>&1"))
     }
 

@@ -91,7 +91,8 @@ async fn read_queue(broker: SocketAddr, queue: u32, history: &History) -> Result
 /// Compares each broker's commit log with broker 0's up to offset `end`, and describes the first difference in each
 /// segment.
 pub(super) fn differing_logs(nodes: &Nodes, end: u64) -> Result<Vec<String>, BenchError> {
-    let (mut faults, segment_bytes) = (Vec::new(), nodes.setting().segment_bytes);
+    let mut faults = Vec::new();
+    let segment_bytes = nodes.setting().segment_bytes;
     for start in (nodes.log_start..end).step_by(segment_bytes as usize) {
         let bytes = (end - start).min(segment_bytes) as usize;
         let name = format!("commitlog/{start:020}");

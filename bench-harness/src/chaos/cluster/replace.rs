@@ -60,7 +60,8 @@ pub(super) fn store(nodes: &mut Nodes, id: NodeId) -> Result<(), BenchError> {
 
 /// Retries a `uringmq admin` subcommand until it succeeds or times out, and returns its JSON output.
 fn admin(nodes: &Nodes, words: &[&str]) -> Result<Value, BenchError> {
-    let (controller, until) = (nodes.at(NodeId::controller(nodes.members.start)), Instant::now() + ADMIN_TIMEOUT);
+    let controller = nodes.at(NodeId::controller(nodes.members.start));
+    let until = Instant::now() + ADMIN_TIMEOUT;
     loop {
         let mut command = Command::new(&nodes.setting().bin);
         command.arg("admin").args(words).args(["--json", "-a", &controller.to_string()]).stdin(Stdio::null());

@@ -36,7 +36,8 @@ pub(super) fn with_loss(
     loss: Loss,
     kills_all: bool,
 ) -> Result<(), BenchError> {
-    let (store, end) = (nodes.store(victim.index), history.live().acknowledged_phy);
+    let store = nodes.store(victim.index);
+    let end = history.live().acknowledged_phy;
     if loss == Loss::Tail {
         wait::sleep(Duration::from_secs(1))?;
     }

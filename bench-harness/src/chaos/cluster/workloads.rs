@@ -118,8 +118,10 @@ impl Drop for Workloads {
 }
 
 fn run(workload: Workload, shared: &Arc<Shared>) -> Result<(), String> {
-    let (mut client, mut session) = (client(workload), Session::new(workload, shared.clone()));
-    let (mut is_prepared, mut produced) = (false, Instant::now());
+    let mut client = client(workload);
+    let mut session = Session::new(workload, shared.clone());
+    let mut is_prepared = false;
+    let mut produced = Instant::now();
     while !shared.has_ended.load(Ordering::Relaxed) {
         thread::sleep(shared.pause);
         if session.connect().is_none() {

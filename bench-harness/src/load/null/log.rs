@@ -64,7 +64,8 @@ impl Log {
     pub(super) async fn make(path: &Path, mib: u32, sync: bool) -> Result<Rc<Log>, BenchError> {
         let (written_end, end) = (u64::from(mib / 32) << 20, u64::from(mib) << 20);
         let made = async {
-            let (mut file, zeros) = (std::fs::File::create_new(path)?, vec![0; 1 << 20]);
+            let mut file = std::fs::File::create_new(path)?;
+            let zeros = vec![0; 1 << 20];
             (0..mib / 32).try_for_each(|_| file.write_all(&zeros))?;
             file.sync_all()?;
             // SAFETY: the file stays open for the whole call, which takes no pointers.

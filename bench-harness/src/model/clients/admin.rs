@@ -96,7 +96,10 @@ impl Admin {
     }
 
     pub(crate) fn reset_to_offset(&mut self, group: Group, queue: &Queue, offset: u64) -> Result<(), BenchError> {
-        let (group, topic, queue_id, offset) = (group.name(), queue.0.as_str(), queue.1, offset as i64);
+        let group = group.name();
+        let topic = queue.0.as_str();
+        let queue_id = queue.1;
+        let offset = offset as i64;
         let header = ResetConsumerOffset { group, topic, timestamp_ms: 0, is_force: true, queue_id, offset };
         self.0.succeed(request::INVOKE_BROKER_TO_RESET_OFFSET, &header.ext(), b"").map(drop)
     }

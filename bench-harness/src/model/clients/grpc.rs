@@ -67,7 +67,8 @@ impl GrpcConsumer {
             topic: Resource::named(topic.name()),
             expression: expression_of(self.filter),
         };
-        let (group, subscriptions) = (self.group.clone(), topics.iter().map(entry).collect());
+        let group = self.group.clone();
+        let subscriptions = topics.iter().map(entry).collect();
         let pub_sub = Some(PubSub::Subscription(Subscription { group, subscriptions, ..Default::default() }));
         let settings = Settings { client_type: Some(self.client_type()), pub_sub, ..Default::default() };
         await_cache("Telemetry", || {
@@ -88,8 +89,10 @@ impl GrpcConsumer {
     }
 
     fn request(&self, handle: &mut Handle, verdict: Verdict) -> Result<(), BenchError> {
-        let (group, topic) = (self.group.clone(), Resource::named(handle.delivery.topic.name()));
-        let (receipt_handle, message_id) = (handle.receipt.clone(), super::unique_key(handle.delivery.id));
+        let group = self.group.clone();
+        let topic = Resource::named(handle.delivery.topic.name());
+        let receipt_handle = handle.receipt.clone();
+        let message_id = super::unique_key(handle.delivery.id);
         let lite_topic = match handle.delivery.source {
             Source::Queue(position) if self.mode == Mode::Lite => Some(lite_topic(position.queue)),
             _ => None,
@@ -148,7 +151,8 @@ impl Consumer for GrpcConsumer {
     }
 
     fn receive(&mut self, receive: &Receive) -> Result<Vec<Handle>, BenchError> {
-        let (topic, auto_renew) = (Resource::named(receive.topic.name()), self.mode.is_push());
+        let topic = Resource::named(receive.topic.name());
+        let auto_renew = self.mode.is_push();
         let request = ReceiveMessageRequest {
             group: self.group.clone(),
             message_queue: Some(MessageQueue { topic, id: -1, ..Default::default() }),

@@ -72,7 +72,8 @@ impl PopConsumer {
     }
 
     fn request(&mut self, handle: &mut Handle, verdict: Verdict) -> Result<Option<String>, BenchError> {
-        let (consumer_group, extra_info) = (self.profile.group.name(), &handle.receipt.clone());
+        let consumer_group = self.profile.group.name();
+        let extra_info = &handle.receipt.clone();
         let Receipt { source, queue_id, queue_offset: offset, .. } = parse_receipt(extra_info)?;
         let topic = &match source {
             Source::Topic => handle.delivery.topic.to_string(),

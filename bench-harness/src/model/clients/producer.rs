@@ -69,7 +69,8 @@ fn log_offset_of(sent: &OwnedCommand) -> Result<u64, BenchError> {
 
 impl Producer {
     pub(crate) fn connect(addresses: Addresses) -> Result<Self, BenchError> {
-        let (link, session) = (Link::connect(addresses.broker)?, Session::connect(addresses.grpc, GROUP)?);
+        let link = Link::connect(addresses.broker)?;
+        let session = Session::connect(addresses.grpc, GROUP)?;
         Ok(Producer { link, session, transactions: Transactions::default(), recall_handles: Vec::new() })
     }
 
@@ -103,7 +104,8 @@ impl Producer {
         let sent = self.link.succeed(SEND, &header.ext(SEND), id.to_string().as_bytes())?;
         self.recall_handles.extend(sent.get("recallHandle").map(|handle| (id, topic, handle.to_owned())));
         if kind == SendKind::Half {
-            let (queue_offset, log_offset) = (field(&sent, "queueOffset")?, log_offset_of(&sent)? as i64);
+            let queue_offset = field(&sent, "queueOffset")?;
+            let log_offset = log_offset_of(&sent)? as i64;
             self.transactions.open.push_back((id, Transaction::Remoting { queue_offset, log_offset }));
         }
         Ok(())
@@ -112,7 +114,8 @@ impl Producer {
     fn send_batch(&mut self, messages: &[Outgoing]) -> Result<(), BenchError> {
         let mut batch = Vec::new();
         for message in messages {
-            let (body, properties) = (message.id.to_string(), message.properties());
+            let body = message.id.to_string();
+            let properties = message.properties();
             push_batch_item(&mut batch, &BatchItem { flag: 0, body: body.as_bytes(), properties: &properties });
         }
         let header = SendMessage { batch: true, ..send_header(messages[0].topic.name(), messages[0].queue, "") };
@@ -138,7 +141,8 @@ impl Producer {
             lite_topic: message.lite_topic(),
             ..Default::default()
         });
-        let (topic, body) = (api::Resource::named(message.topic.name()), message.id.to_string().into());
+        let topic = api::Resource::named(message.topic.name());
+        let body = message.id.to_string().into();
         let messages = vec![api::Message { topic: topic.clone(), system_properties, body, ..Default::default() }];
         let sent: api::SendMessageResponse = self.session.call("SendMessage", &api::SendMessageRequest { messages })?;
         check("SendMessage", sent.status)?;
@@ -179,7 +183,8 @@ impl Producer {
     /// Forces a new commit log segment by sending two messages that cannot share one. Returns the start offset of the
     /// second message's segment.
     pub(crate) fn roll(&mut self) -> Result<u64, BenchError> {
-        let (header, body) = (send_header("filler", 0, ""), vec![0; SEGMENT_BYTES as usize / 2]);
+        let header = send_header("filler", 0, "");
+        let body = vec![0; SEGMENT_BYTES as usize / 2];
         self.link.succeed(SEND, &header.ext(SEND), &body)?;
         Ok(log_offset_of(&self.link.succeed(SEND, &header.ext(SEND), &body)?)? / SEGMENT_BYTES * SEGMENT_BYTES)
     }

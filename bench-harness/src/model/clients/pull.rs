@@ -34,7 +34,8 @@ pub(super) struct PullConsumer {
 
 impl PullConsumer {
     pub(super) fn new(addresses: Addresses, profile: Profile) -> Result<Self, BenchError> {
-        let (link, retry_topic) = (Link::connect(addresses.broker)?, names::retry_topic(profile.group.name()));
+        let link = Link::connect(addresses.broker)?;
+        let retry_topic = names::retry_topic(profile.group.name());
         Ok(PullConsumer { link, profile, retry_topic, queues: BTreeMap::new() })
     }
 
@@ -73,7 +74,8 @@ impl PullConsumer {
         if self.progress(topic, queue_id).held.is_empty() {
             self.progress(topic, queue_id).next = self.start(topic, queue_id)?;
         }
-        let (offset, mut handles) = (self.progress(topic, queue_id).next, Vec::new());
+        let offset = self.progress(topic, queue_id).next;
+        let mut handles = Vec::new();
         if most > 0 {
             let ask = PullRequest { queue: queue_id as u32, offset, max_msgs: most, hold: false };
             // Without a subscription in the request, the broker applies that of the heartbeat.

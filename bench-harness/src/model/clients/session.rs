@@ -90,7 +90,8 @@ impl Session {
 
     pub(super) fn receive(&self, request: &ReceiveMessageRequest) -> Result<Vec<Content>, BenchError> {
         wait("ReceiveMessage", async {
-            let (mut stream, mut all) = (self.client.start("ReceiveMessage", request).await?, Vec::new());
+            let mut stream = self.client.start("ReceiveMessage", request).await?;
+            let mut all = Vec::new();
             while let Some(ReceiveMessageResponse { content }) = stream.next().await? {
                 all.extend(content);
             }

@@ -286,8 +286,10 @@ impl GroupState {
 
     fn grant_leases(&mut self, log: &Log, received: &Received<'_>) -> Result<Vec<Lease>, Fault> {
         let &Received { batch, until_ms, responded_ms, .. } = received;
-        let (first_serial, mut leases) = (self.attempts.total(), Vec::new());
-        let (is_pull, is_ordered) = (self.mode == Some(Mode::Pull), self.mode.is_some_and(Mode::is_ordered));
+        let first_serial = self.attempts.total();
+        let mut leases = Vec::new();
+        let is_pull = self.mode == Some(Mode::Pull);
+        let is_ordered = self.mode.is_some_and(Mode::is_ordered);
         for (nth, &delivery) in batch.iter().enumerate() {
             let mut entry = self.take_expected(log, delivery, responded_ms)?;
             self.check_order(delivery, if is_ordered { first_serial } else { 0 })?;

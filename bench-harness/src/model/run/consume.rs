@@ -170,8 +170,8 @@ impl Run<'_> {
         }
         let mut positions = Vec::new();
         for queue in used(self) {
-            let (offset, least) =
-                (self.admin.consumer_offset(group, &Queue::of(topic, queue))?, targets[queue as usize]);
+            let offset = self.admin.consumer_offset(group, &Queue::of(topic, queue))?;
+            let least = targets[queue as usize];
             if !(least..=target(self, queue)).contains(&offset) {
                 let details = format!("{group} was reset to {offset} in queue {queue} of {topic}, not to {least}");
                 return Err(Symptom::WrongOffset.because(details).into());

@@ -22,7 +22,8 @@ impl Run<'_> {
     ) -> Result<Vec<Outgoing>, Stop> {
         // No client sends a batch to a lite topic.
         let kind = if (topic, kind) == (Topic::Chat, SendKind::Batch) { SendKind::Grpc } else { kind };
-        let (queues, mut messages) = (self.model.log.readable_queues(topic), Vec::new());
+        let queues = self.model.log.readable_queues(topic);
+        let mut messages = Vec::new();
         if kind.is_grpc() {
             self.producer.await_route(topic, queues)?;
         }
@@ -82,7 +83,8 @@ impl Run<'_> {
     /// producer's.
     pub(super) fn audit(&mut self, topic: Topic) -> Result<(), Stop> {
         for id in 0..QUEUES_MAX {
-            let (queue, known) = (Queue::of(topic, id), self.model.log.bounds(topic, id).end);
+            let queue = Queue::of(topic, id);
+            let known = self.model.log.bounds(topic, id).end;
             let end = self.admin.max_offset(&queue)?;
             if end < known {
                 let details = format!("the end of queue {id} of {topic} went back from {known} to {end}");
@@ -140,8 +142,8 @@ impl Run<'_> {
         }
         for topic in self.model.log.topics() {
             for id in 0..QUEUES_MAX {
-                let (found, start) =
-                    (self.admin.min_offset(&Queue::of(topic, id))?, self.model.log.bounds(topic, id).start);
+                let found = self.admin.min_offset(&Queue::of(topic, id))?;
+                let start = self.model.log.bounds(topic, id).start;
                 if found != start {
                     let details = format!("queue {id} of {topic} begins at {found}, not at {start}");
                     return Ok(Err(Symptom::WrongOffset.because(details)));

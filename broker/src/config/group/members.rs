@@ -29,7 +29,8 @@ impl Member {
 
     /// The edited value of `key`, if the group has not changed that key since.
     fn edit(&self, table: &Table, key: &str) -> Option<&String> {
-        let (row, value) = (table.rows.get(key)?, self.values.as_ref()?.get(key)?);
+        let row = table.rows.get(key)?;
+        let value = self.values.as_ref()?.get(key)?;
         let is_current = *self.edits.as_ref()?.get(key)? == row.version;
         (is_current && *value != row.value).then_some(value)
     }
@@ -113,7 +114,9 @@ pub(crate) fn settle(table: &mut Table, keys: &Keys, master: &Member, others: &[
                 table.set(key, value, Source::Configuration(member.address.clone()), overrules_files);
                 waiting.remove(key);
             } else {
-                let (at, lacking, now) = (&member.address, lacking.join(", "), &row.value);
+                let at = &member.address;
+                let lacking = lacking.join(", ");
+                let now = &row.value;
                 waiting.insert(
                     key,
                     format!("{key}={value} at {at} waits for the same edit at {lacking}, so it is still {now}"),

@@ -133,9 +133,12 @@ async fn follow_file(shard: Rc<Shard>, path: PathBuf) {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let (state, mut resolved, mut failure) = (state(&shard), HashMap::new(), None);
+    let state = state(&shard);
+    let mut resolved = HashMap::new();
+    let mut failure = None;
     while !is_stopping(&shard) {
-        let (config, mut period) = (shard.config(), super::resolve_period(&shard.config()));
+        let config = shard.config();
+        let mut period = super::resolve_period(&shard.config());
         let (list, mut why) = match Source::of(&config) {
             Source::Configured => (config.namesrv_addr.0.clone(), None),
             Source::Dns => by_dns(&config.namesrv_addr.0, &mut resolved).await,

@@ -26,11 +26,14 @@ const OTHERS_MAX: Duration = Duration::from_millis(200);
 /// Returns the ids and addresses of this broker's group; `None` if NameServers are configured but none responds within
 /// `limit`. The time spent here is deducted from startup's wait for the first registration.
 pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<(i64, String)>> {
-    let (config, begun) = (shard.config(), Instant::now());
+    let config = shard.config();
+    let begun = Instant::now();
     if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {
         return Some(BTreeSet::new());
     }
-    let (conns, found, responded) = (Rc::new(Conns::default()), RefCell::new(None), Event::default());
+    let conns = Rc::new(Conns::default());
+    let found = RefCell::new(None);
+    let responded = Event::default();
     conns.secure(&config.transport);
     let ask_one = async |at: &HostPort| match ask(&conns, at, &config.broker_name, limit).await {
         Ok(slaves) => {

@@ -93,7 +93,8 @@ async fn expire_periodically(shard: Rc<Shard>) {
 async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     shard.take_quiet_hints();
-    let (begun_ms, next_lives) = (shard.steady_ms(), shard.is_slave().then(|| shard.dispatch.at()));
+    let begun_ms = shard.steady_ms();
+    let next_lives = shard.is_slave().then(|| shard.dispatch.at());
     // A slave measures idle time only up to its last replicated record, because the master may have newer messages.
     let known_ms = if shard.is_slave() {
         begun_ms.min(shard.steady_of(shard.dispatch.last().1, shard.dispatch.last().0))
@@ -131,7 +132,8 @@ async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> 
 async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerError> {
     let mut expirable = HashMap::new();
     {
-        let (topics, ttl_min_ms) = (shard.get::<Control>().topics.borrow(), shard.config().lite_life_ms_min);
+        let topics = shard.get::<Control>().topics.borrow();
+        let ttl_min_ms = shard.config().lite_life_ms_min;
         for parent in topics.all().filter(|topic| attributes::is_lite(&topic.config)) {
             let ttl_ms = i64::from(attributes::lite_minutes(&parent.config)) * MINUTE_MS;
             if ttl_ms > 0 {

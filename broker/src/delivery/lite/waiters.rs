@@ -47,7 +47,9 @@ impl Waiters {
 
     /// Waits until the client is woken, or at most for `time`.
     pub(crate) async fn wait(&self, shard: &Shard, h: &PopLiteMessage<'_>, time: Duration) {
-        let (event, group, client) = (Rc::new(Event::default()), h.consumer_group, h.client_id);
+        let event = Rc::new(Event::default());
+        let group = h.consumer_group;
+        let client = h.client_id;
         self.events.borrow_mut().entry_ref(group).or_default().entry_ref(client).or_default().push(event.clone());
         self.count.set(self.count.get() + 1);
         future::or(event.wait(), shard.sleep(time)).await;

@@ -95,7 +95,8 @@ impl Job {
 
     /// Builds an empty response without reading any queue.
     pub fn nothing(&self, shard: &Shard) -> Response {
-        let (attempt, taken) = (self.ask(shard), Taken::default());
+        let attempt = self.ask(shard);
+        let taken = Taken::default();
         self.response(&attempt, Infos::default(), &taken, false)
     }
 
@@ -181,7 +182,8 @@ impl Job {
 
     fn targets_at(&self, shard: &Shard, turn: Turn, retry_first: bool) -> Vec<Target> {
         let config = shard.config.borrow();
-        let (topics, topic) = (shard.topics.borrow(), self.topic());
+        let topics = shard.topics.borrow();
+        let topic = self.topic();
         let retry = |v2: bool, read: bool| {
             let found = read.then(|| topics.get(&names::pop_retry_topic(&self.group.name, &topic.name, v2)));
             found.flatten().cloned()
@@ -324,7 +326,8 @@ impl Job {
             0 => None,
             bytes => Some(shard.reserve_response(self.origin, bytes).await?),
         };
-        let (mut infos, mut body) = (Infos::default(), Vec::with_capacity(taken.bytes()));
+        let mut infos = Infos::default();
+        let mut body = Vec::with_capacity(taken.bytes());
         for part in &taken.parts {
             self.write_part(shard, attempt, part, &mut infos, &mut body).await?;
         }
@@ -409,7 +412,8 @@ pub(crate) async fn read_part(
 ) -> Result<Vec<(i64, usize)>, StoreError> {
     shard.admit_consumer(&part.positions).await;
     let records = extents_of(&part.positions);
-    let (sparse, mut appended) = (shard.read_sparse(&records, out).await, Vec::with_capacity(records.len()));
+    let sparse = shard.read_sparse(&records, out).await;
+    let mut appended = Vec::with_capacity(records.len());
     for (index, (&(phy, bytes), offset)) in records.iter().zip(part.offsets()).enumerate() {
         let before = out.len();
         if index < sparse {
@@ -464,7 +468,8 @@ async fn take_all(
     want: usize,
 ) -> (Taken, Progress) {
     let mut progress = Progress::wanting(want);
-    let (mut all, rests) = (Taken::default(), &shard.get::<Pop>().rests);
+    let mut all = Taken::default();
+    let rests = &shard.get::<Pop>().rests;
     rests.expire(shard.steady_ms());
     for (owner, targets) in groups {
         let visit = RemainingKey::of(shard, attempt, &targets);

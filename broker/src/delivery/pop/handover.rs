@@ -62,7 +62,9 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
     if shard.is_slave() || retries_of.is_some_and(|owner| owner != &**group) {
         return;
     }
-    let (readers, now, is_pull) = (&shard.get::<Pop>().readers, Instant::now(), retries_of.is_some());
+    let readers = &shard.get::<Pop>().readers;
+    let now = Instant::now();
+    let is_pull = retries_of.is_some();
     if now - readers.round_began.get() >= ROUND {
         readers.round_began.set(now);
         readers.reported.borrow_mut().clear();

@@ -84,7 +84,8 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// the list is complete from the offset `from` onward.
 async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<(PhyOffset, u32)>, bool), StoreError> {
     let limit = if from.0 == 0 { REPLAYED_WITHOUT_FILE_MAX } else { REPLAYED_MAX };
-    let (mut records, mut floor) = (Vec::new(), from.max(shard.marks.min()));
+    let mut records = Vec::new();
+    let mut floor = from.max(shard.marks.min());
     for key in queue_key(shard, names::WHEEL_TIMER_TOPIC, 0).into_iter().chain(revive::queue_keys(shard)) {
         let ends = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) }).await;
         let (min, max) = ends.ok_or_else(stopping)?;

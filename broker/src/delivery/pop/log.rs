@@ -232,7 +232,8 @@ pub(super) fn gather_copy(
     c: &CheckPoint,
     terms: Terms,
 ) -> Result<Gathered, StoreError> {
-    let (topic, mut text) = (shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?, String::new());
+    let topic = shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?;
+    let mut text = String::new();
     terms.write(&mut text);
     message::push_property(&mut text, prop::TIMER_ROLL_TIMES, "1");
     message::push_property(&mut text, prop::TIMER_DELIVER_MS, &shard.now_ms().to_string());
@@ -306,7 +307,8 @@ fn gather_revive(
     body: &[u8],
     mut text: String,
 ) -> Result<Gathered, BrokerError> {
-    let (config, now) = (shard.config(), put::Now::of(shard));
+    let config = shard.config();
+    let now = put::Now::of(shard);
     let revive = names::revive_topic(&config.cluster_name);
     let queues = shard.topics.borrow().get(&revive).map_or(0, |topic| topic.config.read_queue_nums);
     let queue = u32::try_from(revive_queue).ok().filter(|_| revive_queue < queues).ok_or_else(|| {

@@ -239,7 +239,8 @@ impl Orders {
 
     /// Applies a row of the state log: replaces the group's batch, or removes it if `info` is `None`.
     pub(crate) fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
-        let (mut batches, row) = (self.batches.borrow_mut(), (key, group.clone()));
+        let mut batches = self.batches.borrow_mut();
+        let row = (key, group.clone());
         self.unlogged.borrow_mut().remove(&row);
         batches.remove(&row);
         batches.extend(info.map(|info| (row, OrderedBatch::of(&info))));

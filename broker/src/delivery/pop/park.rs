@@ -346,7 +346,8 @@ fn check_queues(
                 pollers.push(from);
             }
         }
-        let (min, max) = (queue.min() as i64, queue.cq.max().0 as i64);
+        let min = queue.min() as i64;
+        let max = queue.cq.max().0 as i64;
         let at = shard.offsets.get(key, group).unwrap_or(min);
         let reset = shard.offsets.reset_waits(key, group);
         if !reset && (max <= at || shard.get::<Pop>().wait_if_busy(key, group)) {

@@ -69,7 +69,8 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
     let Some(queue) = owner.queues.get(key) else { return Ok(0) };
     // Count only local messages, because a metrics scrape must not read tiered storage.
     let from = from.max(queue.local_min());
-    let (topic, count) = (&*queue.topic.name, queue.cq.max().0.saturating_sub(from).min(SCANNED_MESSAGES_MAX));
+    let topic = &*queue.topic.name;
+    let count = queue.cq.max().0.saturating_sub(from).min(SCANNED_MESSAGES_MAX);
     let is_pulled = names::is_retry_topic_of(group, topic);
     let is_own = is_pulled || names::retried_topic(group, topic).is_some();
     if count == 0 || !is_own || !may_hold_foreign(owner, topic, group) {
@@ -123,7 +124,8 @@ pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
 /// on it, so that its lag is counted.
 pub(super) async fn topic(shard: &Rc<Shard>, first: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
     let topic = saved_topic(shard, name(shard, first, group), Some(first.to_owned())).await?;
-    let (key, group) = (QueueKey { topic: topic.id, queue: 0 }, group.to_owned());
+    let key = QueueKey { topic: topic.id, queue: 0 };
+    let group = group.to_owned();
     let begun = shard.run_on(shard.owner(key), move |owner| async move {
         if owner.offsets.get(key, &group).is_none() {
             owner.offsets.set(key, &group, 0);

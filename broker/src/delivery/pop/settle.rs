@@ -64,7 +64,8 @@ struct Pending {
 
 /// Acknowledges the given message offsets of each handle, and waits until the acknowledgements are stored.
 pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
-    let (pop, mut pending) = (owner.get::<Pop>(), Vec::with_capacity(acks.len()));
+    let pop = owner.get::<Pop>();
+    let mut pending = Vec::with_capacity(acks.len());
     let mut outcome = acks.iter().try_for_each(|(handle, offsets)| {
         if handle.is_ordered() {
             offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset))
@@ -105,7 +106,8 @@ fn gather_acks(
     offsets: &[i64],
     pending: &mut Vec<(Gathered, Pending)>,
 ) -> Result<(), BrokerError> {
-    let (key, mut acks) = (handle.key, Vec::<Pending>::new());
+    let key = handle.key;
+    let mut acks = Vec::<Pending>::new();
     for offset in offsets {
         let lease = handle.lease(owner, *offset);
         let grant = lease.as_ref().map_or(&handle.grant, |lease| &lease.grant);
@@ -255,7 +257,8 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
 /// Changes the invisible time of a message of an ordered pop. The new handle keeps the original pop time.
 fn change_ordered(owner: &Shard, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     let (key, Grant { topic, group, pop_ms, .. }, offset) = (handle.key, &*handle.grant, change.offset);
-    let (orders, visible_ms) = (&owner.get::<Pop>().orders, owner.steady_ms().saturating_add(change.invisible_ms));
+    let orders = &owner.get::<Pop>().orders;
+    let visible_ms = owner.steady_ms().saturating_add(change.invisible_ms);
     if change.renews_ms.is_some() && handle.renewed_to_ms(owner, offset).is_none() {
         return Err(not_in_flight(offset));
     }

@@ -90,7 +90,8 @@ pub(crate) async fn find_expired(
 /// Finds the queue's record with the commit log offset `phy`. Binary search works because log offsets ascend within a
 /// queue.
 async fn search(owner: &Shard, queue: &Queue, phy: u64) -> Result<Option<Vec<u8>>, StoreError> {
-    let (mut low, mut high) = (queue.min(), queue.cq.max().0);
+    let mut low = queue.min();
+    let mut high = queue.cq.max().0;
     while low < high {
         let middle = low.midpoint(high);
         let bytes = match entry_from(owner, queue, middle).await? {

@@ -207,7 +207,8 @@ pub(crate) async fn take_more(
         is_plain && shard.offsets.get(target.key(), &attempt.group.name).is_none()
     };
     let sets_start = attempt.mode != Mode::Peek && targets.iter().any(is_new);
-    let (mut taken, mut locked) = (Taken::default(), Vec::new());
+    let mut taken = Taken::default();
+    let mut locked = Vec::new();
     for target in targets {
         shard.assert_owns(target.key());
         // A pop that the rate limit holds back still shows that the queue has a consumer.
@@ -303,7 +304,8 @@ async fn take_one(
     progress: &mut Progress,
     parts: &mut Vec<Part>,
 ) -> Result<i64, BrokerError> {
-    let (key, group) = (target.key(), &attempt.group.name);
+    let key = target.key();
+    let group = &attempt.group.name;
     let _busy = match attempt.mode {
         Mode::Peek => None,
         Mode::Pop | Mode::Ordered => match Busy::take(shard, key, group) {
@@ -440,7 +442,8 @@ async fn record_taken(
     let (positions, messages) = (scan.positions, scan.messages);
     let mut part = Part { source, queue, start, positions, messages, counts: None };
     if attempt.mode == Mode::Ordered {
-        let (of, offsets) = ((target.key(), &attempt.group.name), part.offsets().collect());
+        let of = (target.key(), &attempt.group.name);
+        let offsets = part.offsets().collect();
         let counts = shard.get::<Pop>().orders.give_at(
             of,
             attempt.attempt.as_deref(),

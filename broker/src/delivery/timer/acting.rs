@@ -30,9 +30,11 @@ pub enum Waits {
 /// Calls `each` with the queue offset, entry, record and state of every timer queue record that no later copy has
 /// replaced.
 pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits)) -> Result<(), StoreError> {
-    let (config, check) = (shard.config(), copied_check(shard).await?);
+    let config = shard.config();
+    let check = copied_check(shard).await?;
     let progress = (check.master_queue_offset, check.read_ms);
-    let (key, mut replaced) = (queue_of(shard)?.1, None);
+    let key = queue_of(shard)?.1;
+    let mut replaced = None;
     system_queue::each_record(shard, key, 0, |_, _, record| replaced = replaced.max(carried::source_of(record)))
         .await?;
     let skew_ms = shard.skew_ms();

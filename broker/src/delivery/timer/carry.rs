@@ -22,13 +22,15 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
     let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return count_on_slave(shard, segment, tally).await };
     let _turn = timers.carried.copying.take().await;
-    let (key, enqueued_to) = (queue_of(shard)?.1, timers.queue_offset.get());
+    let key = queue_of(shard)?.1;
+    let enqueued_to = timers.queue_offset.get();
     let not_enqueued = system_queue::count_expiring(shard, key, enqueued_to, segment, |_| true).await?;
     tally.left += not_enqueued;
     if not_enqueued > 0 && segment.mode != Mode::Drop {
         return Ok(());
     }
-    let (mut from, log_end) = (timers.carried.searched_to.get(), store.log.end());
+    let mut from = timers.carried.searched_to.get();
+    let log_end = store.log.end();
     while from < log_end && !store.wheel.is_empty() {
         let (mut units, next) = store.log.units_from(from).await?;
         let inside = units.iter().take_while(|(_, unit)| unit.phy < segment.end).count();
@@ -137,7 +139,8 @@ impl<'r> Source<'r> {
 
     /// Whether the timer is still pending. Valid only while its slot is not loading and it is not being delivered.
     fn still_waits(&self, shard: &Shard) -> bool {
-        let (unit, near) = (&self.unit, shard.get::<Timers>().near.borrow());
+        let unit = &self.unit;
+        let near = shard.get::<Timers>().near.borrow();
         let is_done = near.has(unit.slot_ms())
             && (unit.rolls() || !unit.deletes())
             && !near.contains(self.due_ms, carried::order_of(&self.record), unit.phy);
@@ -240,7 +243,8 @@ pub(crate) fn delayed_as_timer<'a>(
 /// Whether delivering a delayed message that is due at `due_ms` could overtake an earlier one that retention turned
 /// into a timer. False if an operator has stopped the timer service, so that delay levels keep running.
 pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
-    let (timers, config) = (shard.get::<Timers>(), shard.config());
+    let timers = shard.get::<Timers>();
+    let config = shard.config();
     if config.broker_id != 0 || config.timer_stop_enqueue || config.timer_stop_dequeue || !is_in_use(shard) {
         return false;
     }
@@ -257,7 +261,9 @@ async fn count_on_slave(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally)
     if !is_in_use(shard) {
         return Ok(());
     }
-    let (config, check, key) = (shard.config(), copied_check(shard).await?, queue_of(shard)?.1);
+    let config = shard.config();
+    let check = copied_check(shard).await?;
+    let key = queue_of(shard)?.1;
     let searched_to = &shard.get::<Timers>().carried.searched_to;
     loop {
         let (first, entries) = system_queue::step_below(shard, key, searched_to.get(), segment.end).await?;

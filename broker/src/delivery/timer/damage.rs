@@ -44,7 +44,8 @@ pub(super) async fn discard_if_damaged(shard: &Shard) -> Result<(), StoreError> 
 /// Reads the timer log, which notices any damage. Calls `pace` with the size of each read.
 pub(crate) async fn scrub(shard: &Shard, pace: impl AsyncFn(u64) -> Result<(), StoreError>) -> Result<(), StoreError> {
     let Some(store) = shard.get::<Timers>().store.get() else { return Ok(()) };
-    let (mut at, end) = (store.log.first(), store.log.end());
+    let mut at = store.log.first();
+    let end = store.log.end();
     while at < end {
         let (units, next) = store.log.units_from(at).await?;
         pace(size_of_val(units.as_slice()) as u64).await?;

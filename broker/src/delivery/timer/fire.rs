@@ -31,9 +31,11 @@ pub async fn run(shard: Rc<Shard>) {
             sleep(&shard, CLOCK_CHECK_MS).await;
             continue;
         }
-        let (timers, now_ms) = (shard.get::<Timers>(), shard.steady_ms());
+        let timers = shard.get::<Timers>();
+        let now_ms = shard.steady_ms();
         timers.carried.observe_skew(shard.skew_ms());
-        let (next, to_ms) = (timers.near.borrow().next_in_order(), timers.deliverable_to(now_ms));
+        let next = timers.near.borrow().next_in_order();
+        let to_ms = timers.deliverable_to(now_ms);
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
             let wait_ms = next.map_or(CLOCK_CHECK_MS, |(due_ms, _)| due_ms.saturating_sub(now_ms));
@@ -79,7 +81,9 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
     let reads = records_of(shard, batch).await;
     assert_eq!(reads.len(), batch.len(), "every due timer has a record or a read error");
     let _delivery = Delivery::begin(shard);
-    let (mut failed, mut due, mut left) = (None, Vec::with_capacity(batch.len()), Vec::new());
+    let mut failed = None;
+    let mut due = Vec::with_capacity(batch.len());
+    let mut left = Vec::new();
     let mut latest_date_ms = 0;
     for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
         let bytes = match read {
@@ -181,7 +185,8 @@ fn times_if_pending(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiti
         return None;
     }
     let property = |name| message::property(record.properties, name).unwrap_or_default();
-    let (topic, timers) = (property(prop::REAL_TOPIC), shard.get::<Timers>());
+    let topic = property(prop::REAL_TOPIC);
+    let timers = shard.get::<Timers>();
     let is_recalled =
         !waiting.rolls && timers.near.borrow().is_deleted(waiting.slot_ms, topic, property(prop::UNIQ_KEY));
     if is_recalled {

@@ -26,7 +26,8 @@ const IDLE_MS: i64 = 500;
 
 pub async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
-        let (timers, stopped) = (shard.get::<Timers>(), shard.config.borrow().timer_stop_enqueue);
+        let timers = shard.get::<Timers>();
+        let stopped = shard.config.borrow().timer_stop_enqueue;
         if timers.replay_to.get().is_some_and(|end| stopped || timers.queue_offset.get() >= end) {
             timers.replay_to.set(None);
             recount::start(&shard);
@@ -207,7 +208,8 @@ impl<'s> Batch<'s> {
         };
         assert_eq!(slot_ms % precision_ms, 0, "a timer's slot time is a multiple of the wheel's precision");
         let property = |name| message::property(record.properties, name);
-        let (topic, delete_key) = (property(prop::REAL_TOPIC).unwrap_or_default(), property(prop::TIMER_DEL_UNIQKEY));
+        let topic = property(prop::REAL_TOPIC).unwrap_or_default();
+        let delete_key = property(prop::TIMER_DEL_UNIQKEY);
         let mut magic = PLAIN;
         magic |= if rolls { ROLL } else { 0 } | if delete_key.is_some() { DELETE } else { 0 };
         let prev = self.ends.get(&slot_ms).copied().or_else(|| store.wheel.get(slot_ms).map(|slot| slot.last));
@@ -225,7 +227,8 @@ impl<'s> Batch<'s> {
         let at = store.log.append(&unit);
         self.ends.insert(slot_ms, at);
         let due_ms = if rolls { slot_ms } else { times.due_ms };
-        let (topic, delete_key) = (topic.to_owned(), delete_key.map(str::to_owned));
+        let topic = topic.to_owned();
+        let delete_key = delete_key.map(str::to_owned);
         let order = carried::order_of(&record);
         self.pending.push(PendingUnit { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
     }

@@ -31,8 +31,10 @@ pub async fn run(shard: Rc<Shard>) {
 
 /// The earliest unloaded slot that should start loading now, with its time.
 fn next(shard: &Shard) -> Option<(i64, Slot)> {
-    let (wheel, near) = (&shard.get::<Timers>().store().wheel, shard.get::<Timers>().near.borrow());
-    let (now_ms, mut from) = (shard.steady_ms(), 0);
+    let wheel = &shard.get::<Timers>().store().wheel;
+    let near = shard.get::<Timers>().near.borrow();
+    let now_ms = shard.steady_ms();
+    let mut from = 0;
     loop {
         let (slot_ms, slot) = wheel.next_from(from)?;
         if slot_ms > now_ms + LEAD_MS_MAX {

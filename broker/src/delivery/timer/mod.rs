@@ -198,7 +198,8 @@ impl Timers {
 
     /// The first slot before `to_ms` that is not fully loaded, or else `to_ms`.
     fn loaded_to(&self, to_ms: i64) -> i64 {
-        let (wheel, near) = (&self.store().wheel, self.near.borrow());
+        let wheel = &self.store().wheel;
+        let near = self.near.borrow();
         let slot_from = |ms| wheel.next_from(ms).map(|(slot_ms, _)| slot_ms).filter(|slot_ms| *slot_ms < to_ms);
         let mut slots = std::iter::successors(slot_from(0), |slot_ms| slot_from(slot_ms + wheel.precision_ms()));
         slots.find(|slot_ms| !near.has(*slot_ms) || near.is_loading(*slot_ms)).unwrap_or(to_ms)
@@ -306,7 +307,8 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         timers.inherited.set((check.master_queue_offset, read_ms));
     }
     timers.saved.set(TimerCheck { read_ms, ..check });
-    let (last, waiting) = (store.last, store.wheel.total());
+    let last = store.last;
+    let waiting = store.wheel.total();
     timers.walked.set(store.walked);
     if timers.store.set(store).is_err() {
         return Ok(()); // already started

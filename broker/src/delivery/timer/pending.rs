@@ -16,7 +16,8 @@ pub(crate) fn first_offset(shard: &Shard) -> Option<u64> {
 /// Returns the time for the recall handle of a timer, and its due time by the wall clock. Returns `None` if the record
 /// is invalid, its slot has been delivered, or a copy has replaced it.
 pub(crate) fn times(shard: &Shard, record: &Record<'_>) -> Option<(i64, i64)> {
-    let (timers, config) = (shard.get::<Timers>(), shard.config());
+    let timers = shard.get::<Timers>();
+    let config = shard.config();
     let (precision_ms, window_slots) = (config.timer_precision_ms, config.timer_roll_window_slots);
     let times = times_of(record, precision_ms).ok()?;
     let (slot_ms, _) = own_slot(&times, precision_ms, window_slots.saturating_mul(precision_ms));

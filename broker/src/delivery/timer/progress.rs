@@ -112,7 +112,9 @@ pub(super) fn start(shard: &Shard, check: &TimerCheck) {
 /// waits for are delivered. Called periodically, after `sweep`. The progress does not change while the service is idle.
 pub(super) fn advance(shard: &Shard) {
     let timers = shard.get::<Timers>();
-    let (sampler, wheel, read_ms) = (&timers.sampler, &timers.store().wheel, timers.read_ms.get());
+    let sampler = &timers.sampler;
+    let wheel = &timers.store().wheel;
+    let read_ms = timers.read_ms.get();
     let Some(mut progress) = sampler.current.get().filter(|_| timers.replay_to.get().is_none()) else { return };
     let now = Sample {
         enqueued: timers.queue_offset.get(),

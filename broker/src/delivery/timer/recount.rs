@@ -15,7 +15,8 @@ use uringmq_store::timer_wheel::Slot;
 /// Starts the recount in the background. Call only when every unit of the timer log has been added to the wheel.
 pub(super) fn start(shard: &Rc<Shard>) {
     let timers = shard.get::<Timers>();
-    let (first, end) = (timers.store().wheel.first().unwrap_or(u64::MAX), timers.store().log.end());
+    let first = timers.store().wheel.first().unwrap_or(u64::MAX);
+    let end = timers.store().log.end();
     timers.counts.begin();
     let shard = shard.clone();
     spawn_local(async move {
@@ -31,7 +32,9 @@ pub(super) fn start(shard: &Rc<Shard>) {
 async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let (mut by_hash, mut by_slot) = (BTreeMap::<i32, (i64, Unit)>::new(), BTreeMap::<i64, i32>::new());
-    let (store, mut window, mut at) = (timers.store(), Window::default(), end);
+    let store = timers.store();
+    let mut window = Window::default();
+    let mut at = end;
     while let Some(before) = store.log.before(at).filter(|before| *before >= first)
         && let Some(unit) = store.log.unit(before, &mut window).await?
         && !carried::is_replaced(shard, unit.phy)

@@ -74,7 +74,8 @@ pub(super) async fn load(shard: &Shard, check: &TimerCheck) -> Result<(), StoreE
 
 /// Saves how far delivery got within the partly delivered slots. Call at shutdown, after `check` is saved.
 pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
-    let (timers, now_ms) = (shard.get::<Timers>(), shard.steady_ms());
+    let timers = shard.get::<Timers>();
+    let now_ms = shard.steady_ms();
     let mut stops = timers.stops.earlier.borrow().clone();
     let next = [timers.stops.unfinished.get(), timers.near.borrow().next_in_order()].into_iter().flatten().min();
     if let Some(next) = next.filter(|_| timers.copied_to.get() <= shard.marks.durable().0) {

@@ -19,7 +19,8 @@ const ENTRY_TRIES: u32 = 300;
 const ENTRY_PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let (service, key) = (shard.get::<HalfMessages>(), queue_of(shard, names::TRANS_HALF_TOPIC)?.2);
+    let service = shard.get::<HalfMessages>();
+    let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.2;
     let count = |from| {
         system_queue::count_expiring(shard, key, from, segment, |at| {
             service.halves.borrow().state(at) != State::Settled
@@ -48,7 +49,8 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
 /// Returns whether to continue with another batch.
 async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mut Tally) -> Result<bool, StoreError> {
     let halves = &shard.get::<HalfMessages>().halves;
-    let (next, state) = (halves.borrow().next(), |at| halves.borrow().state(at));
+    let next = halves.borrow().next();
+    let state = |at| halves.borrow().state(at);
     let (first, mut entries) = system_queue::step_below(shard, key, next, end).await?;
     entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
     // A half message whose commit or rollback is in progress is copied too, because that operation may fail.

@@ -41,7 +41,8 @@ impl Ending {
     /// Reserves the transaction of `half` for one commit or rollback. The inner error means that it is already ended,
     /// or is being ended by another request.
     pub async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
-        let (first, own) = (first_offset(half), half.queue_offset as u64);
+        let first = first_offset(half);
+        let own = half.queue_offset as u64;
         let phy = PhyOffset(half.phy_offset as u64);
         let asked = shard.run_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();

@@ -196,14 +196,16 @@ async fn take_due(
     attempt: &Arc<Attempt>,
     mut permit: Permit,
 ) -> Result<PoppedMessages, BrokerError> {
-    let (mut all, begun) = (PoppedMessages::default(), Instant::now());
+    let mut all = PoppedMessages::default();
+    let begun = Instant::now();
     let mut progress = Progress::wanting(permit.messages());
     while progress.wanted > 0 && all.body.len() < BODY_BYTES_ENOUGH {
         let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
         let Some(topic) = shard.topic(&queue) else { continue };
         let target = Target { source: Source::Topic, topic, queue: 0 };
-        let (attempt, key) = (attempt.clone(), target.key());
+        let attempt = attempt.clone();
+        let key = target.key();
         let taken = shard.run_on(shard.owner(key), move |owner| async move {
             (
                 take_one(&owner, &attempt, target, Progress { is_scanning: false, ..progress }).await,

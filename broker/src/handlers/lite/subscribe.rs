@@ -109,7 +109,8 @@ fn check_quota(shard: &Shard, change: &SubscriptionChange, queues: &Queues) -> R
 /// Adds subscriptions. Offsets are reset after the previous subscriber is evicted and before the new one is registered,
 /// so that neither pops from the other's offset.
 async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
-    let (rules, queues) = (admit(shard, change)?, queues_of(change)?);
+    let rules = admit(shard, change)?;
+    let queues = queues_of(change)?;
     if rules.wildcard {
         let remark = format!("group[{}] has lite.sub.wildcard: it takes COMPLETE_ADD only", change.group);
         return Err(BrokerError::refused(code::ILLEGAL_OPERATION, remark));

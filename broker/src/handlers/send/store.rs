@@ -52,7 +52,9 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         }
     };
     let mut keys = KeyProps { uniq_key: Some(uniq_key), ..props.keys };
-    let (real_topic, mut wait, mut recall) = (&*send.requested.topic.name, props.wait, Box::default());
+    let real_topic = &*send.requested.topic.name;
+    let mut wait = props.wait;
+    let mut recall = Box::default();
     match to.deferral {
         None => {}
         Some(Deferral::Commit) => {
@@ -97,7 +99,8 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         lights = &[];
     }
     append(send, to.target, uniq_key, wait, |run, pending| {
-        let (record, max) = (record(send, to.target, &stored.kept, &stored.added), send.config.message_bytes_max);
+        let record = record(send, to.target, &stored.kept, &stored.added);
+        let max = send.config.message_bytes_max;
         run.record_late(&record, &keys, to.inner_messages, lights).map_err(|e| encode_refusal(e, max))?;
         run.check_if(is_checked);
         if !lights.is_empty() && run.bytes_without_checksums() > max + usize::from(is_checked) * STAMP_BYTES {

@@ -47,7 +47,8 @@ pub(super) async fn position(owner: &Shard, key: QueueKey, group: &Arc<str>) -> 
 
 /// Returns this shard's queues of a topic, including queues left over after the queue count was reduced.
 pub(super) fn own_queues<'a>(owner: &'a Shard, topic: &Topic) -> impl Iterator<Item = QueueKey> + use<'a> {
-    let (id, count) = (topic.id, owner.queues.width(topic.id).max(topic.config.read_queue_nums.max(0) as u32));
+    let id = topic.id;
+    let count = owner.queues.width(topic.id).max(topic.config.read_queue_nums.max(0) as u32);
     (0..count).map(move |queue| QueueKey { topic: id, queue }).filter(move |key| owner.owner(*key) == owner.id)
 }
 
@@ -87,7 +88,8 @@ pub(super) fn topic_at_risk(owner: &Shard, key: QueueKey, group: &str) -> Option
 /// Returns the first queue offset, at or above `low`, whose message starts at or after the commit log offset `phy`.
 pub(super) async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreError> {
     // The binary search probes `low` first, because most groups have already consumed beyond `phy`.
-    let (mut tried, mut high) = (low, queue.cq.max().0);
+    let mut tried = low;
+    let mut high = queue.cq.max().0;
     while low < high {
         match entry_at(queue, tried).await? {
             Some(entry) if entry.phy.0 >= phy => high = tried,

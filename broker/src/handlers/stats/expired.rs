@@ -42,7 +42,8 @@ impl Unconsumed {
 
 /// Counts the unconsumed messages that groups would lose if the commit log were deleted up to `end`.
 pub(crate) async fn unconsumed_below(shard: &Rc<Shard>, end: PhyOffset) -> Result<Unconsumed, StoreError> {
-    let (mut all, start) = (Unconsumed::default(), shard.marks.min());
+    let mut all = Unconsumed::default();
+    let start = shard.marks.min();
     if !shard.is_slave() {
         for part in shard.run_on_all(move |owner| unconsumed_on(owner, start.0..end.0)).await {
             all.absorb(part?);

@@ -76,7 +76,9 @@ impl Risks {
 pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
     let all = shard.get::<AdminState>().expiring.borrow().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
-    let (minutes, cause, others) = (removal.in_ms / 60_000, removal.cause.name(), all.len() - 1);
+    let minutes = removal.in_ms / 60_000;
+    let cause = removal.cause.name();
+    let others = all.len() - 1;
     let more = if others > 0 { format!("; other groups or topics affected: {others}") } else { String::new() };
     Some(format!(
         "{group} has not consumed {messages} messages of {topic} that expire by {cause}, the first in {minutes} min{more}"
@@ -85,7 +87,8 @@ pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
 
 /// Periodically checks for unconsumed messages that are about to expire, until shutdown.
 pub(super) async fn watch(shard: Rc<Shard>) {
-    let (mut growth, mut warned) = (Growth::default(), HashMap::new());
+    let mut growth = Growth::default();
+    let mut warned = HashMap::new();
     while !shard.stopping.is_closed() {
         match check(&shard, &mut growth).await {
             Ok(risks) => {
@@ -104,7 +107,8 @@ fn warn_of(risks: &Risks, warned: &mut HashMap<Pair, (Instant, Cause)>) {
     let is_new = |(pair, risk): &(Pair, Risk)| warned.get(pair).is_none_or(|(_, cause)| *cause < risk.removal.cause);
     let new = Vec::from_iter(risks.first().into_iter().filter(is_new));
     for ((topic, group), Risk { removal, messages }) in new.into_iter().take(WARNINGS_PER_CHECK) {
-        let (minutes, cause) = (removal.in_ms / 60_000, removal.cause.name());
+        let minutes = removal.in_ms / 60_000;
+        let cause = removal.cause.name();
         warn!(%group, %topic, messages, minutes, cause, "unconsumed messages are about to expire");
         warned.insert((topic, group), (Instant::now(), removal.cause));
     }
@@ -127,7 +131,8 @@ fn rate_with(samples: &mut FillRate, now_ms: i64, bytes: u64) -> f64 {
 type ExpiringSegments = BTreeMap<u64, Removal>;
 
 async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
-    let (segments, mut risks) = (Arc::new(expiring_segments(shard, growth).await?), Risks::default());
+    let segments = Arc::new(expiring_segments(shard, growth).await?);
+    let mut risks = Risks::default();
     if !segments.is_empty() {
         for part in shard.run_on_all(move |owner| risks_on(owner, segments.clone())).await {
             part?.0.into_iter().for_each(|(pair, risk)| risks.add(pair, risk));
@@ -138,7 +143,8 @@ async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreErr
 }
 
 async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<ExpiringSegments, StoreError> {
-    let (config, mut segments) = (shard.config(), ExpiringSegments::new());
+    let config = shard.config();
+    let mut segments = ExpiringSegments::new();
     if config.expiry_warning_hours == 0 {
         return Ok(segments);
     }
@@ -146,7 +152,8 @@ async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Exp
     let Some(space) = writable_space(shard, &config.log_dirs()).await else { return Ok(segments) };
     let closed = |writer: Rc<Shard>| async move { closed_segments(&writer).await };
     let closed = shard.run_on(shard.writer_shard, closed).await.transpose()?.unwrap_or_default();
-    let (now_ms, log) = (shard.steady_ms(), (shard.marks.min().0, shard.marks.readable().0));
+    let now_ms = shard.steady_ms();
+    let log = (shard.marks.min().0, shard.marks.readable().0);
     let clock = Local.timestamp_millis_opt(shard.now_ms()).single().map_or(0, |now| now.num_seconds_from_midnight());
     let prediction = RetentionForecast {
         policy: config.retention_policy(),
@@ -158,7 +165,8 @@ async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Exp
         log_rate: rate_with(&mut growth.log, now_ms, log.1),
         disk_rate: rate_with(&mut growth.disk, now_ms, space.total_bytes.saturating_sub(space.free_bytes)),
     };
-    let (limit_ms, mut earliest_ms) = (i64::from(config.expiry_warning_hours) * HOUR_MS, 0);
+    let limit_ms = i64::from(config.expiry_warning_hours) * HOUR_MS;
+    let mut earliest_ms = 0;
     for (index, (start, modified_ms)) in closed.into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let is_near = |removal: &Removal| removal.in_ms < limit_ms && now_ms - modified_ms >= CLOSED_MIN_MS;

@@ -66,7 +66,8 @@ impl SeriesHistory {
     /// Returns the window's sum and the seconds that it covers. The duration is at least one tick, so that a first
     /// message does not show as a spike.
     fn within(&self, window: Window, uptime: Duration) -> (Count, f64) {
-        let (first, mut sum) = (window.first_tick(tick_of(uptime)), Count::default());
+        let first = window.first_tick(tick_of(uptime));
+        let mut sum = Count::default();
         self.buckets[window.index].iter().filter(|bucket| bucket.0 >= first).for_each(|bucket| sum += bucket.1);
         (sum, uptime.saturating_sub(TICK * first.max(self.since)).max(TICK).as_secs_f64())
     }
@@ -158,7 +159,8 @@ impl History {
 
     /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
     pub fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
-        let (all, idle) = (self.series.borrow(), SeriesHistory::default());
+        let all = self.series.borrow();
+        let idle = SeriesHistory::default();
         let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
         [MINUTE, HOUR, DAY].map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect()).into()
     }
@@ -184,7 +186,8 @@ impl History {
     /// Merges the traffic that all shards have counted since the last call.
     pub async fn collect(&self, shard: &Rc<Shard>) {
         let _turn = self.lock.take().await;
-        let (tick, uptime) = (tick_of(self.as_of.get()), self.started.elapsed());
+        let tick = tick_of(self.as_of.get());
+        let uptime = self.started.elapsed();
         let taken = shard.run_on_all(|each| async move { each.take_traffic() }).await;
         self.add_totals(tick, shard.steady_ms(), &taken);
         for (_, counted) in taken {
@@ -220,7 +223,9 @@ impl History {
     }
 
     fn add_totals(&self, tick: u32, at_ms: i64, taken: &[(Counters, Counted)]) {
-        let (mut totals, mut requests, mut delivered) = (Totals::default(), 0, Count::default());
+        let mut totals = Totals::default();
+        let mut requests = 0;
+        let mut delivered = Count::default();
         for (counters, counted) in taken {
             totals.include(counters);
             requests += counted.send_times.as_ref().map_or(0, Histogram::len);

@@ -74,9 +74,11 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
     let (marks, timers) = (&shard.marks, shard.get::<Timers>());
     let undispatched =
         shard.run_on_all(|each| async move { each.marks.readable().0.saturating_sub(each.dispatch.at().0) }).await;
-    let (failed, timers_behind, earliest_ms) =
-        (shard.get::<History>().totals().put_failed, timer::behind(shard).await, report::earliest_ms(shard).await);
-    let (written, now_ms) = (marks.written.load(Ordering::Acquire), shard.now_ms());
+    let failed = shard.get::<History>().totals().put_failed;
+    let timers_behind = timer::behind(shard).await;
+    let earliest_ms = report::earliest_ms(shard).await;
+    let written = marks.written.load(Ordering::Acquire);
+    let now_ms = shard.now_ms();
     for (metric, value) in [
         (m::TOPICS, shard.topics.borrow().by_name.len() as u64),
         (m::GROUPS, shard.groups.borrow().by_name.len() as u64),

@@ -22,7 +22,8 @@ pub(crate) async fn group_position(owner: &Rc<Shard>, req: &Request<'_>) -> Resu
     let h = GetGroupPosition::decode(req.cmd)?;
     ranges::check("queueId", h.queue_id, 0..=i64::from(i32::MAX))?;
     let key = queue_key(owner, h.topic, h.queue_id).filter(|key| owner.owner(*key) == owner.id);
-    let (key, group) = (key.ok_or_else(|| BrokerError::NoTopic(h.topic.to_owned()))?, Arc::from(h.consumer_group));
+    let key = key.ok_or_else(|| BrokerError::NoTopic(h.topic.to_owned()))?;
+    let group = Arc::from(h.consumer_group);
     if let Some(offset) = h.offset {
         return Ok(Response::ok().with("state", state_of(owner, key, &group, offset)));
     }

@@ -67,7 +67,8 @@ pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
 
 /// Collects the data for a report from all shards. Must run on shard 0.
 pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope) -> Survey {
-    let (history, config) = (shard.get::<History>(), shard.config());
+    let history = shard.get::<History>();
+    let config = shard.config();
     history.collect(shard).await;
     let mut survey = survey::take(shard, scope).await;
     let status = |there: Rc<Shard>| async move { there.get::<Replication>().status(&there) };

@@ -45,8 +45,10 @@ impl Samples {
     /// The rates over 10, 60 and 600 s in the Apache broker's format. A window with too few samples is left empty.
     pub fn rates(&self, count: impl Fn(&Totals) -> u64) -> String {
         let rate = |periods| {
-            let (first, last) = (self.recent.iter().nth_back(periods)?, self.recent.back()?);
-            let (counted, ms) = (count(&last.totals).saturating_sub(count(&first.totals)), last.at_ms - first.at_ms);
+            let first = self.recent.iter().nth_back(periods)?;
+            let last = self.recent.back()?;
+            let counted = count(&last.totals).saturating_sub(count(&first.totals));
+            let ms = last.at_ms - first.at_ms;
             Some(format!("{:?}", if ms > 0 { counted as f64 * 1000.0 / ms as f64 } else { 0.0 }))
         };
         WINDOWS.map(|periods| rate(periods).unwrap_or_default()).join(" ")

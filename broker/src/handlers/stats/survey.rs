@@ -28,11 +28,13 @@ const LAG_AGE_BUDGET: Duration = Duration::from_millis(40);
 /// Collects the topic, group and offset rows in `scope`. Call on shard 0, after [`History::collect`]. Light queues are
 /// omitted, because there may be millions.
 pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
-    let (mut survey, history) = (Survey::default(), shard.get::<History>());
+    let mut survey = Survey::default();
+    let history = shard.get::<History>();
     if *scope == Scope::Node {
         return survey;
     }
-    let (config, normal) = (shard.config(), Arc::<str>::from("normal"));
+    let config = shard.config();
+    let normal = Arc::<str>::from("normal");
     for index in 0.. {
         yield_periodically(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(shard, index, scope) else { break };
@@ -134,7 +136,8 @@ fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
 }
 
 fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)> {
-    let (locks, now_ms) = (shard.get::<Control>().locks.borrow(), shard.steady_ms());
+    let locks = shard.get::<Control>().locks.borrow();
+    let now_ms = shard.steady_ms();
     let topic = shard.topics.borrow().by_id(key.topic)?.name.to_string();
     let queue =
         MessageQueue { broker_name: shard.config.borrow().broker_name.clone(), queue_id: key.queue as i32, topic };
@@ -143,8 +146,10 @@ fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)
 
 async fn shard_rows(owner: Rc<Shard>, scope: Scope) -> (ShardRows, LiteLags) {
     owner.caught_up().await;
-    let (mut shard_rows, mut steps) = (ShardRows::default(), 0..);
-    let (generations, mut lites) = (owner.generations.borrow().clone(), LiteLags::default());
+    let mut shard_rows = ShardRows::default();
+    let mut steps = 0..;
+    let generations = owner.generations.borrow().clone();
+    let mut lites = LiteLags::default();
     for index in 0.. {
         yield_periodically(index, STATISTICS_ROWS).await;
         let Some(topic) = topic_at(&owner, index, &scope) else { break };

@@ -107,7 +107,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
 /// Lists the work that the master left pending and this slave has not done yet. Also drops items that are no longer
 /// pending from the record of completed work.
 async fn plan(shard: &Rc<Shard>) -> Result<Agenda, StoreError> {
-    let (mut agenda, mut done) = (Agenda::default(), Done::default());
+    let mut agenda = Agenda::default();
+    let mut done = Done::default();
     let mut add = |due_ms, job: Job| match job.item().filter(|item| crate::delivery::escape::was_done(shard, item)) {
         Some(item) => done.add(item),
         None => agenda.add(due_ms, job),
@@ -152,7 +153,8 @@ impl<'s> ActingPeriod<'s> {
         let mut saved = Instant::now();
         while is_valid() {
             if !agenda.jobs.is_empty() && self.shard.get::<Escape>().done.borrow().is_full() {
-                let (left, limit_bytes) = (agenda.jobs.len(), done::BYTES_MAX);
+                let left = agenda.jobs.len();
+                let limit_bytes = done::BYTES_MAX;
                 warn!(left, limit_bytes, "hand-over record is full; leaving the remaining work for the master");
                 agenda.jobs.clear();
             }

@@ -75,7 +75,8 @@ async fn anchor_at(shard: &Shard, phy: u64) -> Result<Option<(Anchor, u64)>, Sto
 /// after a crash.
 async fn last_anchor(shard: &Rc<Shard>) -> Result<Option<Anchor>, StoreError> {
     let mut at = agree::last_record(shard).await?.max(shard.marks.min()).0;
-    let (end, mut last) = (shard.marks.readable().0, None);
+    let end = shard.marks.readable().0;
+    let mut last = None;
     while at < end {
         match anchor_at(shard, at).await? {
             Some((anchor, bytes)) => (last, at) = (Some(anchor), at + bytes),
@@ -92,7 +93,8 @@ impl Report {
 
     /// Builds the JSON report of the work that this slave did while acting as master.
     async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
-        let (mut levels, done) = (BTreeMap::new(), shard.get::<Escape>().done.borrow().clone());
+        let mut levels = BTreeMap::new();
+        let done = shard.get::<Escape>().done.borrow().clone();
         for (level, offset) in shard.get::<Delay>().progress() {
             // Clamp to the end of the level's local queue. The report must describe only this slave's log, but a delay
             // offset copied from the master may be ahead of that log.
@@ -139,7 +141,9 @@ pub async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 /// Afterwards every shard can query it ([`crate::delivery::escape::was_done`]). Returns the offset that the slaves
 /// reached in each delay level. Call it after the broker has registered and before its services start.
 pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
-    let (config, mut levels, mut done) = (shard.config(), BTreeMap::new(), Done::default());
+    let config = shard.config();
+    let mut levels = BTreeMap::new();
+    let mut done = Done::default();
     if !config.slave_acting_master || config.controller_mode {
         return Ok(levels);
     }
@@ -176,7 +180,8 @@ pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
 
 /// Returns the addresses of this master's slaves, merged from all NameServers that respond.
 async fn slaves(shard: &Shard) -> BTreeSet<String> {
-    let (config, registration) = (shard.config(), &shard.get::<Control>().registration);
+    let config = shard.config();
+    let registration = &shard.get::<Control>().registration;
     poll::until(REPORT_TIMEOUT, || !matches!(registration.up(), (0, 1..))).await;
     let groups = registration.groups(&config.cluster_name, &config.broker_name).await;
     if groups.is_empty() {

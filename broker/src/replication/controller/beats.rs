@@ -184,7 +184,9 @@ impl Content {
             None => (inherited.map(Stream::plain), None),
             Some(_) => (None, inherited),
         };
-        let (mut retry_at, mut first_sent, mut is_first) = (Instant::now(), None, former.is_some());
+        let mut retry_at = Instant::now();
+        let mut first_sent = None;
+        let mut is_first = former.is_some();
         loop {
             let (id, _tried) = match asks.recv_timeout(self.period) {
                 Ok((id, tried)) => (Some(id), Some(tried)),

@@ -51,7 +51,8 @@ impl HeartbeatSockets {
     fn of_text(text: &str) -> Self {
         let entry = |entry: &str| {
             let (at, fd) = entry.rsplit_once('=')?;
-            let (at, stream) = (at.parse::<HostPort>().ok()?, TcpStream::from(adopt(fd.parse().ok()?)?));
+            let at = at.parse::<HostPort>().ok()?;
+            let stream = TcpStream::from(adopt(fd.parse().ok()?)?);
             match stream.peer_addr() {
                 Ok(_) => Some((at, stream)),
                 Err(_) => {

@@ -40,7 +40,9 @@ impl Identity {
 
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.trim().splitn(4, '#');
-        let (cluster, broker, id) = (parts.next()?, parts.next()?, parts.next()?.parse().ok()?);
+        let cluster = parts.next()?;
+        let broker = parts.next()?;
+        let id = parts.next()?.parse().ok()?;
         let check_code = parts.next().map(str::to_owned);
         (id > 0).then(|| Identity { cluster: cluster.to_owned(), broker: broker.to_owned(), id, check_code })
     }

@@ -98,7 +98,9 @@ async fn repair_own(shard: Rc<Shard>, peers: Peers) -> bool {
 
 /// Replaces the file for `offsets`, unless that has to wait for a replica or the tier.
 async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, peers: &Peers) -> Result<(), CopyError> {
-    let (store, topic, id) = (shard.queues.compacted_store(queue), &queue.topic.name, queue.key.queue);
+    let store = shard.queues.compacted_store(queue);
+    let topic = &queue.topic.name;
+    let id = queue.key.queue;
     if let (draft, true) = store.salvage(offsets).await? {
         store.replace_damaged(offsets, draft).await?;
         warn!(%topic, queue = id, ?offsets, "corrected a damaged compacted file; check this disk");
@@ -164,7 +166,8 @@ async fn fetch(
     let (code, mut at) = (request::READ_COMPACTED, offsets.start);
     while at < offsets.end {
         let asked = (queue.topic.name.clone(), queue.key.queue, at..offsets.end);
-        let (to, lineage) = (address.to_owned(), peers.lineage.clone());
+        let to = address.to_owned();
+        let lineage = peers.lineage.clone();
         let answer = shard.run_on(0, move |zero| async move { call(&zero, &to, &lineage?, asked).await });
         let Some(answer) = answer.await.flatten() else { return Ok(Fetched::Unavailable) };
         match (answer.code, &peers.master) {

@@ -68,7 +68,8 @@ async fn scrub_shard(shard: Rc<Shard>) -> Result<(), StoreError> {
 }
 
 async fn scrub_queue(shard: &Shard, queue: &Queue) -> Result<(), StoreError> {
-    let (mut slot, end) = (0, queue.cq.bounds().end);
+    let mut slot = 0;
+    let end = queue.cq.bounds().end;
     while slot < end
         && let Some((next, bytes)) = queue.cq.scrub(slot).await?
     {

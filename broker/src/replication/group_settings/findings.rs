@@ -13,9 +13,11 @@ const ACKNOWLEDGEMENTS: &str = "acknowledgements";
 
 /// `waiting` describes the edits that do not count yet.
 pub(super) fn update(shard: &Shard, waiting: Vec<String>) {
-    let (config, stored) = (shard.config(), settings::stored(shard));
+    let config = shard.config();
+    let stored = settings::stored(shard);
     let is_start = shard.findings.level(SETTINGS).is_none();
-    let (problems, overruled) = (problems(&config, &stored, waiting), overruled(&config, &stored));
+    let problems = problems(&config, &stored, waiting);
+    let overruled = overruled(&config, &stored);
     if let Some(text) = overruled.as_ref().filter(|_| is_start) {
         warn!("{text}; updateBrokerConfig at the master changes them");
     }

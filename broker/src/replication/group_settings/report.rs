@@ -40,7 +40,8 @@ pub(super) fn own_member(shard: &Shard) -> Member {
 }
 
 pub(crate) fn respond(shard: &Shard) -> Response {
-    let (config, stored) = (shard.config(), settings::stored(shard));
+    let config = shard.config();
+    let stored = settings::stored(shard);
     let report = Report {
         broker_name: config.broker_name.clone(),
         member: own_member(shard),

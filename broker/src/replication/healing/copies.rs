@@ -123,7 +123,8 @@ pub(super) async fn call(
     ext: &[(&str, Value<'_>)],
     timeout: Duration,
 ) -> Option<OwnedCommand> {
-    let (config, asked) = (shard.config(), (request::READ_COMMIT_LOG, ext, &[][..]));
+    let config = shard.config();
+    let asked = (request::READ_COMMIT_LOG, ext, &[][..]);
     let answer = shard.get::<Control>().peers.call(&config.broker_name, address, asked, timeout).await;
     answer.inspect_err(|error| debug!(address, %error, "READ_COMMIT_LOG failed")).ok()
 }
@@ -131,7 +132,8 @@ pub(super) async fn call(
 /// Fetches each peer's copy of the bytes `own`, which start at log offset `from`. `None` marks a peer that is
 /// unavailable but may have a copy later.
 pub(super) async fn fetch(shard: &Rc<Shard>, from: u64, own: &[u8]) -> Vec<Option<Vec<u8>>> {
-    let (lineage, peers) = (lineage(shard).await, peers(shard).await);
+    let lineage = lineage(shard).await;
+    let peers = peers(shard).await;
     let of_peer = async |address: &String| fetch_one(shard, address, lineage.as_deref()?, from, own).await;
     join_all(peers.iter().map(of_peer)).await
 }

@@ -52,7 +52,8 @@ pub(super) async fn count(shard: &Shard) -> u64 {
 /// metadata stays until the master's replaces it, so access control has no gap.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
-    let (root, order) = (&config.store_root, table_file::path(&config.store_root, MARKER));
+    let root = &config.store_root;
+    let order = table_file::path(&config.store_root, MARKER);
     let Some(end) = fs::read_to_string(&order).ok().and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
     let name = format!("{PREFIX}{end}");
     // A log that has grown beyond the segment allocated ahead shows that the marker is an old one, which was restored.

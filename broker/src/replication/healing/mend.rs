@@ -103,7 +103,8 @@ impl Window {
     /// Repairs the local copy, starting with the record at log offset `start`.
     pub fn repair(&mut self, start: u64) -> RepairResult {
         let mut findings = RepairResult::default();
-        let (mut at, mut result) = ((start - self.from) as usize, self.own.clone());
+        let mut at = (start - self.from) as usize;
+        let mut result = self.own.clone();
         while at < self.own.len() {
             let offset = self.from + at as u64;
             let (best, bytes) = if let Some((best, is_disputed)) = self.best_record(at) {

@@ -54,8 +54,10 @@ impl Outcome {
 /// Compares about `bytes` of the log with the other replicas' copies, and repairs any damage. Starts with the record at
 /// log offset `at`, and always covers that whole record.
 pub(super) async fn window(shard: &Rc<Shard>, at: u64, start: Start, mut bytes: usize) -> Result<Outcome, StoreError> {
-    let (_turn, patcher) = (Healing::of(shard).turn.take().await, copies::patcher(shard));
-    let (from, segment_end) = (at - at % ALIGN as u64, copies::segment_end(shard, at));
+    let _turn = Healing::of(shard).turn.take().await;
+    let patcher = copies::patcher(shard);
+    let from = at - at % ALIGN as u64;
+    let segment_end = copies::segment_end(shard, at);
     let limit = segment_end.min(shard.settled_end().0);
     // The readable log can end where an Apache replica's copy does, which may be inside a record.
     let may_split_record = limit < segment_end.min(shard.files_end().0);
@@ -70,7 +72,8 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, start: Start, mut bytes: 
         if is_complete {
             Healing::of(shard).peer_wait.reset();
         }
-        let (others, verifies_prop_crc) = (fetched.into_iter().flatten().collect(), shard.config().verify_prop_crc);
+        let others = fetched.into_iter().flatten().collect();
+        let verifies_prop_crc = shard.config().verify_prop_crc;
         let mut window = Window { from, segment_end, limit, verifies_prop_crc, own: stored.clone(), others };
         let replaced = Vec::from_iter(unreadable.into_iter().filter(|block| replace_block(&mut window, *block)));
         let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));

@@ -20,11 +20,15 @@ pub(super) async fn run(shard: Rc<Shard>) {
 /// Scrubs the whole log once; `None` if interrupted. Starts at a random segment, so that frequent restarts do not
 /// always leave out the same part.
 async fn pass(shard: &Rc<Shard>) -> Option<()> {
-    let (healing, min, end) = (Healing::of(shard), shard.marks.min().0, shard.settled_end().0);
-    let (chosen, before) = (fastrand::u64(min..=end.max(min)), healing.repaired.get());
+    let healing = Healing::of(shard);
+    let min = shard.marks.min().0;
+    let end = shard.settled_end().0;
+    let chosen = fastrand::u64(min..=end.max(min));
+    let before = healing.repaired.get();
     let first = chosen - chosen % shard.config().segment_bytes;
     let unsealed = scrub(shard, first..end).await? + scrub(shard, min..first).await?;
-    let (repaired, unrepaired) = (healing.repaired.get() - before, healing.damage.count());
+    let repaired = healing.repaired.get() - before;
+    let unrepaired = healing.damage.count();
     info!(from = min, to = end, repaired, unrepaired, "scrubbed the commit log");
     let text = format!(
         "the last scrub read the commit log from {min} to {end}; {unsealed} records have a checksum of their body only"

@@ -109,7 +109,8 @@ impl Deletions {
 
 /// Whether every shard has dispatched the log up to the last deletion of each topic that exists now.
 async fn has_passed_deletions(shard: &Rc<Shard>) -> bool {
-    let (mut last, ids) = (0, shard.topics.borrow().by_id.len());
+    let mut last = 0;
+    let ids = shard.topics.borrow().by_id.len();
     for id in 0..ids {
         yield_periodically(id, OFFSET_ROWS).await;
         if let Some(topic) = shard.topics.borrow().by_id(TopicId(id as u32)) {

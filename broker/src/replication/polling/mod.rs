@@ -291,7 +291,8 @@ async fn fetch<T: Paged>(
         }
         // A UringMQ master pages by name, so its table may safely change between pages. The next round then sees a new
         // version.
-        let (total, by_name) = (total.unwrap_or(0), answer.get(AFTER).is_some());
+        let total = total.unwrap_or(0);
+        let by_name = answer.get(AFTER).is_some();
         while by_name || table.count() < total {
             let before = table.count();
             let [version, _] = table.versions();

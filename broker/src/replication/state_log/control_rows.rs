@@ -40,10 +40,12 @@ pub(super) async fn collect(control: &Control, lines: &mut Lines) {
 }
 
 pub(super) fn apply_topics(shard: &Shard, rows: Vec<TopicRow>) {
-    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    let control = shard.get::<Control>();
+    let now_ms = shard.now_ms();
     let (mut changed, mut has_remapped) = (Vec::new(), false);
     for (config, mapping) in rows {
-        let (name, mut topics) = (Arc::<str>::from(config.topic_name.as_str()), control.topics.borrow_mut());
+        let name = Arc::<str>::from(config.topic_name.as_str());
+        let mut topics = control.topics.borrow_mut();
         let is_remapped = control.mappings.borrow_mut().apply(&name, mapping, now_ms);
         if is_remapped || topics.get(&name).is_none_or(|topic| topic.config != config) {
             changed.push(topics.store(config, now_ms).name.clone());
@@ -60,7 +62,8 @@ pub(super) fn apply_topics(shard: &Shard, rows: Vec<TopicRow>) {
 }
 
 pub(super) fn apply_groups(shard: &Shard, rows: impl IntoIterator<Item = GroupRow>) {
-    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    let control = shard.get::<Control>();
+    let now_ms = shard.now_ms();
     let apply = |(name, config, unreadable): GroupRow| {
         control.groups.borrow_mut().apply(&name, config, &unreadable, now_ms).then_some(name)
     };
@@ -80,7 +83,8 @@ pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>
 }
 
 pub(super) fn apply_locks(shard: &Shard, rows: impl IntoIterator<Item = LockRow>) {
-    let (mut locks, now_ms) = (shard.get::<Control>().locks.borrow_mut(), shard.steady_ms());
+    let mut locks = shard.get::<Control>().locks.borrow_mut();
+    let now_ms = shard.steady_ms();
     // With `lockInStrictMode`, a majority of slaves can grant a lock while their master is down. Keep such a lock.
     let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;
     for (key, holder) in rows {

@@ -79,7 +79,8 @@ async fn forget_unused_lites(shard: &Rc<Shard>, topics: &[Arc<str>]) -> Result<(
 /// Hides deleted topics from clients, and removes their consumer offsets and ordered pop state. The topics keep their
 /// internal ids: if a topic was recreated, its new messages may already await dispatch under the same id.
 pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
-    let (control, now_ms) = (shard.get::<Control>(), shard.now_ms());
+    let control = shard.get::<Control>();
+    let now_ms = shard.now_ms();
     if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
         control.mappings_copied(shard);
     }
@@ -126,7 +127,8 @@ pub(super) async fn empty_queues(
 
 /// Restores the deletions that `deletedTopics.json` lacks, and empties the queues that recovery has built without them.
 pub(super) async fn restore_file(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let (table, log_min) = (shard.generations.borrow().clone(), shard.marks.min().0);
+    let table = shard.generations.borrow().clone();
+    let log_min = shard.marks.min().0;
     let saved = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
     let lacking = table.deleted_topics().filter(|(name, at)| *at > log_min && saved.get(&**name) < Some(at));
     let lacking: Arc<BTreeMap<_, _>> = Arc::new(lacking.collect());
@@ -157,7 +159,8 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
         find_lites.await?;
     }
     control::adopt_topics(shard, restored.clone()).await;
-    let (generations, names) = (shard.generations.borrow().clone(), restored.keys().map(String::as_str));
+    let generations = shard.generations.borrow().clone();
+    let names = restored.keys().map(String::as_str);
     outdated::save_deletions(shard, names.clone(), |name| generations.queue_begins(name)).await?;
     let ids = ids_of(shard, names);
     let rebuild = move |owner: Rc<Shard>| {

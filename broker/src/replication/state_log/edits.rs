@@ -9,7 +9,8 @@ use crate::shard::Shard;
 
 /// Returns the entries to apply in place of `entry`, whose record has the queue offset `at`.
 pub(super) fn around(shard: &Shard, entry: Entry, at: u64) -> Vec<Entry> {
-    let (position, control) = (StateLog::of(shard).position.borrow(), shard.get::<Control>());
+    let position = StateLog::of(shard).position.borrow();
+    let control = shard.get::<Control>();
     let is_edited = |file| Some(at) < position.valid_from && position.edited.contains(file);
     let keeps_topics = is_edited(stamps::TOPICS) || is_edited(stamps::MAPPINGS);
     match &entry {

@@ -172,7 +172,8 @@ impl Lines {
 
     /// The body of the next record: whole lines, or a part of one that is too long.
     pub fn next_body(&self, segment_bytes: u64) -> Vec<u8> {
-        let (limit, first) = (BODY_BYTES_MAX.min(segment_bytes as usize / 2), &self.lines[0][self.written..]);
+        let limit = BODY_BYTES_MAX.min(segment_bytes as usize / 2);
+        let first = &self.lines[0][self.written..];
         let mut body = first[..first.len().min(limit)].to_vec();
         for line in self.lines.iter().skip(1).take_while(|_| self.written == 0) {
             if body.len() + line.len() > limit {

@@ -32,7 +32,8 @@ const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
 /// Handles `FOLLOW_STATE_LOG` on the master. From the first request on, changes wait for the replicas.
 pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Response, BrokerError> {
-    let (state, queue) = (StateLog::of(shard), &shard.get::<Control>().log_queue);
+    let state = StateLog::of(shard);
+    let queue = &shard.get::<Control>().log_queue;
     if !shard.config().replicate_state {
         return Err(BrokerError::refused(code::REQUEST_CODE_NOT_SUPPORTED, "replicateState is off on this broker"));
     }
@@ -71,7 +72,8 @@ impl Session {
     /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
     /// the SyncStateSet), also catches up and saves the metadata. Returns false if the state log is not in use.
     pub async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<bool, CopyError> {
-        let (state, config) = (StateLog::of(shard), shard.config());
+        let state = StateLog::of(shard);
+        let config = shard.config();
         let is_joining = self.checked.is_none() || ticket.is_some();
         let is_new = state.position.borrow().next.is_none();
         if is_joining && !(config.replicate_state && synchronize(shard, conn, is_new).await?) {
@@ -123,7 +125,10 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     master_clock::follow(shard, &response, sent_ms).await;
     let [snapshot, next, log_end] =
         [SNAPSHOT, NEXT, LOG_END].map(|name| calls::offset_field(&response, FOLLOW_STATE_LOG, name));
-    let (state, snapshot, next, log_end) = (StateLog::of(shard), snapshot?, next?, log_end?);
+    let state = StateLog::of(shard);
+    let snapshot = snapshot?;
+    let next = next?;
+    let log_end = log_end?;
     // Start from the master's latest snapshot if this slave has no state log offset yet, or is ahead of the master. It
     // can be ahead if the master lost the state log's queue files and restarted the queue offsets.
     if own.is_none_or(|own| own > next) {

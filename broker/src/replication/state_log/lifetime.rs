@@ -39,7 +39,8 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
         Some(loaded) => verify::corrected(shard, loaded, first..end, opened.clean).await?,
         None => None,
     };
-    let (is_corrected, loaded) = (corrected.is_some(), loaded.unwrap_or_default());
+    let is_corrected = corrected.is_some();
+    let loaded = loaded.unwrap_or_default();
     let mut stored = corrected.unwrap_or(loaded.position);
     let starts_at_end = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
     if starts_at_end {
@@ -116,7 +117,8 @@ async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), St
     if is_promoted {
         deletion::undo(shard).await?;
     } else if !deleting.is_empty() {
-        let (topics, next) = (Vec::from_iter(deleting), generations::next(shard));
+        let topics = Vec::from_iter(deleting);
+        let next = generations::next(shard);
         deletion::apply(shard, topics.clone(), next.phy).await?;
         generations::change(shard, move |table| table.finish_deletion(topics, &remains, next)).await;
     }

@@ -62,7 +62,8 @@ struct Logged {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let (queue, failures) = (&shard.get::<Control>().log_queue, SharedLogLimiter::default());
+    let queue = &shard.get::<Control>().log_queue;
+    let failures = SharedLogLimiter::default();
     let mut round = Round::default();
     let progress = StateLog::of(&shard).position.borrow().progress.clone();
     let mut last = Logged { progress, clock_steps: shard.clock.steps_to_log() };
@@ -90,7 +91,8 @@ async fn run(shard: Rc<Shard>) {
 /// but writes the offsets after the topics. An offset therefore always follows any earlier deletion or creation of its
 /// topic in the log.
 async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round {
-    let (control, mut lines) = (shard.get::<Control>(), Lines::default());
+    let control = shard.get::<Control>();
+    let mut lines = Lines::default();
     let queue = &control.log_queue;
     // Records without rows matter only to slaves.
     let is_followed = !StateLog::of(shard).position.borrow().is_alone;
@@ -154,7 +156,8 @@ fn is_snapshot_outdated(shard: &Shard) -> bool {
 
 /// Appends the round's entries one record at a time, so that no record is stored after a failed one.
 async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
-    let (state, lines) = (StateLog::of(shard), &mut round.lines);
+    let state = StateLog::of(shard);
+    let lines = &mut round.lines;
     while !lines.is_empty() {
         let topic = shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned().ok_or_else(stopping)?;
         let body = lines.next_body(shard.config().segment_bytes);
@@ -170,7 +173,8 @@ async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
             state.written_snapshot.set(Some(*snapshot));
         }
         if lines.is_empty() {
-            let (mut position, next) = (state.position.borrow_mut(), receipt.queue_offset.0 + 1);
+            let mut position = state.position.borrow_mut();
+            let next = receipt.queue_offset.0 + 1;
             (position.next, position.is_master) = (Some(next), true);
             position.logged_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
             position.progress = round.progress.take().or(position.progress.take());

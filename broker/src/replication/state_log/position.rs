@@ -85,7 +85,8 @@ pub(super) async fn load(shard: &Shard) -> Result<Option<Stored>, StoreError> {
 /// Saves all metadata tables, and then the state log's replay position. The position is captured first, so that a
 /// restart never skips a record that the saved tables lack.
 pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
-    let (state, control) = (StateLog::of(shard), shard.get::<Control>());
+    let state = StateLog::of(shard);
+    let control = shard.get::<Control>();
     let _turn = state.file.saving.take().await;
     let position = state.position.borrow().clone();
     if position == state.file.saved.borrow().position {
@@ -99,7 +100,8 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
     pop::save_orders(shard).await?;
     delay::save(shard).await?;
     timer::save_copied(shard).await?;
-    let (keys, mut locks) = (control.locks.borrow().keys(), Vec::new());
+    let keys = control.locks.borrow().keys();
+    let mut locks = Vec::new();
     for (index, key) in keys.into_iter().enumerate() {
         yield_periodically(index, PAGE_ROWS).await;
         locks.push((key.clone(), control.locks.borrow().logged(&key)));
@@ -109,7 +111,8 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
 
 /// Sets and saves the position of a starting broker, as one that holds for the table files that it has found.
 pub(super) async fn reset(shard: &Shard, position: Position) -> Result<(), StoreError> {
-    let (state, files) = (StateLog::of(shard), &shard.get::<Control>().files);
+    let state = StateLog::of(shard);
+    let files = &shard.get::<Control>().files;
     state.position.replace(position.clone());
     let locks = state.file.saved.borrow().locks.clone();
     write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded)) }).await
@@ -128,7 +131,8 @@ pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result
 }
 
 async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
-    let (file, copy) = (&StateLog::of(shard).file, stored.clone());
+    let file = &StateLog::of(shard).file;
+    let copy = stored.clone();
     let text = run_off_shard(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
     file.table.mark_changed();
     file.table.save(shard, FILE, text).await?;

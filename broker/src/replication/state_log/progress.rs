@@ -20,7 +20,8 @@ const SCAN_BYTES: u64 = 4 << 20;
 /// progress of their services. Returns that progress, or `None` if nothing needs to be logged since `last`.
 pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
     let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
-    let (delays, timers) = (shard.get::<Delay>().progress(), timers::current(shard));
+    let delays = shard.get::<Delay>().progress();
+    let timers = timers::current(shard);
     let lists_from = transaction::lists_from(shard).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
     let is_known = |last: &Progress| {
         let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
@@ -73,7 +74,8 @@ async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreErro
 /// Scans the commit log from `from` for deliveries and transaction commits. Returns the timer, delayed and half
 /// messages that they came from.
 async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, StoreError> {
-    let (mut finished, mut committed) = (Finished::default(), Vec::new());
+    let mut finished = Finished::default();
+    let mut committed = Vec::new();
     let scan = shard.scan_log(from, |record| {
         let is_commit = record.sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_COMMIT;
         match delivered::source_of(record) {

@@ -36,7 +36,9 @@ async fn collect_own(owner: Rc<Shard>) -> Lines {
     fn row<V>(owner: &Shard, key: QueueKey, value: Option<V>, group: Arc<str>) -> Option<QueueRow<V>> {
         Some((owner.topics.borrow().by_id(key.topic)?.name.clone(), key.queue, group, value))
     }
-    let (mut lines, offsets, orders) = (Lines::default(), &owner.offsets, &owner.get::<Pop>().orders);
+    let mut lines = Lines::default();
+    let offsets = &owner.offsets;
+    let orders = &owner.get::<Pop>().orders;
     let rows = offsets.take_unlogged().filter_map(|(key, group)| row(&owner, key, offsets.logged(key, &group), group));
     lines.push_rows(rows, Entry::Offsets).await;
     let changed = orders.unlogged.borrow_mut().take().into_iter();

@@ -68,7 +68,8 @@ pub(super) async fn catch_up(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
-    let (reader, end) = (&state.reader, shard.marks.readable());
+    let reader = &state.reader;
+    let end = shard.marks.readable();
     while let Some((key, next)) = entry::queue(shard).zip(reader.next.get()) {
         let places = match system_queue::step(shard, key, next).await? {
             Step::Entries(places) if places.first().is_some_and(|first| first.phy < end) => places,
@@ -102,7 +103,8 @@ fn skip_to(shard: &Shard, state: &StateLog, next: u64) {
 }
 
 async fn apply_record(shard: &Rc<Shard>, state: &StateLog, record: &Record<'_>, next: u64) -> Result<(), StoreError> {
-    let (reader, mut decoder) = (&state.reader, state.reader.decoder.take());
+    let reader = &state.reader;
+    let mut decoder = state.reader.decoder.take();
     for entry in decoder.decode(record).await.into_iter().flat_map(|entry| edits::around(shard, entry, next - 1)) {
         apply(shard, state, entry, record.phy_offset as u64).await?;
     }

@@ -27,7 +27,8 @@ pub(super) struct Written {
 impl Written {
     /// Whether a state log that ends at the queue offset `next` needs a new snapshot.
     pub fn is_outdated(&self, shard: &Shard, next: u64) -> bool {
-        let (config, records) = (shard.config(), next.saturating_sub(self.next));
+        let config = shard.config();
+        let records = next.saturating_sub(self.next);
         // A snapshot that is larger than the whole log would expire by being written, again and again.
         let is_affordable =
             self.bytes <= config.segment_bytes / 2 || shard.marks.readable().0 >= self.phy + 2 * self.bytes;

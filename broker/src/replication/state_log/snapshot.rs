@@ -16,7 +16,8 @@ use tracing::info;
 use uringmq_store::StoreError;
 
 pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), StoreError> {
-    let (own, log_min) = (shard.generations.borrow().clone(), shard.marks.min());
+    let own = shard.generations.borrow().clone();
+    let log_min = shard.marks.min();
     let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
     if shard.is_slave() && StateLog::of(shard).position.borrow().has_own_changes {
         position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
@@ -58,7 +59,8 @@ pub(super) async fn end(shard: &Rc<Shard>, is_current: bool, is_complete: Option
 }
 
 async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
-    let (control, table) = (shard.get::<Control>(), shard.generations.borrow().clone());
+    let control = shard.get::<Control>();
+    let table = shard.generations.borrow().clone();
     let was_deleted = |generation| generation != Generation::default();
 
     let mut topics = control.topics.borrow_mut().unlogged.finish();

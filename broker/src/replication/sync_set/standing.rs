@@ -42,7 +42,8 @@ impl Fitness {
 
 /// Updates the standing, and has a change sent at once. Call it several times a second.
 pub(super) fn publish(shard: &Shard) {
-    let (switch, now) = (switch(shard), Instant::now());
+    let switch = switch(shard);
+    let now = Instant::now();
     let (replicas, fitness) = (&switch.replicas, &switch.fitness);
     let stutters = fitness.stutters(now);
     if stutters {

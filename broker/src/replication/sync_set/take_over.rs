@@ -16,7 +16,8 @@ const RELIEF_MAX: Duration = Duration::from_secs(5);
 
 /// Returns when this master has taken over, or shutdown begins.
 pub(super) async fn run(shard: &Rc<Shard>) {
-    let (switch, config) = (switch(shard), shard.config());
+    let switch = switch(shard);
+    let config = shard.config();
     if !switch.replicas.is_taking_over() {
         return;
     }
@@ -46,8 +47,10 @@ pub(super) async fn run(shard: &Rc<Shard>) {
 
 /// Whether enough replicas follow for sends to succeed, or no other member is left that could do better.
 fn can_serve(shard: &Shard) -> bool {
-    let (switch, config) = (switch(shard), shard.config.borrow());
-    let (absent, members) = (absent_members(shard), &switch.view.borrow().set);
+    let switch = switch(shard);
+    let config = shard.config.borrow();
+    let absent = absent_members(shard);
+    let members = &switch.view.borrow().set;
     let dead = switch.replicas.dead.load();
     let has_successor = members.iter().any(|id| *id != switch.replicas.id && !dead.contains(id));
     if has_successor && shard.findings.missing().is_some() && switch.started.elapsed() < RELIEF_MAX {

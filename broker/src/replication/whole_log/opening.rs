@@ -146,7 +146,8 @@ impl<'a> Opening<'a> {
     async fn fetch_from_slaves(&mut self, sizes: &BTreeMap<u64, u64>, newest: Option<u64>) -> Result<(), StoreError> {
         let kept_from = self.extent.start.max(self.extent.indexed_from);
         let lost_start = kept_from..sizes.keys().next().filter(|_| newest.is_some()).map_or(0, |first| *first);
-        let (conns, mut slaves) = (Rc::new(Conns::default()), Vec::new());
+        let conns = Rc::new(Conns::default());
+        let mut slaves = Vec::new();
         conns.secure(&self.config.transport);
         let port = self.config.listen_port;
         let own = [self.config.broker_addr(port), self.config.store_host(port).to_string()];

@@ -59,7 +59,8 @@ fn group_of(config: &BrokerConfig) -> String {
 
 impl Peer {
     pub fn new(config: &BrokerConfig, address: &str, conn: Rc<Conn>, lineage: Option<String>) -> Self {
-        let (address, group) = (address.to_owned(), group_of(config));
+        let address = address.to_owned();
+        let group = group_of(config);
         Peer { address, status: Status::default(), serves_segments: true, conn, group, lineage }
     }
 

@@ -42,7 +42,9 @@ async fn is_deleted_by_master(shard: &Rc<Shard>, end: u64) -> bool {
 /// If a second replica is short of space too, the disks limit the group's retention. Otherwise the fault is this master's,
 /// and it deletes only if the others cannot take over.
 async fn permits_force(shard: &Rc<Shard>, end: u64) -> bool {
-    let (poll, state, config) = (peers::poll(shard).await, WholeLog::of(shard), shard.config());
+    let poll = peers::poll(shard).await;
+    let state = WholeLog::of(shard);
+    let config = shard.config();
     let members = || poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
     if end <= state.extent.borrow().expired || members().any(|status| !status.has_room) {
         return true;

@@ -25,7 +25,8 @@ pub(super) struct Survey {
 impl Survey {
     pub async fn round(&mut self, shard: &Shard, files: &Files) -> Result<(), StoreError> {
         let state = WholeLog::of(shard);
-        let (first, active) = (state.first(shard), files.start_of(shard.settled_end().0));
+        let first = state.first(shard);
+        let active = files.start_of(shard.settled_end().0);
         let count = if self.examined.is_empty() { usize::MAX } else { SEGMENTS_PER_ROUND };
         let from = if (first..active).contains(&self.next) { self.next } else { first };
         for start in (from..active).step_by(files.segment_bytes() as usize).take(count) {
@@ -58,7 +59,8 @@ impl Survey {
 
     async fn examine_active(&mut self, shard: &Shard, files: &Files) -> Result<(), StoreError> {
         shard.take_quiet_hints();
-        let (last, end) = (shard.dispatch.last().0.0, shard.settled_end().0);
+        let last = shard.dispatch.last().0.0;
+        let end = shard.settled_end().0;
         let start = files.start_of(end);
         if start == end || self.broken_active.is_some() {
             return Ok(());

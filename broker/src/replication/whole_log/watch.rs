@@ -25,7 +25,8 @@ const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 /// Call it before retention may delete a segment.
 pub(crate) async fn start(shard: &Rc<Shard>) {
-    let (state, config) = (WholeLog::of(shard), shard.config());
+    let state = WholeLog::of(shard);
+    let config = shard.config();
     let stored = Extent::load(&shard.io, &config).await.filter(|extent| extent.start <= shard.settled_end().0);
     state.saved.replace(stored.clone().unwrap_or_default());
     state.extent.replace(stored.unwrap_or_else(|| Extent::new(&config, shard.marks.min().0)));
@@ -137,8 +138,10 @@ impl Watch<'_> {
     }
 
     fn update_extent(&mut self, poll: &Poll) {
-        let (shard, mut extent) = (self.shard, self.state.extent.borrow_mut());
-        let (first, end) = (self.state.first(shard), shard.files_end().0);
+        let shard = self.shard;
+        let mut extent = self.state.extent.borrow_mut();
+        let first = self.state.first(shard);
+        let end = shard.files_end().0;
         let followed = calls::followed_master(shard).map(|master| master.broker);
         let master = poll.peers.iter().find(|peer| Some(&peer.address) == followed.as_ref()).map(|peer| peer.status);
         if let Some(master) = master {
@@ -175,7 +178,8 @@ impl Watch<'_> {
     }
 
     fn report_whole(&self) {
-        let (shard, min) = (self.shard, self.shard.marks.min());
+        let shard = self.shard;
+        let min = self.shard.marks.min();
         let text = format!("the commit log has every segment from {min} on");
         if self.awaits_master() && min.0 > 0 && !shard.config().has_own_retention() {
             let remedy = "this slave needs a NameServer and its master to compare them";
@@ -252,8 +256,10 @@ impl Watch<'_> {
 
     /// Fetches the segments before the first, newest first, so that the files never have a gap.
     async fn fetch_older(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
-        let (shard, segment_bytes) = (self.shard, self.files.segment_bytes());
-        let (wanted, min) = (self.state.extent.borrow().start, shard.marks.min().0);
+        let shard = self.shard;
+        let segment_bytes = self.files.segment_bytes();
+        let wanted = self.state.extent.borrow().start;
+        let min = shard.marks.min().0;
         if wanted >= min {
             return Ok(Outcome::Fetched);
         }

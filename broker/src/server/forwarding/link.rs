@@ -74,7 +74,9 @@ impl Service for Exchange {
             self.client.wakeup.set();
         } else if !held.origin.oneway {
             let ext = Vec::from_iter(answer.ext.0.iter().map(|(key, value)| field(key, value)));
-            let (code, opaque, remark) = (answer.code, held.origin.opaque, answer.remark.as_deref());
+            let code = answer.code;
+            let opaque = held.origin.opaque;
+            let remark = answer.remark.as_deref();
             self.client
                 .conn
                 .write_frame(&Head { code, opaque, flag: FLAG_RESPONSE, remark, ext: &ext }, &[answer.body]);
@@ -100,7 +102,9 @@ async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
     let ext = Vec::from_iter(asked.ext.iter().map(|(key, value)| (key.as_str(), Value::from(value.as_str()))));
     let Ok(answer) = client.call(asked.code, &ext, &asked.body, calls::TIMEOUT).await else { return };
     let ext = Vec::from_iter(answer.ext.iter().map(|(key, value)| field(key, value)));
-    let (code, opaque, remark) = (answer.code, asked.opaque, answer.remark.as_deref());
+    let code = answer.code;
+    let opaque = asked.opaque;
+    let remark = answer.remark.as_deref();
     link.write_frame(&Head { code, opaque, flag: FLAG_RESPONSE, remark, ext: &ext }, &[&answer.body]);
 }
 

@@ -73,7 +73,8 @@ impl Forwarding {
     pub fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
         let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
             Default::default();
-        let (mode, links) = (Cell::new(mode), Rc::new(links));
+        let mode = Cell::new(mode);
+        let links = Rc::new(links);
         Forwarding {
             ports,
             switches,

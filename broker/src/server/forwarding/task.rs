@@ -38,7 +38,8 @@ pub(super) fn target(shard: &Shard) -> Option<String> {
 
 /// Polls for a change of master and wakes all forwarding tasks of this shard, so that they share one timer.
 async fn watch_master(shard: Rc<Shard>) {
-    let (state, mut known) = (Forwarding::of(&shard), target(&shard));
+    let state = Forwarding::of(&shard);
+    let mut known = target(&shard);
     while state.tasks.get() > 0 {
         sleep(RETRY_MIN).await;
         let current = target(&shard);
@@ -53,7 +54,8 @@ async fn watch_master(shard: Rc<Shard>) {
 async fn run(shard: Rc<Shard>, client: Rc<Client>) {
     let state = Forwarding::of(&shard);
     while let Some(waited) = end_waits(&shard, &client) {
-        let (master, next_change) = (target(&shard), state.changes.at() + 1);
+        let master = target(&shard);
+        let next_change = state.changes.at() + 1;
         let changed = || state.changes.reached(next_change);
         match &master {
             Some(master) => {
@@ -86,7 +88,8 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
 /// Takes the queued requests that should no longer wait for a master, and serves or refuses them on this broker.
 /// Returns how long the first remaining request has waited.
 fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
-    let (state, now) = (Forwarding::of(shard), Instant::now());
+    let state = Forwarding::of(shard);
+    let now = Instant::now();
     let ends_all = match state.mode.get() {
         Mode::Serve => true,
         Mode::Hold => false,
@@ -121,7 +124,8 @@ fn drop_abandoned(shard: &Shard, client: &Client) {
 fn record_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
     let is_temporary = |code| matches!(code, response::GO_AWAY | response::SYSTEM_BUSY);
     let is_final = matches!(error, Some(SyncError::Refused { answered, .. }) if !is_temporary(answered));
-    let (outage, now) = (&Forwarding::of(shard).outage, Instant::now());
+    let outage = &Forwarding::of(shard).outage;
+    let now = Instant::now();
     outage.record_failure(Some(master), is_final, now);
     if outage.should_fail_fast(Some(master), now) {
         let error = error.map_or("no response".to_owned(), |error| error.to_string());

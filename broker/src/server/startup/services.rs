@@ -80,7 +80,8 @@ pub(super) async fn start_services(
     replication::pre_online::meet_replicas(shard).await?;
     state_log::begin(shard).await?;
     dedup::start(shard).await;
-    let (addr, ports) = (bound.addr, &Forwarding::of(shard).ports);
+    let addr = bound.addr;
+    let ports = &Forwarding::of(shard).ports;
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
     spawn_local(listener::accept(bound, parts.balancer.clone(), ports.clone())).detach();
     if let Some(fast) = fast {

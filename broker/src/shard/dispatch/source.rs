@@ -90,7 +90,8 @@ impl QueueSource {
 
     async fn derive(&self, shard: &Shard, stored: &[Entry], out: &mut Vec<Option<Entry>>) -> Result<(), StoreError> {
         let extents = Vec::from_iter(stored.iter().map(|entry| (entry.phy, entry.bytes)));
-        let (pageable, mut paged) = (shard.reader.pageable(&extents, shard.settled_end()), Vec::new());
+        let pageable = shard.reader.pageable(&extents, shard.settled_end());
+        let mut paged = Vec::new();
         let mut count = shard.reader.copy_paged(pageable, &mut paged);
         count += shard.reader.read_paged(&pageable[count..], &mut paged).await;
         let mut rest = paged.as_slice();
@@ -107,7 +108,8 @@ impl QueueSource {
     /// Calls `each` for this queue's entries among the intact records that `bytes` begin with. They are the log from
     /// the start of `range` on. Returns the offset reached.
     fn walk(&self, shard: &Shard, bytes: &[u8], range: Range<u64>, each: &mut dyn FnMut(Entry)) -> u64 {
-        let (mut at, segment_bytes) = (range.start, shard.config.borrow().segment_bytes);
+        let mut at = range.start;
+        let segment_bytes = shard.config.borrow().segment_bytes;
         while let Some(rest) = bytes.get((at - range.start) as usize..).filter(|_| at < range.end) {
             match record::parse(rest, true) {
                 Ok(Found::Record(record)) if record.phy_offset as u64 == at => {
@@ -123,7 +125,8 @@ impl QueueSource {
 
     async fn scan(&self, range: Range<u64>, each: &mut dyn FnMut(Entry)) -> Result<bool, StoreError> {
         let shard = self.shard.upgrade().ok_or_else(stopping)?;
-        let (mut next, end) = (range.start, range.end.min(log_end(&shard).0));
+        let mut next = range.start;
+        let end = range.end.min(log_end(&shard).0);
         let (mut has_damage, mut is_in_damage) = (false, false);
         while let Some(at) = Some(next.max(shard.marks.min().0)).filter(|at| *at < end) {
             if shard.gate.is_closed() {
@@ -157,7 +160,8 @@ impl Source for QueueSource {
 
     fn entries_at<'a>(&'a self, stored: &'a [Entry]) -> LocalBoxFuture<'a, Result<Vec<Option<Entry>>, StoreError>> {
         Box::pin(async move {
-            let (shard, mut derived) = (self.shard.upgrade().ok_or_else(stopping)?, Vec::new());
+            let shard = self.shard.upgrade().ok_or_else(stopping)?;
+            let mut derived = Vec::new();
             for part in stored.chunks(READS_MAX) {
                 let _permit = shard.memory.cold_reads.acquire_permit(1).await; // The semaphore is never closed.
                 self.derive(&shard, part, &mut derived).await?;

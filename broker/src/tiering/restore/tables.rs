@@ -41,8 +41,8 @@ fn parse<T, E: ToString>(
 }
 
 fn take_journaled<T: Journaled>(files: &mut Files) -> Result<T, RestoreError> {
-    let (mut table, name) =
-        (parse(files, T::FILE, body::parse::<T>)?.unwrap_or_default(), format!("{}.journal", T::FILE));
+    let mut table = parse(files, T::FILE, body::parse::<T>)?.unwrap_or_default();
+    let name = format!("{}.journal", T::FILE);
     if let Some(text) = files.remove(&name) {
         journal::apply(&text, &mut table).map_err(|why| RestoreError::InvalidTable { name, why })?;
     }
@@ -95,7 +95,8 @@ impl Tables {
                 continue; // it has no configuration
             }
             let topic = self.topics.topic_config_table.entry(id.topic.to_string()).or_insert_with(|| {
-                let (mut topic, hours) = (TopicConfig::new(&*id.topic, 1), tier.hours(&id.topic));
+                let mut topic = TopicConfig::new(&*id.topic, 1);
+                let hours = tier.hours(&id.topic);
                 topic.attributes.extend(
                     hours.filter(|hours| *hours != default_hours).map(|hours| (RESERVE_TIME.into(), hours.to_string())),
                 );

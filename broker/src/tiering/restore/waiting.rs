@@ -85,7 +85,8 @@ impl<'t> Waiting<'t> {
     pub fn copy_to(mut self, log: &mut NewLog) -> Result<(u64, u64), RestoreError> {
         let spool =
             self.spool.flush().and_then(|()| self.spool.rewind()).and_then(|()| self.spool.get_ref().try_clone());
-        let (mut spool, mut bytes) = (BufReader::new(spool.map_err(at(&self.path))?), Vec::new());
+        let mut spool = BufReader::new(spool.map_err(at(&self.path))?);
+        let mut bytes = Vec::new();
         let (mut timers, mut delayed) = (0, HashMap::<i32, u64>::new());
         let end_of = |topic| self.tables.positions.ends.get(topic).and_then(|ends| ends.get(&0)).copied().unwrap_or(0);
         let mut halves = HalfQueue { next: None, ended: Vec::new() };
@@ -167,8 +168,11 @@ fn read_record(spool: &mut impl BufRead, bytes: &mut Vec<u8>) -> std::io::Result
 fn append_ops(log: &mut NewLog, halves: &[u64], op_end: i64, last: &Record<'_>) -> Result<(), RestoreError> {
     const OFFSETS_PER_OP: usize = 128;
     for (queue_offset, halves) in (op_end..).zip(halves.chunks(OFFSETS_PER_OP)) {
-        let (body, properties) = (transaction::op_body(halves), transaction::op_properties());
-        let (topic, body, properties) = (names::TRANS_OP_HALF_TOPIC, body.as_bytes(), properties.as_str());
+        let body = transaction::op_body(halves);
+        let properties = transaction::op_properties();
+        let topic = names::TRANS_OP_HALF_TOPIC;
+        let body = body.as_bytes();
+        let properties = properties.as_str();
         log.append(&Record { topic, queue_id: 0, queue_offset, flag: 0, sys_flag: 0, body, properties, ..*last })?;
     }
     Ok(())

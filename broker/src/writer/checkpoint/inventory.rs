@@ -41,7 +41,8 @@ pub(super) async fn save(shard: &Rc<Shard>) {
 }
 
 async fn try_save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let (root, log_min) = (shard.config().store_root.clone(), shard.marks.min());
+    let root = shard.config().store_root.clone();
+    let log_min = shard.marks.min();
     let (mut queues, mut index, mut count) = (Vec::new(), Vec::new(), 0);
     for listed in shard.run_on_all(list).await {
         let listed = listed?;

@@ -64,7 +64,8 @@ impl Disks {
                 _ if previous == state => {}
                 Err(error) => error!(%dir, %error, "commit log directory is unavailable; its messages cannot be read"),
                 Ok(space) if state == State::Full => {
-                    let (used, free) = (space.used_percent(), space.free_bytes);
+                    let used = space.used_percent();
+                    let free = space.free_bytes;
                     warn!(%dir, used, free, "commit log directory is nearly full; new segments go to those that have room");
                 }
                 Ok(_) => info!(%dir, "commit log directory is usable again"),

@@ -154,7 +154,8 @@ async fn running_info(client: &Client, frame: &Frame) -> Outcome<Response> {
 }
 
 async fn verify(client: &Client, frame: &Frame) -> Outcome<Response> {
-    let (message, begun) = (message_in(client, frame)?, Instant::now());
+    let message = message_in(client, frame)?;
+    let begun = Instant::now();
     let reply = ask(client, |nonce| Command::VerifyMessage(Box::new(VerifyMessageCommand { nonce, message }))).await?;
     let status = reply.status.unwrap_or_default();
     let result = match status.code() {

@@ -48,10 +48,12 @@ impl Density {
 
     /// Records that a consumer requested this range of the log.
     pub fn count_request(&mut self, bytes: Range<u64>, now_ms: i64) {
-        let (mut page, end) = (bytes.start / ALIGN as u64, bytes.end.div_ceil(ALIGN as u64));
+        let mut page = bytes.start / ALIGN as u64;
+        let end = bytes.end.div_ceil(ALIGN as u64);
         while page < end {
             let (number, first) = (page / BLOCK_PAGES, page % BLOCK_PAGES);
-            let (count, was_dense) = ((end - page).min(BLOCK_PAGES - first), self.is_block_dense(number));
+            let count = (end - page).min(BLOCK_PAGES - first);
+            let was_dense = self.is_block_dense(number);
             let block = &mut self.blocks[number as usize % self.blocks.len()];
             if block.number != number {
                 *block = Block { number, wanted_pages: 0 };

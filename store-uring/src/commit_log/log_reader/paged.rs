@@ -47,7 +47,8 @@ impl<I: Io> LogReader<I> {
     /// Counts `records` as requested by a consumer. [`LogReader::is_dense`] uses the counts to decide where reading
     /// whole blocks pays off.
     pub fn record_demand(&self, records: &[Extent]) {
-        let (mut density, now_ms) = (self.density.borrow_mut(), self.io.now_ms());
+        let mut density = self.density.borrow_mut();
+        let now_ms = self.io.now_ms();
         records.chunk_by(adjoins).for_each(|run| density.count_request(range_of(run), now_ms));
     }
 
@@ -59,7 +60,8 @@ impl<I: Io> LogReader<I> {
     /// Returns the longest prefix of `records` that may be read through the page cache when the log is written up to
     /// `limit`.
     pub fn pageable<'r>(&self, records: &'r [Extent], limit: PhyOffset) -> &'r [Extent] {
-        let (min, end) = (self.min.get(), limit.0 - limit.0 % PAGE_BYTES_MAX);
+        let min = self.min.get();
+        let end = limit.0 - limit.0 % PAGE_BYTES_MAX;
         let fits =
             |record: &&Extent| record.0.0 >= min && end_of(**record) <= end && u64::from(record.1) <= BLOCK_BYTES;
         &records[..records.iter().take_while(fits).count()]
@@ -67,7 +69,8 @@ impl<I: Io> LogReader<I> {
 
     /// Whether the first byte of the record at `at` is in the page cache. The record must have passed `pageable`.
     pub fn is_paged(&self, at: PhyOffset) -> bool {
-        let (segment, mut byte) = (self.segment_start(at.0), Vec::new());
+        let segment = self.segment_start(at.0);
+        let mut byte = Vec::new();
         self.open_file(segment, false).inspect(|file| file.read_cached(&[(at.0 - segment, 1)], &mut byte));
         !byte.is_empty()
     }
@@ -81,7 +84,8 @@ impl<I: Io> LogReader<I> {
         let records = &records[..records.iter().take_while(|record| in_segment.contains(&record.0.0)).count()];
         let ranges =
             records.chunk_by(adjoins).map(range_of).map(|run| (run.start - segment, (run.end - run.start) as usize));
-        let (mut end, mut copied) = (out.len(), 0);
+        let mut end = out.len();
+        let mut copied = 0;
         file.read_cached(&Vec::from_iter(ranges), out);
         while let Some(&(at, bytes)) = records.get(copied)
             && let Some(stored) = out.get(end..end + bytes as usize)
@@ -102,7 +106,9 @@ impl<I: Io> LogReader<I> {
             return 0;
         }
         let reads = self.merged(records).map(async |group| (group, self.read_pages(group).await));
-        let (mut reads, mut wanted, mut copied) = (stream::iter(reads).buffered(READS_MAX), 0, 0);
+        let mut reads = stream::iter(reads).buffered(READS_MAX);
+        let mut wanted = 0;
+        let mut copied = 0;
         while let Some((group, read)) = reads.next().await {
             if let Some(read) = read.filter(|_| copied == wanted) {
                 let records = intact(group, read.as_ref(), self.verifies_prop_crc);
@@ -120,7 +126,8 @@ impl<I: Io> LogReader<I> {
             let start = records.first()?.0.0;
             let end = (start + MERGED_BYTES_MAX).min(self.segment_end(start));
             let joins = |pair: &&[Extent]| {
-                let (behind, next) = (end_of(pair[0]), pair[1].0.0);
+                let behind = end_of(pair[0]);
+                let next = pair[1].0.0;
                 behind <= next && align_down(next) <= align_up(behind) && end_of(pair[1]) <= end
             };
             records.split_off(..=records.windows(2).take_while(joins).count())

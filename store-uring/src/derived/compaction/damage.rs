@@ -60,7 +60,8 @@ impl<I: Io> CompactionStore<I> {
             Err(e) if run::is_damage(&e) => return Ok(Vec::new()),
             opened => opened?,
         };
-        let (length, mut bytes) = (file.len().await.map_err(|e| file_failed("stat", &path, e))?, Vec::new());
+        let length = file.len().await.map_err(|e| file_failed("stat", &path, e))?;
+        let mut bytes = Vec::new();
         for at in (0..length).step_by(run::BLOCK_BYTES) {
             bytes.extend(match run::read_at(&file, &path, at, run::BLOCK_BYTES).await {
                 Err(e) if run::is_damage(&e) => vec![0; run::BLOCK_BYTES],
@@ -78,7 +79,8 @@ impl<I: Io> CompactionStore<I> {
 
     /// Fills a replacement with the intact messages of the damaged run. Also returns whether these are all.
     pub async fn salvage(&self, offsets: &Range<u64>) -> Result<(Draft<I>, bool), StoreError> {
-        let (mut bytes, mut draft) = (self.remains(offsets).await?, self.replacement(offsets).await?);
+        let mut bytes = self.remains(offsets).await?;
+        let mut draft = self.replacement(offsets).await?;
         let are_blocks_intact = run::correct_blocks(&mut bytes);
         let (mut at, mut unbroken_to) = (0, 0);
         while at < bytes.len() {

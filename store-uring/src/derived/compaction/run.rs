@@ -114,7 +114,8 @@ fn parse_block_index(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> 
     let mut at = 0;
     let block_index = list.chunks_exact(INDEX_ENTRY_BYTES).map(|entry| {
         let bytes = u32::from_be_bytes(number(entry, 8));
-        let (end, crc) = (u64::from_be_bytes(number(entry, 0)), u32::from_be_bytes(number(entry, 12)));
+        let end = u64::from_be_bytes(number(entry, 0));
+        let crc = u32::from_be_bytes(number(entry, 12));
         at += u64::from(bytes);
         BlockIndexEntry { end, at: at - u64::from(bytes), bytes, crc }
     });
@@ -342,7 +343,8 @@ impl<I: Io> Draft<I> {
     async fn end_block(&mut self) -> Result<(), StoreError> {
         let block = std::mem::take(&mut self.block);
         if !block.is_empty() {
-            let (bytes, crc) = (block.len() as u32, crc32fast::hash(&block));
+            let bytes = block.len() as u32;
+            let crc = crc32fast::hash(&block);
             self.block_index.push(BlockIndexEntry { end: self.end, at: self.written, bytes, crc });
         }
         self.write(&block).await

@@ -46,8 +46,10 @@ impl<I: Io> ConsumeQueue<I> {
 
     /// Returns the queue's row for the inventory, or `None` if it has never had an entry.
     pub async fn summary(&self) -> Option<Summary> {
-        let (checks, bounds) = (self.checks.get()?, self.bounds());
-        let (last, last_sum) = (bounds.end.checked_sub(1)?, checks.last_sum.get());
+        let checks = self.checks.get()?;
+        let bounds = self.bounds();
+        let last = bounds.end.checked_sub(1)?;
+        let last_sum = checks.last_sum.get();
         let last_phy = match checks.last_phy.get() {
             Some((slot, phy)) if slot == last => phy,
             _ => self.entry(last).await.ok()??.phy.0,
@@ -128,7 +130,8 @@ impl<I: Io> ConsumeQueue<I> {
         let (verdicts, mut wrong) = self.judge(blocks, &bytes, &sums).await?;
         let entry_at = |slot: u64| self.form.decode(slot, &bytes[self.bytes_of(&(slot..slot + 1), first)]);
         let follows = |slot: u64, phy: PhyOffset| slot == first || entry_at(slot - 1).is_some_and(|e| e.phy <= phy);
-        let (log_min, mut end) = (checks.source.log_min(), slots.end);
+        let log_min = checks.source.log_min();
+        let mut end = slots.end;
         let (mut unsure_slots, mut unsure) = (Vec::new(), Vec::new());
         for slot in slots.clone() {
             match (verdicts[(slot - first) as usize], entry_at(slot)) {
@@ -164,7 +167,8 @@ impl<I: Io> ConsumeQueue<I> {
         bytes: &[u8],
         sums: &[Sum],
     ) -> Result<(Vec<Verdict>, Vec<u64>), StoreError> {
-        let (mut verdicts, mut wrong) = (vec![Verdict::Unknown; (slots.end - slots.start) as usize], Vec::new());
+        let mut verdicts = vec![Verdict::Unknown; (slots.end - slots.start) as usize];
+        let mut wrong = Vec::new();
         for sum in sums {
             let entries = &bytes[self.bytes_of(&(sum.from..sum.to), slots.start)];
             let verdict = if crc32fast::hash(entries) != sum.entries {
@@ -193,7 +197,8 @@ impl<I: Io> ConsumeQueue<I> {
     /// missing or unreadable are returned as zeros.
     pub(super) async fn stored(&self, slots: Range<u64>) -> Result<Vec<u8>, StoreError> {
         let first = self.file_of(slots.start).start;
-        let (start, place) = (first * self.form.entry_bytes() as u64, self.bytes_of(&slots, first));
+        let start = first * self.form.entry_bytes() as u64;
+        let place = self.bytes_of(&slots, first);
         let read = async {
             let read = self.reader(start).await?.read_at(place.start as u64, place.len()).await;
             read.map(|buf| buf.as_ref().to_vec()).map_err(|e| self.failed("read", start, e))

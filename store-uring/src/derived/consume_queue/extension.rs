@@ -270,7 +270,8 @@ impl<I: Io> Extension<I> {
 
     /// Loads the chunk starting at `address` into the cache, for [`Extension::look`].
     pub async fn load(&self, address: i64) -> Result<(), StoreError> {
-        let (position, file_bytes) = (place_of(address), self.config.file_bytes);
+        let position = place_of(address);
+        let file_bytes = self.config.file_bytes;
         let start = position - position % file_bytes;
         let to = (start + file_bytes).min(position + CHUNK_BYTES);
         // Do not cache bytes past the append position, since later writes would make them stale.

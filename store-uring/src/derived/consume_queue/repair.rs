@@ -143,8 +143,10 @@ impl<I: Io> ConsumeQueue<I> {
         refill: &mut Refill,
         wrong: &Range<u64>,
     ) -> Result<u64, StoreError> {
-        let (size, log_min) = (self.form.entry_bytes(), source.log_min());
-        let (mut bytes, mut changed) = (self.stored(slots.clone()).await?, 0);
+        let size = self.form.entry_bytes();
+        let log_min = source.log_min();
+        let mut bytes = self.stored(slots.clone()).await?;
+        let mut changed = 0;
         for (slot, place) in slots.clone().zip(bytes.chunks_exact_mut(size)) {
             let mut stored = self.form.decode(slot, place);
             self.resolve(stored.as_mut_slice()).await?;

@@ -65,8 +65,9 @@ impl<I: Io> ConsumeQueue<I> {
     /// The path of the checksums for the queue file that begins at byte `start`.
     pub(super) fn sums_path(&self, start: u64) -> Option<PathBuf> {
         self.checks.get()?;
-        let (queue, topic, root) =
-            (self.dir.file_name()?, self.dir.parent()?.file_name()?, self.dir.ancestors().nth(3)?);
+        let queue = self.dir.file_name()?;
+        let topic = self.dir.parent()?.file_name()?;
+        let root = self.dir.ancestors().nth(3)?;
         let name = format!("{}-{}", queue.display(), file_name(start));
         Some(root.join(SUMS_DIR).join(topic).join(name))
     }
@@ -81,7 +82,8 @@ impl<I: Io> ConsumeQueue<I> {
     /// Returns the checksums that result from appending `bytes`, the encoded entries of `slots`.
     pub(super) fn sums_after_flush(&self, slots: Range<u64>, bytes: &[u8]) -> Vec<Sum> {
         let Some(checks) = self.checks.get() else { return Vec::new() };
-        let (s, last) = (self.state.borrow(), checks.last_sum.get());
+        let s = self.state.borrow();
+        let last = checks.last_sum.get();
         let sum_of = |part: Range<u64>| {
             let continues = last.to == part.start && self.block_of(part.start).contains(&last.from);
             let mut sum = if continues { last } else { Sum { from: part.start, ..Sum::default() } };

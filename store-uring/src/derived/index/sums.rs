@@ -171,7 +171,8 @@ impl<I: Io> Index<I> {
         if self.has_prepared() || !is_summed {
             return Ok(true);
         }
-        let (end, mut heads) = (self.layout.item_at(0), 0);
+        let end = self.layout.item_at(0);
+        let mut heads = 0;
         for at in (self.layout.slot_at(0)..end).step_by(PIECE_BYTES) {
             let bytes = read(&self.io, &path, at..end.min(at + PIECE_BYTES as u64)).await?;
             let slots = bytes.as_chunks::<SLOT_BYTES>().0.iter();

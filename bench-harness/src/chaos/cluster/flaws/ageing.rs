@@ -26,7 +26,8 @@ pub(in crate::chaos::cluster) fn age(
     master: SocketAddr,
     history: &History,
 ) -> Result<(), BenchError> {
-    let (mut link, mut body) = (Link::connect_within(master, CALL_MAX)?, Vec::new());
+    let mut link = Link::connect_within(master, CALL_MAX)?;
+    let mut body = Vec::new();
     let topic = CreateTopic { attributes: Some("+cleanup.policy=COMPACTION"), ..topic_header(COMPACTED_TOPIC, 1) };
     call(&mut link, request::UPDATE_AND_CREATE_TOPIC, &topic.ext(), b"")?;
     for id in COMPACTED_IDS {
@@ -44,7 +45,8 @@ pub(in crate::chaos::cluster) fn age(
 
 /// Sends `count` messages of which no two fit into one segment. Returns the log offset of the last.
 pub(super) fn fill(master: SocketAddr, segment_bytes: u64, count: u64) -> Result<u64, BenchError> {
-    let (mut link, body) = (Link::connect_within(master, CALL_MAX)?, vec![b'x'; segment_bytes as usize / 2]);
+    let mut link = Link::connect_within(master, CALL_MAX)?;
+    let body = vec![b'x'; segment_bytes as usize / 2];
     call(&mut link, request::UPDATE_AND_CREATE_TOPIC, &topic_header(FILLER_TOPIC, 1).ext(), b"")?;
     (0..count).try_fold(0, |_, _| send(&mut link, FILLER_TOPIC, "", &body))
 }

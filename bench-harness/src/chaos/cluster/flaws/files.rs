@@ -68,7 +68,8 @@ fn draw<'a>(files: &'a [PathBuf], depth: usize, rng: &mut SeededRng) -> &'a Path
 /// Returns `None` if the harm would not change the file.
 fn apply(store: &Path, file: &Path, harm: Harm<'_>, rng: &mut SeededRng) -> io::Result<Option<String>> {
     let path = store.join(file);
-    let (bytes, opened) = (fs::read(&path)?, File::options().write(true).open(&path)?);
+    let bytes = fs::read(&path)?;
+    let opened = File::options().write(true).open(&path)?;
     let how = match (harm, used_sector(&bytes, rng)) {
         (Harm::Delete, _) => fs::remove_file(&path).map(|()| "deleted".to_owned())?,
         (Harm::RollBack(earlier), _) => {
@@ -101,7 +102,8 @@ fn used_sector(bytes: &[u8], rng: &mut SeededRng) -> Option<Range<usize>> {
     let is_used = |(_, sector): &(usize, &[u8])| **sector != [0; SECTOR_BYTES][..sector.len()];
     let used = Vec::from_iter(bytes.chunks(SECTOR_BYTES).enumerate().filter(is_used));
     let (index, sector) = used.get(rng.below(used.len() as u64) as usize)?;
-    let (first, last) = (sector.iter().position(|byte| *byte != 0)?, sector.iter().rposition(|byte| *byte != 0)?);
+    let first = sector.iter().position(|byte| *byte != 0)?;
+    let last = sector.iter().rposition(|byte| *byte != 0)?;
     Some(index * SECTOR_BYTES + first..index * SECTOR_BYTES + last + 1)
 }
 

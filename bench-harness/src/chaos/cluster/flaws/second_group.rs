@@ -26,7 +26,8 @@ impl SecondGroup {
         let lines = format!("listenPort={CONTROLLER_PORT}\ncontrollerStorePath={}\n", dir.join("controller").display());
         let group = SecondGroup { name, _controller: start(nodes, Role::Controller, CONTROLLER_HOST, &lines)? };
         let broker = group.start_broker(nodes, BROKER_HOST)?;
-        let (address, segment_bytes) = (nodes.net.at(BROKER_HOST, BROKER_PORT), nodes.setting().segment_bytes);
+        let address = nodes.net.at(BROKER_HOST, BROKER_PORT);
+        let segment_bytes = nodes.setting().segment_bytes;
         let is_filled = || ageing::fill(address, segment_bytes, 1 + log_bytes / segment_bytes).is_ok();
         wait::require("the second group to serve", is_filled)?;
         wait::sleep(Duration::from_secs(1))?; // Retention runs meanwhile.
@@ -36,7 +37,8 @@ impl SecondGroup {
     }
 
     pub(super) fn start_broker(&self, nodes: &Nodes, host: u8) -> Result<Server, BenchError> {
-        let (setting, address) = (nodes.setting(), nodes.net.address(host));
+        let setting = nodes.setting();
+        let address = nodes.net.address(host);
         let lines = format!(
             "{}enableControllerMode=true\ncontrollerAddr={}\nbrokerName={}\nbrokerIP1={address}\nbrokerIP2={address}\n\
              listenPort={BROKER_PORT}\nstorePathRootDir={}\nmappedFileSizeCommitLog={}\ncommitLogBytesMax={}\n\

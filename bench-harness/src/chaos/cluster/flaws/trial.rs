@@ -55,7 +55,9 @@ impl Trials {
         rng: SeededRng,
     ) -> Result<(), BenchError> {
         let injection = Injection::choose(flaw, nodes, master(history), rng);
-        let (target, what, at_ms) = (injection.target, injection.what.clone(), now_ms());
+        let target = injection.target;
+        let what = injection.what.clone();
+        let at_ms = now_ms();
         let broker = (target.role == Role::Broker).then_some(target.index);
         history.add(Event::Fault { at_ms, kind: flaw.word(), what, broker, of_master: false, impact: Impact::Crash });
         let mut trial = Trial { log: LogTail::of(nodes, target), injection, nodes, history };
@@ -82,7 +84,8 @@ impl Trials {
             Err(Unhealed::Error(error)) => return Err(error),
         };
         *self.counts.entry(flaw.word()).or_default().entry(outcome).or_default() += 1;
-        let (number, ended_ms) = (self.counts.values().flat_map(BTreeMap::values).sum::<u32>(), now_ms());
+        let number = self.counts.values().flat_map(BTreeMap::values).sum::<u32>();
+        let ended_ms = now_ms();
         println!("{number:>4} {what}: {outcome} after {} ms, outage {outage_ms} ms{why}", ended_ms - at_ms);
         let restored = trial.restore(keeps_store);
         history.add(Event::Healed { at_ms: now_ms(), took_ms: restored.is_ok().then(|| now_ms() - ended_ms) });
@@ -191,7 +194,8 @@ impl Trial<'_> {
 
     /// Waits until every node is a full member without a problem, and the brokers have identical logs.
     fn await_whole(&self) -> Result<(), Unhealed> {
-        let (since_ms, end) = (now_ms(), self.history.live().acknowledged_phy);
+        let since_ms = now_ms();
+        let end = self.history.live().acknowledged_phy;
         self.retry(|| {
             require(self.history.live().served_by(since_ms).is_some(), "the group does not serve")?;
             let members = elect::controllers(self.nodes);

@@ -72,12 +72,14 @@ fn repeated_by_upgrade(
 
 /// Replays a message's history in the reference model, up to the first delivery.
 fn replay(history: &[&Operation]) -> Result<(), Fault> {
-    let (mut model, sent) = (Model::new(), history[0]);
+    let mut model = Model::new();
+    let sent = history[0];
     let promise = match sent.workload {
         Workload::Transactions => Promise::Withheld("it is not committed"),
         _ => Promise::Due(sent.due_ms),
     };
-    let (id, mut is_owed) = (model.log.send(TOPIC, None, promise), sent.is_acknowledged());
+    let id = model.log.send(TOPIC, None, promise);
+    let mut is_owed = sent.is_acknowledged();
     for operation in history {
         let done_ms = operation.call.done_ms;
         match operation.action {

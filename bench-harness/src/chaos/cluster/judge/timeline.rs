@@ -25,7 +25,8 @@ pub(super) struct Timeline<'a> {
 
 impl<'a> Timeline<'a> {
     pub(super) fn of(events: &'a [Event]) -> Self {
-        let (mut timeline, mut fault) = (Timeline::default(), None);
+        let mut timeline = Timeline::default();
+        let mut fault = None;
         for event in events {
             match (event, fault) {
                 (Event::Fault { at_ms, what, impact, .. }, _) => {

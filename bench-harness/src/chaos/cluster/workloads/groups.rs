@@ -13,12 +13,14 @@ impl Table for Groups {
     type Value = u64;
 
     fn read(&mut self, session: &mut Session, key: usize) -> Option<Option<u64>> {
-        let (ext, absent) = ([("group", format!("Groups{key}").into())], [response::SUBSCRIPTION_GROUP_NOT_EXIST]);
+        let ext = [("group", format!("Groups{key}").into())];
+        let absent = [response::SUBSCRIPTION_GROUP_NOT_EXIST];
         Some(session.query(request::GET_SUBSCRIPTIONGROUP_CONFIG, &ext, &absent)?["retryMaxTimes"].as_u64())
     }
 
     fn change(&mut self, session: &mut Session, key: usize, old: Option<u64>) -> Option<Change<u64>> {
-        let (name, retries) = (format!("Groups{key}"), session.serial());
+        let name = format!("Groups{key}");
+        let retries = session.serial();
         if old.is_some() && fastrand::u8(..3) == 0 {
             session.delete_group(&name);
             return Some((Action::Delete, None));
@@ -45,7 +47,8 @@ impl Table for Modes {
     }
 
     fn change(&mut self, session: &mut Session, key: usize, _: Option<String>) -> Option<Change<String>> {
-        let (mode, share) = (if fastrand::bool() { "POP" } else { "PULL" }, session.serial());
+        let mode = if fastrand::bool() { "POP" } else { "PULL" };
+        let share = session.serial();
         let row =
             json!({"topic": SCRATCH, "consumerGroup": format!("Modes{key}"), "mode": mode, "popShareQueueNum": share});
         session.change(request::SET_MESSAGE_REQUEST_MODE, &[], row.to_string().as_bytes());

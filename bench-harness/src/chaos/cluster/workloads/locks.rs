@@ -69,7 +69,8 @@ impl Queue {
     }
 
     fn contend(&mut self, session: &mut Session, key: usize) -> Option<()> {
-        let (client, begun_ms) = (session.serial(), session.last.done_ms);
+        let client = session.serial();
+        let begun_ms = session.last.done_ms;
         let outcome =
             if self.clients.is_empty() { lock_with_retries(session, key, client) } else { lock(session, key, client) };
         if self.granted_ms.is_some_and(|granted_ms| session.last.done_ms - granted_ms > TRUSTED_MS) {

@@ -60,7 +60,8 @@ impl Table for Offsets {
     }
 
     fn change(&mut self, session: &mut Session, key: usize, old: Option<Offset>) -> Option<Change<Offset>> {
-        let (group, offset) = (&format!("Offsets{key}"), session.serial() as i64 % SPAN);
+        let group = &format!("Offsets{key}");
+        let offset = session.serial() as i64 % SPAN;
         if old.is_none() {
             session.put_group(group, RETRIES)?;
         }

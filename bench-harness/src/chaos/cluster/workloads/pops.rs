@@ -61,7 +61,8 @@ impl Pops {
         let popped = session.call(request::POP_MESSAGE, &header.ext(), b"", &[response::POLLING_TIMEOUT])?;
         let (visible_ms, mut batch) = (session.last.begun_ms + header.invisible_ms, Vec::new());
         for record in records(&popped.body).ok()? {
-            let (id, receipt) = (id_in(record.body).ok()?, receipt_of(&popped, &record, GROUP_NAME).ok()?);
+            let id = id_in(record.body).ok()?;
+            let receipt = receipt_of(&popped, &record, GROUP_NAME).ok()?;
             let is_retry = receipt.source != Source::Topic;
             let place = if is_retry { RETRY.to_owned() } else { format!("offset {}", receipt.queue_offset) };
             session.record(Action::Receive, id, &place, visible_ms);

@@ -49,7 +49,8 @@ impl Session {
         more: &[(&str, &str)],
         expected: &[i32],
     ) -> Option<OwnedCommand> {
-        let (mut properties, body) = (String::new(), id.to_string());
+        let mut properties = String::new();
+        let body = id.to_string();
         if more.iter().all(|(name, _)| *name != prop::UNIQ_KEY) {
             push_property(&mut properties, prop::UNIQ_KEY, &unique_key(id));
         }

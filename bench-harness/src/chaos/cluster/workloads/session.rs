@@ -40,7 +40,9 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(workload: Workload, shared: Arc<Shared>) -> Self {
-        let (user, last, last_failure) = (secrets::operator(), Call::default(), "none".to_owned());
+        let user = secrets::operator();
+        let last = Call::default();
+        let last_failure = "none".to_owned();
         Session {
             workload,
             shared,
@@ -158,7 +160,9 @@ impl Session {
 
     /// Adds the latest request to the history. Returns `None` if it is indeterminate.
     pub(super) fn record(&self, action: Action, key: usize, value: &str, due_ms: i64) -> Option<()> {
-        let (workload, value, call) = (self.workload, value.to_owned(), self.last.clone());
+        let workload = self.workload;
+        let value = value.to_owned();
+        let call = self.last.clone();
         self.shared.history.add(Event::State(Operation { workload, key, action, value, due_ms, call }));
         self.last.failure.is_none().then_some(())
     }

@@ -73,7 +73,8 @@ impl Client for NewTopicTimers {
         if self.topics.iter().filter(|(_, due_ms, _)| *due_ms > now_ms()).count() >= NEW_TOPICS_MAX {
             return Some(());
         }
-        let (id, mut inbox) = (session.serial(), Inbox::default());
+        let id = session.serial();
+        let mut inbox = Inbox::default();
         let topic = format!("NewTopicTimers{id}");
         let created = session.put_topic(&topic, 1);
         let due_ms = now_ms() + fastrand::i64(500..2500);
@@ -108,7 +109,8 @@ impl Client for Delays {
     }
 
     fn produce(&mut self, session: &mut Session) -> Option<()> {
-        let (id, due_ms) = (session.serial(), now_ms() + DELAY_LEVEL_MS);
+        let id = session.serial();
+        let due_ms = now_ms() + DELAY_LEVEL_MS;
         if id % 3 != 1 {
             session.send(DELAYS, id, &[(prop::DELAY, "1")]);
             return session.record(Action::Send, id, DELAYS, due_ms).map(|()| self.delayed.awaited.extend([id]));

@@ -49,7 +49,8 @@ impl Table for Topics {
     }
 
     fn change(&mut self, session: &mut Session, key: usize, old: Option<Topic>) -> Option<Change<Topic>> {
-        let (name, serial) = (name(key), session.serial());
+        let name = name(key);
+        let serial = session.serial();
         let queues = (1 + serial % QUEUES_MAX) as u32;
         Some(match (old, fastrand::u8(..4)) {
             (None, _) => {

@@ -66,7 +66,8 @@ impl Client for Transactions {
         let sent = session.record(Action::Send, id, TOPIC, 0).and(sent)?;
         self.inbox.awaited.extend(commits(id).then_some(id));
         if !waits_for_check(id) {
-            let (queue_offset, log_offset) = (field(&sent, "queueOffset").ok()?, log_offset(&sent)?);
+            let queue_offset = field(&sent, "queueOffset").ok()?;
+            let log_offset = log_offset(&sent)?;
             self.to_end.push(Half { id, queue_offset, log_offset, is_checked: false });
         }
         Some(())

@@ -41,7 +41,8 @@ impl Table for Users {
     type Value = User;
 
     fn read(&mut self, session: &mut Session, key: usize) -> Option<Option<User>> {
-        let (name, mut user) = (format!("Users{key}"), User::default());
+        let name = format!("Users{key}");
+        let mut user = User::default();
         let found = session.query(request::AUTH_GET_USER, &[("username", name.as_str().into())], &[])?;
         if !found.is_null() {
             self.passwords[key] = found["password"].as_str().unwrap_or_default().to_owned();
@@ -54,8 +55,10 @@ impl Table for Users {
     }
 
     fn change(&mut self, session: &mut Session, key: usize, old: Option<User>) -> Option<Change<User>> {
-        let (name, password) = (format!("Users{key}"), Some(secrets::password(session.serial())));
-        let (named, subject) = ([("username", name.as_str().into())], [("subject", format!("User:{name}").into())]);
+        let name = format!("Users{key}");
+        let password = Some(secrets::password(session.serial()));
+        let named = [("username", name.as_str().into())];
+        let subject = [("subject", format!("User:{name}").into())];
         let info = json!({"username": name, "password": password, "userType": "Normal"}).to_string();
         Some(match (old, fastrand::u8(..4)) {
             (None, _) => {

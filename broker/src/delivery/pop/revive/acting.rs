@@ -96,15 +96,16 @@ impl Open {
     pub async fn escape(&mut self, shard: &Rc<Shard>) -> Result<(), EscapeError> {
         let key = self.queue(shard).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
         let c = &self.check_point;
-        let (retry, form) = (retry::name(shard, &c.topic, &c.group), Form::Retry(first_topic(&c.topic, &c.group)));
+        let retry = retry::name(shard, &c.topic, &c.group);
+        let form = Form::Retry(first_topic(&c.topic, &c.group));
         while let Some(&offset) = self.left.first() {
             let find = move |owner: Rc<Shard>| async move { source::entry(&owner, key, offset).await };
             let entry = shard.run_on(shard.owner(key), find).await;
             let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
             let bytes = escape::read(shard, &entry).await?;
             let record = escape::parsed(&bytes)?;
-            let (properties, reconsume_times) =
-                (&retry_edits(&record, self).apply(record.properties), retry_count(&record, self));
+            let properties = &retry_edits(&record, self).apply(record.properties);
+            let reconsume_times = retry_count(&record, self);
             escape::send(shard, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
             count(&shard.get::<Pop>().revived, 1);
             self.left.remove(0);

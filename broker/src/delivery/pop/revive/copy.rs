@@ -57,7 +57,8 @@ impl Revival {
 
     async fn store(self, owner: Rc<Shard>) -> Result<(), BrokerError> {
         let (Revival { open, key, .. }, pop) = (&self, owner.get::<Pop>());
-        let (c, group) = (&open.check_point, open.check_point.group.as_str().into());
+        let c = &open.check_point;
+        let group = open.check_point.group.as_str().into();
         let lease = |offset| pop.leases.of_check_point(*key, &group, offset, c.pop_ms);
         let mut messages = Vec::with_capacity(open.left.len());
         for offset in open.left.iter().copied() {
@@ -128,7 +129,8 @@ pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
 }
 
 async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
-    let (leases, due_ms) = (&owner.get::<Pop>().leases, due_ms.min(owner.steady_ms()));
+    let leases = &owner.get::<Pop>().leases;
+    let due_ms = due_ms.min(owner.steady_ms());
     let mut pages = leases.pages();
     while let Some(page) = pages.next_page().await {
         for (key, lease) in page.iter().filter(|(_, lease)| lease.grant.visible_ms() < due_ms) {

@@ -10,7 +10,8 @@ use uringmq_store::StoreError;
 /// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
 /// meanwhile.
 pub(super) async fn pop_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
-    let (key, group) = (target.key(), &attempt.group.name);
+    let key = target.key();
+    let group = &attempt.group.name;
     if let Some(offset) = shard.offsets.get(key, group) {
         return Ok(offset);
     }
@@ -27,7 +28,8 @@ pub(super) async fn pop_offset(shard: &Shard, attempt: &Attempt, target: &Target
 async fn start_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let key = target.key();
     let Some(queue) = shard.queues.get(key) else { return Ok(0) };
-    let (min, max) = (queue.cq.min().0, queue.cq.max().0);
+    let min = queue.cq.min().0;
+    let max = queue.cq.max().0;
     let was_former_consumer = shard.generations.borrow().was_former_consumer(&target.topic.name, &attempt.group.name);
     if attempt.from_min || was_former_consumer || target.source != Source::Topic {
         return Ok(queue.min() as i64);

@@ -86,7 +86,8 @@ impl CheckInState {
         if admitted.is_outdated && (is_unverified || !self.began_outdated) {
             return;
         }
-        let (serial, record) = (self.file.serial().max(admitted.serial).saturating_add(1), admitted.record.clone());
+        let serial = self.file.serial().max(admitted.serial).saturating_add(1);
+        let record = admitted.record.clone();
         let raised = (Instant::now(), self.log_end(), record.clone());
         let (cluster, name, confirmed_serial) = (group.cluster, group.name, admitted.serial);
         if self.file.begin_save(Registration { cluster, name, broker_id, serial, confirmed_serial, record }) {
@@ -221,7 +222,8 @@ impl Agent {
     fn report_next_serial(&mut self, id: i64) -> Result<(), AskError> {
         self.check_in.raise_serial(id);
         let is_saved = self.check_in.file.finish_save(LAST_SAVE_WAIT);
-        let (code, body) = (request::CONTROLLER_CHECK_IN, self.check_in_body(id));
+        let code = request::CONTROLLER_CHECK_IN;
+        let body = self.check_in_body(id);
         let Some(leader) = self.leader.as_mut().filter(|_| is_saved) else { return Ok(()) };
         let answer = expect_ok(code, leader.call(code, &[], &body).map_err(unreadable(code))?)?;
         if let Admission::Admitted(admitted) = serde_json::from_slice(&answer.body).map_err(unreadable(code))? {
@@ -248,7 +250,8 @@ impl Agent {
 
     /// Returns `None` if the controller does not know the request.
     fn send_check_in(&mut self, id: i64) -> Result<Option<Admission>, AskError> {
-        let (code, body) = (request::CONTROLLER_CHECK_IN, self.check_in_body(id));
+        let code = request::CONTROLLER_CHECK_IN;
+        let body = self.check_in_body(id);
         let answer = self.ask(code, &[], &body)?;
         let admission = match answer.code {
             response::REQUEST_CODE_NOT_SUPPORTED => None,
