@@ -532,8 +532,8 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
                 let next = intake.next.get();
                 let read_ms = following(shard).last_read_ms.get();
                 let partial = intake.received.borrow().bytes.len() as u64;
-                let is_stuck =
-                    last_quiet.replace((next, read_ms)).is_some_and(|last| last.0 == next && last.1 != read_ms);
+                let is_stuck = last_quiet.is_some_and(|(last_next, last_ms)| last_next == next && last_ms != read_ms);
+                last_quiet = Some((next, read_ms));
                 if let Some(next) = next.filter(|_| is_stuck && partial > 0) {
                     return Err(StoreError::Corrupt {
                         at: PhyOffset(next - partial),
