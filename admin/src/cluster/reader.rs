@@ -118,7 +118,9 @@ impl<'a> Reader<'a> {
             self.cluster.pull(&cursor.broker, queue, (cursor.next, PULLED_MAX), (self.group, self.tags), false)?;
         cursor.pulled.extend(pulled.messages);
         cursor.is_drained = pulled.is_at_end;
-        Ok(std::mem::replace(&mut cursor.next, pulled.next) != pulled.next || pulled.is_held_back)
+        let has_moved = cursor.next != pulled.next;
+        cursor.next = pulled.next;
+        Ok(has_moved || pulled.is_held_back)
     }
 
     /// Commits the group's offsets past the messages that [`Reader::read`] has returned.

@@ -93,7 +93,9 @@ impl Tally {
                 body[..4].copy_from_slice(&number.to_be_bytes());
                 let queue = number as u32 % QUEUES;
                 let message = Outgoing { topic: TOPIC, half: false, queue, properties: "", body: &body, batch: false };
-                conn.inspect(|conn| conn.write(|out| write_send(out, number, &message)));
+                if let Some(conn) = conn {
+                    conn.write(|out| write_send(out, number, &message));
+                }
                 if nth % messages(BURST_BYTES) == 0 {
                     conn = senders.next();
                 }

@@ -119,7 +119,12 @@ impl Subject {
             Ok(())
         };
         let pause_watch = PauseWatch::start();
-        let (outcome, healthy) = zip(async { (work.await, done.set(true)).0 }, healthy).await;
+        let work = async {
+            let outcome = work.await;
+            done.set(true);
+            outcome
+        };
+        let (outcome, healthy) = zip(work, healthy).await;
         health.pauses = pause_watch.end().await;
         match healthy.and(outcome) {
             Err(_) if self.server.has_ended() => Err(self.server.failure("ended")),

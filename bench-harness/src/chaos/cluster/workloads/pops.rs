@@ -97,7 +97,9 @@ impl Client for Pops {
     fn produce(&mut self, session: &mut Session) -> Option<()> {
         let id = session.serial();
         session.send(self.name, id, &[]);
-        session.record(Action::Send, id, "", 0).map(|()| self.awaited.extend([id]))
+        session.record(Action::Send, id, "", 0)?;
+        self.awaited.extend([id]);
+        Some(())
     }
 
     fn collect(&mut self, session: &mut Session) -> Option<bool> {

@@ -113,7 +113,9 @@ impl Client for Delays {
         let due_ms = now_ms() + DELAY_LEVEL_MS;
         if id % 3 != 1 {
             session.send(DELAYS, id, &[(prop::DELAY, "1")]);
-            return session.record(Action::Send, id, DELAYS, due_ms).map(|()| self.delayed.awaited.extend([id]));
+            session.record(Action::Send, id, DELAYS, due_ms)?;
+            self.delayed.awaited.extend([id]);
+            return Some(());
         }
         let header = ConsumerSendMsgBack {
             offset: log_offset(&session.send(SCRATCH, id, &[])?)?,
@@ -125,7 +127,9 @@ impl Client for Delays {
             max_reconsume_times: None,
         };
         session.succeed(request::CONSUMER_SEND_MSG_BACK, &header.ext(), b"");
-        session.record(Action::SendBack, id, "", due_ms).map(|()| self.retried.awaited.extend([id]))
+        session.record(Action::SendBack, id, "", due_ms)?;
+        self.retried.awaited.extend([id]);
+        Some(())
     }
 
     fn collect(&mut self, session: &mut Session) -> Option<bool> {
