@@ -114,6 +114,10 @@ impl Ledger {
                     sleep(RETRY_INTERVAL).await;
                     continue;
                 }
+                if pulled.next < offset && !pulled.end {
+                    self.gap(&queue, format!("redirected back to offset {}", pulled.next));
+                    return Ok(queue);
+                }
                 if pulled.next <= offset {
                     self.ends_at(&queue, max);
                     return Ok(queue);

@@ -311,6 +311,12 @@ impl Client {
 
     /// Pulls from `offset` until `count` messages have arrived, following `nextBeginOffset` as a consumer does.
     pub fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
+        let all = self.pull_at_least(topic, queue, offset, count);
+        assert_eq!(all.len(), count);
+        all
+    }
+
+    fn pull_at_least(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
         let mut all: Vec<Message> = Vec::new();
         let mut pull = Pull::at(topic, queue, offset);
         while all.len() < count {
@@ -320,14 +326,13 @@ impl Client {
             all.extend(pulled.messages);
             pull.offset = pulled.next;
         }
-        assert_eq!(all.len(), count);
         all
     }
 
-    /// All messages that a queue has now. None may have expired.
+    /// All messages that a queue has now, and any that arrive during the read. None may have expired.
     pub fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
         let (_, end) = self.bounds(topic, queue);
-        self.pull_all(topic, queue, 0, end as usize)
+        self.pull_at_least(topic, queue, 0, end as usize)
     }
 
     /// Waits for a message with this body at or after `offset`, and returns its queue offset.

@@ -81,7 +81,9 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
 #[test]
 fn a_mistyped_name_is_never_a_silent_success() {
     let server = Server::start("admin-typos", "");
+    server.await_registration();
     admin(server.namesrv, "produce -t T hello");
+    server.namesrv_client().await_route("T");
     for (line, status, words) in [
         ("wipeWritePerm -b nope", 1, "broker nope does not exist"),
         ("clusterList -c Nope", 1, "Nope"),
@@ -120,7 +122,9 @@ fn a_group_without_offsets_and_a_held_pull_are_shown() {
 #[test]
 fn a_closed_output_neither_aborts_a_command_nor_hides_its_failure() {
     let mut server = Server::start("admin-closed", "brokerName=broker-a");
+    server.await_registration();
     admin(server.namesrv, "produce -t T -q 0 hello");
+    server.namesrv_client().await_route("T");
     let namesrv = server.namesrv;
     let status = |line: String| {
         let (_, closed) = std::io::pipe().unwrap();

@@ -159,14 +159,14 @@ fn an_idle_replica_keeps_its_connection_and_a_silent_one_does_not() {
 #[test]
 fn an_idle_pair_stays_connected() {
     let pair =
-        Pair::start("replication-h03-pair", "haSendHeartbeatInterval=3600000\nhaHousekeepingInterval=10000", WAITING);
+        Pair::start("replication-h03-pair", "haSendHeartbeatInterval=3600000\nhaHousekeepingInterval=12000", WAITING);
     let (mut client, mut at_slave) = (pair.master.client(), pair.slave.client());
     client.create_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"in step");
     let connected = |pair: &Pair| pair.master.log().matches("a slave connected").count();
     let before = connected(&pair);
     let first = number(&mut at_slave, 907, "lastReadTimestamp");
-    wait_for("heartbeats", || number(&mut at_slave, 907, "lastReadTimestamp") > first + 12_000);
+    wait_for("heartbeats", || number(&mut at_slave, 907, "lastReadTimestamp") > first + 14_000);
     client.sent(TOPIC, 0, "", b"still in step");
     assert_eq!(connected(&pair), before, "{}", pair.master.log());
 }

@@ -81,7 +81,8 @@ fn producers_first(key: &Key) {
     };
     assert!(!backlog_gives_way(&mut client));
     key.set(&mut client, "true");
-    assert!(backlog_gives_way(&mut client));
+    // Reads give way only while the log grows, and a stalled send can outlast the copy.
+    assert!((0..3).any(|_| backlog_gives_way(&mut client)));
 }
 
 fn flow_control(key: &Key) {

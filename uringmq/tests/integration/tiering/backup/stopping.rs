@@ -60,6 +60,7 @@ fn without_the_tiers_directory_a_handover_warns_and_the_successor_serves_and_upl
     assert!(group.brokers[master].stop().success());
     let log = group.brokers[master].log();
     assert!(log.contains("failed to finish the uploads"), "{log}");
+    group.await_take_over();
     client = group.client_of_master();
     until("the problem", || status(&mut client)["problem"].as_str()?.find("cannot create the directory"));
     wait_for("a send", || client.send("T", 0, "", b"x").code == 0);
