@@ -499,6 +499,8 @@ export const FINDINGS = {
     "{1}/{2} 位点 {0} 的压缩文件已损坏或缺失，正在修复；请保持其他副本运行",
   "has no tieredStoreUrl": "未设置 tieredStoreUrl",
   "is configured for {}": "配置的是 {}",
+  "cannot listen on haListenPort ({}), so slaves may be unable to follow; free that port, and restart this broker":
+    "无法监听 haListenPort（{}），从节点可能无法复制；请释放该端口并重启此 Broker",
   "the group's history is in the tier {}, but this broker {}": "该组的历史数据在分层存储 {} 中，但此 Broker {}",
   "tieredStoreLeave names the tier of tieredStoreUrl; remove one of the two keys":
     "tieredStoreLeave 与 tieredStoreUrl 指向同一个分层存储；请删除其中一项",

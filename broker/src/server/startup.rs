@@ -1,4 +1,5 @@
 //! Starts a broker from its configuration: which role runs on which core, and the order in which components open.
+mod ha_port;
 mod probe;
 mod recovery;
 mod role;
@@ -195,7 +196,7 @@ fn try_run(
     identity::establish(&config, &findings);
     let ha = match config.role {
         BrokerRole::Slave => None,
-        _ => Some(bind_ha(&mut config)?),
+        _ => Some(ha_port::bind(&mut config, &findings)?),
     };
     store.topic_forms.clear(); // needed only for recovery
     store.read_cache_bytes = pools.plan.shard_read_cache;
@@ -312,16 +313,6 @@ fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'stati
     let bound =
         ports.listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })
-}
-
-/// Binds the replication port and records its number in `config`. With `listenPort=0`, as in tests, it defaults to a
-/// free port too.
-fn bind_ha(config: &mut BrokerConfig) -> Result<Bound, RunError> {
-    let mut addr = config.listen_addr();
-    addr.set_port(config.ha_listen_port);
-    let bound = listener::bind(addr).map_err(|source| RunError::ListenForSlaves { addr, source })?;
-    config.ha_listen_port = bound.addr.port();
-    Ok(bound)
 }
 
 /// Returns a factory for the policy that assigns connections to shards. With many cores, the writer gets none, because
