@@ -66,9 +66,12 @@ impl Tier {
             && self.replica.with_state(|state| state.undo.deletions_of(topic).iter().all(|of| of.at != Some(at)))
     }
 
-    /// Whether the manifest has undone the topic's deletion at the commit log offset `at`.
-    pub fn is_undone(&self, topic: &str, at: u64) -> bool {
-        self.replica.with_state(|state| state.undo.is_undone(topic, at))
+    /// The commit log offset of the topic's deletion that the manifest has undone after the one at `last_deletion`.
+    pub fn undone(&self, topic: &str, last_deletion: u64) -> Option<u64> {
+        self.replica.with_state(|state| {
+            let undeleted = state.undo.undeleted.get(topic).filter(|of| of.from == last_deletion)?;
+            Some(undeleted.log.last()?.end)
+        })
     }
 
     /// The queue offsets that the tier has of each of the topic's queues.

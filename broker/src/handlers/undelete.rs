@@ -26,8 +26,6 @@ use uringmq_proto::headers::admin::{PurgeTier, UndeleteTopic};
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_tier::{Tier, TierError, Undeletion};
 
-const POLL: Duration = Duration::from_millis(100);
-
 fn refused(why: impl Into<String>) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, why.into())
 }
@@ -104,38 +102,53 @@ async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, Broke
     Ok(in_rows.chain(compacted_ends.values().flatten().map(|(_, end)| *end)).sum())
 }
 
-/// Finishes the undeletes that a kill or a failover has interrupted. Call at the start.
+/// A master's task. Finishes the undeletes that a kill, a failover or a lost response of the tier has interrupted.
 pub(crate) async fn resume(shard: Rc<Shard>) {
+    const PERIOD: Duration = Duration::from_secs(3);
+    const RETRY: Duration = Duration::from_secs(600);
     if shard.is_slave() {
         return;
     }
-    let table = shard.generations.borrow().clone();
-    if table.undeleting().next().is_some() {
+    if shard.generations.borrow().undeleting().next().is_some() {
         let deletions = &shard.get::<Control>().deletions;
         deletions.over().await;
-        log_resumed(finish(&shard, deletions.begin()).await);
+        log_resumed(&finish(&shard, deletions.begin()).await);
     }
-    // The tier commits an undelete first, and then neither lists nor erases that deletion. Only its writer is sure to
-    // know that commit.
-    let Some(tier) = shard.tier().filter(|_| table.has_pasts()) else { return };
-    while !tier.is_writer() {
-        if shard.stopping.is_closed() {
-            return;
+    let Some(tier) = shard.tier() else { return };
+    let mut seen_before = None;
+    while !shard.stopping.is_closed() {
+        let seen = find_abandoned(&shard, tier).await;
+        // A request that is still running looks the same for a moment.
+        if let Some((topic, at)) = seen.as_ref().filter(|_| seen == seen_before && tier.is_writer()) {
+            let outcome = undelete(&shard, &UndeleteTopic { topic, deletion: Some(*at as i64) }).await.map(drop);
+            log_resumed(&outcome);
+            if outcome.is_err() {
+                shard.sleep(RETRY).await;
+            }
         }
-        shard.sleep(POLL).await;
-    }
-    for (index, (topic, remains)) in table.all_remains().enumerate() {
-        yield_periodically(index, OFFSET_ROWS).await;
-        shard.get::<Control>().deletions.over().await;
-        let is_gone = shard.topic(topic).is_none() && shard.generations.borrow().topic(topic) == table.topic(topic);
-        if is_gone && tier.is_undone(topic, remains.at()) {
-            let request = UndeleteTopic { topic, deletion: Some(remains.at() as i64) };
-            log_resumed(undelete(&shard, &request).await.map(drop));
-        }
+        seen_before = seen;
+        shard.sleep(PERIOD).await;
     }
 }
 
-fn log_resumed(outcome: Result<(), BrokerError>) {
+/// Finds a deletion that only the tier has undone. The tier neither lists nor erases such a topic.
+async fn find_abandoned(shard: &Shard, tier: &Tier) -> Option<(Arc<str>, u64)> {
+    shard.get::<Control>().deletions.over().await;
+    let table = shard.generations.borrow().clone();
+    for (index, (name, remains)) in table.all_remains().enumerate() {
+        yield_periodically(index, OFFSET_ROWS).await;
+        let at = remains.at();
+        if tier.undone(name, table.topic(name).phy) == Some(at)
+            && shard.topic(name).is_none()
+            && !tier.is_final(name, at)
+        {
+            return Some((name.clone(), at));
+        }
+    }
+    None
+}
+
+fn log_resumed(outcome: &Result<(), BrokerError>) {
     match outcome {
         Ok(()) => info!("finished an interrupted undelete"),
         Err(error) => warn!(%error, "failed to finish an interrupted undelete; repeat `uringmq admin tier undelete`"),
@@ -172,6 +185,7 @@ async fn read_ends(tier: &Tier, name: &Arc<str>, remains: &Remains) -> Result<Ve
 }
 
 async fn await_files(shard: &Rc<Shard>, name: &str) -> Result<(), BrokerError> {
+    const POLL: Duration = Duration::from_millis(100);
     const WAIT_MAX: Duration = Duration::from_secs(60);
     let begun = Instant::now();
     while undeleted::lacks_files(shard, name).await {
