@@ -95,7 +95,7 @@ impl Ledger {
         identify: impl Fn(&Record<'_>) -> Result<u64, String>,
     ) -> Result<Queue, BenchError> {
         let mut retries = 0..self.retries;
-        loop {
+        'pulls: loop {
             let offset = queue.end();
             let ask = PullRequest { queue: queue.number, offset, max_msgs: 32, hold: false };
             let pulled = caller.pull(topic, &ask).await?;
@@ -105,7 +105,10 @@ impl Ledger {
                         self.append(&mut queue, identify(&record));
                     }
                     Ok(_) => {}
-                    Err(why) => self.append(&mut queue, Err(why)),
+                    Err(why) => {
+                        self.append(&mut queue, Err(why));
+                        continue 'pulls; // The later records of this response cannot be located.
+                    }
                 }
             }
             if queue.end() == offset {
