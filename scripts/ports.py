@@ -19,8 +19,8 @@ CLAIMS: list[socket.socket] = []
 def claimed_blocks() -> Iterator[int]:
     """Stays below the ephemeral range, where a client that reconnects could be given the port of a stopped server."""
     ephemeral = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    end = ephemeral if ephemeral > 20000 else 65535
-    for first in range(10000, end - RANGE_PORTS, RANGE_PORTS):
+    end = ephemeral if ephemeral > 22000 else 65535
+    for first in range(11000, end - RANGE_PORTS, RANGE_PORTS):
         claim = socket.socket(type=socket.SOCK_DGRAM)
         try:
             claim.bind(("127.0.0.1", first))

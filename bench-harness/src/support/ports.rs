@@ -10,8 +10,8 @@ use std::sync::Mutex;
 
 /// The kernel's ephemeral port range, used for outgoing connections; see ip(7).
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// The lowest port handed out. Lower ones are left to well-known services.
-const FIRST: u16 = 10_000;
+/// The lowest port handed out. Lower ones are left to well-known services, and to nodes on their default ports.
+const FIRST: u16 = 11_000;
 const RANGE_PORTS: u16 = 128;
 /// Ports reserved per server: its main port and three neighbours.
 const BLOCK_PORTS: u16 = 4;
