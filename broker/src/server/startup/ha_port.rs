@@ -2,7 +2,7 @@
 use crate::base::findings::{Findings, Level};
 use crate::config::BrokerConfig;
 use crate::server::error::RunError;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_security::tls::Purpose;
 
@@ -12,14 +12,14 @@ pub(super) fn bind(config: &mut BrokerConfig, findings: &Findings) -> Result<Bou
     let mut addr = config.listen_addr();
     addr.set_port(config.ha_listen_port);
     let mut bound = listener::bind(addr);
-    if let Some(error) = bound.as_ref().err().filter(|_| config.controller_mode) {
+    // Without TLS or an address list, a firewall rule for the configured port may be all that protects the log.
+    let may_move = config.controller_mode && !config.transport.is_open_to_nodes(Purpose::Replication);
+    if may_move && let Err(error) = &bound {
         let text = format!(
             "cannot listen on haListenPort ({error}), so slaves may be unable to follow; free that port, and restart this broker"
         );
         findings.set("replicationPort", Level::Fault, text);
-        // A firewall rule for the configured port may be all that protects the log.
-        let is_open = config.transport.is_open_to_nodes(Purpose::Replication);
-        bound = listener::bind(SocketAddr::new(if is_open { Ipv4Addr::LOCALHOST.into() } else { addr.ip() }, 0));
+        bound = listener::bind(SocketAddr::new(addr.ip(), 0));
     }
     let bound = bound.map_err(|source| RunError::ListenForSlaves { addr, source })?;
     config.ha_listen_port = bound.addr.port();

@@ -52,14 +52,13 @@ fn assert_serves_without_loss(group: &Group) {
 }
 
 #[test]
-fn a_winner_whose_replication_port_is_taken_leads_and_one_that_exits_is_replaced() {
+fn a_winner_whose_replication_port_is_taken_leads_if_protected_and_is_replaced_otherwise() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let group = start("winner-exits", ["", "", &format!("haListenPort={}", taken.local_addr().unwrap().port())]);
+    let open = format!("haListenPort={}", taken.local_addr().unwrap().port());
+    let group = start("winner-exits", ["", &open, &format!("{open}\nnodeAddresses=127.0.0.0/8")]);
     group.elect(2);
     await_finding(group.brokers[2].addr, "replicationPort", "Fault: cannot listen");
     group.in_sync(&[1, 2, 3]);
-    // `uringmq broker` refuses the store of a node.
-    std::fs::write(group.brokers[1].store().join("node.json"), "").unwrap();
     group.elect(1);
     group.in_sync(&[1, 3]);
     assert_serves_without_loss(&group);
