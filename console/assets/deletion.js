@@ -58,7 +58,7 @@ async function remove(kind, name) {
   if (!result) return;
   const outcome = el(
     "div",
-    { role: "status" },
+    { id: "deletion-outcome", role: "status" },
     el("p", { className: "good" }, t("{} was deleted.", name)),
     result.left.map(remainder),
   );

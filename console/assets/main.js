@@ -80,7 +80,9 @@ async function route() {
       if (page === current) showProblems(page.call, [messageOf(error)]);
       if (error instanceof LoginNeeded || error instanceof Forbidden) {
         // Leave neither empty cards nor figures from before the right was lost.
-        if (page === current) byId("page").replaceChildren(el("h1", {}, page.title));
+        // The outcome of a deletion stays, as it may have taken the last topic that this user could see.
+        const outcome = document.getElementById("deletion-outcome") ?? "";
+        if (page === current) byId("page").replaceChildren(el("h1", {}, page.title), outcome);
         return;
       }
     }

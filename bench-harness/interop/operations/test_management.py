@@ -150,6 +150,7 @@ def test_a_user_whom_the_name_server_does_not_know_deletes_the_route_too(page: P
     expect(page.locator("#storage td")).to_contain_text(["NORMAL", "0 B", "Could not be read"])
     press(page, "Delete")
     submit(page, "Delete", {"Type the name": "Owned"})
+    expect(page.get_by_text("no permission to see any topic")).to_be_visible()
     expect(status(page)).to_have_text("Owned was deleted.")
     assert "Owned" not in secured.admin("topicList")
 
