@@ -66,6 +66,10 @@ impl Tier {
             && self.replica.with_state(|state| state.undo.deletions_of(topic).iter().all(|of| of.at != Some(at)))
     }
 
+    pub fn undeleted_topics(&self) -> Vec<Arc<str>> {
+        self.replica.with_state(|state| state.undo.undeleted.keys().cloned().collect())
+    }
+
     /// The commit log offset of the topic's deletion that the manifest has undone after the one at `last_deletion`.
     pub fn undone(&self, topic: &str, last_deletion: u64) -> Option<u64> {
         self.replica.with_state(|state| {

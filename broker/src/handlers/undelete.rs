@@ -135,14 +135,14 @@ pub(crate) async fn resume(shard: Rc<Shard>) {
 async fn find_abandoned(shard: &Shard, tier: &Tier) -> Option<(Arc<str>, u64)> {
     shard.get::<Control>().deletions.over().await;
     let table = shard.generations.borrow().clone();
-    for (index, (name, remains)) in table.all_remains().enumerate() {
+    for (index, name) in tier.undeleted_topics().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
-        let at = remains.at();
-        if tier.undone(name, table.topic(name).phy) == Some(at)
-            && shard.topic(name).is_none()
-            && !tier.is_final(name, at)
+        if let Some(at) = tier.undone(&name, table.topic(&name).phy)
+            && table.remains_of(&name).iter().any(|remains| remains.at() == at)
+            && shard.topic(&name).is_none()
+            && !tier.is_final(&name, at)
         {
-            return Some((name.clone(), at));
+            return Some((name, at));
         }
     }
     None
