@@ -92,6 +92,19 @@ impl Tier {
         self.threads.block_on(self.replica.refresh())
     }
 
+    /// Whether no master has ever committed here, as far as this broker knows.
+    #[doc(hidden)]
+    pub fn lacks_commits(&self) -> bool {
+        self.replica.state().number == 0
+    }
+
+    /// As [`Tier::read_manifest`], but a shard may call it.
+    #[doc(hidden)]
+    pub async fn refresh(&self) -> Result<()> {
+        let replica = self.replica.clone();
+        self.threads.spawn(async move { replica.refresh().await }).await.map_err(|_| TierError::Stopping)?
+    }
+
     /// Starts to upload on a master, and to follow the manifest on a slave.
     pub fn start(&self, role: Role, host: Arc<dyn Host>) {
         let replica = self.replica.clone();

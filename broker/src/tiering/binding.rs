@@ -17,6 +17,21 @@ fn mismatch(of_group: &str, own: Option<&str>) -> String {
     format!("the group's history is in the tier {of_group}, but this broker {own}")
 }
 
+/// Whether the group has uploaded to this tier, and this broker has seen none of it. One URL can mean two places, as
+/// with a directory that is not mounted.
+pub(super) fn misses_history(config: &BrokerConfig, tier: &Tier) -> bool {
+    tier.lacks_commits() && config.group.stored.load().table.tier.as_deref() == Some(tier.place())
+}
+
+pub(super) fn missing_history(tier: &Tier) -> String {
+    let place = tier.place();
+    format!(
+        "the group's history is in the tier {place}, but this broker finds nothing there; mount its directory, or \
+         correct the endpoint. If the objects are gone for good, set tieredStoreUrl to a new prefix, and \
+         tieredStoreLeave={place}"
+    )
+}
+
 /// Says why a broker whose tier is at `own` must not start. Blocks.
 pub(super) fn objection(config: &BrokerConfig, own: Option<&str>) -> Option<String> {
     if own == Some(&config.tier.leave) {
@@ -43,24 +58,30 @@ pub(super) fn objection(config: &BrokerConfig, own: Option<&str>) -> Option<Stri
     ))
 }
 
-/// Records a master's tier and its grace period in the group's settings, and reports a replica that has another tier.
+/// Records a master's tier and its grace period in the group's settings, and reports a replica that lacks that tier.
 /// Runs on shard 0.
 pub(super) async fn watch(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         if !shard.is_slave() {
             record(&shard).await;
         }
-        let own = shard.tier().map(Tier::place);
-        match settings::stored(&shard).table.tier.as_deref().filter(|of_group| own != Some(of_group)) {
-            Some(of_group) => {
-                let text =
-                    format!("{}; give all replicas the same tieredStoreUrl, and restart it", mismatch(of_group, own));
-                shard.findings.set(FINDING, Level::Fault, text);
-            }
+        match find_fault(&shard).await {
+            Some(text) => shard.findings.set(FINDING, Level::Fault, text),
             None => shard.findings.clear(FINDING),
         }
         shard.sleep(PERIOD).await;
     }
+}
+
+async fn find_fault(shard: &Shard) -> Option<String> {
+    let own = shard.tier().map(Tier::place);
+    if let Some(of_group) = settings::stored(shard).table.tier.as_deref().filter(|of_group| own != Some(of_group)) {
+        return Some(format!("{}; give all replicas the same tieredStoreUrl, and restart it", mismatch(of_group, own)));
+    }
+    let tier = shard.tier().filter(|tier| misses_history(&shard.config(), tier))?;
+    // The settings can arrive before a slave's next poll. The tier's status reports a failed request.
+    tier.refresh().await.ok()?;
+    tier.lacks_commits().then(|| missing_history(tier))
 }
 
 async fn record(shard: &Shard) {

@@ -85,8 +85,10 @@ pub(crate) fn open(
         // retention has already deleted here. Errors are ignored, because the tier's background task reports them.
         let _ = tier.read_manifest();
     }
-    for attempt in (0..).take_while(|_| !tier.has_manifest() && !stop.requested()) {
+    let misses_history = || binding::misses_history(config, &tier);
+    for attempt in (0..).take_while(|_| (!tier.has_manifest() || misses_history()) && !stop.requested()) {
         match tier.read_manifest() {
+            Ok(()) if misses_history() => return Err(TierStartError::OtherTier(binding::missing_history(&tier))),
             Ok(()) => break,
             Err(error) if !error.is_transient() => return Err(error.into()),
             Err(error) if attempt % WARN_EVERY == 0 => {

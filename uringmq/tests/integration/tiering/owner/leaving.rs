@@ -1,6 +1,6 @@
 //! A group leaves its tier only on request.
 use super::*;
-use crate::common::findings::await_finding;
+use crate::common::findings::{await_finding, finding};
 
 fn leave(server: &Server) -> String {
     format!("tieredStoreLeave=file://{}/tier/DefaultCluster/broker-a", server.dir.display())
@@ -40,6 +40,39 @@ fn a_new_replica_without_the_url_is_reported_and_does_not_start_again() {
     assert!(replica.stop().success());
     replica.launch();
     replica.await_log("tieredStoreLeave=");
+}
+
+#[test]
+fn a_store_that_finds_its_tier_empty_does_not_claim_it() {
+    let (mut server, sent) = with_history("leaving-unmounted", "");
+    let settings = server.table("groupSettings.json");
+    wait_for("the group records its tier", || fs::read_to_string(&settings).is_ok_and(|text| text.contains("file://")));
+    assert!(server.stop().success());
+    std::fs::remove_file(server.table("tierState")).unwrap();
+    let [tier, away] = ["tier", "away"].map(|name| server.dir.join(name));
+    std::fs::rename(&tier, &away).unwrap();
+    for _ in 0..2 {
+        let refusal = server.refusal();
+        assert!(refusal.contains("finds nothing there") && refusal.contains(&leave(&server)), "{refusal}");
+    }
+    std::fs::rename(&away, &tier).expect("nothing was written to the empty directory");
+    server.start_stopped();
+    assert_replays(&mut server.client(), &sent);
+}
+
+#[test]
+fn a_replica_that_finds_the_tier_empty_is_reported_until_it_is_mounted() {
+    // This URL gives each process a directory of its own.
+    let settings = format!("{ALL_ACK}\ntieredStoreGroupCommitTimeout=200\ntieredStoreUrl=file:///proc/self/cwd/tier");
+    let mut group = Group::start("tiering-leaving-empty", 1, &settings);
+    send(&mut group.client_of_master(), "T", 0..1);
+    group.add();
+    let replica = group.brokers[1].addr;
+    await_finding(replica, "tierLocation", "finds nothing there");
+    let [real, empty] = [0, 1].map(|index| group.brokers[index].dir.join("tier"));
+    fs::remove_dir(&empty).unwrap();
+    std::os::unix::fs::symlink(real, empty).unwrap();
+    assert!(eventually(|| finding(replica, "tierLocation").is_empty()));
 }
 
 #[test]
