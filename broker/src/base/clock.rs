@@ -135,6 +135,16 @@ impl Clock {
         self.observe().0.own.steady_of(modified_ms, phy.0, || self.steady_ms())
     }
 
+    /// The part of the steady time since `then_ms` that fell into reboots, and does not count toward expiry.
+    pub fn downtime_since(&self, then_ms: i64) -> i64 {
+        self.timeline.load().downtime_since(then_ms)
+    }
+
+    /// Extends an age at which something expires by the reboots within it.
+    pub fn with_downtime(&self, age_ms: i64) -> i64 {
+        self.timeline.load().with_downtime(age_ms, self.steady_ms())
+    }
+
     /// Every record with a store time below the result is older than `age_ms`.
     pub fn cutoff_ms(&self, age_ms: i64) -> i64 {
         self.observe().0.log.eras.lowest_since(self.steady_ms() - age_ms)

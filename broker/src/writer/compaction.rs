@@ -167,7 +167,8 @@ pub(crate) async fn compact(shard: Rc<Shard>) {
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);
                 let hours = i64::from(shard.config().file_reserved_hours) + TOMBSTONE_HOURS;
-                match compacted.compact(shard.clock.cutoff_ms(hours * 3_600_000)).await {
+                let tombstone_ms = shard.clock.with_downtime(hours * 3_600_000);
+                match compacted.compact(shard.clock.cutoff_ms(tombstone_ms)).await {
                     Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
                     Err(_) if compacted.is_destroyed() => break,
                     Err(e) => {

@@ -171,12 +171,14 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
     Ok(forced && decision.over)
 }
 
-/// The start of each closed segment and the steady time of its last write, oldest first. Call on the writer's shard.
+/// The start of each closed segment and the steady time from which its retention counts, oldest first. Call on the
+/// writer's shard.
 pub(crate) async fn closed_segments(shard: &Rc<Shard>) -> Result<Vec<(PhyOffset, i64)>, StoreError> {
     let mut closed = writer(shard).keeper.closed_segments().await?;
     let segment_bytes = shard.config().segment_bytes;
     for (start, modified_ms) in &mut closed {
         *modified_ms = shard.clock.steady_of_file(*modified_ms, *start + segment_bytes);
+        *modified_ms += shard.clock.downtime_since(*modified_ms);
     }
     Ok(closed)
 }

@@ -1,12 +1,14 @@
 //! What a store knows about time: where its steady time stands, and the steps of the wall clocks.
 use super::eras::{Era, Eras};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// A smaller difference between two clocks is ignored.
 pub(super) const STEP_MIN_MS: i64 = 20;
 pub(super) const NS_PER_MS: i64 = 1_000_000;
 /// How long before a crash a step may have happened that was not saved.
 const UNSAVED_MS: i64 = 10_000;
+const DOWNTIMES_MAX: usize = 64;
 
 /// The machine's two clocks at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +49,10 @@ pub(crate) struct Timeline {
     origin_ns: i64,
     /// Steady time has been here.
     reached_ms: i64,
+    /// The last reboots in steady time, oldest first. Only the wall clock has measured them, and it may have been
+    /// ahead, so they bring no message closer to its expiry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    downtimes: Vec<Range<i64>>,
     is_master: bool,
     /// The steps of this machine's clock, which dates the files.
     pub(super) own: Eras,
@@ -91,6 +97,7 @@ impl Timeline {
     /// Sets steady time after a reboot, by the shortest downtime that explains the wall clock. The reboot may have
     /// undone a step back, and time never runs backward.
     fn anchor(&mut self, now: Sample, end: LogEnd) {
+        let is_new = self.reached_ms == 0;
         let checkpoint_ms = self.own.steady_of(end.checkpoint_ms, end.phy, || i64::MAX / 2);
         let seen_ms = self.last_record_ms(end).min(checkpoint_ms).max(self.reached_ms);
         let skew_max_ms = now.wall_ns / NS_PER_MS - seen_ms;
@@ -98,6 +105,10 @@ impl Timeline {
         let skew_ms = self.own.skews_ms().filter(|skew_ms| possible.contains(skew_ms)).max().unwrap_or(skew_max_ms);
         self.origin_ns = now.wall_ns - now.boot_ns - skew_ms * NS_PER_MS;
         self.reached_ms = self.steady_ms(now.boot_ns);
+        if !is_new && seen_ms < self.reached_ms {
+            self.downtimes.drain(..self.downtimes.len().saturating_sub(DOWNTIMES_MAX - 1));
+            self.downtimes.push(seen_ms..self.reached_ms);
+        }
         if skew_ms != self.own.skew_ms() {
             self.own.push(Era { phy: end.phy, skew_ms, after_ms: self.reached_ms, noticed_ms: self.reached_ms });
         }
@@ -128,6 +139,17 @@ impl Timeline {
         (self.origin_ns + boot_ns) / NS_PER_MS
     }
 
+    pub(super) fn downtime_since(&self, then_ms: i64) -> i64 {
+        self.downtimes.iter().map(|down| (down.end - down.start.max(then_ms)).max(0)).sum()
+    }
+
+    /// How far before `now_ms` the last `age_ms` outside of downtimes begin.
+    pub(super) fn with_downtime(&self, age_ms: i64, now_ms: i64) -> i64 {
+        self.downtimes.iter().rev().fold(age_ms, |age_ms, down| {
+            if now_ms - down.end < age_ms { age_ms.saturating_add(down.end - down.start) } else { age_ms }
+        })
+    }
+
     /// Wall time minus steady time, if the wall clock has stepped.
     pub(super) fn new_skew_ms(&self, now: Sample) -> Option<i64> {
         let skew_ms = (now.wall_ns - now.boot_ns - self.origin_ns + NS_PER_MS / 2).div_euclid(NS_PER_MS);
@@ -156,6 +178,9 @@ impl Timeline {
     pub(super) fn follow(&mut self, steps: LogSteps, lead_ms: i64) {
         self.origin_ns += lead_ms * NS_PER_MS;
         self.reached_ms += lead_ms;
+        for down in &mut self.downtimes {
+            *down = down.start + lead_ms..down.end + lead_ms;
+        }
         self.own.shift(lead_ms);
         self.log = steps;
     }
@@ -223,6 +248,23 @@ mod tests {
                 assert_eq!(age_ms(&timeline, now, T + 1000, 100), age);
                 assert_eq!(age_ms(&timeline, at(12, 0), wall_ms, 300), 7);
             }
+        }
+    }
+
+    #[test]
+    fn reboots_do_not_count_toward_expiry() {
+        let mut timeline = fresh(T, true);
+        assert_eq!(timeline.downtimes, []);
+        for (boot_id, stop_h, start_h) in [("second", 2, 100), ("third", 103, 110)] {
+            let last_ms = T + stop_h * HOUR;
+            let end = LogEnd { phy: 300, last_store_ms: last_ms, checkpoint_ms: last_ms, saved_phy: 300 };
+            timeline = start(Some(timeline), boot_id, at(5, T + start_h * HOUR), end, true);
+        }
+        for lead_h in [0, -30] {
+            timeline.follow(LogSteps::default(), lead_h * HOUR);
+            let hour = |hours: i64| T + (lead_h + hours) * HOUR;
+            assert_eq!([1, 50, 101, 110].map(|then| timeline.downtime_since(hour(then)) / HOUR), [105, 57, 7, 0]);
+            assert_eq!([0, 1, 2, 5].map(|age| timeline.with_downtime(age * HOUR, hour(111)) / HOUR), [0, 1, 9, 110]);
         }
     }
 

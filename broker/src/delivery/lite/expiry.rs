@@ -137,7 +137,8 @@ async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, Br
         for parent in topics.all().filter(|topic| attributes::is_lite(&topic.config)) {
             let ttl_ms = i64::from(attributes::lite_minutes(&parent.config)) * MINUTE_MS;
             if ttl_ms > 0 {
-                expirable.extend(topics.lites_of(&parent.name).map(|q| (q.id, (q.clone(), ttl_ms.max(ttl_min_ms)))));
+                let ttl_ms = shard.clock.with_downtime(ttl_ms.max(ttl_min_ms));
+                expirable.extend(topics.lites_of(&parent.name).map(|q| (q.id, (q.clone(), ttl_ms))));
             }
         }
     }

@@ -32,10 +32,11 @@ pub(super) struct Policy {
 impl Policy {
     pub(super) fn of(shard: &Shard) -> Self {
         let config = shard.config.borrow();
+        let reserved_hours = config.file_reserved_hours.max(RESERVED_HOURS_MIN);
         Policy {
             timeout_ms: config.transaction_timeout_ms as i64,
             checks_max: config.transaction_checks_max.into(),
-            reserved_ms: i64::from(config.file_reserved_hours.max(RESERVED_HOURS_MIN)) * 3_600_000,
+            reserved_ms: shard.clock.with_downtime(i64::from(reserved_hours) * 3_600_000),
         }
     }
 }

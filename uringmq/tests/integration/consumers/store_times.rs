@@ -55,7 +55,15 @@ fn a_clock_that_jumps_ahead_expires_no_segment() {
     assert!(stays(|| client.bounds("T", 0) == (0, 10)), "a step while the broker was stopped");
     clock.set(2 * YEAR_S).unwrap();
     assert!(stays(|| client.bounds("T", 0) == (0, 10)), "a step while it runs");
+    assert!(server.stop().success());
+    clock::reboot(&server);
+    clock.set(3 * YEAR_S).unwrap();
+    let mut client = server.resume();
+    assert!(stays(|| client.bounds("T", 0) == (0, 10)), "a step during a reboot");
     clock.set(-YEAR_S).unwrap();
+    let mut client = server.restart();
+    clock.elapse(71 * 3600).unwrap();
+    assert!(stays(|| client.bounds("T", 0) == (0, 10)), "a restart after the correction");
     clock.elapse(73 * 3600).unwrap();
     assert!(eventually(|| client.bounds("T", 0) == (9, 10)), "{:?}", client.bounds("T", 0));
 }

@@ -1,6 +1,7 @@
 //! Steps the wall clock while messages wait. Durations are unaffected, and dates follow the clock. A preloaded library
 //! shifts only the broker's view of the time, so nothing else on the machine is affected.
 use super::timers::await_pending_timers;
+use crate::common::files::edit_json;
 use crate::common::halves::{COMMIT, HALF, end, join, next_check, send_half};
 use crate::common::state::bodies;
 use crate::common::{Client, Pair, Server, eventually, now_ms, props, send_ext, stays};
@@ -16,6 +17,13 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
     let clock = server.use_clock();
     server.start_stopped();
     (server, clock)
+}
+
+/// Makes a stopped server's next start look like one after a boot, when only the wall clock can tell how much time has
+/// passed.
+pub fn reboot(server: &Server) {
+    edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
+    std::fs::remove_file(server.table("clock.json.sum")).unwrap();
 }
 
 /// Sends a waiting message to the topic `T`, and returns its recall handle, if any.
@@ -44,6 +52,19 @@ fn assert_delivered(client: &mut Client, want: &[&str]) {
     found.sort();
     assert_eq!(found, want);
     assert!(is_complete);
+}
+
+#[test]
+fn a_boot_with_the_clock_ahead_discards_no_open_transaction() {
+    let (mut server, clock) = start("clock-boot-half", "transactionCheckInterval=50\ntransactionTimeOut=1");
+    let mut client = server.client_with_topic("T", 1);
+    send_half(&mut client, "T", 0, "p", "open", &[]);
+    assert!(server.stop().success());
+    reboot(&server);
+    clock.set(YEAR).unwrap();
+    let mut client = server.resume();
+    join(&mut client, "p");
+    assert_eq!(next_check(&mut client).0.key, "open");
 }
 
 #[test]

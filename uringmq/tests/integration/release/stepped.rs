@@ -1,9 +1,9 @@
 //! Tests a killed lone broker's store with the additions of format 5: a clock that has stepped, waiting messages with
-//! steady times, and a state log without a slave.
+//! steady times, and a state log without a slave. From format 9 on, it also has the downtime of a reboot.
 use super::store::{HOUR_S, expect, send_named};
 use super::{End, check_store, fixtures, rewind_clock, unpack, write_notes, write_store};
-use crate::common::files::edit_json;
 use crate::common::{Pop, Server, eventually, now_ms, stays};
+use crate::faults::clock::reboot;
 use serde_json::{Value, json};
 
 const NAME: &str = "store-stepped";
@@ -23,9 +23,13 @@ fn saved_clock(server: &Server) -> Option<Value> {
     serde_json::from_slice(&std::fs::read(server.table("clock.json")).ok()?).ok()
 }
 
-/// The broker starts with a clock that is a day behind.
+/// The broker starts with a clock that is a day behind, after a reboot.
 fn write(server: &mut Server) {
     let clock = server.use_clock();
+    clock.set(-25 * HOUR_S).expect("set");
+    server.start_stopped();
+    End::Stopped.apply(server);
+    reboot(server);
     clock.set(-24 * HOUR_S).expect("set");
     let mut client = server.resume();
     for topic in ["Delayed", "Timed", "Dated", "Popped"] {
@@ -38,6 +42,7 @@ fn write(server: &mut Server) {
     send_named(&mut client, "Timed", "waiting", ("TIMER_DELAY_SEC", "3600"));
     send_named(&mut client, "Dated", "waiting", ("TIMER_DELIVER_MS", &(now_ms() + HOUR_S * 1000).to_string()));
     assert!(eventually(|| saved_clock(server).is_some_and(|saved| saved["own"]["steps"] != json!([]))));
+    assert!(saved_clock(server).is_some_and(|saved| saved["downtimes"][0].is_object()));
     client.pop_all(&pop("orderly", "first"), 1);
     End::Killed.apply(server);
     write_notes(server, json!({}));
@@ -63,8 +68,7 @@ fn a_released_store_keeps_its_waits_after_a_reboot() {
         let mut server = stopped("release-stepped");
         unpack(&archive, &server.dir);
         // The fixture may have been written since this machine's boot.
-        edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
-        std::fs::remove_file(server.table("clock.json.sum")).unwrap();
+        reboot(&server);
         verify(&mut server);
     }
 }

@@ -4,11 +4,11 @@ mod kills;
 
 use super::pair::pair;
 use super::*;
-use crate::common::files::edit_json;
 use crate::common::findings::await_finding;
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{json_of, queue_count, shards};
 use crate::common::{Pop, Pull, eventually, longest_accepted, now_ms, send_ext};
+use crate::faults::clock;
 use crate::tiering::s3::start_behind_proxy;
 use std::cell::Cell;
 
@@ -42,11 +42,9 @@ fn pass_hours(time: &Time, client: &mut Client, hours: i64) {
     (0..2).for_each(|_| await_snapshot(client));
 }
 
-/// Restarts the broker as after a boot, when only the wall clock can tell how much time has passed.
 fn reboot(server: &mut Server, time: &Time, hours_ahead: i64) -> Client {
     assert!(server.stop().success());
-    edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
-    std::fs::remove_file(server.table("clock.json.sum")).unwrap();
+    clock::reboot(server);
     time.clock.set(hours_ahead * HOUR).unwrap();
     server.resume()
 }

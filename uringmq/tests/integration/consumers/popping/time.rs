@@ -1,6 +1,6 @@
 //! A step of the broker's clock, or a wrong clock at a client, changes no duration.
 use super::{HOUR_S, NOTHING, fill, pop, settings};
-use crate::common::{Client, Pop, Server, eventually, now_ms};
+use crate::common::{Client, Pop, Server, eventually, now_ms, stays};
 use crate::faults::{clock, lite};
 use uringmq_proto::codes::response;
 
@@ -125,7 +125,7 @@ fn deleting_a_group_after_a_step_back_ends_its_earlier_pops_and_no_later_ones() 
 fn lite_topics_expire_by_elapsed_time() {
     for step_s in [DAY_S, -DAY_S] {
         let settings = format!("{}\nminLiteTTl=0\nliteTtlCheckInterval=100", settings(2));
-        let (server, clock) = clock::start(&format!("popping-lite-expiry{step_s}"), &settings);
+        let (mut server, clock) = clock::start(&format!("popping-lite-expiry{step_s}"), &settings);
         let mut client = lite::prepare(&server);
         client.create_topic_with("Brief", "1", "+message.type=LITE,+lite.topic.expiration=1");
         client.sent("Brief", 0, &lite::of_lite("a"), b"brief");
@@ -135,5 +135,10 @@ fn lite_topics_expire_by_elapsed_time() {
         clock.elapse(120).unwrap();
         assert!(eventually(|| client.bounds("%LMQ%$Brief$a", 0).1 == 0));
         assert_eq!(client.bounds("%LMQ%$P$a", 0).1, 1);
+        assert!(server.stop().success());
+        clock::reboot(&server);
+        clock.set(3 * DAY_S).unwrap();
+        let mut client = server.resume();
+        assert!(stays(|| client.bounds("%LMQ%$P$a", 0).1 == 1), "a reboot into a clock that is ahead");
     }
 }
