@@ -25,7 +25,7 @@ use std::process::Command;
 use uringmq_bench::Clock;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-const NEWEST_FORMAT: u32 = 8;
+const NEWEST_FORMAT: u32 = 9;
 /// The fixture's file of client-side state: the time of writing, and the handles of open transactions and pops.
 const NOTES: &str = "notes.json";
 
