@@ -40,6 +40,10 @@ pub(crate) enum Flaw {
 }
 
 impl Flaw {
+    fn harms_a_file(self) -> bool {
+        matches!(self, Flaw::DamageFile | Flaw::TruncateFile | Flaw::DeleteFile | Flaw::RollBackFile)
+    }
+
     pub(super) fn word(self) -> &'static str {
         match self {
             Flaw::DamageFile => "damage-file",

@@ -62,7 +62,7 @@ impl Injection {
     pub(super) fn choose(flaw: Flaw, nodes: &Nodes, master: NodeId, mut rng: SeededRng) -> Injection {
         let target = match flaw {
             Flaw::SwapAddress => master,
-            Flaw::DamageFile | Flaw::TruncateFile | Flaw::DeleteFile | Flaw::RollBackFile if rng.below(8) == 0 => {
+            _ if flaw.harms_a_file() && rng.below(8) == 0 => {
                 nodes.successor(NodeId::controller(rng.below(CONTROLLERS as u64) as usize))
             }
             _ => NodeId::broker((master.index + rng.below(BROKERS as u64) as usize) % BROKERS),

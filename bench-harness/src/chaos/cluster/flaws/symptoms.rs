@@ -13,12 +13,20 @@ const CALL_MAX: Duration = Duration::from_secs(3);
 /// The cause of an exit must be among this many errors at the end of the log.
 const LAST_ERRORS: usize = 3;
 
-/// Returns a broker's findings that are worse than a warning, or `None` if it does not respond.
-pub(super) fn problems(nodes: &Nodes, broker: NodeId) -> Option<Vec<String>> {
+fn runtime_info(nodes: &Nodes, broker: NodeId) -> Option<KvTable> {
     let mut link = Link::connect_within(nodes.at(broker), CALL_MAX).ok()?;
     let response = link.succeed(request::GET_BROKER_RUNTIME_INFO, &secrets::operator().sign(&[], b""), b"").ok()?;
-    let info: KvTable = uringmq_proto::body::parse(&response.body).ok()?;
-    let findings = info.table.into_iter().filter(|(key, _)| key.starts_with("finding."));
+    uringmq_proto::body::parse(&response.body).ok()
+}
+
+/// Whether a broker has read all its derived files since its start or its last change of role.
+pub(super) fn has_scrubbed(nodes: &Nodes, broker: NodeId) -> bool {
+    runtime_info(nodes, broker).is_some_and(|info| info.table.contains_key("finding.derivedScrub"))
+}
+
+/// Returns a broker's findings that are worse than a warning, or `None` if it does not respond.
+pub(super) fn problems(nodes: &Nodes, broker: NodeId) -> Option<Vec<String>> {
+    let findings = runtime_info(nodes, broker)?.table.into_iter().filter(|(key, _)| key.starts_with("finding."));
     let problems = findings.filter(|(_, text)| !text.starts_with("Fine:") && !text.starts_with("Warning:"));
     Some(problems.map(|(key, text)| format!("{key}={text}")).collect())
 }

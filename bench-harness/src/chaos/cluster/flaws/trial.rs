@@ -135,6 +135,10 @@ impl Trial<'_> {
             return self.audit(target);
         }
         self.audit(target)?;
+        if self.injection.flaw.harms_a_file() {
+            // The audit reads no key index, so only the scrub can find damage there.
+            self.retry(|| require(symptoms::has_scrubbed(self.nodes, target), "it has not scrubbed its files"))?;
+        }
         self.await_whole()
     }
 
