@@ -189,7 +189,7 @@ pub async fn write_zeros<F: File + ?Sized>(file: &F, from: u64, to: u64) -> io::
 }
 
 /// Writes all of `buf`, and returns the buffer even on error. A short write is retried from the start, which is safe
-/// because the range has a single writer and the bytes are the same.
+/// because the range has a single writer and the bytes are the same. One that stays short fails with `ENOSPC`.
 pub async fn write_all<F: File + ?Sized>(file: &F, at: u64, buf: F::Buf) -> (io::Result<()>, F::Buf) {
     write_whole(file, (at, false), buf).await
 }
@@ -209,5 +209,6 @@ pub async fn write_whole<F: File + ?Sized>(
             Err(e) => return (Err(e), buf),
         }
     }
-    (Err(io::ErrorKind::WriteZero.into()), buf)
+    // The kernel reports a full disk only if none of the bytes fit.
+    (Err(io::Error::from_raw_os_error(libc::ENOSPC)), buf)
 }

@@ -353,10 +353,7 @@ impl<I: Io> Index<I> {
     /// Writes items or slots, and syncs whenever `UNSYNCED_BYTES_MAX` bytes have accumulated.
     async fn write(&self, name: u64, file: &I::File, at: u64, buf: <I::File as File>::Buf) -> Result<(), StoreError> {
         self.unsynced_bytes.set(self.unsynced_bytes.get() + buf.as_ref().len() as u64);
-        // A buffered write that stays short has run out of space.
-        let explain =
-            |e: std::io::Error| if e.kind() == ErrorKind::WriteZero { ErrorKind::StorageFull.into() } else { e };
-        write_all(file, at, buf).await.0.map_err(|e| self.failed("write", name, explain(e)))?;
+        write_all(file, at, buf).await.0.map_err(|e| self.failed("write", name, e))?;
         if self.unsynced_bytes.get() >= UNSYNCED_BYTES_MAX {
             self.datasync(name, file).await?;
         }

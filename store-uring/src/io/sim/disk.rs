@@ -140,11 +140,14 @@ impl Disk {
         };
         let sectors = (at / SECTOR as u64)..(at + bytes.len() as u64).div_ceil(SECTOR as u64);
         let inode = &self.inodes[&id];
-        let fresh =
-            sectors.clone().filter(|s| *s * SECTOR as u64 >= inode.allocated && !inode.live.contains_key(s)).count()
-                as u64;
-        self.check_space(fresh * SECTOR as u64)?;
+        let is_fresh = |s: &u64| *s * SECTOR as u64 >= inode.allocated && !inode.live.contains_key(s);
+        let check_space_to = |end| self.check_space(((sectors.start..end).filter(is_fresh).count() * SECTOR) as u64);
         let mut count = bytes.len();
+        if let Err(full) = check_space_to(sectors.end) {
+            // As on Linux, a write whose beginning fits is short, and does not fail.
+            let fitting = (sectors.start + 1..sectors.end).take_while(|end| check_space_to(*end).is_ok());
+            count = (fitting.last().ok_or(full)? * SECTOR as u64 - at) as usize;
+        }
         if self.faults.short_write_every.is_some_and(|n| this % n == n - 1) && count > SECTOR {
             let whole = count / SECTOR;
             count = (1 + self.random() as usize % (whole - 1).max(1)) * SECTOR;

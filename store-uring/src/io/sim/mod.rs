@@ -45,7 +45,7 @@ pub struct Faults {
     /// The number of the sync that fails. Later syncs skip the affected data unless it is written again. Direct writes
     /// are the exception: a sync after a process restart still persists them.
     pub sync_error_at: Option<u64>,
-    /// Disk capacity. An operation that would exceed it fails with `ENOSPC`.
+    /// Disk capacity. An operation that would exceed it fails with `ENOSPC`, unless it is a write that partly fits.
     pub capacity_bytes: Option<u64>,
     /// Each operation is pending once before it completes, so that tasks interleave.
     pub yielding: bool,

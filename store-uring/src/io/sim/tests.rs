@@ -81,6 +81,12 @@ fn configured_faults_are_injected() {
         io.remove(Path::new("/a")).await.unwrap();
         put(&io, "/b", b"x").await.unwrap();
     });
+    let io = SimIo::new(7, Faults { capacity_bytes: Some(1024), ..Faults::none() });
+    block_on(async {
+        let file = put(&io, "/a", &[3; 100]).await.unwrap();
+        assert_eq!(file.write_at(100, vec![4; 2000]).await.0.unwrap(), 924);
+        assert_eq!(write_all(&file, 100, vec![4; 2000]).await.0.unwrap_err().raw_os_error(), Some(libc::ENOSPC));
+    });
     let io = SimIo::new(7, Faults { short_write_every: Some(2), ..Faults::none() });
     block_on(async {
         let file = put(&io, "/a", &[3; 5000]).await.unwrap();
