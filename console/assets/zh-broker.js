@@ -502,6 +502,8 @@ export const FINDINGS = {
   "cannot listen on haListenPort ({}), so slaves may be unable to follow; free that port, and restart this broker":
     "无法监听 haListenPort（{}），从节点可能无法复制；请释放该端口并重启此 Broker",
   "the group's history is in the tier {}, but this broker {}": "该组的历史数据在分层存储 {} 中，但此 Broker {}",
+  "the group has uploaded to the tier {}, but this broker finds nothing there; mount its directory, or correct the endpoint. If the objects are gone for good, set tieredStoreUrl to a new prefix, and tieredStoreLeave={}":
+    "该组已向分层存储 {} 上传过数据，但此 Broker 在那里没有找到任何内容；请挂载其目录，或修正服务地址。如果对象已永久丢失，请将 tieredStoreUrl 设为新的前缀，并设置 tieredStoreLeave={}",
   "tieredStoreLeave names the tier of tieredStoreUrl; remove one of the two keys":
     "tieredStoreLeave 与 tieredStoreUrl 指向同一个分层存储；请删除其中一项",
   "{}. That tier has {}, and consumers would skip those that are no longer on disk. Correct tieredStoreUrl, brokerClusterName or brokerName. To go on without that tier, or with a copy of it, set tieredStoreLeave={}":

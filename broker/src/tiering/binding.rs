@@ -26,7 +26,7 @@ pub(super) fn misses_history(config: &BrokerConfig, tier: &Tier) -> bool {
 pub(super) fn missing_history(tier: &Tier) -> String {
     let place = tier.place();
     format!(
-        "the group's history is in the tier {place}, but this broker finds nothing there; mount its directory, or \
+        "the group has uploaded to the tier {place}, but this broker finds nothing there; mount its directory, or \
          correct the endpoint. If the objects are gone for good, set tieredStoreUrl to a new prefix, and \
          tieredStoreLeave={place}"
     )
