@@ -154,7 +154,8 @@ impl WriteBehind {
     pub(super) async fn close(&self, shard: &Rc<Shard>) {
         let removed = async {
             sync(shard).await?;
-            let ring = self.with_log(Log::detach_ring).expect("the ring was synced");
+            // A start on a full disk has none.
+            let Some(ring) = self.with_log(Log::detach_ring) else { return Ok(()) };
             ring.remove(&shard.io, &shard.config().store_root).await
         };
         if let Err(e) = removed.await {

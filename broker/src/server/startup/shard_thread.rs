@@ -75,8 +75,16 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
         let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await?;
         if config.uses_ring() {
-            let ring = Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await;
-            appender.attach_ring(ring.map_err(OpenError::Ring)?);
+            let is_of_store =
+                |error: &StoreError| matches!(error, StoreError::File { path, .. } if *path != config.ring_dir);
+            match Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await {
+                Ok(ring) => appender.attach_ring(ring),
+                // Every record then takes the path of those that the ring cannot hold.
+                Err(error) if error.is_no_space() && is_of_store(&error) => {
+                    warn!(%error, "failed to record the ring; sends wait for their write until the next start");
+                }
+                Err(error) => return Err(OpenError::Ring(error)),
+            }
         }
         let keeper = appender.keeper();
         let copier = match config.role {

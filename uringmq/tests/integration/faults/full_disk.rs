@@ -269,12 +269,9 @@ fn fill(disk: &Disk) -> PathBuf {
 }
 
 /// The broker must start without free space for rebuilt consume queue entries, metadata files or the `abort` file.
-fn starts_on_a_full_disk(clean: bool) {
-    let name = format!("start-{clean}");
-    let Some((mut server, disk)) = on_small_disk(&name, "cleanResourceInterval=600000\ncleanFileForciblyEnable=false")
-    else {
-        return;
-    };
+fn starts_on_a_full_disk(name: &str, clean: bool, settings: &str) {
+    let settings = format!("cleanResourceInterval=600000\ncleanFileForciblyEnable=false\n{settings}");
+    let Some((mut server, disk)) = on_small_disk(name, &settings) else { return };
     let mut client = server.client_with_topic("Full", 4);
     for queue in 0..4 {
         client.send_many("Full", queue, "", 200);
@@ -324,10 +321,16 @@ fn starts_on_a_full_disk(clean: bool) {
 
 #[test]
 fn a_start_on_a_full_disk_after_a_clean_stop() {
-    starts_on_a_full_disk(true);
+    starts_on_a_full_disk("start-stopped", true, "");
 }
 
 #[test]
 fn a_start_on_a_full_disk_after_kill_9() {
-    starts_on_a_full_disk(false);
+    starts_on_a_full_disk("start-killed", false, "");
+}
+
+#[test]
+fn a_start_on_a_full_disk_does_without_the_ring() {
+    let (_rings, settings) = crate::ring::ring_dir();
+    starts_on_a_full_disk("start-ring", true, &settings);
 }
