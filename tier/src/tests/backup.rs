@@ -7,10 +7,7 @@ use object_store::ObjectStoreExt;
 fn refused_commits_leave_one_copy_of_a_summary() {
     let rig = Rig::master();
     rig.send("T", 3);
-    rig.await_upload();
-    until("the writer is idle", || {
-        rig.tier.replica.state().snapshot.as_ref().is_some_and(|of| of.object.id.log_offset > 0)
-    });
+    rig.await_snapshot();
     rig.store.set(Fault::RefusesCommits);
     let failures = rig.status().traffic.failures;
     rig.pass_hours(4);

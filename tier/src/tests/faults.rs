@@ -38,10 +38,7 @@ fn a_bucket_outage_fails_reads_and_blocks_retention_until_it_ends() {
 fn a_bucket_that_has_lost_its_commits_gets_no_more() {
     let rig = Rig::master();
     rig.send("T", 1);
-    rig.await_upload();
-    until("the writer is idle", || {
-        rig.tier.replica.state().snapshot.as_ref().is_some_and(|of| of.object.id.log_offset > 0)
-    });
+    rig.await_snapshot();
     let uploaded = rig.tier.committed_end();
     delete_all(&rig, "snapshot");
     delete_all(&rig, "commit");
@@ -285,9 +282,7 @@ fn a_second_restore_ignores_what_the_first_has_copied() {
     let rig = Rig::master();
     rig.broker.log().retentions.insert("Timers".into(), Retention::ForRestore);
     let waiting = rig.send("Timers", 3);
-    until("the snapshot covers them", || {
-        rig.tier.replica.state().snapshot.as_ref().is_some_and(|of| of.object.id.log_offset == rig.broker.log().end)
-    });
+    rig.await_snapshot();
     let restore = |log_start| {
         let (fresh, mut records) = (rig.replica(), Vec::new());
         let backup = fresh.tier.claim_for_restore().unwrap();

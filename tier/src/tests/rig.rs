@@ -240,6 +240,14 @@ impl Rig {
         });
     }
 
+    /// Waits until a snapshot at the log's end is committed, and with it the log. No earlier snapshot is then pending.
+    pub fn await_snapshot(&self) {
+        let end = self.broker.log().end;
+        until("a snapshot at the log's end", || {
+            self.tier.replica.state().snapshot.as_ref().is_some_and(|of| of.object.id.log_offset == end)
+        });
+    }
+
     /// Uploads the log, and lets enough time pass to close the span.
     pub fn close_span(&self) {
         self.await_upload();
