@@ -53,7 +53,7 @@ pub trait Service: 'static {
         false
     }
     /// Called for a response that no [`Conn::call`] awaits. It is either late, or belongs to a request sent through
-    /// [`Conn::write`] with an `opaque` that the caller chose. Do not mix such requests with `call` on one connection.
+    /// [`Conn::write`] with an `opaque` that the caller chose. It must be negative if the connection also has calls.
     fn on_answer(&self, conn: &Rc<Conn>, answer: &Command<'_>) {
         debug!(peer = %conn.peer(), opaque = answer.opaque, code = answer.code, "response matches no pending request");
     }

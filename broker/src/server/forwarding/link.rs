@@ -144,7 +144,8 @@ impl Link {
         }
         let count = queue.len();
         for held in queue.drain(..) {
-            let opaque = held.number as i32;
+            // Negative, unlike those of this broker's own calls, whose responses arrive on the same connection.
+            let opaque = held.number as i32 | i32::MIN;
             let wrap =
                 |out: &mut _| command::write_request(out, request::FORWARDED_REQUEST, opaque, false, &[], &held.frame);
             self.conn.0.write(wrap);

@@ -96,6 +96,27 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     assert_eq!(slave.send(TOPIC, 0, "", b"x").code, SYSTEM_BUSY);
 }
 
+/// The slave's `END_POPS` is its second call on the link, and the send is the client's second request. The paused
+/// master responds to both while both are awaited.
+#[test]
+fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
+    let group = start("forward-opaques", 2, "");
+    let (master, slave) = (&group.brokers[0], &group.brokers[1]);
+    let client = &mut slave.client();
+    client.ask_pop(&Pop::of(TOPIC, "poppers").held());
+    master.client().await_polling(TOPIC, "poppers", -1, 1);
+    master.signal("STOP");
+    let malformed = client.ask(SEND_MESSAGE_V2, 0, &[], b"x");
+    let forwarded = || Http::of(slave).metric("uringmq_replication_forwarded_requests_total", &[]);
+    wait_for("the send is forwarded", || forwarded() == Some(2.0));
+    slave.signal("TERM");
+    slave.await_log("stopped clean");
+    // No event shows that `END_POPS` is sent. The result must be the same at any time.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    master.signal("CONT");
+    assert_ne!(client.answer_to(malformed).code, 0);
+}
+
 #[test]
 fn elections_keep_connections_order_and_registrations() {
     let mut group = start("roles-elections", 3, "minInSyncReplicas=2");
