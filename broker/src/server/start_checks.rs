@@ -158,7 +158,8 @@ fn write_direct(dir: &CString) -> io::Result<()> {
     let wrote = unsafe { libc::pwrite(file.as_raw_fd(), block.0.as_ptr().cast(), DIRECT_BYTES, 0) };
     match usize::try_from(wrote) {
         Ok(DIRECT_BYTES) => Ok(()),
-        Ok(_) => Err(io::ErrorKind::WriteZero.into()),
+        // The kernel reports a full disk only if none of the bytes fit.
+        Ok(_) => Err(io::Error::from_raw_os_error(libc::ENOSPC)),
         Err(_) => Err(io::Error::last_os_error()),
     }
 }
