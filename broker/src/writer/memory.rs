@@ -155,7 +155,10 @@ impl WriteBehind {
         let removed = async {
             sync(shard).await?;
             // A start on a full disk has none.
-            let Some(ring) = self.with_log(Log::detach_ring) else { return Ok(()) };
+            if !self.with_log(|log| log.has_ring()) {
+                return Ok(());
+            }
+            let ring = self.with_log(Log::detach_ring).expect("the ring was synced");
             ring.remove(&shard.io, &shard.config().store_root).await
         };
         if let Err(e) = removed.await {

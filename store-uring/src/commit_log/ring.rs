@@ -186,6 +186,10 @@ impl<I: Io> Appender<I> {
         self.ring = Some(ring);
     }
 
+    pub fn has_ring(&self) -> bool {
+        self.ring.is_some()
+    }
+
     /// Detaches and returns the ring, but only if all of its bytes are durable in the log.
     pub fn detach_ring(&mut self) -> Option<Ring> {
         let durable = self.shared.durable.get();
