@@ -96,8 +96,8 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     assert_eq!(slave.send(TOPIC, 0, "", b"x").code, SYSTEM_BUSY);
 }
 
-/// The slave's `END_POPS` is its second call on the link, and the send is the client's second request. The paused
-/// master responds to both while both are awaited.
+/// The slave's `END_POPS` is one of its first calls on the link, and the sends are the client's first requests. The
+/// paused master responds to them while all are awaited.
 #[test]
 fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
     let group = start("forward-opaques", 2, "");
@@ -106,15 +106,17 @@ fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
     client.ask_pop(&Pop::of(TOPIC, "poppers").held());
     master.client().await_polling(TOPIC, "poppers", -1, 1);
     master.signal("STOP");
-    let malformed = client.ask(SEND_MESSAGE_V2, 0, &[], b"x");
+    let malformed = [(); 8].map(|()| client.ask(SEND_MESSAGE_V2, 0, &[], b"x"));
     let forwarded = || Http::of(slave).metric("uringmq_replication_forwarded_requests_total", &[]);
-    wait_for("the send is forwarded", || forwarded() == Some(2.0));
+    wait_for("the sends are forwarded", || forwarded() == Some(9.0));
     slave.signal("TERM");
     slave.await_log("stopped clean");
     // No event shows that `END_POPS` is sent. The result must be the same at any time.
     std::thread::sleep(std::time::Duration::from_millis(300));
     master.signal("CONT");
-    assert_ne!(client.answer_to(malformed).code, 0);
+    for opaque in malformed {
+        assert_ne!(client.answer_to(opaque).code, 0);
+    }
 }
 
 #[test]
