@@ -106,7 +106,9 @@ fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
     client.ask_pop(&Pop::of(TOPIC, "poppers").held());
     master.client().await_polling(TOPIC, "poppers", -1, 1);
     master.signal("STOP");
-    let malformed = [(); 8].map(|()| client.ask(SEND_MESSAGE_V2, 0, &[], b"x"));
+    for _ in 0..8 {
+        client.ask(SEND_MESSAGE_V2, 0, &[], b"no header");
+    }
     let forwarded = || Http::of(slave).metric("uringmq_replication_forwarded_requests_total", &[]);
     wait_for("the sends are forwarded", || forwarded() == Some(9.0));
     slave.signal("TERM");
@@ -114,9 +116,9 @@ fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
     // No event shows that `END_POPS` is sent. The result must be the same at any time.
     std::thread::sleep(std::time::Duration::from_millis(300));
     master.signal("CONT");
-    for opaque in malformed {
-        assert_ne!(client.answer_to(opaque).code, 0);
-    }
+    let responses = std::iter::from_fn(|| client.receive()).filter(|got| got.flag & 1 != 0);
+    let codes = Vec::from_iter(responses.map(|response| response.code));
+    assert!(codes.len() == 9 && !codes.contains(&0), "{codes:?}");
 }
 
 #[test]
