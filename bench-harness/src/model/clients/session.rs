@@ -101,7 +101,7 @@ impl Session {
 
     /// Sends the client's settings, and returns the server's. Also collects the transaction checks that have arrived.
     pub(super) fn exchange(&mut self, settings: Settings) -> Result<Option<PubSub>, BenchError> {
-        wait("Telemetry", async {
+        let reply = wait("Telemetry", async {
             let mut untimed = self.client.clone();
             untimed.metadata.remove(header::TIMEOUT);
             let stream = match &mut self.telemetry {
@@ -114,11 +114,12 @@ impl Session {
                 let reply = stream.next::<TelemetryCommand>().await?.unwrap_or_default();
                 match reply.command {
                     Some(Command::RecoverOrphanedTransaction(check)) => self.checks.push(*check),
-                    Some(Command::Settings(settings)) => return Ok(settings.pub_sub),
-                    _ => return Err(io::Error::other(reply.status.unwrap_or_default().message)),
+                    Some(Command::Settings(settings)) => return Ok(Ok(settings.pub_sub)),
+                    _ => return Ok(Err(reply.status)),
                 }
             }
-        })
+        })?;
+        reply.or_else(|status| check("Telemetry", status).and(Err(invalid("Telemetry", "it has no settings"))))
     }
 
     /// Waits until the topic has a route, with exactly `queues` queues if that is given.
