@@ -257,6 +257,7 @@ fn a_stop_or_kill_while_timers_are_copied_repeats_none() {
         client = server.kill_and_start();
     }
     await_pending_timers(&mut client, TOPIC, 6000);
+    limit_log(&mut client, 0);
     clock.elapse(3600).expect("set");
     assert_receives(&mut client, TOPIC, 0..6000);
 }
@@ -315,6 +316,8 @@ fn timers_survive_three_turnovers(thousands: usize, segment_bytes: u64) {
     assert_under_ceiling(&server);
     // Restart, so that the caches cannot serve records of deleted segments.
     let mut client = server.kill_and_start();
+    // The limit would also delete delivered messages that the test has not read yet.
+    limit_log(&mut client, 0);
     clock.elapse(11 * 3600).expect("set");
     assert_receives(&mut client, TOPIC, (0..thousands).flat_map(|_| 0..1000));
     assert_under_ceiling(&server);
