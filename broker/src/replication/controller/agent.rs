@@ -575,6 +575,9 @@ impl Agent {
     /// carries the epochs that the change was based on, even if newer ones are known, so that the controller refuses a
     /// stale change.
     fn alter(&mut self, change: Change) -> Result<(), AskError> {
+        // Check first that responses arrive. A master that can only send would otherwise remove the slaves that it does
+        // not hear, and leave no member to replace it.
+        self.ask(request::CONTROLLER_GET_METADATA_INFO, &[], &[])?;
         let broker = self.endpoint.broker.clone();
         let id = self.id.expect("a running agent has an id");
         let header = AlterSyncStateSet {

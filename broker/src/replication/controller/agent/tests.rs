@@ -166,6 +166,18 @@ fn a_change_that_was_not_sent_is_not_made() {
     assert!(matches!(agent.alter_or_poll(change(&[1, 2], 7, 10)), Err(AlterError::NotMade(_))));
 }
 
+#[test]
+fn a_master_that_hears_no_controller_sends_no_change() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = HostPort { host: "127.0.0.1".into(), port: silent.local_addr().unwrap().port() };
+    let mut agent = agent(&at);
+    agent.leader = Some(ControllerConnection::connect(&agent.transport, &at).unwrap());
+    let (mut stream, mut bytes) = (silent.accept().unwrap().0, Vec::new());
+    assert!(agent.alter(change(&[1], 7, 9)).is_err());
+    let received = Vec::from_iter(std::iter::from_fn(|| next(&mut stream, &mut bytes)).map(|asked| asked.code));
+    assert_eq!((received, agent.unanswered), (vec![request::CONTROLLER_GET_METADATA_INFO], None));
+}
+
 /// The controller first lists the restarted broker as master of its old epoch 7. The group then loses its master, and
 /// the broker is elected in a new epoch.
 #[test]
