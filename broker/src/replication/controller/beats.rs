@@ -5,6 +5,7 @@ use super::{BrokerEndpoint, HeartbeatOffsets, HeartbeatSockets, call};
 use crate::config::{BrokerConfig, HostPort};
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
+use socket2::SockRef;
 use std::io;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +22,8 @@ use uringmq_security::tls::blocking::Stream;
 
 /// The delay before retrying a controller after a failed heartbeat.
 const RETRY: Duration = Duration::from_secs(5);
+/// About the kernel's default time to give up on unacknowledged data.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15 * 60);
 /// How long the socket from before a restart stays open, so that the controller first reads a heartbeat from the new
 /// connection.
 const OVERLAP: Duration = Duration::from_secs(5);
@@ -200,7 +203,7 @@ impl Content {
                 Some(open) => Ok(open),
                 None if is_first || is_listed.load(Ordering::Relaxed) => {
                     is_first = false;
-                    call::connect(&self.transport, at)
+                    self.connect(at)
                 }
                 None => return None,
             };
@@ -215,6 +218,16 @@ impl Content {
                 }
             }
         }
+    }
+
+    /// Heartbeats have no response, so only the kernel notices an outage. It doubles the pause between retransmissions
+    /// up to 2 minutes, and the broker would count as dead for that long after the outage. So it is told to end the
+    /// connection soon after the controller has given up on it.
+    fn connect(&self, at: &HostPort) -> io::Result<Stream> {
+        let stream = call::connect(&self.transport, at)?;
+        let unacknowledged_max = (Duration::from_millis(self.alive_ms as u64) + RETRY).min(UNACKNOWLEDGED_MAX);
+        SockRef::from(stream.socket()).set_tcp_user_timeout(Some(unacknowledged_max))?;
+        Ok(stream)
     }
 
     fn send(&self, id: i64, mut stream: Stream) -> io::Result<Stream> {

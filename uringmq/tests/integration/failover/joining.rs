@@ -1,5 +1,6 @@
 //! A replica is in the SyncStateSet only when it is able to lead.
 use super::group::Group;
+use super::isolated::{is_isolated, run};
 use super::{ALL_ACK, FLUSH_SLAVE_TIMEOUT, TOPIC, served};
 use crate::common::{Client, Pull, props, stays, wait_for};
 use crate::compaction;
@@ -89,4 +90,21 @@ fn a_replica_copies_queue_ends_while_a_dead_member_holds_the_confirm_offset_back
 fn a_slave_is_ready_without_waiting_for_its_next_query_of_the_controller() {
     let group = super::old_routes::start("joining-ready", 2, "syncBrokerMetadataPeriod=600000");
     wait_for("readiness", || Http::of(&group.brokers[1]).get("/readyz").0 == 200);
+}
+
+/// On the old connection, the next heartbeat would wait for TCP's next retransmission.
+#[test]
+fn a_broker_replaces_its_heartbeat_connection_after_a_network_outage() {
+    if !is_isolated("failover::joining::a_broker_replaces_its_heartbeat_connection_after_a_network_outage") {
+        return;
+    }
+    let (group, _) = alone("failover-outage", "brokerHeartbeatInterval=200\ncontrollerHeartBeatTimeoutMills=2000");
+    // In this table, the peer's address is followed by the state, and 01 is ESTABLISHED.
+    let to_controller = format!(":{:04X} 01 ", group.servers[0].addr.port());
+    let is_connected = || std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&to_controller);
+    wait_for("a connection to the controller", is_connected);
+    run(&["ip", "link", "set", "lo", "down"]);
+    wait_for("the end of the heartbeat connection", || !is_connected());
+    run(&["ip", "link", "set", "lo", "up"]);
+    wait_for("a send", || group.client_of_master().try_send(TOPIC, 0, b"second").is_some_and(|sent| sent.code == 0));
 }
