@@ -2,16 +2,17 @@
 use super::group::Group;
 use super::isolated::{OTHER_ADDRESS, is_isolated};
 use super::unnoticed::assert_unnoticed;
-use super::{ALL_ACK, TOPIC};
+use super::{ALL_ACK, TOPIC, served};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{GroupQueue, assert_success, bodies};
-use crate::common::{Pop, Pull, json_frame, send_ext, wait_for};
+use crate::common::{Client, Pop, Pull, json_frame, send_ext, until, wait_for};
 use crate::failover::state::tables::as_root;
 use crate::operating::{Http, PROM};
 use crate::security::{ACL, add_user, login};
 use std::net::SocketAddr;
 use uringmq_proto::codes::request::*;
-use uringmq_proto::codes::response::{GO_AWAY, NO_PERMISSION, SYSTEM_BUSY};
+use uringmq_proto::codes::response::{GO_AWAY, NO_PERMISSION, SERVICE_NOT_AVAILABLE, SYSTEM_BUSY};
+use uringmq_security::Transport;
 
 const READERS: GroupQueue<'_> = GroupQueue { group: "test-group", topic: TOPIC, queue: 0 };
 
@@ -138,6 +139,34 @@ fn elections_keep_connections_order_and_registrations() {
     });
     consumer.ok(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", READERS.group)], b"");
     assert_eq!(consumer.pull(&Pull::at(TOPIC, 0, 0).of("")).code, 0);
+}
+
+/// A TLS connection does not survive the restart. The election is repeated until it finds a send waiting.
+#[test]
+fn a_promoted_slave_refuses_the_waiting_send_of_a_tls_client() {
+    const SENDS_MAX: usize = 1_000_000;
+    let group = start("roles-tls", 2, "");
+    let tls = Transport::for_client(None, true).unwrap();
+    // The versions of the Java clients 5.3.2 and 5.3.1.
+    for (version, code) in [(477, GO_AWAY), (475, SERVICE_NOT_AVAILABLE)] {
+        let refused = until(&format!("a refusal with code {code}"), || {
+            let (master, epoch) = group.master();
+            let mut client = Client::connect_with(group.brokers[1 - master].addr, &tls).ok()?;
+            client.version = Some(version);
+            let sends = std::thread::spawn(move || {
+                let bodies = (0..SENDS_MAX).map(|n| format!("{epoch}-{n}").into_bytes());
+                let mut sends = bodies.map_while(|body| Some((client.try_send(TOPIC, 0, &body)?, body)));
+                sends.find(|(sent, _)| sent.code == code && sent.remark.ends_with("the broker is stopping"))
+            });
+            group.elect(1 - master);
+            let refused = sends.join().unwrap();
+            group.await_take_over();
+            group.in_sync(&[1, 2]);
+            refused.map(|(_, body)| body)
+        });
+        assert!(!served(&mut group.client_of_master(), 0).contains(&refused), "a refused send was stored");
+    }
+    group.no_panic();
 }
 
 #[test]
