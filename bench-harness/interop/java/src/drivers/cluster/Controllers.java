@@ -146,6 +146,11 @@ public final class Controllers {
         must("mqadmin electMaster", () -> elect(old));
         must("sends to the elected one", () -> send("third"));
         must("nothing acknowledged is lost then", this::allThere);
+        if (brokerMakes[old] == Broker.Make.OURS) {
+            must("SIGTERM of our master: it resigns", this::masterResigns);
+            must("sends to its successor", () -> send("resigned"));
+            must("nothing acknowledged is lost by the resignation", this::allThere);
+        }
         if (MOVE) {
             must("the move to our controllers", this::move);
             must("nothing acknowledged is lost by the move", this::allThere);
@@ -153,7 +158,7 @@ public final class Controllers {
             must("kill -9 of the master under our controllers", this::masterDies);
             must("nothing acknowledged is lost by that failover", this::allThere);
             must("the old master follows under our controllers", () -> {
-                startBroker(old);
+                startBroker(place(false));
                 return inStep(null);
             });
         }
@@ -363,6 +368,20 @@ public final class Controllers {
         Checks.that(group().getMasterEpoch() > epoch, () -> "the epoch stays " + epoch);
         Checks.await("it takes a message", PATIENCE_SECONDS, () -> one("after-" + killed + "-" + System.nanoTime()));
         return String.format("elected after %.1f s, first send after %.1f s", (elected - killed) / 1e9, (System.nanoTime() - killed) / 1e9);
+    }
+
+    /** Apache's controller ignores a resignation, so under it the master must name its successor. */
+    private String masterResigns() throws Exception {
+        inStep(null);
+        // An acknowledgement shows that the master has taken over with both replicas.
+        send("leaving");
+        int master = place(true);
+        brokers[master].stop();
+        String log = brokers[master].output();
+        Checks.that(log.contains("resigned as master"), () -> log);
+        Checks.equal(address(1 - master), group().getMasterAddress(), () -> "master");
+        startBroker(master);
+        return inStep(address(1 - master));
     }
 
     private String allThere() throws Exception {
