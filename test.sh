@@ -397,7 +397,7 @@ run_stage() {
     small-files) stage small-files cargo test --test integration --quiet -- --ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 consume-rate differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 cluster-30 consume-rate differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -412,7 +412,7 @@ QUICK=(unit-quick operations interop-short security-short grpc-short examples-sh
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(cluster-30 campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
+SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-older cluster-power)
 
@@ -435,8 +435,9 @@ long_part() {
       run_stage stored-once
       run_stage nodes
       run_stage tiering
-      # It keeps two cores busy.
+      # These two keep two cores busy.
       run_stage model-30
+      run_stage cluster-30
       # Its consumers must be able to reach their limit.
       run_stage consume-rate
       ;;
