@@ -1,5 +1,6 @@
 //! Operator-requested master elections. These call the controllers directly, because starting `uringmq admin` would
 //! give a joining replica time to catch up.
+use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{GROUP_NAME, NodeId, Nodes};
 use super::{replace, wait};
@@ -58,8 +59,8 @@ pub(super) fn request(nodes: &Nodes, broker: NodeId) -> bool {
 }
 
 /// Elects a broker as soon as it is in the SyncStateSet.
-pub(super) fn member(nodes: &Nodes, broker: NodeId) -> Result<(), BenchError> {
-    wait::require(&format!("{broker} to be in sync and elected"), || request(nodes, broker))
+pub(super) fn member(nodes: &Nodes, history: &History, broker: NodeId) -> Result<(), BenchError> {
+    wait::require_join(history, &format!("{broker} to be in sync and elected"), || request(nodes, broker))
 }
 
 /// Waits until a slave is no longer in the SyncStateSet.
@@ -70,10 +71,10 @@ pub(super) fn await_removal(nodes: &Nodes, slave: NodeId) -> Result<(), BenchErr
 }
 
 /// Kills a slave, lets it fall behind or replaces it by an empty one, and elects it the moment it is in sync.
-pub(super) fn joiner(nodes: &mut Nodes, slave: NodeId, is_empty: bool) -> Result<(), BenchError> {
+pub(super) fn joiner(nodes: &mut Nodes, history: &History, slave: NodeId, is_empty: bool) -> Result<(), BenchError> {
     nodes.kill(slave);
     await_removal(nodes, slave)?;
     wait::sleep(Duration::from_secs(1))?;
     if is_empty { replace::broker(nodes, slave) } else { nodes.start(slave) }?;
-    member(nodes, slave)
+    member(nodes, history, slave)
 }

@@ -8,8 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The longest wait for all brokers to be in sync and serving, at startup and after a fault.
+/// The longest wait for all brokers to be in sync and serving, apart from the time for copying the log.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// An empty replica copies the whole log before it joins, while the load continues on the same cores.
+const COPY_BYTES_PER_S_MIN: u64 = 4 << 20;
 
 /// Returns whether `holds` became true in time.
 pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<bool, BenchError> {
@@ -26,8 +28,18 @@ pub(super) fn until(most: Duration, mut holds: impl FnMut() -> bool) -> Result<b
 
 /// Waits until `holds` is true. Fails with a violation that names `what` after [`RECOVERY_TIMEOUT`].
 pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
-    let late = || BenchError::Wrong(format!("timed out after {RECOVERY_TIMEOUT:?} waiting for {what}"));
-    until(RECOVERY_TIMEOUT, holds)?.then_some(()).ok_or_else(late)
+    require_within(RECOVERY_TIMEOUT, what, holds)
+}
+
+/// Like [`require`], for a condition that may need a replica to copy the whole log.
+pub(super) fn require_join(history: &History, what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
+    let copying = Duration::from_secs(history.live().acknowledged_phy / COPY_BYTES_PER_S_MIN);
+    require_within(RECOVERY_TIMEOUT + copying, what, holds)
+}
+
+fn require_within(most: Duration, what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
+    let late = || BenchError::Wrong(format!("timed out after {most:?} waiting for {what}"));
+    until(most, holds)?.then_some(()).ok_or_else(late)
 }
 
 pub(super) fn sleep(time: Duration) -> Result<(), BenchError> {
@@ -46,7 +58,7 @@ pub(super) fn recovered(history: &History) -> Result<(), BenchError> {
     let is_healthy = |live: ClusterState| {
         live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
     };
-    require("the group to recover", || is_healthy(history.live()))?;
+    require_join(history, "the group to recover", || is_healthy(history.live()))?;
     // Check again after a pause: the send may have succeeded only because the SyncStateSet just shrank, which the
     // clients see with a delay.
     sleep(Duration::from_millis(300))?;
