@@ -588,10 +588,7 @@ impl Agent {
         };
         let wanted = SyncStateSet { sync_state_set: change.set, sync_state_set_epoch: change.of.set_epoch };
         let code = request::CONTROLLER_ALTER_SYNC_STATE_SET;
-        let mut conn = match self.leader.take() {
-            Some(conn) => conn,
-            None => self.find_leader()?,
-        };
+        let mut conn = self.take_leader()?;
         let answer = conn.call(code, &header.ext(), &fastjson::to_vec(&wanted));
         if !answer.as_ref().is_ok_and(|answer| is_conclusive(answer.code)) {
             self.unanswered = self.unanswered.max(Some(change.of));
@@ -610,10 +607,7 @@ impl Agent {
     /// changed or is unreachable.
     fn ask(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, AskError> {
         for last in [false, true] {
-            let mut conn = match self.leader.take() {
-                Some(conn) => conn,
-                None => self.find_leader()?,
-            };
+            let mut conn = self.take_leader()?;
             match conn.call(code, ext, body) {
                 Ok(answer) if answer.code == response::CONTROLLER_NOT_LEADER && !last => {}
                 Ok(answer) => {
@@ -633,7 +627,11 @@ impl Agent {
         unreachable!("the last try returns")
     }
 
-    fn find_leader(&mut self) -> Result<ControllerConnection, AskError> {
+    /// Takes the cached connection to the leader, or looks the leader up.
+    fn take_leader(&mut self) -> Result<ControllerConnection, AskError> {
+        if let Some(conn) = self.leader.take() {
+            return Ok(conn);
+        }
         let mut why = "controllerAddr has no address".to_owned();
         for at in self.controllers.all() {
             let asked =
