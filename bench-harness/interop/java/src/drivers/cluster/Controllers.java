@@ -373,7 +373,7 @@ public final class Controllers {
     /** Apache's controller ignores a resignation, so under it the master must name its successor. */
     private String masterResigns() throws Exception {
         inStep(null);
-        // An acknowledgement shows that the master has taken over with both replicas.
+        // Both replicas are members now. An acknowledgement shows that the master has taken over.
         send("leaving");
         int master = place(true);
         brokers[master].stop();
