@@ -277,7 +277,8 @@ impl Run {
             self.nodes.start(id)?;
         }
         let healed_ms = now_ms();
-        let recovered = wait::recovered(&self.history);
+        let most = wait::join_timeout(&self.history, fault.leaves_empty_replica());
+        let recovered = wait::recovered_within(most, &self.history);
         let took_ms = now_ms() - healed_ms;
         self.history.add(Event::Healed { at_ms: now_ms(), took_ms: recovered.is_ok().then_some(took_ms) });
         recovered.map_err(named)?;

@@ -59,8 +59,8 @@ pub(super) fn request(nodes: &Nodes, broker: NodeId) -> bool {
 }
 
 /// Elects a broker as soon as it is in the SyncStateSet.
-pub(super) fn member(nodes: &Nodes, history: &History, broker: NodeId) -> Result<(), BenchError> {
-    wait::require_join(history, &format!("{broker} to be in sync and elected"), || request(nodes, broker))
+pub(super) fn member(nodes: &Nodes, broker: NodeId, most: Duration) -> Result<(), BenchError> {
+    wait::require_within(most, &format!("{broker} to be in sync and elected"), || request(nodes, broker))
 }
 
 /// Waits until a slave is no longer in the SyncStateSet.
@@ -76,5 +76,5 @@ pub(super) fn joiner(nodes: &mut Nodes, history: &History, slave: NodeId, is_emp
     await_removal(nodes, slave)?;
     wait::sleep(Duration::from_secs(1))?;
     if is_empty { replace::broker(nodes, slave) } else { nodes.start(slave) }?;
-    member(nodes, history, slave)
+    member(nodes, slave, wait::join_timeout(history, is_empty))
 }

@@ -6,7 +6,7 @@ use super::net::{Cut, HOST};
 use super::nodes::{CLIENT_PORTS, CONTROLLERS, NodeId, Nodes, Role};
 use super::restart::{self, Loss};
 use super::rng::SeededRng;
-use super::{clocks, elect, power, replace, upgrade};
+use super::{clocks, elect, power, replace, upgrade, wait};
 use crate::support::error::BenchError;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
@@ -255,7 +255,7 @@ impl Fault {
             FaultAction::DiskFull => self.disk(nodes).fill()?,
             FaultAction::SlowDisk { bytes } => self.disk(nodes).slow(Some(bytes))?,
             FaultAction::Clock { seconds } => clocks::step(nodes, self.target, seconds)?,
-            FaultAction::Elect { slave } => elect::member(nodes, history, slave)?,
+            FaultAction::Elect { slave } => elect::member(nodes, slave, wait::RECOVERY_TIMEOUT)?,
             FaultAction::ElectJoiner { slave, is_empty } => elect::joiner(nodes, history, slave, is_empty)?,
             FaultAction::Stop => nodes.stop(&[self.target])?,
             FaultAction::Rolling => restart::rolling(nodes, history, self.target.index)?,
@@ -302,6 +302,11 @@ impl Fault {
             FaultAction::ReplaceBroker => replace::broker(nodes, self.target)?,
         }
         Ok(())
+    }
+
+    /// Whether a replica has to copy the whole log after [`Self::heal`].
+    pub(super) fn leaves_empty_replica(&self) -> bool {
+        matches!(self.what, FaultAction::ReplaceBroker | FaultAction::Lose { loss: Loss::Log | Loss::Store, .. })
     }
 
     fn disk<'a>(&self, nodes: &'a Nodes) -> &'a Disk {

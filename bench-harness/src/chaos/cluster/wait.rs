@@ -31,13 +31,13 @@ pub(super) fn require(what: &str, holds: impl FnMut() -> bool) -> Result<(), Ben
     require_within(RECOVERY_TIMEOUT, what, holds)
 }
 
-/// Like [`require`], for a condition that may need a replica to copy the whole log.
-pub(super) fn require_join(history: &History, what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
-    let copying = Duration::from_secs(history.live().acknowledged_phy / COPY_BYTES_PER_S_MIN);
-    require_within(RECOVERY_TIMEOUT + copying, what, holds)
+/// The longest wait for a replica to join the SyncStateSet.
+pub(super) fn join_timeout(history: &History, is_empty: bool) -> Duration {
+    let bytes = if is_empty { history.live().acknowledged_phy } else { 0 };
+    RECOVERY_TIMEOUT + Duration::from_secs(bytes / COPY_BYTES_PER_S_MIN)
 }
 
-fn require_within(most: Duration, what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
+pub(super) fn require_within(most: Duration, what: &str, holds: impl FnMut() -> bool) -> Result<(), BenchError> {
     let late = || BenchError::Wrong(format!("timed out after {most:?} waiting for {what}"));
     until(most, holds)?.then_some(()).ok_or_else(late)
 }
@@ -54,11 +54,15 @@ pub(super) fn served(history: &History) -> Result<(), BenchError> {
 
 /// Waits until all brokers are in the SyncStateSet and a new send is acknowledged.
 pub(super) fn recovered(history: &History) -> Result<(), BenchError> {
+    recovered_within(RECOVERY_TIMEOUT, history)
+}
+
+pub(super) fn recovered_within(most: Duration, history: &History) -> Result<(), BenchError> {
     let begun = now_ms();
     let is_healthy = |live: ClusterState| {
         live.in_sync == BROKERS && live.master.is_some() && live.acknowledged.is_some_and(|(at, _)| at >= begun)
     };
-    require_join(history, "the group to recover", || is_healthy(history.live()))?;
+    require_within(most, "the group to recover", || is_healthy(history.live()))?;
     // Check again after a pause: the send may have succeeded only because the SyncStateSet just shrank, which the
     // clients see with a delay.
     sleep(Duration::from_millis(300))?;

@@ -126,7 +126,7 @@ impl Injection {
         if self.rng.below(2) == 0 || !earlier.exists() {
             copy_store(nodes, self.target, &earlier)?;
             self.master = self.other_than(self.master);
-            elect::member(nodes, history, self.master)?;
+            elect::member(nodes, self.master, wait::RECOVERY_TIMEOUT)?;
             self.what = format!("{} of {} after the election of {}", self.flaw.word(), self.target, self.master);
             wait::recovered(history)?;
         }
