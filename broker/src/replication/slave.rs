@@ -19,9 +19,7 @@ use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
 use crate::replication::sync_set::ControllerModeState;
 use crate::replication::whole_log::peers::first_offset;
-use crate::replication::{
-    Replication, calls, epoch_file, greeting, master_identity, own_writes, qualify, truncate, users,
-};
+use crate::replication::{Replication, calls, greeting, master_identity, own_writes, qualify, truncate, users};
 use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
@@ -254,6 +252,8 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, qualifying: bool)
             break reply; // the master sends nothing more until the first offset report
         }
     };
+    // Drop an earlier master's epoch for which no data arrived. It would claim the records that this master sends.
+    switch.edit_epochs(|own| own.last().is_some_and(|last| !reply.epochs.entries().contains(&last)) && own.cut(end));
     let epochs = switch.epochs.borrow().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
     // Check whether the master has already deleted the bytes that this slave needs next. Only whole segments expire, so
@@ -291,20 +291,15 @@ async fn master_broker(shard: &Rc<Shard>) -> Option<Master> {
 /// Controller mode: saves the new epochs and publishes the confirm offset from the received frame headers.
 async fn apply_frame_metadata(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(switch) = switch(shard) else { return Ok(()) };
-    let begun = intake.begun.take();
-    if !begun.is_empty() {
-        let epochs = {
-            let mut epochs = switch.epochs.borrow_mut();
-            for entry in begun {
-                assert!(epochs.last().is_none_or(|last| last.epoch < entry.epoch), "a slave's epoch only grows");
-                epochs.begin(entry.epoch, entry.start);
-            }
-            epochs.clone()
-        };
-        // Save epochs before their data. If the data is never written, the next startup drops the extra epochs.
-        epoch_file::save(&shard.io, &shard.config().store_root, &epochs).await?;
-        switch.tell_epoch();
+    for entry in intake.begun.take() {
+        switch.edit_epochs(|epochs| {
+            assert!(epochs.last().is_none_or(|last| last.epoch < entry.epoch), "a slave's epoch only grows");
+            epochs.begin(entry.epoch, entry.start);
+            true
+        });
     }
+    // Save epochs before their data. If the data is never written, the next startup drops the extra epochs.
+    switch.save_epochs(shard).await?;
     let confirmed = intake.confirm.get().min(intake.end.get());
     if shard.marks.confirmed.fetch_max(confirmed, Ordering::AcqRel) < confirmed {
         shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);

@@ -39,6 +39,7 @@ use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, SyncStateVersion};
 use uringmq_runtime::{sleep, spawn_local, timeout};
+use uringmq_store::StoreError;
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
@@ -61,6 +62,8 @@ const CUT_OFF_SECONDS: u32 = 3;
 pub struct ControllerModeState {
     pub replicas: Replicas,
     pub epochs: RefCell<Epochs>,
+    /// Whether `epochs` has changed since it was last saved.
+    has_unsaved_epochs: Cell<bool>,
     /// The group's master and SyncStateSet, as last reported by the controller.
     pub view: RefCell<View>,
     /// Replicas that are joining the SyncStateSet. Acknowledgements also wait for them until the outcome is known.
@@ -107,6 +110,7 @@ impl ControllerModeState {
             fitness: Default::default(),
             replicas,
             epochs: RefCell::new(epochs),
+            has_unsaved_epochs: Cell::default(),
             joining: RefCell::default(),
             altering: Cell::default(),
             copied_to: Cell::default(),
@@ -155,6 +159,25 @@ impl ControllerModeState {
     /// On a master: the log offset at which its epoch began.
     fn epoch_start(&self) -> u64 {
         self.epochs.borrow().last().map_or(0, |last| last.start)
+    }
+
+    /// Changes the epochs in memory. `edit` returns whether it has changed them.
+    pub(super) fn edit_epochs(&self, edit: impl FnOnce(&mut Epochs) -> bool) {
+        if edit(&mut self.epochs.borrow_mut()) {
+            self.has_unsaved_epochs.set(true);
+        }
+    }
+
+    /// Saves the epochs if they have changed. The next call repeats a save that failed or was cancelled. One task makes
+    /// all changes and saves.
+    pub(super) async fn save_epochs(&self, shard: &Shard) -> Result<(), StoreError> {
+        if self.has_unsaved_epochs.get() {
+            let epochs = self.epochs.borrow().clone();
+            epoch_file::save(&shard.io, &shard.config().store_root, &epochs).await?;
+            self.has_unsaved_epochs.set(false);
+            self.tell_epoch();
+        }
+        Ok(())
     }
 
     /// Makes heartbeats report this log's last epoch.
@@ -520,14 +543,8 @@ pub(super) fn ack_of(shard: &Shard, id: i64) -> Option<u64> {
 
 /// Drops the epochs whose data retention has deleted, and saves the epoch file.
 async fn trim_epochs(shard: &Rc<Shard>) {
-    let root = shard.config().store_root.clone();
-    let trimmed = {
-        let mut epochs = switch(shard).epochs.borrow_mut();
-        epochs.trim(shard.marks.min().0).then(|| epochs.clone())
-    };
-    if let Some(epochs) = trimmed
-        && let Err(e) = epoch_file::save(&shard.io, &root, &epochs).await
-    {
+    switch(shard).edit_epochs(|epochs| epochs.trim(shard.marks.min().0));
+    if let Err(e) = switch(shard).save_epochs(shard).await {
         warn!(error = %e, "failed to save the epoch file");
     }
 }

@@ -143,11 +143,14 @@ impl Group {
 
     /// Waits until the controller has noticed that the broker with this id is down.
     pub fn await_dead(&self, id: i64) {
-        until(&format!("the death of broker {id}"), || {
-            let info = self.info();
-            let mut all = info.in_sync_replicas.into_iter().chain(info.not_in_sync_replicas);
-            all.find(|one| one.broker_id == id && !one.alive)
-        });
+        wait_for(&format!("the death of broker {id}"), || self.is_alive(id) == Some(false));
+    }
+
+    /// Whether the controller counts the broker with this id as alive; `None` if it does not know the id.
+    pub fn is_alive(&self, id: i64) -> Option<bool> {
+        let info = self.info();
+        let mut all = info.in_sync_replicas.into_iter().chain(info.not_in_sync_replicas);
+        all.find(|one| one.broker_id == id).map(|one| one.alive)
     }
 
     /// Elects a broker as an operator would, as soon as the controller permits it.

@@ -1,6 +1,7 @@
 //! Tests brokers in controller mode with UringMQ's controller and NameServer: which broker is master, what survives a
 //! failover, and what happens to a log tail that only the former master has.
 mod aliases;
+mod epochs;
 pub mod group;
 mod healing;
 pub mod isolated;
