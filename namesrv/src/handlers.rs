@@ -69,7 +69,8 @@ pub fn get_kv(server: &Namesrv, header: KvKey<'_>, _: &Request<'_>) -> Handled {
 }
 
 pub fn delete_kv(server: &Namesrv, header: KvKey<'_>, req: &Request<'_>) -> Handled {
-    if !server.kv.borrow_mut().delete(header.namespace, header.key) {
+    // The request may repeat one whose save failed.
+    if !server.kv.borrow_mut().delete(header.namespace, header.key) && !server.is_kv_unsaved.get() {
         return now(Response::ok());
     }
     info!(namespace = header.namespace, key = header.key, "key-value entry deleted");

@@ -150,6 +150,8 @@ pub struct Namesrv {
     conns: Rc<Conns>,
     transport: Arc<Transport>,
     saver: Rc<Saver>,
+    /// Whether the last save of the key-value table failed.
+    is_kv_unsaved: Rc<Cell<bool>>,
     known: RefCell<KnownBrokers>,
     started: Instant,
     warm_up: warm_up::WarmUp,
@@ -170,6 +172,7 @@ impl Namesrv {
             conns,
             transport,
             saver: Rc::default(),
+            is_kv_unsaved: Rc::default(),
             known: RefCell::default(),
             started: Instant::now(),
             warm_up: Default::default(),
@@ -194,7 +197,11 @@ impl Namesrv {
     /// Saves the key-value table, and responds to the request once the write has succeeded or failed.
     fn save_kv(&self, req: &Request<'_>) {
         let bytes = self.kv.borrow().encode();
-        self.saver.submit(&self.config.borrow().kv_path, bytes, respond_when_saved(req));
+        let (is_unsaved, respond) = (self.is_kv_unsaved.clone(), respond_when_saved(req));
+        self.saver.submit(&self.config.borrow().kv_path, bytes, move |outcome| {
+            is_unsaved.set(outcome.is_err());
+            respond(outcome);
+        });
     }
 
     fn save_brokers(&self) {

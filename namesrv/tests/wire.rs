@@ -197,6 +197,21 @@ fn key_value_table_is_on_disk_before_the_answer() {
 }
 
 #[test]
+fn a_repeated_deletion_succeeds_only_once_it_is_saved() {
+    let server = Server::start("");
+    let mut client = server.client();
+    let entry = [("namespace", "ns"), ("key", "doomed"), ("value", "v")];
+    client.ok(PUT_KV_CONFIG, &entry, b"");
+    let obstacle = server.dir.join("kv.json.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    assert_eq!([(); 2].map(|()| client.call(DELETE_KV_CONFIG, &entry[..2], b"").code), [1, 1]);
+    std::fs::remove_dir(obstacle).unwrap();
+    client.ok(DELETE_KV_CONFIG, &entry[..2], b"");
+    assert!(!std::fs::read_to_string(server.dir.join("kv.json")).unwrap().contains("doomed"));
+    assert_eq!(server.stop(), 0);
+}
+
+#[test]
 fn configuration_at_run_time() {
     let server = Server::start("myKey=1\n");
     let mut client = server.client();
