@@ -16,6 +16,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Copied {
     queue_ends: bool,
+    has_begun_queue_ends: bool,
     compacted: HashSet<QueueKey>,
     has_warned_of_short_log: bool,
 }
@@ -41,7 +42,7 @@ pub(super) async fn follow(shard: Rc<Shard>) {
 async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result<(), CopyError> {
     if !copied.queue_ends {
         let client = MasterLogClient::connect(shard, master).await?;
-        client.while_followed(queue_ends::copy(shard, &client)).await?;
+        client.while_followed(queue_ends::copy(shard, &client, &mut copied.has_begun_queue_ends)).await?;
         copied.queue_ends = true;
     }
     compacted::copy(shard, master, &mut copied.compacted).await?;

@@ -27,8 +27,13 @@ use uringmq_store::consume_queue::Entry;
 const AT_ONCE: usize = 32;
 const POLL: Duration = Duration::from_millis(10);
 
-/// Copies the missing end offsets from the master. They are durable when this returns.
-pub(super) async fn copy(shard: &Rc<Shard>, master: &MasterLogClient<'_>) -> Result<(), CopyError> {
+/// Copies the missing end offsets from the master. They are durable when this returns. `has_begun` tells a retry that
+/// some may be in memory only.
+pub(super) async fn copy(
+    shard: &Rc<Shard>,
+    master: &MasterLogClient<'_>,
+    has_begun: &mut bool,
+) -> Result<(), CopyError> {
     // If this log is empty, wait for data first. Only then is its start offset known, and a log that starts at 0 lacks
     // nothing.
     if shard.marks.written.load(Ordering::Acquire) == 0 {
@@ -47,7 +52,8 @@ pub(super) async fn copy(shard: &Rc<Shard>, master: &MasterLogClient<'_>) -> Res
             ends.extend(end?);
         }
     }
-    if ends.is_empty() {
+    *has_begun |= !ends.is_empty();
+    if !*has_begun {
         return Ok(());
     }
     let log_end = await_log(shard, master).await?;
