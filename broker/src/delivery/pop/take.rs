@@ -353,6 +353,7 @@ async fn take_one(
                 PullStatus::OffsetTooSmall | PullStatus::OffsetOverflowBadly | PullStatus::OffsetFoundNull
             );
         let (start, next, status) = (offset, scan.next, scan.status);
+        let first_found = scan.positions.first().map_or(start, |(_, _, nth)| start + i64::from(*nth));
         if status == PullStatus::Found {
             if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
@@ -368,8 +369,9 @@ async fn take_one(
             offset = next;
             match attempt.mode {
                 Mode::Peek => {}
-                // An ordered pop advances the offset only on acknowledgement.
-                Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, start)),
+                // An ordered pop passes its messages only on acknowledgement. It must pass the skipped ones before them,
+                // because the new batch no longer records which of those were acknowledged.
+                Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, first_found)),
                 Mode::Pop | Mode::Ordered => drop(shard.offsets.commit(key, group, next)),
             }
         }

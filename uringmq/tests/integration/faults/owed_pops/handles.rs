@@ -74,6 +74,24 @@ fn an_ordered_pop_does_not_repeat_what_was_acknowledged_out_of_order() {
 }
 
 #[test]
+fn an_acknowledgement_holds_when_a_new_filter_skips_the_message_before_it() {
+    let server = Server::start("owed-new-filter", SETTINGS);
+    let mut client = server.client_with_topic("T", 1);
+    for (tag, body) in [("old", "skipped"), ("new", "acknowledged"), ("new", "failing")] {
+        client.sent("T", 0, &props(&[("TAGS", tag)]), body.as_bytes());
+    }
+    client.await_end("T", 0, 3);
+    let batch = take(&mut client, &ordered("a"), 2);
+    client.acked("g", &batch[1]);
+    client.change_invisible("g", &batch[0], 0);
+    for attempt in ["b", "c"] {
+        let next = take(&mut client, &Pop { expression: "new", ..ordered(attempt) }, 1);
+        assert_eq!(next[0].body(), "failing", "attempt {attempt}");
+        client.change_invisible("g", &next[0], 0);
+    }
+}
+
+#[test]
 fn an_unordered_pop_goes_on_where_ordered_pops_stopped() {
     let (_server, mut client) = start("owed-unordered", &["0", "1", "2"]);
     let batch = take(&mut client, &ordered("a"), 2);
