@@ -79,7 +79,7 @@ pub(super) async fn read<T: Journaled>(
 }
 
 pub(super) struct JournaledFile {
-    saver: Saver,
+    pub(super) saver: Saver,
     /// The data version of the table file, excluding changes in the journal.
     version: Cell<DataVersion>,
     /// Whether the next save must rewrite the whole table.

@@ -9,11 +9,12 @@ pub use crate::compat::renamed_functions::in_control_making::*;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_control_making::*;
 use crate::control::confirm::StateEvent;
-use crate::control::{Change, Control, generations, persist};
+use crate::control::{Change, Control, deletions_file, generations, persist};
 use crate::metadata::generations::{Generation, Generations};
 use crate::shard::Shard;
 use crate::shard::mesh::{Forward, Msg};
 use crate::writer::checkpoint::write_checkpoint;
+use crate::writer::sync_log;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use tracing::warn;
 use uringmq_base::wake::Progress;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::memory::Charge;
-use uringmq_store::{StoreError, deleted_topics};
+use uringmq_store::StoreError;
 
 #[derive(Default)]
 pub struct PendingCreations {
@@ -127,19 +128,18 @@ pub(crate) async fn purge(
     let now = generations::next(shard);
     end_generations(shard, gone, now, &deleted_at, also).await;
     log_deletion(shard.get::<Control>(), gone, now.phy).await;
-    settled?;
     if let Err(e) = persist::save_offsets(shard).await {
         warn!(error = %e, "failed to save consumer offsets; the file still has offsets of deleted topics");
     }
     if let Err(e) = record_deletions(shard, gone, deleted_at).await {
-        warn!(error = %e, "failed to record topic deletions; crash recovery may rebuild their queues");
+        warn!(error = %e, "failed to record topic deletions; until a retry succeeds, a crash may bring their queues back");
     }
     if !shard.is_slave() {
         // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so
         // a lagging shard would add those records to a recreated topic.
         shard.run_on_all(|s| async move { s.caught_up().await }).await;
     }
-    Ok(())
+    settled
 }
 
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
@@ -174,17 +174,17 @@ async fn end_generations(
     generations::change(shard, end).await;
 }
 
-/// Persists the deletions, so that recovery neither rebuilds the queues from the commit log nor assigns old records to
-/// a recreated topic.
 async fn record_deletions(
     shard: &Rc<Shard>,
     topics: &[Arc<str>],
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), StoreError> {
-    write_checkpoint(shard).await?; // also syncs the commit log, so that `durable()` below is current
-    let _turn = shard.get::<Control>().deleted_turn.take().await;
+    // Either call syncs the commit log, so that `durable()` below is current.
+    let checkpointed = write_checkpoint(shard).await;
+    let synced = if checkpointed.is_ok() { Ok(()) } else { sync_log(shard).await };
     let names = topics.iter().map(|topic| (&**topic, deleted_at(topic).unwrap_or_else(|| shard.marks.durable())));
-    deleted_topics::note(&shard.io, &shard.config().store_root, names, shard.marks.min()).await
+    deletions_file::add(shard, names);
+    deletions_file::save(shard).await.and(synced).and(checkpointed)
 }
 
 impl Drop for Deleting {

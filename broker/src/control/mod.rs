@@ -2,6 +2,7 @@
 //! applies a change to its own tables, then publishes it to every shard, persists the tables and registers the change
 //! with the NameServers.
 pub(crate) mod confirm;
+pub(crate) mod deletions_file;
 pub(crate) mod generations;
 pub(crate) mod identity;
 mod journaled;
@@ -113,6 +114,7 @@ pub struct Control {
     pub(crate) log_queue: confirm::LogQueue,
     pub(crate) files: stamps::Files,
     commits_file: slave_commits::CommitsFile,
+    deletions_file: deletions_file::DeletionsFile,
     generations_file: generations::GenerationsFile,
     pending_resets_file: pending_resets::PendingResetsFile,
     topics_file: JournaledFile,
@@ -191,6 +193,7 @@ impl Control {
             making: PendingCreations::default(),
             deletions: Rc::default(),
             deleted_turn: AsyncLock::default(),
+            deletions_file: Default::default(),
             listing_lock: AsyncLock::default(),
             resets: Default::default(),
             log_queue: Default::default(),
@@ -389,6 +392,16 @@ impl Control {
         }
         for file in [&self.modes_file, &self.mappings_file] {
             file.saved(file.ticket()).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all requested saves of the tables have succeeded. A request that finds nothing to change must call
+    /// this, because it may repeat one that changed a table but could not save it.
+    pub(crate) async fn changes_saved(&self) -> Result<(), BrokerError> {
+        let journaled = [&self.topics_file.saver, &self.groups_file.saver];
+        for saver in journaled.into_iter().chain([&self.modes_file, &self.mappings_file, &self.filters_file]) {
+            saver.all_saved().await?;
         }
         Ok(())
     }
@@ -594,6 +607,7 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
         spawn_local(persist::run(shard.clone(), saver, text)).detach();
     }
     spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
+    spawn_local(deletions_file::retry_periodically(shard.clone())).detach();
     members::start(shard);
     spawn_local(keep_filters(shard.clone())).detach();
 }
@@ -634,7 +648,7 @@ pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
         control.filters_file.saved(filters).await?;
     }
     persist::save_offsets(shard).await?;
-    Ok(())
+    Ok(deletions_file::save(shard).await?)
 }
 
 /// Unregisters from the NameServers, then saves all metadata and consumer offsets.

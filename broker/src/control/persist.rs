@@ -122,6 +122,12 @@ impl Saver {
         }
     }
 
+    /// Like [`Self::saved`], for all changes so far. Repeats a failed save at once.
+    pub(super) async fn all_saved(&self) -> Result<(), BrokerError> {
+        let has_failed = self.failed.borrow().is_some();
+        self.saved(if has_failed { self.want() } else { self.ticket() }).await
+    }
+
     /// Returns the ticket of the latest change, without requesting a save.
     pub(super) fn ticket(&self) -> u64 {
         self.wanted.get()

@@ -64,6 +64,8 @@ async fn create_all(
         let ticket = control.groups_changed(shard, &changed);
         control.groups_saved(ticket).await?;
         shard.barrier().await;
+    } else {
+        control.changes_saved().await?;
     }
     Ok(Response::ok())
 }
@@ -119,6 +121,8 @@ pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
             let ticket = control.groups_changed(shard, &[h.group.into()]);
             control.groups_saved(ticket).await?;
             shard.barrier().await;
+        } else {
+            control.changes_saved().await?;
         }
     }
     let readable = control.groups.borrow().may_read(h.group, h.topic);

@@ -6,7 +6,7 @@
 //! durable before the response.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::making::{self, Deleting};
-use crate::control::{Control, generations, persist, resets};
+use crate::control::{Control, deletions_file, generations, persist, resets};
 use crate::delivery::lite::{self, Lite};
 use crate::delivery::pop;
 use crate::handlers::remains;
@@ -72,6 +72,8 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
     let former_consumers = consumers.iter().map(|group| (to_delete[0].clone(), group.clone())).collect();
     let removed = remove_topics(shard, &deleting, &to_delete, former_consumers).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
+        control.changes_saved().await?;
+        deletions_file::save(shard).await?;
         return removed;
     }
     // Finish the in-memory cleanup even if a save fails.
@@ -115,8 +117,9 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
     ];
     pop::forget(shard, &Ended::Group(group)).await?;
     persist::save_offsets(shard).await?;
-    if let Some(ticket) = ticket {
-        control.groups_saved(ticket).await?;
+    match ticket {
+        Some(ticket) => control.groups_saved(ticket).await?,
+        None => control.changes_saved().await?,
     }
     steps.into_iter().collect::<Result<(), _>>().map(|()| existed)
 }

@@ -85,6 +85,8 @@ pub(super) async fn create_all(
             persist::save_offsets(shard).await?;
         }
         shard.barrier().await;
+    } else {
+        control.changes_saved().await?;
     }
     let warning_of =
         |topic: &TopicConfig| retention::warning(shard, topic).or_else(|| attributes::aliases_warning(topic));

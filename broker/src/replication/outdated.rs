@@ -1,7 +1,7 @@
 //! Empties the queues of a replica that hold only messages of a deleted topic. Runs on shard 0.
 use crate::base::error::stopping;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::Control;
+use crate::control::deletions_file;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
-use uringmq_store::{StoreError, deleted_topics};
+use uringmq_store::StoreError;
 
 /// The most topic and group names listed in one warning.
 const EXAMPLES_MAX: usize = 10;
@@ -23,15 +23,26 @@ pub(super) async fn empty_queues(
     shard: &Rc<Shard>,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
 ) -> Result<Vec<Arc<Topic>>, StoreError> {
-    let (mut topics, shared) = (Vec::new(), begins.clone());
-    for emptied in shard.run_on_all(move |owner| empty_own_queues(owner, shared.clone())).await {
-        topics.extend(emptied?);
+    let shared = begins.clone();
+    let empty_own = move |owner| {
+        let begins = shared.clone();
+        async move {
+            let mut emptied = Vec::new();
+            let outcome = empty_own_queues(owner, begins, &mut emptied).await;
+            (emptied, outcome)
+        }
+    };
+    // Save even after a failure, because a retry does not find the emptied queues again.
+    let (mut topics, mut outcome) = (Vec::new(), Ok(()));
+    for (emptied, own_outcome) in shard.run_on_all(empty_own).await {
+        topics.extend(emptied);
+        outcome = outcome.and(own_outcome);
     }
+    save_deletions(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
     if !topics.is_empty() {
-        save_deletions(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
         info!(queues = topics.len(), "emptied queues of topics that the master has deleted");
     }
-    Ok(topics)
+    outcome.map(|()| topics)
 }
 
 /// Persists the commit log offset (`begins`) of each topic's last deletion, so that recovery does not put older
@@ -41,13 +52,15 @@ pub(super) async fn save_deletions<'a>(
     topics: impl Iterator<Item = &'a str>,
     begins: impl Fn(&str) -> u64,
 ) -> Result<(), StoreError> {
-    let _turn = shard.get::<Control>().deleted_turn.take().await;
-    let ends = topics.map(|topic| (topic, PhyOffset(begins(topic))));
-    deleted_topics::note(&shard.io, &shard.config().store_root, ends, shard.marks.min()).await
+    deletions_file::add(shard, topics.map(|topic| (topic, PhyOffset(begins(topic)))));
+    deletions_file::save(shard).await
 }
 
-async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Result<Vec<Arc<Topic>>, StoreError> {
-    let mut topics = Vec::new();
+async fn empty_own_queues(
+    owner: Rc<Shard>,
+    begins: impl Fn(&str) -> u64,
+    emptied: &mut Vec<Arc<Topic>>,
+) -> Result<(), StoreError> {
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
         let begins = PhyOffset(begins(&queue.topic.name));
@@ -64,12 +77,12 @@ async fn empty_own_queues(owner: Rc<Shard>, begins: impl Fn(&str) -> u64) -> Res
             || entry_at(&queue, end.0 - 1).await?.is_some_and(|last| !last.is_hole() && last.phy < begins);
         let is_current = owner.queues.get(queue.key).is_some_and(|now| Rc::ptr_eq(&now, &queue));
         if is_outdated && is_current && queue.cq.max() == end && is_in_log() {
-            topics.push(queue.topic.clone());
+            emptied.push(queue.topic.clone());
             owner.offsets.remove_queue(queue.key);
             owner.queues.discard(queue, begins).await?;
         }
     }
-    Ok(topics)
+    Ok(())
 }
 
 /// Waits until every shard has dispatched the currently readable log, including shards that are rebuilding queues.

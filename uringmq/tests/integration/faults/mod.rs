@@ -39,4 +39,5 @@ mod statistics;
 mod store;
 pub mod timers;
 pub mod transactions;
+mod unsaved;
 mod visibility;

@@ -88,6 +88,17 @@ fn a_slave_applies_the_deletions_and_recreations_that_it_missed() {
 }
 
 #[test]
+fn a_slave_repeats_a_failed_save_of_a_deletion() {
+    let pair = in_sync("replication-unsaved-deletion", "");
+    let obstacle = pair.slave.table("deletedTopics.json.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    pair.master.client().delete_topic(TOPIC);
+    pair.slave.await_log("deletedTopics.json.tmp");
+    std::fs::remove_dir(obstacle).unwrap();
+    pair.slave.await_saved("deletedTopics.json", TOPIC);
+}
+
+#[test]
 fn a_slave_applies_the_deletions_of_lists() {
     let pair = in_sync("replication-lists", "");
     let mut master = pair.master.client();
