@@ -52,7 +52,7 @@ fn an_epoch_without_records_does_not_claim_those_of_the_next_master() {
         group.brokers[index].launch();
         wait_for("the broker's heartbeat", || group.is_alive(index as i64 + 1) == Some(true));
         group.controller().ok(UPDATE_CONTROLLER_CONFIG, &[], b"enableElectUncleanMaster=true");
-        group.elect(index);
+        wait_for("the election", || group.try_master().is_some_and(|(master, _)| master == index));
         group.await_take_over();
         group.controller().ok(UPDATE_CONTROLLER_CONFIG, &[], b"enableElectUncleanMaster=false");
     };
