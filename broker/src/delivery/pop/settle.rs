@@ -3,6 +3,7 @@
 //! of one message never overlap.
 use crate::base::error::BrokerError;
 use crate::control::confirm::{check_receipt, confirm};
+use crate::control::generations;
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::log::Terms;
 use crate::delivery::pop::order::Acked;
@@ -139,10 +140,9 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
         return Ok(()); // already acknowledged
     }
     // If the batch is no longer tracked, accept only the message at the committed offset. A later offset could skip
-    // unacknowledged messages.
-    if !pop.orders.knows(key, group)
-        && (committed != Some(offset) || was_moved(owner, key, group, handle.grant.popped_ms()))
-    {
+    // unacknowledged messages. Nothing records that a lite topic was recreated or reset, so its offset proves nothing.
+    let may_have_moved = || !generations::is_tracked(topic) || was_moved(owner, key, group, handle.grant.popped_ms());
+    if !pop.orders.knows(key, group) && (committed != Some(offset) || may_have_moved()) {
         return Ok(());
     }
     match pop.orders.ack(key, group, offset, *pop_ms) {
