@@ -138,6 +138,21 @@ fn an_acknowledgement_from_before_a_restart_skips_no_message() {
 }
 
 #[test]
+fn an_acknowledgement_for_a_deleted_lite_topic_skips_no_message_of_the_next() {
+    let (server, mut client) = start("stale-ack", 2, "");
+    subscribe(&mut client, ME, "a");
+    send(&mut client, "a", 0);
+    let stale = pop(&mut client, ME, HELD);
+    client.delete_topic("P");
+    send(&mut prepare(&server), "a", 0);
+    assert_eq!(client.commit("g", &lite_queue("P", "a"), 0, 0).code, 0);
+    ack(&mut client, &stale);
+    assert_eq!(client.committed("g", &lite_queue("P", "a"), 0), Some(0));
+    subscribe(&mut client, ME, "a");
+    consume(&mut client, &["a0"]);
+}
+
+#[test]
 fn a_reset_reaches_subscribers_and_outlives_a_kill() {
     for shards in [1, 2, 4] {
         let (mut server, mut client) = start("reset", shards, "");
