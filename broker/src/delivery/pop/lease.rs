@@ -268,6 +268,13 @@ impl Leases {
         self.of_handle(key, group, offset, pop_ms).filter(|lease| lease.grant.pop_ms == pop_ms)
     }
 
+    /// Whether a later checkpoint has replaced the one with this pop time since startup. A lease from before proves
+    /// nothing, because a crash may have lost its checkpoint.
+    pub fn was_renewed(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> bool {
+        let lease = self.of_handle(key, group, offset, pop_ms);
+        lease.is_some_and(|lease| lease.grant.pop_ms != pop_ms && self.has_tracked(lease.grant.popped_ms()))
+    }
+
     /// The lowest leased queue offset at or after `from`.
     pub fn first_from(&self, key: QueueKey, group: &Arc<str>, from: i64) -> Option<i64> {
         self.all.borrow().range(ids(key, group, from..=i64::MAX)).next().map(|(_, lease)| lease.offset)
@@ -323,6 +330,19 @@ mod tests {
         assert!(leases.has_tracked(15) && !leases.has_tracked(5));
         leases.put(key, lease(1, 20));
         assert_eq!((leases.count(key, &"".into()), leases.has_tracked(20), leases.has_tracked(21)), (1, false, true));
+    }
+
+    #[test]
+    fn only_a_renewal_since_startup_replaces_a_checkpoint() {
+        let (leases, key) = (Leases::default(), QueueKey::default());
+        leases.start(10, 0, 20);
+        let replaces_the_first = |pop_ms| {
+            let grant = Arc::new(Grant::of(&CheckPoint { pop_ms, ..CheckPoint::default() }, 0));
+            leases.put(key, Lease { first_ms: 10, ..Lease::new(&grant, 0) });
+            leases.was_renewed(key, &"".into(), 0, 10)
+        };
+        assert_eq!([10, 15, 25].map(replaces_the_first), [false, false, true]);
+        assert!(!leases.was_renewed(key, &"".into(), 0, 25), "that is the current checkpoint");
     }
 
     #[test]

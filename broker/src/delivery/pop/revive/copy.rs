@@ -77,6 +77,8 @@ impl Revival {
         // skip it. That does not hold for a deleted group, whose leases were all dropped.
         if pop.leases.has_tracked(open.terms.popped_ms) && owner.groups.borrow().get(&c.group).is_some() {
             messages.retain(|(offset, _)| lease(*offset).is_some());
+        } else {
+            messages.retain(|(offset, _)| !pop.leases.was_renewed(*key, &group, *offset, c.pop_ms));
         }
         let mut retries = Vec::with_capacity(messages.len());
         for (_, bytes) in &messages {
