@@ -332,6 +332,17 @@ mod tests {
         assert!(!outcome.notify && outcome.visible, "the shards check the version");
     }
 
+    /// A pull with a newer version than the group's is refused.
+    #[test]
+    fn the_newest_version_of_the_others_returns_when_a_member_with_another_filter_leaves() {
+        let mut clients = Clients::default();
+        for (serial, id, text, version) in [(2, "a", "*", 1), (4, "b", "*", 2), (6, "c", "A", 3)] {
+            clients.register_consumer(&beat(id, serial), &consumer("g", &[sub("t", text, version)]), 0);
+        }
+        clients.close(conn(6));
+        assert_eq!(clients.group("g").unwrap().online().subscriptions["t"].version, 2);
+    }
+
     #[test]
     fn a_heartbeat_without_subscriptions_erases_none() {
         let mut clients = Clients::default();

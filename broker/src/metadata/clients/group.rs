@@ -146,25 +146,35 @@ impl ConsumerGroup {
     }
 
     /// Derives the group's model and subscriptions. Of members that are alike it reads only one, beginning with the one
-    /// that has `changed`; the versions of the others are already in the previous result.
+    /// that has `changed`; the versions of the others are already in the previous result, unless that had another
+    /// filter.
     fn merge(&mut self, changed: Option<ConnId>) {
         let mut seen = HashSet::new();
         let members = changed.and_then(|conn| self.members.get(&conn)).into_iter().chain(self.members.values());
         let all = members.map(|member| &*member.subscriptions);
         let distinct = all.filter(|&own| seen.insert((&*own.terms.text, own.topics.len())));
+        let mut merged = self.newest_of(distinct);
+        if merged.iter().any(|(topic, new)| self.compiled.get(topic).is_none_or(|old| old.form != new.form)) {
+            merged = self.newest_of(self.members.values().map(|member| &*member.subscriptions));
+        }
+        self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data.clone())).collect();
+        self.compiled = merged;
+        let all_broadcast = self.members.values().all(|member| member.subscriptions.is_broadcasting);
+        self.model = if all_broadcast { MessageModel::Broadcasting } else { MessageModel::Clustering };
+    }
+
+    /// The newest subscription to each topic. A previous one with the same filter counts too.
+    fn newest_of<'a>(&self, members: impl Iterator<Item = &'a Subscriptions>) -> BTreeMap<String, Arc<Subscribed>> {
         let is_newer = |a: &Subscribed, b: &Subscribed| a.data.sub_version > b.data.sub_version;
         let mut merged: BTreeMap<String, Arc<Subscribed>> = BTreeMap::new();
-        for (topic, own) in distinct.flat_map(|own| &own.topics) {
+        for (topic, own) in members.flat_map(|own| &own.topics) {
             let previous = self.compiled.get(topic).filter(|known| known.form == own.form && is_newer(known, own));
             let candidate = previous.unwrap_or(own);
             if merged.get(topic).is_none_or(|newest| is_newer(candidate, newest)) {
                 merged.insert(topic.clone(), candidate.clone());
             }
         }
-        self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data.clone())).collect();
-        self.compiled = merged;
-        let all_broadcast = self.members.values().all(|member| member.subscriptions.is_broadcasting);
-        self.model = if all_broadcast { MessageModel::Broadcasting } else { MessageModel::Clustering };
+        merged
     }
 
     /// Records a heartbeat that no other broker forwarded. Returns true if it reveals that two connections share a client
