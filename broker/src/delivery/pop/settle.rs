@@ -208,7 +208,9 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let unknown = || {
         let first_ms = renews_ms.unwrap_or(handle.grant.pop_ms);
         let may_be_missing = handle.grant.popped_ms() <= pop.leases.complete_after_ms();
-        may_be_missing.then(|| Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, offset) })
+        // An expired handle's message may have been revived, and a new checkpoint would revive it once more.
+        let is_held = may_be_missing && !handle.is_expired(owner, offset);
+        is_held.then(|| Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, offset) })
     };
     let old = handle.lease(owner, offset).or_else(unknown);
     // Reject the gRPC gateway's automatic renewal if the consumer has since changed the invisible time itself, which

@@ -3,7 +3,7 @@ use super::{LATER_S, LONG_MS, SETTINGS, drain, fail, fill, ordered, pop, take};
 use crate::common::{Pop, Server};
 use crate::compaction::{self, expire};
 use crate::faults::clock;
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 
 #[test]
 fn messages_in_flight_and_waiting_retries_outlive_their_segments() {
@@ -25,6 +25,24 @@ fn messages_in_flight_and_waiting_retries_outlive_their_segments() {
     let mut client = server.kill_and_start();
     clock.elapse(2 * LATER_S).unwrap();
     assert_eq!(drain(&mut client, "T", "g"), ["left", "renewed", "retry"]);
+}
+
+/// Without its file and the start of the log, the broker cannot tell which pops have ended.
+#[test]
+fn an_expired_handle_revives_no_message_twice_when_leases_may_be_missing() {
+    let (mut server, clock) = clock::start("owed-unknown-lease", &format!("{}\n{SETTINGS}", compaction::SETTINGS));
+    let mut client = server.client_with_topic("Filler", 1);
+    expire(&mut client, &server.store());
+    fill(&mut client, "T", &["once"]);
+    let popped = take(&mut client, &pop("T", "g"), 1).remove(0);
+    server.kill();
+    for name in ["popLeases.json", "popLeases.json.bak"] {
+        let _ = std::fs::remove_file(server.table(name)); // it may not have been saved yet
+    }
+    let mut client = server.resume();
+    clock.elapse(LATER_S).unwrap();
+    assert_eq!(drain(&mut client, "T", "g"), ["once"]);
+    assert_eq!(client.try_change("g", &popped, 1, &[]).code, response::NO_MESSAGE);
 }
 
 #[test]
