@@ -323,6 +323,8 @@ fn a_slave_without_space_keeps_its_log_and_catches_up_later() {
     pair.slave.set("brokerId=1", &format!("brokerId=1\nstorePathCommitLog={}", disk.0.join("commitlog").display()));
     pair.master.start();
     pair.slave.start();
+    // If the master left its first segment while the slave connects, the slave would fetch that segment and restart.
+    pair.master.await_log("replicating to slave");
     send(&mut pair.master.client(), 0..COUNT);
     assert_serves(&mut pair.slave.client(), COUNT);
     disk.fill_to(99);
