@@ -25,7 +25,7 @@ fn epoch_file(broker: &Node) -> String {
 }
 
 #[test]
-fn a_failed_save_of_an_epoch_is_repeated_before_its_records_are_stored() {
+fn a_slave_repeats_the_failed_save_of_an_epoch_and_can_lead_later() {
     let group = group_with_message("failover-unsaved-epoch");
     block_epoch_file(&group.brokers[2], true);
     group.elect(1);
