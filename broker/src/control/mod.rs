@@ -385,15 +385,11 @@ impl Control {
         self.mappings_file.want()
     }
 
-    /// Waits until topics, groups, request modes and mappings are saved as they are now.
+    /// Like [`Self::changes_saved`], but also saves changes of topics and groups for which no save was requested.
     pub(crate) async fn tables_saved(&self) -> Result<(), BrokerError> {
-        for file in [&self.topics_file, &self.groups_file] {
-            file.saved(file.want()).await?;
-        }
-        for file in [&self.modes_file, &self.mappings_file] {
-            file.saved(file.ticket()).await?;
-        }
-        Ok(())
+        self.topics_file.want();
+        self.groups_file.want();
+        self.changes_saved().await
     }
 
     /// Waits until all requested saves of the tables have succeeded. A request that finds nothing to change must call
