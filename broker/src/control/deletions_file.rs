@@ -1,5 +1,5 @@
-//! Saves the commit log offsets at which topics were deleted, so that recovery neither rebuilds their queues nor assigns
-//! their records to recreated topics. An offset stays in memory until a save has succeeded. Runs on shard 0.
+//! Saves the commit log offsets at which topics were deleted, so that recovery neither rebuilds their queues nor
+//! assigns their records to recreated topics. An offset stays in memory until a save has succeeded. Runs on shard 0.
 use crate::control::Control;
 use crate::control::persist::RETRY;
 use crate::shard::Shard;
@@ -15,13 +15,18 @@ pub(super) struct DeletionsFile {
     unsaved: RefCell<BTreeMap<String, PhyOffset>>,
 }
 
-/// Adds deletions to the next [`save`].
-pub(crate) fn add<'a>(shard: &Shard, deletions: impl Iterator<Item = (&'a str, PhyOffset)>) {
-    let mut unsaved = shard.get::<Control>().deletions_file.unsaved.borrow_mut();
-    unsaved.extend(deletions.map(|(topic, at)| (topic.to_owned(), at)));
+/// Saves the commit log offset (`deleted_at`) of each topic's last deletion.
+pub(crate) async fn record<'a>(
+    shard: &Shard,
+    topics: impl Iterator<Item = &'a str>,
+    deleted_at: impl Fn(&str) -> u64,
+) -> Result<(), StoreError> {
+    let deletions = topics.map(|topic| (topic.to_owned(), PhyOffset(deleted_at(topic))));
+    shard.get::<Control>().deletions_file.unsaved.borrow_mut().extend(deletions);
+    save(shard).await
 }
 
-/// Saves all added deletions, including those of a failed save.
+/// Saves the recorded deletions that are not saved yet.
 pub(crate) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let control = shard.get::<Control>();
     let _turn = control.deleted_turn.take().await;

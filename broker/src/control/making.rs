@@ -182,9 +182,8 @@ async fn record_deletions(
     // Either call syncs the commit log, so that `durable()` below is current.
     let checkpointed = write_checkpoint(shard).await;
     let synced = if checkpointed.is_ok() { Ok(()) } else { sync_log(shard).await };
-    let names = topics.iter().map(|topic| (&**topic, deleted_at(topic).unwrap_or_else(|| shard.marks.durable())));
-    deletions_file::add(shard, names);
-    deletions_file::save(shard).await.and(synced).and(checkpointed)
+    let offset_of = |topic: &str| deleted_at(topic).unwrap_or_else(|| shard.marks.durable()).0;
+    deletions_file::record(shard, topics.iter().map(|topic| &**topic), offset_of).await.and(synced).and(checkpointed)
 }
 
 impl Drop for Deleting {

@@ -38,22 +38,11 @@ pub(super) async fn empty_queues(
         topics.extend(emptied);
         outcome = outcome.and(own_outcome);
     }
-    save_deletions(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
+    deletions_file::record(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
     if !topics.is_empty() {
         info!(queues = topics.len(), "emptied queues of topics that the master has deleted");
     }
     outcome.map(|()| topics)
-}
-
-/// Persists the commit log offset (`begins`) of each topic's last deletion, so that recovery does not put older
-/// messages back into its queues.
-pub(super) async fn save_deletions<'a>(
-    shard: &Shard,
-    topics: impl Iterator<Item = &'a str>,
-    begins: impl Fn(&str) -> u64,
-) -> Result<(), StoreError> {
-    deletions_file::add(shard, topics.map(|topic| (topic, PhyOffset(begins(topic)))));
-    deletions_file::save(shard).await
 }
 
 async fn empty_own_queues(

@@ -1,6 +1,7 @@
 //! Makes the local queues of a topic that was brought back begin where its messages in the tier end. Runs on shard 0.
 use super::outdated;
 use crate::base::error::stopping;
+use crate::control::deletions_file;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
 use std::rc::Rc;
@@ -49,7 +50,7 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>, name: &str) -> Result<(),
         is_rebuilding |= begun.await.ok_or_else(stopping)??;
     }
     if is_rebuilding {
-        outdated::save_deletions(shard, [name].into_iter(), |_| from.0).await?;
+        deletions_file::record(shard, [name].into_iter(), |_| from.0).await?;
         outdated::await_dispatch(shard).await?;
     }
     Ok(())

@@ -369,8 +369,8 @@ async fn take_one(
             offset = next;
             match attempt.mode {
                 Mode::Peek => {}
-                // An ordered pop passes its messages only on acknowledgement. It must pass the skipped ones before them,
-                // because the new batch no longer records which of those were acknowledged.
+                // An ordered pop passes its messages only on acknowledgement. It must pass the skipped ones before
+                // them, because the new batch no longer records which of those were acknowledged.
                 Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, first_found)),
                 Mode::Pop | Mode::Ordered => drop(shard.offsets.commit(key, group, next)),
             }

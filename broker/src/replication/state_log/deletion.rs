@@ -2,7 +2,7 @@
 //! for example in a failover.
 use super::StateLog;
 use super::position::{self, Position};
-use crate::control::{self, Control};
+use crate::control::{self, Control, deletions_file};
 use crate::delivery::lite::expiry;
 use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
@@ -137,7 +137,7 @@ pub(super) async fn restore_file(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
     let shared = lacking.clone();
     empty_queues(shard, move |topic| shared.get(topic).copied().unwrap_or(0)).await?;
-    outdated::save_deletions(shard, lacking.keys().map(|name| &**name), |name| lacking[name]).await
+    deletions_file::record(shard, lacking.keys().map(|name| &**name), |name| lacking[name]).await
 }
 
 /// Undoes topic deletions that this broker carried out but that are missing from the master's state log. Those topics
@@ -161,7 +161,7 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
     control::adopt_topics(shard, restored.clone()).await;
     let generations = shard.generations.borrow().clone();
     let names = restored.keys().map(String::as_str);
-    outdated::save_deletions(shard, names.clone(), |name| generations.queue_begins(name)).await?;
+    deletions_file::record(shard, names.clone(), |name| generations.queue_begins(name)).await?;
     let ids = ids_of(shard, names);
     let rebuild = move |owner: Rc<Shard>| {
         for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {

@@ -6,7 +6,8 @@ use super::space::Disks;
 use super::survey::Survey;
 use super::{FINDING, Files, LOSS_FINDING, WholeLog, files};
 use crate::base::findings::Level;
-use crate::replication::{Replication, calls, outdated};
+use crate::control::deletions_file;
+use crate::replication::{Replication, calls};
 use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -307,6 +308,6 @@ async fn save_deletions_in(shard: &Shard, log: Range<u64>) -> Result<(), StoreEr
     if deleted.is_empty() {
         return Ok(());
     }
-    outdated::save_deletions(shard, deleted.iter().map(|(topic, _)| &**topic), |topic| generations.queue_begins(topic))
+    deletions_file::record(shard, deleted.iter().map(|(topic, _)| &**topic), |topic| generations.queue_begins(topic))
         .await
 }
