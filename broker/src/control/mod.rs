@@ -281,6 +281,11 @@ impl Control {
 
     /// Publishes created or updated topics, and starts saving them and registering them with the NameServers.
     pub fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
+        // If the caller has waited since its change, a registration of other topics may have sent the current version.
+        // A NameServer ignores changes of known topics under a version that it already has.
+        if self.registration.sent_version.get() == Some(self.topics.borrow().version()) {
+            self.topics.borrow_mut().step_version(shard.now_ms());
+        }
         self.publish_topics(shard);
         self.log_queue.wake();
         Change { saved: self.topics_file.want(), announced: self.registration.announce(names) }

@@ -78,6 +78,8 @@ pub struct Registration {
     pub(crate) former: RefCell<Vec<OwnedFd>>,
     /// The sequence number of the latest change to register.
     ticket: Cell<u64>,
+    /// The topic table's data version when the latest registration began.
+    pub(super) sent_version: Cell<Option<DataVersion>>,
     /// On a slave, the master's last known addresses.
     master: RefCell<Option<Master>>,
     routes: RefCell<HashMap<String, RouteSeen>>,

@@ -36,7 +36,10 @@ pub(super) struct Parts {
 
 impl Parts {
     pub(super) fn new(shard: &Shard, names: Option<BTreeSet<Arc<str>>>) -> Self {
-        Parts { names, version: shard.get::<Control>().topics.borrow().version(), is_new: true, built: 0, after: None }
+        let control = shard.get::<Control>();
+        let version = control.topics.borrow().version();
+        control.registration.sent_version.set(Some(version));
+        Parts { names, version, is_new: true, built: 0, after: None }
     }
 
     /// Returns the next `REGISTER_BROKER` body, or `None` after the last. `Part` says whether the body holds only

@@ -1,6 +1,6 @@
 //! Tests broker registration at the NameServer, and repeated unregistration of clients and brokers. The NameServer's
 //! own crate tests the many event orderings; these tests check that the real process behaves the same way.
-use crate::common::{Client, Shared};
+use crate::common::{Client, Server, Shared, topic_ext, wait_for};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 
@@ -72,6 +72,25 @@ fn a_full_registration_applies_after_a_single_topic_one_with_the_same_version() 
     assert!(route(&mut client, "n03-only").is_some_and(|route| route.contains("10.3.3.4:1")), "a broker of one topic");
     assert!(route(&mut client, "n03-none").is_none());
     server.check_healthy("N03");
+}
+
+#[test]
+fn a_route_gets_added_queues_although_another_topic_is_registered_meanwhile() {
+    let server = Server::start("faults-namesrv-resize", "shards=2");
+    let (mut resizer, mut creator) = (server.client_with_topic("T", 1), server.client());
+    // The broker sets each group's offsets in the added queues before it registers them.
+    for group in (0..100).map(|n| format!("group-{n}")) {
+        creator.create_group(&group);
+        assert_eq!(creator.commit(&group, "T", 0, 0).code, 0);
+    }
+    let mut namesrv = server.namesrv_client();
+    for queues in 2..10 {
+        let resize = resizer.ask(17, 0, &topic_ext("T", &queues.to_string(), &[]), b"");
+        creator.create_topic(&format!("other-{queues}"), 1);
+        assert_eq!(resizer.answer_to(resize).code, 0);
+        let wanted = format!(r#""readQueueNums":{queues}"#);
+        wait_for(&wanted, || route(&mut namesrv, "T").is_some_and(|route| route.contains(&wanted)));
+    }
 }
 
 #[test]
