@@ -1,5 +1,7 @@
 //! Applies a change of `readQueueNums` to the groups that consume the topic. Runs on shard 0.
+use crate::base::error::BrokerError;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
+use crate::control::{Control, persist};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, groups_of_topic};
@@ -7,28 +9,45 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_runtime::yield_to_io;
 
+/// Call before the topic table changes. On return, the groups' start offsets in the added queues are saved and logged,
+/// so no kill or failover leaves those queues without them.
+pub(super) async fn prepare(shard: &Rc<Shard>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
+    let control = shard.get::<Control>();
+    let mut has_new_offsets = false;
+    for new in wanted {
+        let Some(old) = control.topics.borrow().get(&new.topic_name).cloned() else { continue };
+        has_new_offsets |= follow(shard, &old, new).await;
+    }
+    if has_new_offsets {
+        control.log_queue.flush().await;
+        persist::save_offsets(shard).await?;
+    }
+    Ok(())
+}
+
 /// Applies a topic's new read queue count to its consumer groups. Sets their offsets to the start of added queues, or
 /// logs a warning if removed queues have unconsumed messages. Returns whether there are new offsets to save.
-pub(super) async fn follow(shard: &Rc<Shard>, old: &Topic, new: &Topic) -> bool {
-    let [before, after] = [old, new].map(|topic| topic.config.read_queue_nums.max(0) as u32);
+async fn follow(shard: &Rc<Shard>, old: &Topic, new: &TopicConfig) -> bool {
+    let [before, after] = [&old.config, new].map(|config| config.read_queue_nums.max(0) as u32);
     // Skip static topics: an added physical queue continues a logical queue, for which the groups' offsets are stored
     // with an earlier physical queue.
-    if before == after || shard.mappings.borrow().contains_key(&*new.name) {
+    if before == after || shard.mappings.borrow().contains_key(&*old.name) {
         return false;
     }
-    let groups = groups_of_topic(shard, new.id).await;
+    let groups = groups_of_topic(shard, old.id).await;
     for group in &groups {
         let is_known = shard.groups.borrow().get(group).is_some();
         if after > before {
-            sum_over(shard, new.id, before..after, group, start).await;
+            sum_over(shard, old.id, before..after, group, start).await;
         } else if is_known {
-            let messages = sum_over(shard, new.id, after..before, group, unconsumed).await;
+            let messages = sum_over(shard, old.id, after..before, group, unconsumed).await;
             if messages > 0 {
                 warn!(
-                    topic = %new.name, %group, messages, before, after,
+                    topic = %old.name, %group, messages, before, after,
                     "removed queues have unconsumed messages; raise readQueueNums again to deliver them"
                 );
             }

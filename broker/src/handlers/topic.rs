@@ -1,6 +1,6 @@
 //! Requests that create, update, delete and query topics. Runs on the control shard.
 use crate::base::error::BrokerError;
-use crate::control::{self, Control, persist};
+use crate::control::{self, Control};
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, resize};
@@ -45,45 +45,20 @@ pub(super) async fn create_all(
     wanted: Vec<TopicConfig>,
 ) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
-    let policy = control::policy(&shard.config());
-    let can_forward = shard.config().controller_mode && shard.config().forward_to_master;
+    check_all(shard, req, &wanted)?;
+    resize::prepare(shard, &wanted).await?;
     control.deletions.over().await;
-    let mut updated = Vec::new();
-    let changed = {
-        let mut topics = control.topics.borrow_mut();
-        for config in &wanted {
-            ranges::check_topic(config)?;
-            let checked = topics.check(config.clone(), policy).map_err(refused)?;
-            let is_static = req.cmd.code == request::UPDATE_AND_CREATE_STATIC_TOPIC
-                || control.mappings.borrow().get(&config.topic_name).is_some();
-            attributes::check_aliases(&checked, is_static, can_forward).map_err(|error| refused(error.into()))?;
-            if topics.get(&config.topic_name).is_none() {
-                ranges::check_new_topic(&shard.config(), &config.topic_name)?;
-            }
-        }
-        let queues = wanted.iter().map(|config| (config.topic_name.as_str(), queues_of(config)));
-        ranges::check_topic_count(&shard.config(), &topics, queues)?;
-        let mut changed: Vec<Arc<str>> = Vec::new();
-        for config in wanted {
-            let old = topics.get(&config.topic_name).cloned();
-            let topic = topics.put(config, policy, shard.now_ms()).map_err(refused)?;
-            updated.extend(old.zip(topic.clone()));
-            changed.extend(topic.map(|topic| topic.name.clone()));
-        }
-        changed
-    };
+    // Other requests may have changed the table meanwhile.
+    check_all(shard, req, &wanted)?;
+    let policy = control::policy(&shard.config());
+    let mut changed: Vec<Arc<str>> = Vec::new();
+    for config in wanted {
+        let topic = control.topics.borrow_mut().put(config, policy, shard.now_ms()).map_err(refused)?;
+        changed.extend(topic.map(|topic| topic.name.clone()));
+    }
     if !changed.is_empty() {
         info!(topics = ?changed, by = %req.origin.peer, "topics created or updated");
-        // Set the groups' start offsets before consumers can see the added queues.
-        let mut has_new_offsets = false;
-        for (old, new) in &updated {
-            has_new_offsets |= resize::follow(shard, old, new).await;
-        }
-        let change = control.topics_changed(shard, &changed);
-        control.settle(change).await?;
-        if has_new_offsets {
-            persist::save_offsets(shard).await?;
-        }
+        control.settle(control.topics_changed(shard, &changed)).await?;
         shard.barrier().await;
     } else {
         control.changes_saved().await?;
@@ -92,6 +67,25 @@ pub(super) async fn create_all(
         |topic: &TopicConfig| retention::warning(shard, topic).or_else(|| attributes::aliases_warning(topic));
     let warning = changed.iter().find_map(|name| warning_of(&control.topics.borrow().get(name)?.config));
     Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })
+}
+
+fn check_all(shard: &Shard, req: &Request<'_>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
+    let control = shard.get::<Control>();
+    let policy = control::policy(&shard.config());
+    let can_forward = shard.config().controller_mode && shard.config().forward_to_master;
+    let topics = control.topics.borrow();
+    for config in wanted {
+        ranges::check_topic(config)?;
+        let checked = topics.check(config.clone(), policy).map_err(refused)?;
+        let is_static = req.cmd.code == request::UPDATE_AND_CREATE_STATIC_TOPIC
+            || control.mappings.borrow().get(&config.topic_name).is_some();
+        attributes::check_aliases(&checked, is_static, can_forward).map_err(|error| refused(error.into()))?;
+        if topics.get(&config.topic_name).is_none() {
+            ranges::check_new_topic(&shard.config(), &config.topic_name)?;
+        }
+    }
+    let queues = wanted.iter().map(|config| (config.topic_name.as_str(), queues_of(config)));
+    ranges::check_topic_count(&shard.config(), &topics, queues)
 }
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no

@@ -1,7 +1,8 @@
 //! A new group receives the messages that are sent after its first request.
 use super::lifecycle::SETTINGS;
 use super::static_topic;
-use crate::common::{Client, Pop, Pull, Server, eventually};
+use crate::common::state::queue_count;
+use crate::common::{Client, Pop, Pull, Server, eventually, topic_ext};
 
 #[test]
 fn the_first_pop_fixes_the_start_in_queues_from_which_it_takes_nothing() {
@@ -79,6 +80,23 @@ fn added_queues_are_consumed_from_their_start() {
     (1..3).for_each(|queue| fill(&mut client, queue));
     assert_eq!(["pops", "new"].map(|group| client.pop(&from_last(group)).messages.len()), [10, 2]);
     assert_eq!([1, 2].map(|queue| client.stored_offset("pulls", "T", queue)), [Some(0); 2]);
+}
+
+#[test]
+fn queues_are_not_added_until_their_start_offsets_are_saved() {
+    let (mut server, mut client) = start("faults-group-start-unsaved").with_topic("T", 1);
+    assert!(client.pop(&from_last("pops")).messages.is_empty());
+    let obstacle = server.table("consumerOffset.json.tmp");
+    assert!(eventually(|| std::fs::create_dir(&obstacle).is_ok()));
+    let resize = client.ask(17, 0, &topic_ext("T", "3", &[]), b"");
+    assert_eq!(client.answer_to(resize).code, 1);
+    assert_eq!(queue_count(&mut client, "T"), Some(1));
+    server.kill();
+    std::fs::remove_dir(obstacle).unwrap();
+    server.resume().create_topic("T", 3);
+    let mut client = server.kill_and_start();
+    (1..3).for_each(|queue| fill(&mut client, queue));
+    assert_eq!(client.pop(&from_last("pops")).messages.len(), 10);
 }
 
 #[test]
