@@ -64,6 +64,19 @@ async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, Broke
     let tier = tier_of_master(shard)?;
     let control = shard.get::<Control>();
     control.deletions.over().await;
+    // An earlier request may have failed to save a table after it had begun.
+    let is_requested = |name: &str, at: u64| name == h.topic && h.deletion.is_none_or(|wanted| wanted as u64 == at);
+    let has_begun = shard.generations.borrow().undeleting().any(|(name, of)| is_requested(name, of.at()));
+    let creations_wait = if has_begun { control.deletions.begin() } else { begin(shard, tier, h).await? };
+    finish(shard, creations_wait).await?;
+    let compacted = shard.generations.borrow().undeleted(h.topic).filter(|of| of.is_compacted).cloned();
+    let in_rows = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start);
+    Ok(in_rows.chain(compacted.iter().flat_map(|of| &of.ends).map(|(_, end)| *end)).sum())
+}
+
+/// Undoes the deletion in the tier and in the generations.
+async fn begin(shard: &Rc<Shard>, tier: &Tier, h: &UndeleteTopic<'_>) -> Result<Deleting, BrokerError> {
+    let control = shard.get::<Control>();
     let table = shard.generations.borrow().clone();
     let topics = select(shard, tier, &table, h).await?;
     let mut compacted_ends = BTreeMap::new();
@@ -97,9 +110,7 @@ async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, Broke
         all.push((name, undeleted));
     }
     generations::change(shard, |table| all.into_iter().for_each(|(name, of)| table.undelete(name, of))).await;
-    finish(shard, creations_wait).await?;
-    let in_rows = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start);
-    Ok(in_rows.chain(compacted_ends.values().flatten().map(|(_, end)| *end)).sum())
+    Ok(creations_wait)
 }
 
 /// A master's task. Finishes the undeletes that a kill, a failover or a lost response of the tier has interrupted.
@@ -164,6 +175,7 @@ async fn finish(shard: &Rc<Shard>, _creations_wait: Deleting) -> Result<(), Brok
         restore_queues(shard, name, remains, ends).await?;
         restore_tables(shard, name, remains).await?;
     }
+    shard.get::<Control>().changes_saved().await?;
     let log_end = generations::next(shard).phy;
     let remove = move |table: &mut Generations| {
         begun.undeleting().for_each(|(name, of)| table.remove_remains(name, of.at(), log_end))

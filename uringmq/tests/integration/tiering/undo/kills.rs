@@ -33,6 +33,22 @@ fn a_killed_deletion_can_be_undone_and_a_killed_undelete_finishes_by_itself() {
 }
 
 #[test]
+fn an_undelete_whose_save_failed_can_be_repeated() {
+    for file in ["topics.json.tmp", "messageRequestMode.json.tmp"] {
+        let (mut server, mut client) = start(&format!("undelete-unsaved-{file}"), "");
+        let sent = send(&mut client, "T", 0..10);
+        client.delete_topic("T");
+        succeeds(&server, "tier purge -t T"); // only commits the deletion
+        let obstacle = server.table(file);
+        assert!(eventually(|| std::fs::create_dir(&obstacle).is_ok()));
+        (0..2).for_each(|_| fails(&server, "tier undelete -t T", "cannot be saved"));
+        std::fs::remove_dir(obstacle).unwrap();
+        succeeds(&server, "tier undelete -t T");
+        assert_replays(&mut server.kill_and_start(), &sent);
+    }
+}
+
+#[test]
 fn an_undelete_that_only_the_tier_has_can_be_repeated_after_the_deletion_of_a_successor() {
     let (mut server, mut client) = start("undelete-half", "tieredStoreGroupCommitTimeout=3600000");
     until("the first snapshot", || status(&mut client)["snapshotMs"].as_i64());
