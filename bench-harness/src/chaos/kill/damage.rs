@@ -51,6 +51,13 @@ fn segment_of(dir: &Path, at: u64) -> Result<Segment, BenchError> {
     Ok(Segment { start, file, bytes, path })
 }
 
+/// Whether the log goes on in the segment after `segment`.
+fn continues_after(dir: &Path, segment: &Segment) -> Result<bool, BenchError> {
+    let next = segment_of(dir, segment.start + segment.bytes)?;
+    let mut head = [0; 8];
+    Ok(next.start != segment.start && next.file.read_exact_at(&mut head, 0).is_ok() && head != [0; 8])
+}
+
 /// Damages the log in `dir` after the record at offset `newest`, and returns a description of the damage.
 pub(super) fn damage(dir: &Path, newest: u64, seed: u64) -> Result<String, BenchError> {
     let segment = segment_of(dir, newest)?;
@@ -75,6 +82,10 @@ pub(super) fn damage(dir: &Path, newest: u64, seed: u64) -> Result<String, Bench
     let free = (segment.start + segment.bytes).saturating_sub(end);
     if free == 0 {
         kind = Kind::None;
+    }
+    // No power failure leaves a short file in the middle of the log, and the broker refuses to start with one.
+    if kind == Kind::Cut && continues_after(dir, &segment)? {
+        kind = Kind::Zero;
     }
     let from = end + if choose(2) == 0 { 0 } else { choose(free.min(DISTANCE_MAX)) };
     let length = 1 + choose((segment.start + segment.bytes).saturating_sub(from).min(LENGTH_MAX));
@@ -138,5 +149,21 @@ mod tests {
         assert_eq!(segment_of(Path::new(&both), 5000).unwrap().start, 4096);
         let error = damage(&dir, newest + 1, 1).unwrap_err().to_string();
         assert!(error.contains("was not found in"), "{error}");
+    }
+
+    #[test]
+    fn a_segment_is_cut_only_if_the_next_one_is_unused() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut record = vec![b'.'; 4096];
+        record[..4].copy_from_slice(&300u32.to_be_bytes());
+        record[4..8].copy_from_slice(&MAGIC_V1.to_be_bytes());
+        for (next, is_cut) in [(vec![0; 4096], true), (record.clone(), false)] {
+            fs::write(dir.path().join(format!("{:020}", 4096)), next).unwrap();
+            let cuts = |seed| {
+                fs::write(dir.path().join(format!("{:020}", 0)), &record).unwrap();
+                damage(dir.path(), 0, seed).unwrap().starts_with("cut")
+            };
+            assert_eq!((0..100).any(cuts), is_cut);
+        }
     }
 }
