@@ -127,7 +127,9 @@ final class Faults {
     /** Also waits for the producers, so that the next fault neither ends nor excuses the failures that this one caused. */
     private void settle() throws Exception {
         awaitHealthy();
-        load.awaitSends();
+        if (!load.awaitSends()) {
+            report.require(false, "every stream sends again after the fault");
+        }
         awaitHealthy(); // the first check may have passed before the brokers reacted to the fault
     }
 

@@ -7,6 +7,9 @@ import java.util.concurrent.TimeUnit;
 
 /** Runs the scenarios on one cluster. {@code run-availability} builds and starts this. */
 public final class Main {
+    private static final List<String> SCENARIOS = List.of("elect", "stop-slave", "rolling-one", "rolling-two", "kill-master", "silent-master",
+        "frozen-disk", "cut-master", "damage", "aliases", "lost-responses", "dead-master", "apache-opens");
+
     private Main() {
     }
 
@@ -16,8 +19,10 @@ public final class Main {
         boolean apache = args[1].equals("apache");
         Report report = new Report(!apache);
         try {
+            List<String> scenarios = List.of(args).stream().skip(4).distinct().toList();
+            requireKnown(scenarios);
             Cluster cluster = new Cluster(Path.of(args[0]), apache);
-            for (String scenario : List.of(args).stream().skip(4).distinct().toList()) {
+            for (String scenario : scenarios) {
                 int rounds = scenario.equals("damage") ? 1 : Integer.parseInt(scenario.equals("elect") ? args[2] : args[3]);
                 run(scenario, rounds, cluster, report);
             }
@@ -27,6 +32,17 @@ public final class Main {
             report.check(false, "the run ended early: " + e);
         }
         System.exit(report.finish());
+    }
+
+    private static void requireKnown(List<String> scenarios) {
+        if (scenarios.isEmpty()) {
+            throw new IllegalArgumentException("no scenario is named");
+        }
+        for (String scenario : scenarios) {
+            if (!SCENARIOS.contains(scenario)) {
+                throw new IllegalArgumentException("unknown scenario '" + scenario + "'");
+            }
+        }
     }
 
     private static void run(String scenario, int rounds, Cluster cluster, Report report) throws Exception {
@@ -59,7 +75,7 @@ public final class Main {
         if (report.judged) {
             results.forEach(result -> report.judge(scenario, result, faults));
         } else {
-            report.check(true, scenario + ": measured");
+            results.forEach(result -> report.requireSends(scenario, result));
         }
     }
 

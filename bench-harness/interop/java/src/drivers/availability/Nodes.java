@@ -71,7 +71,7 @@ public final class Nodes {
     }
 
     private void judge(Result result) {
-        report.requireNone("nodes", result, "lost messages", result.lost());
+        report.requireNoLoss("nodes", result);
         if (result.kind.ordered()) {
             report.requireNone("nodes", result, "messages out of order", result.outOfOrder());
         }
@@ -281,7 +281,7 @@ public final class Nodes {
             List<Integer> acknowledged = stream.acknowledgedSince(storedSince);
             Set<String> stored = Set.copyOf(admin.run("consume -t " + stream.topic).lines());
             long found = acknowledged.stream().filter(sequence -> stored.contains(sequence.toString())).count();
-            report.check(found == acknowledged.size(), fault + ": " + stream.topic + " has " + found + " of " + acknowledged.size() + " acknowledged messages");
+            report.check(found > 0 && found == acknowledged.size(), fault + ": " + stream.topic + " has " + found + " of " + acknowledged.size() + " acknowledged messages");
         }
     }
 }

@@ -36,7 +36,7 @@ final class Report {
 
     void judge(String scenario, Result result, Faults faults) {
         boolean ordered = result.kind.ordered();
-        requireNone(scenario, result, "lost messages", result.lost());
+        requireNoLoss(scenario, result);
         if (scenario.equals("elect") || (scenario.equals("rolling-two") && !ordered)) {
             requireNone(scenario, result, "failed sends", result.failures);
         } else if (scenario.startsWith("rolling-")) {
@@ -66,8 +66,21 @@ final class Report {
 
     /** Prints the last line, and returns the exit status. */
     int finish() {
+        if (passed + failed == 0) {
+            check(false, "no check ran");
+        }
         System.out.println(passed + " passed, " + failed + " failed");
         return failed == 0 ? 0 : 1;
+    }
+
+    /** Without an acknowledged send, a stream could break no other rule. */
+    void requireSends(String scenario, Result result) {
+        check(result.acknowledged() > 0, scenario + " " + result.kind + ": " + result.acknowledged() + " acknowledged sends");
+    }
+
+    void requireNoLoss(String scenario, Result result) {
+        requireSends(scenario, result);
+        requireNone(scenario, result, "lost messages", result.lost());
     }
 
     void requireNone(String scenario, Result result, String what, List<Send> violations) {

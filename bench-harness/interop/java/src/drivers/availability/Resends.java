@@ -96,14 +96,16 @@ record Resends(Cluster cluster, Group group, Report report) {
             Thread.sleep(DOWN_SECONDS * 1000L);
             master.start();
             group.awaitHealthy();
-            load.awaitSends();
+            if (!load.awaitSends()) {
+                report.check(false, "every stream sends again after the kill");
+            }
         }
         List<Result> results = load.finish();
         for (Stream stream : streams) {
             Result result = results.get(streams.indexOf(stream));
             Report.table(stream.topic, List.of(result), times);
             checkStored(stream.topic, stream.acknowledgedSince(0), 0);
-            report.requireNone(stream.topic, result, "lost messages", result.lost());
+            report.requireNoLoss(stream.topic, result);
             // A send with a selector is never retried, and the Go client may retry on the same broker.
             if (stream.kind.ordered()) {
                 report.requireNone(stream.topic, result, "messages out of order", result.outOfOrder());
@@ -166,7 +168,8 @@ record Resends(Cluster cluster, Group group, Report report) {
     private void checkStored(String topic, List<Integer> acknowledged, int duplicates) throws Exception {
         Stored stored = Stored.read(cluster.nameServer(), topic, group.count(topic));
         report.check(stored.duplicates() == duplicates, topic + ": " + stored.duplicates() + " stored twice, " + duplicates + " expected");
-        report.check(stored.missing(acknowledged) == 0, topic + ": " + stored.missing(acknowledged) + " of " + acknowledged.size() + " not stored");
+        long missing = stored.missing(acknowledged);
+        report.check(!acknowledged.isEmpty() && missing == 0, topic + ": " + missing + " of " + acknowledged.size() + " not stored");
     }
 
     private String create(String topic, Map<String, String> attributes) throws Exception {

@@ -40,6 +40,10 @@ final class Result {
         return acknowledged.size() + failures.size();
     }
 
+    int acknowledged() {
+        return acknowledged.size();
+    }
+
     int duplicates() {
         return duplicates;
     }
