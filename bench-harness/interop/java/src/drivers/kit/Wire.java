@@ -123,9 +123,9 @@ public final class Wire implements AutoCloseable {
         return split(answer.getBody()).stream().map(Wire::decode).toList();
     }
 
-    /** Whether the broker has a handler for the code: it is asked with no field at all. */
-    public boolean knows(int code) throws Exception {
-        return ask(broker, code).getCode() != ResponseCode.REQUEST_CODE_NOT_SUPPORTED;
+    /** Fails if the broker has no handler for the code, which a one-way request would not show. The probe has no fields. */
+    public void requireSupport(int code) throws Exception {
+        Checks.that(ask(broker, code).getCode() != ResponseCode.REQUEST_CODE_NOT_SUPPORTED, () -> "the broker does not support request " + code);
     }
 
     /** The records of a queue from an offset to its end, each at the offset that follows the one before. */

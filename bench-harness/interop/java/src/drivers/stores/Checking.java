@@ -273,22 +273,18 @@ final class Checking {
 
     /** Halves that the producer commits when this broker asks it; all others stay as they are. */
     private String transactions() throws Exception {
-        if (ledger.committed.isEmpty()) {
-            return "none written yet";
-        }
+        clients.wire.requireSupport(RequestCode.END_TRANSACTION);
+        that(!ledger.halves.isEmpty(), () -> "the previous leg left no half message");
         Set<Long> ended = Writing.ops(clients.wire);
         that(ended.containsAll(ledger.endedHalves), () -> "op records of some ended halves are gone");
-        boolean goesOn = clients.wire.knows(RequestCode.END_TRANSACTION);
-        if (goesOn) {
-            for (Ledger.Pending half : List.copyOf(ledger.halves)) {
-                if (half.leg() < leg) {
-                    await("commit of '" + half.text() + "'", PATIENCE_SECONDS, () -> {
-                        clients.hearProducer(half.topic());
-                        return counts(half.topic(), 0).containsKey(half.text());
-                    });
-                    ledger.halves.remove(half);
-                    ledger.committed.add(half.text());
-                }
+        for (Ledger.Pending half : List.copyOf(ledger.halves)) {
+            if (half.leg() < leg) {
+                await("commit of '" + half.text() + "'", PATIENCE_SECONDS, () -> {
+                    clients.hearProducer(half.topic());
+                    return counts(half.topic(), 0).containsKey(half.text());
+                });
+                ledger.halves.remove(half);
+                ledger.committed.add(half.text());
             }
         }
         Map<String, Integer> counts = counts(Writing.TRANSACTIONS, 0);
@@ -300,7 +296,6 @@ final class Checking {
         for (String text : ledger.never) {
             that(!counts.containsKey(text), () -> "'" + text + "' was never committed, and is there");
         }
-        return counts.size() + " committed, " + ledger.never.size() + " not"
-            + (goesOn ? "" : "; check-back not judged: this broker does not end transactions yet (code " + RequestCode.END_TRANSACTION + ")");
+        return counts.size() + " committed, " + ledger.never.size() + " not";
     }
 }

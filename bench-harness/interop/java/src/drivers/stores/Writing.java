@@ -215,9 +215,7 @@ final class Writing {
     }
 
     private String transactions() throws Exception {
-        if (!clients.wire.knows(RequestCode.END_TRANSACTION)) {
-            return "not judged: this broker does not end transactions yet (code " + RequestCode.END_TRANSACTION + ")";
-        }
+        clients.wire.requireSupport(RequestCode.END_TRANSACTION);
         for (int i = 0; i < 3; i++) {
             ledger.committed.add(half("committed " + leg + " " + i, "COMMIT_MESSAGE", null));
             ledger.never.add(half("rolled back " + leg + " " + i, "ROLLBACK_MESSAGE", null));
