@@ -45,6 +45,7 @@ public final class Migration {
         System.setProperty("rocketmq.client.rebalance.waitInterval", "1000"); // 20 s pass without, after each start of a broker
         Migration all = new Migration(new Broker.Programs(args[0], args[1]), Path.of(args[2]));
         List<String> only = List.of(args).subList(3, args.length);
+        all.checks.requireKnown(only, List.of("migration", "slave-reads"));
         ExecutorService pool = Executors.newFixedThreadPool(3);
         List<Future<?>> runs = new ArrayList<>();
         if (only.isEmpty() || only.contains("migration")) {

@@ -65,6 +65,7 @@ public final class Pairs {
         Broker.Programs programs = new Broker.Programs(args[0], args[1]);
         Pairs pairs = new Pairs(programs, Path.of(args[2]));
         List<String> only = List.of(args).subList(3, args.length);
+        pairs.checks.requireKnown(only, PAIRS.stream().map(Pair::name).toList());
         ExecutorService pool = Executors.newFixedThreadPool(PAIRS.size());
         List<Future<?>> runs = new ArrayList<>();
         for (Pair pair : PAIRS) {

@@ -1,5 +1,7 @@
 package kit;
 
+import java.util.Collection;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
@@ -32,6 +34,16 @@ public final class Checks {
             say(text.toString());
             failed.incrementAndGet();
             return false;
+        }
+    }
+
+    /** Ends the run as failed if {@code --only} has a name that is not among {@code known}, even beside names that are. */
+    public void requireKnown(List<String> only, Collection<String> known) {
+        List<String> unknown = only.stream().filter(name -> !known.contains(name)).toList();
+        if (!unknown.isEmpty()) {
+            say("FAIL  --only: unknown names " + unknown + "; choose from " + known);
+            failed.incrementAndGet();
+            exit();
         }
     }
 

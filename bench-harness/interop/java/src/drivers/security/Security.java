@@ -87,7 +87,9 @@ public final class Security {
         cases.put("tls-closed", run::tlsClosed);
         cases.put("acl1", run::acl1);
         cases.put("copy", run::copy);
-        for (String name : args.length > 6 ? List.of(args).subList(6, args.length) : cases.keySet()) {
+        List<String> only = List.of(args).subList(6, args.length);
+        run.checks.requireKnown(only, cases.keySet());
+        for (String name : only.isEmpty() ? cases.keySet() : only) {
             run.runCase(name, cases.get(name));
         }
         run.sessions.values().forEach(SecuritySession::close);
@@ -98,7 +100,6 @@ public final class Security {
         where = name;
         int failed = checks.failed.get();
         check("set-up and shutdown", () -> {
-            Checks.that(body != null, () -> "unknown case");
             body.run();
             for (int n = servers.size() - 1; n >= 0; n--) {
                 servers.get(n).stop();

@@ -79,15 +79,17 @@ public final class Stores {
         Broker.Programs programs = new Broker.Programs(args[0], args[1]);
         Stores stores = new Stores(programs, Path.of(args[2]), Integer.parseInt(args[4]));
         List<String> only = List.of(args).subList(5, args.length);
+        List<Chain> chains = Stream.concat(CHAINS.stream(), GOLDEN.stream()).toList();
+        stores.checks.requireKnown(only, Stream.concat(Stream.of(Carried.CHAIN), chains.stream().map(Chain::name)).toList());
         ExecutorService pool = Executors.newFixedThreadPool(Integer.parseInt(args[3]));
         List<Future<?>> runs = new ArrayList<>();
         if (!stores.ipv6) {
-            System.out.println("no IPv6 on this machine: every host is an IPv4 address");
+            System.out.println("skip  stores with IPv6 hosts: needs the address ::1; every leg uses IPv4 [machine]");
         }
         if (only.isEmpty() || only.contains(Carried.CHAIN)) {
             runs.add(pool.submit(() -> stores.checks.check(Carried.CHAIN, "chain", stores::runCarried)));
         }
-        for (Chain chain : Stream.concat(CHAINS.stream(), GOLDEN.stream()).toList()) {
+        for (Chain chain : chains) {
             if (only.isEmpty() ? CHAINS.contains(chain) : only.contains(chain.name)) {
                 runs.add(pool.submit(() -> stores.checks.check(chain.name, "chain", () -> stores.run(chain))));
             }
