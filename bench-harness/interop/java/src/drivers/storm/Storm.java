@@ -123,6 +123,7 @@ public final class Storm {
             String victim = random.nextInt(2) == 0 ? victims.get(0) : victims.get(1 + random.nextInt(victims.size() - 1));
             long nanos = System.nanoTime();
             long millis = System.currentTimeMillis();
+            Checks.that(running.get("broker").process.isAlive(), () -> "the broker ended without being killed");
             running.get(victim).kill();
             killed.add(new Kill(victim, nanos, millis, System.currentTimeMillis(), timersSavedTo()));
             kills.merge(victim, 1, Integer::sum);
@@ -133,6 +134,7 @@ public final class Storm {
         Checks.await("the sender's last word", SETTLE_SECONDS, () -> !lines("sender", "end").isEmpty());
         Checks.await("everything that was acknowledged is consumed", SETTLE_SECONDS,
             () -> Arrays.stream(Kind.values()).allMatch(kind -> missing(kind).isEmpty()));
+        Checks.that(!killed.isEmpty(), () -> "no process was killed");
         return kills + " killed";
     }
 
