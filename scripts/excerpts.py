@@ -41,8 +41,10 @@ def main() -> int:
         for name, page in pages.items()
         for line in stray_blocks(page, sources)
     ]
+    if not any(map(BLOCK.search, pages.values())):
+        faults.append("found no code blocks in docs/develop; run this from the repository's root")
     print(*faults, f"{len(faults)} faults in the code blocks of {len(pages)} pages", sep="\n")
-    return int(bool(faults) or not pages)
+    return int(bool(faults))
 
 
 if __name__ == "__main__":

@@ -16,6 +16,8 @@ from typing import NamedTuple
 Module = tuple[str, ...]
 
 LAYERED = "listed from the lowest"
+# ARCHITECTURE.md promises the layers of these modules, so rewording their comments must not end the check.
+MUST_BE_LAYERED = ("broker/src/lib.rs", "broker/src/delivery/mod.rs", "store-uring/src/lib.rs", "gateway/src/lib.rs", "bench-harness/src/lib.rs")
 NOT_CODE = re.compile(r"""//[^\n]*|/\*.*?\*/|\bb?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TOKEN = re.compile(r"\bmod\s+(?P<inline>\w+)\s*\{|(?P<path>(?<![\w:])(?:crate|super)\s*::)|[{}]")
 MOD_LINE = re.compile(r"^(?:pub(?:\(\w+\))? )?mod (\w+);", re.MULTILINE)
@@ -171,7 +173,11 @@ def check(sources: dict[str, str]) -> list[str]:
 
 
 def main() -> int:
-    faults: list[str] = []
+    faults = [
+        f'{path}: no such file, or its opening comment lacks the words "{LAYERED}"'
+        for path in map(Path, MUST_BE_LAYERED)
+        if not path.exists() or LAYERED not in path.read_text(encoding="utf-8")
+    ]
     for src in sorted(Path().glob("*/src")):
         sources = {str(path.relative_to(src)): path.read_text(encoding="utf-8") for path in sorted(src.rglob("*.rs"))}
         faults += [f"{src}/{fault}" for fault in check(sources)]

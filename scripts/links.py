@@ -57,6 +57,8 @@ def main() -> int:
     sources = files_from_git("grep", "-Il", "docs/", "--", ":!*.md", f":!{SCRIPT_TESTS}")
     faults = [fault for page in pages for fault in faults_of(page)]
     faults += [fault for source in sources for fault in faults_of_source(source, Path())]
+    if not pages:
+        faults.append("found no Markdown files; run this from the repository's root")
     print(*faults, f"{len(faults)} faults in the links of {len(pages)} pages and {len(sources)} other files", sep="\n")
     return int(bool(faults))
 

@@ -39,6 +39,8 @@ def main() -> int:
     root = Path("docs")
     pages = {str(page.relative_to(root)): page.read_text(encoding="utf-8") for page in sorted(root.rglob("*.md"))}
     faults = list(faults_of(pages))
+    if not pages:
+        faults.append("found no pages in docs/; run this from the repository's root")
     print(*faults, f"{len(faults)} faults in the manual's {len(pages)} pages", sep="\n")
     return int(bool(faults))
 

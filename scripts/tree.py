@@ -88,6 +88,8 @@ def main() -> int:
     # Git still lists a file whose deletion is not staged.
     files = {str(path): path.read_text(encoding="utf-8") for path in paths if path.exists()}
     faults = faults_of(files)
+    if not any(map(SOURCE.fullmatch, files)):
+        faults.append("found no Rust sources; run this from the repository's root")
     print(*faults, f"{len(faults)} faults in {len(files)} files", sep="\n")
     return int(bool(faults))
 
