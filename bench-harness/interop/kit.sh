@@ -25,6 +25,27 @@ failed() {
   exit 1
 }
 
+# summarize PASSED FAILED: prints the last line of a run, and fails if a check failed or none ran.
+summarize() {
+  if [ $(($1 + $2)) -eq 0 ]; then failed "no check ran"; fi
+  echo "$1 passed, $2 failed"
+  [ "$2" -eq 0 ]
+}
+
+# pytest_summary LOG: summarizes pytest's last line. A skipped test counts as failed.
+pytest_summary() {
+  local passed failed
+  read -r passed failed < <(tail -n 1 "$1" | grep -oE '[0-9]+ (passed|x?failed|error|skipped)' \
+    | awk '{ sum[$2 == "passed"] += $1 } END { print sum[1] + 0, sum[0] + 0 }')
+  summarize "$passed" "$failed"
+}
+
+# all_selected SYNTAX FILTER: fails if a part of the filter matches none of the tests on standard input.
+all_selected() { python3 -B "$REPO/scripts/selection.py" "$@"; }
+
+# cargo_test ARGUMENT...: `cargo test`, except that a filter must select a test. Ends with "N passed, M failed".
+cargo_test() (cd "$REPO" && python3 -B scripts/rust_tests.py "$@")
+
 # create_work NAME [PARENT]: sets WORK to a new directory. On exit, stops the servers, and removes it unless KEEP is set.
 create_work() {
   local parent

@@ -118,11 +118,6 @@ python_env() {
   echo "$venv"
 }
 
-# pytest_summary LOG: prints "N passed, M failed".
-pytest_summary() {
-  tail -n 1 "$1" | grep -oE '[0-9]+ (passed|failed|error)' | awk '{ sum[$2 == "passed"] += $1 } END { print sum[1] + 0 " passed, " sum[0] + 0 " failed" }'
-}
-
 start_ours() {
   local bin
   bin=$(our_binary) || return 1
