@@ -11,7 +11,9 @@ SLAVE = ["brokerName=pair", "brokerRole=SLAVE", "brokerId=1"]
 
 
 def failures(servers):
-    return [line for line in servers.run("doctor").stdout.splitlines() if line.startswith("fail") and "disk" not in line]
+    doctor = servers.run("doctor")
+    assert doctor.stdout, doctor.stderr
+    return [line for line in doctor.stdout.splitlines() if line.startswith("fail") and "disk" not in line]
 
 
 def test_a_synchronous_pair_is_backed_up_while_it_takes_sends_and_is_restored_and_retired(servers):
