@@ -5,12 +5,14 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.alibaba.fastjson2.JSON;
 import com.alibaba.fastjson2.JSONObject;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import org.apache.rocketmq.acl.common.SessionCredentials;
 
-/** Runs `uringmq admin` as the administrator of a secured cluster. The words of a command are separated by spaces. */
-record Admin(String binary, Path security, String nameServers) {
+/** Runs `uringmq admin` on a secured cluster, by default as its administrator. The words of a command are separated by spaces. */
+record Admin(String binary, Path security, Path credentials, String nameServers) {
     record Output(int status, List<String> lines) {
         /** Leaves out message bodies and the checks that passed. */
         @Override
@@ -19,13 +21,23 @@ record Admin(String binary, Path security, String nameServers) {
         }
     }
 
+    Admin(String binary, Path security, String nameServers) {
+        this(binary, security, security.resolve("tools.yml"), nameServers);
+    }
+
     Admin at(String others) {
-        return new Admin(binary, security, others);
+        return new Admin(binary, security, credentials, others);
+    }
+
+    Admin as(SessionCredentials user) throws IOException {
+        Path file = security.resolveSibling(user.getAccessKey() + ".yml");
+        Files.writeString(file, "accessKey: " + user.getAccessKey() + "\nsecretKey: " + user.getSecretKey() + "\n");
+        return new Admin(binary, security, file, nameServers);
     }
 
     Output attempt(String command) throws IOException, InterruptedException {
         List<String> words = new ArrayList<>(List.of("timeout", "600", binary, "admin", "-n", nameServers,
-            "--tls-ca", security.resolve("ca.pem").toString(), "--credentials", security.resolve("tools.yml").toString()));
+            "--tls-ca", security.resolve("ca.pem").toString(), "--credentials", credentials.toString()));
         words.addAll(List.of(command.split(" ")));
         Process process = new ProcessBuilder(words).redirectErrorStream(true).start();
         List<String> lines = new String(process.getInputStream().readAllBytes(), UTF_8).lines().toList();

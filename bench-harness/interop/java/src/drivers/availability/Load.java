@@ -53,6 +53,11 @@ final class Load {
         return Clock.tryAwait("every stream sends again", RECOVERY_SECONDS, () -> streams.stream().allMatch(stream -> stream.steadySince(now)));
     }
 
+    boolean awaitNewDeliveries() throws InterruptedException {
+        double now = Clock.now();
+        return Clock.tryAwait("every stream receives again", DELIVERY_SECONDS, () -> streams.stream().allMatch(stream -> stream.receivesSince(now)));
+    }
+
     List<Result> finish() throws Exception {
         // Sends continue during this wait, or one late redelivery would look like a pause of the whole stream.
         boolean caughtUp = awaitDeliveries(DELIVERY_SECONDS);

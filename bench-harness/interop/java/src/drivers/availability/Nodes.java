@@ -15,7 +15,7 @@ import org.apache.rocketmq.client.java.exception.ForbiddenException;
 
 /** The steps of {@code run-nodes}, which builds and starts this. One set of streams runs through all of them. */
 public final class Nodes {
-    private static final SessionCredentials USER = new SessionCredentials("application", "a-long-password");
+    static final SessionCredentials USER = new SessionCredentials("application", "a-long-password");
     private static final int ROUTE_REFRESH_SECONDS = 30;
 
     private final Path work;
@@ -39,11 +39,18 @@ public final class Nodes {
         admin = new Admin(binary, work.resolve("security"), access().nameServer());
     }
 
-    /** WORK BINARY DISK_TOOL STEP... */
+    /** WORK BINARY DISK_TOOL STEP..., or WORK OLD_BINARY DISK_TOOL --upgrade-to NEW_BINARY */
     public static void main(String[] args) {
         Report report = new Report(true);
         try {
-            new Nodes(Path.of(args[0]), args[1], args[2], report).run(List.of(args).subList(3, args.length));
+            Nodes cluster = new Nodes(Path.of(args[0]), args[1], args[2], report);
+            cluster.startLoad();
+            cluster.settle("start");
+            if (args[3].equals("--upgrade-to")) {
+                new Upgrade(cluster, report, args[4]).run();
+            } else {
+                cluster.run(List.of(args).subList(3, args.length));
+            }
         } catch (Exception | Error e) {
             e.printStackTrace();
             report.check(false, "the run ended early: " + e);
@@ -52,8 +59,6 @@ public final class Nodes {
     }
 
     private void run(List<String> steps) throws Exception {
-        startLoad();
-        settle("start");
         for (String step : steps) {
             switch (step) {
                 case "kill" -> stopEach("KILL");
@@ -65,18 +70,40 @@ public final class Nodes {
                 default -> throw new IllegalArgumentException("unknown step " + step);
             }
         }
-        List<Result> results = load.finish();
-        Report.table("nodes", results, faults);
-        results.forEach(this::judge);
+        finish("nodes");
     }
 
-    private void judge(Result result) {
-        report.requireNoLoss("nodes", result);
+    List<Server> nodes() {
+        return nodes;
+    }
+
+    Load load() {
+        return load;
+    }
+
+    Admin admin() {
+        return admin;
+    }
+
+    void useAdminOf(String binary) {
+        admin = new Admin(binary, admin.security(), admin.nameServers());
+    }
+
+    /** Ends the streams, and applies the rules that every run of nodes must keep. */
+    List<Result> finish(String scenario) throws Exception {
+        List<Result> results = load.finish();
+        Report.table(scenario, results, faults);
+        results.forEach(result -> judge(scenario, result));
+        return results;
+    }
+
+    private void judge(String scenario, Result result) {
+        report.requireNoLoss(scenario, result);
         if (result.kind.ordered()) {
-            report.requireNone("nodes", result, "messages out of order", result.outOfOrder());
+            report.requireNone(scenario, result, "messages out of order", result.outOfOrder());
         }
         if (result.kind.grpc()) {
-            report.requireNone("nodes", result, "sends refused for good", result.failures.stream().filter(send -> isFinal(send.error())).toList());
+            report.requireNone(scenario, result, "sends refused for good", result.failures.stream().filter(send -> isFinal(send.error())).toList());
         }
     }
 
@@ -94,7 +121,7 @@ public final class Nodes {
         return group;
     }
 
-    private static void start(List<Server> group) throws Exception {
+    static void start(List<Server> group) throws Exception {
         for (Server node : group) {
             node.start();
         }
@@ -134,17 +161,21 @@ public final class Nodes {
         load = new Load(streams);
     }
 
-    /** Each node stays down until the clients send without it. */
     private void stopEach(String signal) throws Exception {
         for (Server node : nodes) {
-            String fault = begin("SIG" + signal + " " + node + (node == master() ? " (master)" : " (slave)"));
-            node.end(signal);
-            requireDiagnosis(fault, List.of(node));
-            requireRoutesWithout(fault, node);
-            report.check(load.awaitSends(), fault + ": every stream sends without it");
-            start(List.of(node));
-            settle(fault);
+            stopAndStart(node, signal);
         }
+    }
+
+    /** The node stays down until the clients send without it. */
+    void stopAndStart(Server node, String signal) throws Exception {
+        String fault = begin("SIG" + signal + " " + node + (node == master() ? " (master)" : " (slave)"));
+        node.end(signal);
+        requireDiagnosis(fault, List.of(node));
+        requireRoutesWithout(fault, node);
+        report.check(load.awaitSends(), fault + ": every stream sends without it");
+        start(List.of(node));
+        settle(fault);
     }
 
     /** Remoting clients can pause for two route refreshes, which must not hide a NameServer that is as slow. */
@@ -242,12 +273,12 @@ public final class Nodes {
             .collect(Collectors.toMap(replica -> replica.getString("address").split(":")[0], replica -> replica));
     }
 
-    private Server master() throws Exception {
+    Server master() throws Exception {
         Map<String, JSONObject> replicas = replicas();
         return nodes.stream().filter(node -> replicas.get(node.toString()).getBooleanValue("master")).findFirst().orElseThrow();
     }
 
-    private void elect(Server node) throws Exception {
+    void elect(Server node) throws Exception {
         JSONObject replica = replicas().get(node.toString());
         admin.run("electMaster -a " + node + ":9877 --brokerName " + replica.get("broker") + " -b " + replica.get("id"));
         Clock.await(node + " is master", () -> master() == node);
@@ -259,7 +290,7 @@ public final class Nodes {
         Host.run(command.toArray(String[]::new));
     }
 
-    private String begin(String fault) {
+    String begin(String fault) {
         faults.add(Clock.now());
         Clock.log(Clock.now(), fault);
         return fault;
@@ -274,7 +305,7 @@ public final class Nodes {
     }
 
     /** The consumers got most messages before the fault, so only reading the topics again shows that it lost none. */
-    private void settle(String fault) throws Exception {
+    void settle(String fault) throws Exception {
         admin.await("doctor");
         report.check(load.awaitSends(), fault + ": doctor passes and every stream sends afterwards");
         for (Stream stream : streams) {

@@ -7,9 +7,11 @@ import java.net.Proxy;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.Properties;
+import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 import kit.Broker;
 
@@ -56,8 +58,25 @@ public final class Server {
         return "127.0.0.1:" + conf.getProperty("grpcPort");
     }
 
+    List<String> command() throws IOException {
+        return Files.readAllLines(dir.resolve("command"));
+    }
+
+    /** Applies from the next start on. */
+    void setCommand(List<String> command) throws IOException {
+        Files.write(dir.resolve("command"), command);
+    }
+
+    /** Runs the command with -p, which only checks and prints the configuration. */
+    boolean acceptsConfiguration(List<String> command) throws Exception {
+        List<String> words = new ArrayList<>(command);
+        words.add("-p");
+        Process check = Broker.spawn(words, dir.resolve("check.log"), null).process;
+        return check.waitFor(60, TimeUnit.SECONDS) && check.exitValue() == 0;
+    }
+
     public Server start() throws IOException {
-        running = Broker.spawn(Files.readAllLines(dir.resolve("command")), dir.resolve("start-" + ++starts + ".log"), null);
+        running = Broker.spawn(command(), dir.resolve("start-" + ++starts + ".log"), null);
         return this;
     }
 
@@ -75,7 +94,11 @@ public final class Server {
             boolean apache = Files.readString(dir.resolve("command")).contains("org.apache.rocketmq");
             return apache ? APACHE_STARTED.matcher(running.output()).find() : running.output().contains("uringmq ready");
         }
-        HttpURLConnection http = (HttpURLConnection) URI.create("http://127.0.0.1:" + port + "/readyz").toURL().openConnection(Proxy.NO_PROXY);
+        return passesReadyz("127.0.0.1:" + port);
+    }
+
+    static boolean passesReadyz(String address) throws IOException {
+        HttpURLConnection http = (HttpURLConnection) URI.create("http://" + address + "/readyz").toURL().openConnection(Proxy.NO_PROXY);
         try {
             http.setConnectTimeout(2000);
             http.setReadTimeout(2000);
@@ -111,6 +134,21 @@ public final class Server {
 
     public void awaitExit() throws Exception {
         Clock.await(this + " exits", () -> !running.process.isAlive());
+    }
+
+    int exitStatus() {
+        return running.process.exitValue();
+    }
+
+    /** The files that the main process and its children execute, as the kernel reports them. */
+    List<Path> executables() throws IOException {
+        List<ProcessHandle> processes = new ArrayList<>(List.of(running.process.toHandle()));
+        running.process.descendants().forEach(processes::add);
+        List<Path> files = new ArrayList<>();
+        for (ProcessHandle process : processes) {
+            files.add(Files.readSymbolicLink(Path.of("/proc/" + process.pid() + "/exe")));
+        }
+        return files;
     }
 
     /** The most memory that the process has held since it last executed its program. */

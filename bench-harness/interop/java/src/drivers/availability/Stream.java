@@ -123,6 +123,11 @@ final class Stream {
         return sends.stream().allMatch(send -> !send.ok() || !send.span().overlaps(sent) || delivered.contains(send.sequence()));
     }
 
+    /** Whether any message that was sent after {@code time} has been delivered. */
+    synchronized boolean receivesSince(double time) {
+        return acknowledgedSince(time).stream().anyMatch(delivered::contains);
+    }
+
     synchronized List<Integer> acknowledgedSince(double time) {
         return sends.stream().filter(send -> send.ok() && send.span().from() >= time).map(Send::sequence).toList();
     }
