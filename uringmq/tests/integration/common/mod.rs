@@ -27,4 +27,4 @@ pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms, popped_offsets, stored_topic};
 pub use server::{Lease, Process, Server, Shared, copy_dir, free_port, test_dir};
 pub use skip::{Lack, skip};
-pub use wait::{eventually, pause, stays, until, wait_for};
+pub use wait::{eventually, pause, stays, stays_until, until, wait_for};

@@ -54,11 +54,14 @@ pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
     until(what, || holds().then_some(()));
 }
 
-/// How long `stays` polls. This exceeds the period of every background task that a test watches.
+/// How long `stays` polls. Many background tasks have a longer period, such as a slave's reconnection after 1 s.
 const WATCH: Duration = Duration::from_millis(700);
 const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Whether `holds` is true at every poll for [`WATCH`], and once after it. A slow machine cannot make this false.
+///
+/// Use it only if what could break the condition reacts to an event, or has a period well below `WATCH` under the
+/// test's settings. Otherwise shorten that period, or wait for the task's next run with [`stays_until`].
 #[must_use]
 pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
@@ -69,4 +72,17 @@ pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
         std::thread::sleep(WATCH_POLL_INTERVAL);
     }
     holds()
+}
+
+/// Whether `holds` is true at every poll until `has_run` is, and once after that. `has_run` shows that the task which
+/// could break the condition has had its chance. Panics with `what` if the deadline passes first.
+#[must_use]
+pub fn stays_until(what: &str, mut has_run: impl FnMut() -> bool, mut holds: impl FnMut() -> bool) -> bool {
+    until(what, || {
+        let is_last_poll = has_run();
+        if !holds() {
+            return Some(false);
+        }
+        is_last_poll.then_some(true)
+    })
 }

@@ -2,7 +2,7 @@
 use crate::common::files::open;
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::count_in_log;
-use crate::common::{Client, Node, Pair, Pull, props, stays, test_dir, until, wait_for};
+use crate::common::{Client, Node, Pair, Pull, props, stays, stays_until, test_dir, until, wait_for};
 use crate::failover::group::{Group, SEGMENT_BYTES};
 use crate::faults::full_disk::Disk;
 use crate::replication::WAITING;
@@ -331,7 +331,12 @@ fn a_slave_without_space_keeps_its_log_and_catches_up_later() {
     pair.slave.await_log("disk full: pops");
     send(&mut pair.master.client(), COUNT..2 * COUNT);
     await_finding(pair.slave.addr, "diskFull", "this slave");
-    assert!(stays(|| pair.slave.client().bounds(TOPIC, 0) == (0, COUNT as i64)));
+    // The slave disconnects when it refuses data, and tries again after a second.
+    let connections = || pair.master.log().matches("replicating to slave").count();
+    let before = connections();
+    let is_unchanged = || pair.slave.client().bounds(TOPIC, 0) == (0, COUNT as i64);
+    assert!(stays_until("the slave's next attempt", || connections() > before, is_unchanged));
+    assert!(stays(is_unchanged));
     disk.fill_to(0);
     assert_serves(&mut pair.slave.client(), 2 * COUNT);
 }

@@ -2,7 +2,7 @@
 //! deletions.
 use super::truncation::ahead;
 use super::{TOPIC, until};
-use crate::common::{Client, Node, Pair, Pull, eventually, stays, wait_for};
+use crate::common::{Client, Node, Pair, Pull, eventually, stays_until, wait_for};
 
 const GROUP: &str = "readers";
 const MESSAGES: i64 = 100;
@@ -133,7 +133,8 @@ fn a_master_that_lost_its_log_tail_takes_offsets_only_for_messages_that_both_hav
 
 #[test]
 fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_later() {
-    let mut pair = pair("offsets-silent", COPIES_OFTEN, MESSAGES, &[GROUP]);
+    const MARKER: &str = "marker";
+    let mut pair = pair("offsets-silent", COPIES_OFTEN, MESSAGES, &[GROUP, MARKER]);
     for (offset, is_slave, warning) in
         [(20, true, "failed to take a slave's"), (30, false, "no NameServer returned the slave")]
     {
@@ -151,7 +152,10 @@ fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_
     await_offset(&pair.master, GROUP, 40);
     reset(&pair.master, GROUP, 35);
     await_offset(&pair.slave, GROUP, 35);
-    assert!(stays(|| committed(&pair.master, GROUP) == Some(35)));
+    // The slave forwards all its commits together, so a stale one would arrive with the marker.
+    commit(&pair.slave, MARKER, 50);
+    let has_forwarded = || committed(&pair.master, MARKER) == Some(50);
+    assert!(stays_until("the marker at the master", has_forwarded, || committed(&pair.master, GROUP) == Some(35)));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A slave follows only the master of its own group.
 use super::*;
 use crate::common::findings::finding;
-use crate::common::{Pair, stays, wait_for};
+use crate::common::{Pair, stays_until, wait_for};
 use crate::failover::ALL_ACK;
 use crate::replication::WAITING;
 use crate::tiering;
@@ -61,7 +61,8 @@ fn a_slave_without_name_servers_checks_the_master_at_its_ha_address() {
     pair.slave.start();
     await_finding(pair.slave.addr, "groupIdentity", "but this slave to group another");
     assert_eq!(pair.slave.client().log_range(), 0..0);
-    pair.slave.set("brokerName=another", "brokerName=pair");
+    // At this level, the slave logs the end of every attempt to replicate.
+    pair.slave.set("brokerName=another", "brokerName=pair\nlogLevel=debug");
     pair.slave.kill_and_start();
     pair.master.client().sent(TOPIC, 0, "", b"own");
 
@@ -73,7 +74,10 @@ fn a_slave_without_name_servers_checks_the_master_at_its_ha_address() {
     await_finding(pair.slave.addr, "groupIdentity", "restart this slave with brokerId=0");
     let kept = pair.slave.client().log_range();
     assert_eq!(pair.master.client().send(TOPIC, 0, "", &[b'x'; 200_000]).code, 12, "no slave confirms it");
-    assert!(stays(|| pair.slave.client().log_range() == kept));
+    let attempts = || pair.slave.log().matches("not replicating from master").count();
+    let before = attempts();
+    let is_unchanged = || pair.slave.client().log_range() == kept;
+    assert!(stays_until("the slave's next attempt", || attempts() > before, is_unchanged));
 }
 
 #[test]
