@@ -54,10 +54,12 @@ fn a_replica_with_only_the_last_segment_joins_when_the_others_have_expired() {
     let (mut group, mut client) = alone("failover-last-file", &format!("{PROM}syncFromLastFile=true"));
     (0..2).for_each(|_| _ = client.sent(TOPIC, 0, "", &vec![7; 600_000]));
     group.add();
-    for _ in 0..2 {
+    for earlier_starts in 0..2 {
         group.await_copy(1, 0);
+        // Each start logs this once, when it has compared its log with the master's.
+        let decisions = || group.brokers[1].log().matches("stays out of the SyncStateSet").count();
+        wait_for("the decision to stay out", || decisions() > earlier_starts);
         assert!(stays(|| group.set().len() == 1));
-        group.brokers[1].await_log("stays out of the SyncStateSet");
         let (status, why) = Http::of(&group.brokers[1]).get("/readyz");
         assert!(status == 503 && why.contains("not in the SyncStateSet"), "{why}");
         group.brokers[1].kill_and_start();

@@ -194,7 +194,8 @@ fn a_changed_level_gives_a_waiting_message_the_shorter_delay_also_after_a_step()
 /// A promoted Apache slave skips the timers whose wall time is before the read time that it has polled.
 #[test]
 fn the_polled_read_time_is_before_a_timer_from_a_clock_that_was_behind() {
-    let (mut server, clock) = start("clock-polled", SETTINGS);
+    // The polled time changes only when the progress is saved.
+    let (mut server, clock) = start("clock-polled", &format!("{SETTINGS}\ntimerFlushIntervalMs=100"));
     let mut client = server.client();
     clock.set(-HOUR).unwrap();
     let due_ms = now_ms() - HOUR * 1000 / 2;

@@ -19,9 +19,11 @@ fn members_keep_their_queues_over_a_clean_restart() {
     let assigned = json_of(&first.client.ok(request::QUERY_ASSIGNMENT, &[], ask));
     assert_eq!(assigned["messageQueueAssignments"].as_array().unwrap().len(), 1);
     Member::join(&server, "b", "*").leave();
-    Member::new(server.client(), "c", "*").leave();
     clock.set(3600).unwrap();
-    assert!(stays(|| first.sharers() == ["a", "d"]));
+    Member::new(server.client(), "c", "*").leave();
+    // One task ends grace periods and then saves the members, once a second.
+    server.await_saved("consumerMembers.json", r#"["a","d"]"#);
+    assert_eq!(first.sharers(), ["a", "d"]);
     clock.elapse(GRACE_S).unwrap();
     first.await_request(request::NOTIFY_CONSUMER_IDS_CHANGED);
     assert_eq!(first.sharers(), ["a"]);
