@@ -55,7 +55,11 @@ fn the_default_number_of_shards_follows_the_locked_memory() {
     let Some(mut server) = with_locked_memory("machines-fewer", &format!("cpuSet={cpus}"), 640) else { return };
     server.start_stopped();
     server.check_healthy("a start with fewer shards");
-    assert!(cores == 1 || server.log().contains("so 1 shards are started instead of"), "{}", server.log());
+    if cores == 1 {
+        skip(Lack::Machine, "with one core, the default is already one shard");
+    } else {
+        assert!(server.log().contains("so 1 shards are started instead of"), "{}", server.log());
+    }
     let Some(mut server) = with_locked_memory("machines-too-many", "shards=8\nioBackend=io_uring", 640) else { return };
     assert!(server.refusal().contains("ulimit -l 1800"));
 }
