@@ -11,6 +11,7 @@ mod rot;
 mod run;
 mod seeded_bugs;
 
+use crate::common::{number_in_env, seed_count};
 use run::Totals;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -26,14 +27,10 @@ const DIRS_SEEDS: u64 = 500_000;
 /// Interval between progress lines during a long campaign.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|n| n.parse().ok())
-}
-
 fn main_seeds() -> (u64, u64, Option<Duration>) {
-    let from = number("FROM").unwrap_or(0);
-    let time = number("MINUTES").map(|m| Duration::from_secs(m * 60));
-    let count = number("SEEDS").unwrap_or(if time.is_some() { u64::MAX / 2 } else { FIXED });
+    let from = number_in_env("FROM").unwrap_or(0);
+    let time = number_in_env("MINUTES").map(|m| Duration::from_secs(m * 60));
+    let count = seed_count(if time.is_some() { u64::MAX / 2 } else { FIXED });
     (from, from + count, time)
 }
 

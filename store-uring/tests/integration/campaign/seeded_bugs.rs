@@ -48,6 +48,7 @@ fn every_seeded_bug_is_caught() {
     let only = std::env::var("BUG").ok();
     let wanted = |bug: &Bug| only.as_ref().is_none_or(|only| format!("{bug:?}") == *only);
     let bugs: Vec<Bug> = Bug::ALL.into_iter().filter(wanted).collect();
+    assert!(!bugs.is_empty(), "BUG is none of {:?}", Bug::ALL);
     let hunt = |bug: Bug| thread::Builder::new().name(THREAD.to_owned()).spawn(move || caught(bug)).expect("a thread");
     let mut missed = Vec::new();
     for two in bugs.chunks(2) {

@@ -241,7 +241,23 @@ pub fn random(state: &mut u64) -> u64 {
     *state >> 33
 }
 
+/// The number in the environment variable `name`, or `None` if that is unset or empty. Panics on any other text.
+pub fn number_in_env(name: &str) -> Option<u64> {
+    let text = std::env::var(name).unwrap_or_default();
+    if text.is_empty() {
+        return None;
+    }
+    Some(text.parse().unwrap_or_else(|error| panic!("{name}={text}: {error}")))
+}
+
+/// The number of seeds to test: `default`, unless the `SEEDS` environment variable sets it.
+pub fn seed_count(default: u64) -> u64 {
+    let count = number_in_env("SEEDS").unwrap_or(default);
+    assert!(count > 0, "SEEDS=0 would test nothing");
+    count
+}
+
 /// Returns the seeds to test: `0..few`, unless the `SEEDS` environment variable sets the count.
 pub fn seeds(few: u64) -> std::ops::Range<u64> {
-    0..std::env::var("SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(few)
+    0..seed_count(few)
 }

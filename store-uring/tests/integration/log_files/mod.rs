@@ -3,6 +3,7 @@
 
 pub mod refusing;
 
+use crate::common::seed_count;
 use std::future::{Future, poll_fn};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -78,8 +79,7 @@ impl Random {
 
 /// Returns the seeds to test: 24 of them, unless the `SEEDS` environment variable sets the count.
 pub fn seeds() -> impl Iterator<Item = u64> {
-    let count = std::env::var("SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(24);
-    1..=count
+    1..=seed_count(24)
 }
 
 /// The result of scanning a log as Apache's recovery does, up to the first bytes that are neither a record nor a blank.
