@@ -311,7 +311,15 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
     }
     server.signal(Signal::SIGTERM);
     let stopped = server.await_shutdown(STOP_MAX);
-    ledger.conclude(&format!("after {} kills (seed {seed})", args.rounds)).and(stopped)
+    ledger.conclude(&format!("after {} kills (seed {seed})", args.rounds)).and(stopped)?;
+    if summary.messages.acknowledged == 0 {
+        return Err(BenchError::Process(
+            "no send was acknowledged, so no message was verified: check that the broker accepts sends, or kill it \
+             later (--min-ms)"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Creates the topic and the consumer group, and returns each queue's max offset.

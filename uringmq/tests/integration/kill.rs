@@ -4,16 +4,21 @@ use crate::common::{binary, test_dir, uringmq};
 use std::process::Output;
 use uringmq_bench::free_port;
 
+const NOTHING_ACKNOWLEDGED: &str = "no send was acknowledged";
+
 /// Runs `bench kill` on a fresh store. `before` is a shell command that runs in the test's directory before each start
 /// of the broker.
 fn kill(name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     bench(&["kill"], name, flush, rounds, before)
 }
 
-/// Runs the bench subcommand `what`. If it passes with too few messages or offsets to be meaningful, as on a busy
+/// Runs the bench subcommand `what`. If it ends with too few messages or offsets to be meaningful, as on a busy
 /// machine, it is repeated with a longer load.
 fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     let is_conclusive = |output: &Output| {
+        if String::from_utf8_lossy(&output.stderr).contains(NOTHING_ACKNOWLEDGED) {
+            return false;
+        }
         // `chaos` leaves out the damage of a round that ends before the first acknowledgement.
         let lacks_damage =
             |line: &str| what[0] == "chaos" && line.contains("\"round\":") && !line.contains("\"damage\":");
@@ -121,6 +126,13 @@ fn the_check_detects_a_broker_that_loses_consumer_offsets() {
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(summed(&output, "offsets_wrong") > 0 && summed(&output, "lost") == 0, "{said}");
+}
+
+#[test]
+fn the_check_does_not_pass_a_broker_that_refuses_every_send() {
+    let output = bench_for(1, &["kill"], "refusing", "ASYNC_FLUSH\nmaxMessageSize=1\nreplicateState=false", 1, "");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && said.contains(NOTHING_ACKNOWLEDGED), "{said}");
 }
 
 #[test]
