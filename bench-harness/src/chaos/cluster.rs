@@ -237,6 +237,15 @@ impl Run {
                 Nemesis::Flaw(flaw) => self.trials.run(flaw, &mut self.nodes, &self.history, rng.fork())?,
             }
         }
+        if round == 0 && self.nodes.setting().old.is_none() {
+            return Err(BenchError::Process(
+                "no fault was injected: raise --faults, --failovers or --seconds".to_owned(),
+            ));
+        }
+        let failovers = self.history.live().failovers;
+        if let Some(wanted) = self.args.failovers.filter(|wanted| failovers < *wanted) {
+            println!("not tested, because the run ended first: {} of {wanted} failovers", wanted - failovers);
+        }
         for kind in kinds.iter().skip(round).filter(|kind| !kinds[..round].contains(kind)) {
             println!("not tested, because the run ended first: {}", kind.word());
         }
