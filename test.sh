@@ -1,106 +1,34 @@
 #!/usr/bin/env bash
-# All tests of the repository. `./test.sh` is what CI runs: nearly all Rust tests, and a short run of each other kind. `./test.sh long` adds the rest.
-# `./test.sh long PART...` runs only those parts of the long tier (see LONG_PARTS), after the checks and builds that all need.
-# `./test.sh STAGE...` runs only the stages named, one by one (see the lists at the end, and docs/internals/development.md). `epoll:STAGE` runs it on epoll.
-# Installs missing tools if this user may, and otherwise skips what needs them. With FORBID_SKIPS=1, a skip for lack of
-# rights or tools is a failure. No stage starts after one has failed, except that KEEP_GOING=1 goes on after
-# a failure among stages that run side by side. Ends with the skips and "N passed, M failed".
+# All tests of the repository; docs/internals/development.md describes the tiers and the stages.
+#   ./test.sh                    nearly all Rust tests. It needs only the build's tools and Python, and installs nothing.
+#   ./test.sh clients-and-tools  the linters, and a short run of each outside client and tool. `.ci/run` calls both.
+#   ./test.sh long [PART...]     everything, or these of LONG_PARTS, after the checks and builds that all need.
+#   ./test.sh STAGE...           these stages, one by one. `epoll:STAGE` runs one on epoll.
+# The second and the third install missing tools if this user may. What still lacks a tool or a right is skipped, or fails with FORBID_SKIPS=1.
+# No stage starts after one has failed, except that KEEP_GOING=1 goes on after a failure among stages that run side by side.
+# Ends with the time of each stage, the skips and "N passed, M failed".
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . scripts/needs.sh
+. scripts/stages.sh
 
 CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
 LOGS=$(mktemp -d "${TMPDIR:-/tmp}/uringmq-test.XXXXXX")
 trap 'rm -rf "$LOGS"' EXIT
 if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0; fi
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-PASSED=0
-FAILED=0
-HAS_FAILED=
+CARGO_TEST=(python3 -B scripts/rust_tests.py)
+
+if ! has cargo; then
+  echo "cargo is missing: install Rust with rustup (stable, with rustfmt and clippy)"
+  fail
+fi
 
 # Tests that run in one process together open more than the usual 1,024 files.
 ulimit -Sn "$(ulimit -Hn)"
 # All processes of a user share the locked-memory limit. Under a higher one, the first servers would register their
 # buffers and leave nothing for the rings of the others.
 if locked_memory_is_limited && [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; then ulimit -l "$LOCKED_KIB"; fi
-
-# stage NAME COMMAND...: prints what it is and how long it took; ends the whole run if it fails.
-stage() {
-  local name=${STAGE_PREFIX:-}$1 begun=$SECONDS code=0
-  shift
-  echo "=== $name"
-  if can_run "${name#epoll:}"; then "$@"; fi > >(tee "$LOGS/$name.log") 2>&1 || code=$?
-  wait "$!" # the log is complete only when tee has ended
-  count "$LOGS/$name.log"
-  # Rust's test harness has counted the skipped tests as passed.
-  PASSED=$((PASSED - $(grep -ao '^skip  test [^ ]*' "$LOGS/$name.log" | sort -u | wc -l)))
-  if [ "$code" -eq 0 ] && [ -n "${FORBID_SKIPS:-}" ] && grep -qE '^skip  .*\[(rights|tool)\]$' "$LOGS/$name.log"; then
-    echo "FAILED: FORBID_SKIPS allows no skip for lack of rights or tools" >>"$LOGS/$name.log"
-    code=1
-  fi
-  if [ "$code" -ne 0 ]; then
-    echo "=== what failed, once more" # who is shown only the end of a long output finds it here
-    failures "$LOGS/$name.log"
-    echo "=== $name FAILED after $((SECONDS - begun)) s (exit code $code)"
-    fail
-  fi
-  echo "=== $name done in $((SECONDS - begun)) s"
-}
-
-failures() { grep -E -A4 '\bFAIL(ED|URE)?\b|panicked at|^error' "$1" | cut -c1-400 | head -n 40; }
-
-# The "skip" lines come from can_run, from common/skip.rs of the integration tests, and from run-grpc.
-summary() {
-  local skips
-  skips=$(sed -n 's/^skip  //p' "$LOGS"/*.log | sort -u)
-  if [ -n "$skips" ]; then printf '=== skipped, and not counted as passed\n%s\n' "$skips"; fi
-  echo "$PASSED passed, $FAILED failed"
-}
-
-fail() {
-  FAILED=$((FAILED > 0 ? FAILED : 1))
-  summary
-  exit 1
-}
-
-# side_by_side N STAGE...: N stages at a time, in this order, each in a process of its own. A stage's output is printed whole when it ends.
-side_by_side() {
-  local most=$1 name code=0
-  shift
-  echo "=== side by side, $most at a time: $*"
-  printf '%s\n' "$@" | xargs -P "$most" -n 1 bash test.sh --captured "$LOGS" || code=$?
-  for name in "$@"; do
-    if [ -f "$LOGS/$name.log" ]; then count <(tail -n 1 "$LOGS/$name.log"); fi
-    if [ -f "$LOGS/$name.failed" ]; then sed -n '/^=== what failed, once more/,$p' "$LOGS/$name.log"; fi
-  done
-  if [ "$code" -ne 0 ]; then HAS_FAILED=1; fi
-  if [ -n "$HAS_FAILED" ] && [ -z "${KEEP_GOING:-}" ]; then fail; fi
-}
-
-# captured DIR STAGE: one stage of side_by_side. None starts after a failure, but those that run are waited for.
-captured() {
-  if [ -z "${KEEP_GOING:-}" ] && compgen -G "$1/*.failed" >/dev/null; then return; fi
-  (run_stage "$2" && echo "$PASSED passed, $FAILED failed") >"$1/$2.log" 2>&1 </dev/null || touch "$1/$2.failed"
-  flock "$1" cat "$1/$2.log"
-  [ ! -f "$1/$2.failed" ]
-}
-
-# Adds the closing lines of cargo's test binaries and of the interop runner to the total.
-count() {
-  local passed failed
-  read -r passed failed < <(sed -nE 's/^test result: [a-zA-Z]+\. ([0-9]+) passed; ([0-9]+) failed.*/\1 \2/p; s/^([0-9]+) passed, ([0-9]+) failed$/\1 \2/p' "$1" \
-    | awk '{ p += $1; f += $2 } END { print p + 0, f + 0 }')
-  PASSED=$((PASSED + passed))
-  FAILED=$((FAILED + failed))
-}
-
-tools() {
-  if ! cargo --version; then
-    echo "cargo is missing: install Rust with rustup (stable, with rustfmt and clippy)"
-    return 1
-  fi
-  install_tools
-}
 
 # What no compiler says: imports against the layers, broken links, the manual's length, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
@@ -134,7 +62,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/node-tools-1
   [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 prettier@3.6.2 typescript@5.9.2 || return
-  shellcheck -x .ci/run scripts/needs.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
+  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,manifests,availability,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -142,17 +70,26 @@ lint() {
     && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
 }
 
+# The definition of the hosted CI.
+workflow() {
+  local actionlint
+  actionlint=$(command -v actionlint || with_interop conda_program actionlint actionlint=1.7.12) && "$actionlint" .github/workflows/*.yml
+}
+
 # Most of these tests wait for their servers, so more of them run at once than there are cores.
 # Limited locked memory holds the rings of only a few tests, and only if no server starts a shard on each of many cores.
 unit() {
   local threads=6 pinned=()
   if rings_are_limited; then threads=2 pinned=(taskset -c "$(two_cpus)"); fi
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" cargo test --quiet --no-fail-fast -- --skip campaign:: "$@"
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" "${CARGO_TEST[@]}" --tests -- --skip=campaign:: "$@"
 }
+
+# ignored [FLAG...] FILTER: the integration tests that `unit` leaves out because of their cost.
+ignored() { "${CARGO_TEST[@]}" --test integration -- --ignored "$@"; }
 
 # The store on the simulated disk, crashed at each of its I/O operations; SEEDS=n or MINUTES=n for another length.
 # It only computes, so it gives way to stages that have deadlines.
-campaign() { nice -n 5 cargo test --test integration --quiet -- --nocapture "campaign::${1:-}"; }
+campaign() { nice -n 5 "${CARGO_TEST[@]}" --test integration -- --nocapture "campaign::${1:-}"; }
 
 # model JOBS FLAG...: random sequences of operations on real brokers, compared with a model of what each group is owed.
 model() {
@@ -217,8 +154,8 @@ kill_loop() (
     what=(kill --min-ms 100 --max-ms 800)
   fi
   if [ "${3:-}" = chaos ]; then what=(chaos --store "$dir/store" --min-ms 100 --max-ms 800); fi
-  if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" \
-    && "$bin" store check "$dir/store"; then
+  if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" 2>&1 | tee "$dir/report" \
+    && ! grep -q 'offsets were not verified' "$dir/report" && "$bin" store check "$dir/store"; then
     rm -rf "$dir"
     echo "1 passed, 0 failed"
   else
@@ -263,15 +200,32 @@ cluster_flaws() {
   done
 }
 
-# cluster_upgrade COMMIT LETTER: builds that release once, and upgrades a cluster from it under load.
-cluster_upgrade() {
-  local old=$CACHE/uringmq-$1 tree=$LOGS/$1
-  if [ ! -x "$old" ]; then
+# The commit of the last release, and those of the earlier releases that can form a cluster with this one.
+RELEASE=ae567ccb
+OLDER_RELEASES=(79e0e642 42f71ec)
+
+# release_binary COMMIT: prints the path of that release's binary, which is built once.
+release_binary() {
+  local binary=$CACHE/uringmq-$1 tree=$LOGS/$1
+  if [ ! -x "$binary" ]; then
     mkdir -p "$tree" "$CACHE" && git archive "$1" | tar -x -C "$tree" \
-      && (cd "$tree" && nice -n 5 cargo build --release --locked --quiet --target-dir target) \
-      && cp "$tree/target/release/uringmq" "$old.part" && mv "$old.part" "$old" || return
+      && (cd "$tree" && URINGMQ_COMMIT=$1 nice -n 5 cargo build --release --locked --quiet --target-dir target) \
+      && cp "$tree/target/release/uringmq" "$binary.part" && mv "$binary.part" "$binary" || return
   fi
-  cluster "$2" 60 "$FAILOVERS" --upgrade-from "$old"
+  echo "$binary"
+}
+
+# cluster_upgrade LETTER COMMIT...: upgrades separately run servers from each of these releases, under load.
+cluster_upgrade() {
+  local commit old
+  for commit in "${@:2}"; do
+    old=$(release_binary "$commit") && cluster "$1" 60 "$FAILOVERS" --upgrade-from "$old" || return
+  done
+}
+
+# Upgrades from the last release: separately run servers, and then three secured nodes under Apache's clients.
+upgrade_last_release() {
+  cluster_upgrade e "$RELEASE" && bench-harness/interop/run-nodes --upgrade-from "$(release_binary "$RELEASE")"
 }
 
 # fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
@@ -318,13 +272,14 @@ run_stage() {
   case $1 in
     epoll:*) URINGMQ_IO_BACKEND=epoll STAGE_PREFIX=epoll: TEST_SUBDIR=epoll run_stage "${1#epoll:}" ;;
     tools)
-      stage tools tools
-      choose_backend >"$LOGS/backend.log"
+      stage tools install_tools
+      choose_backend >>"$LOGS/backend.log" # its probe needs the C compiler, which may have been missing until now
       ;;
     format) stage format format ;;
     clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
     api) stage api api ;;
     lint) stage lint lint ;;
+    workflow) stage workflow workflow ;;
     tree) stage tree tree ;;
     unit) stage unit unit ;;
     unit-quick) stage unit-quick unit "${SLOW_TESTS[@]/#/--skip=}" ;;
@@ -379,8 +334,9 @@ run_stage() {
     cluster-100) stage cluster-100 cluster_100 ;;
     cluster-flaws) stage cluster-flaws cluster_flaws ;;
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
-    cluster-upgrade) stage cluster-upgrade cluster_upgrade 79e0e642 e ;;
-    cluster-upgrade-older | cluster-upgrade-42f71ec) stage "$1" cluster_upgrade 42f71ec f ;;
+    cluster-upgrade) stage cluster-upgrade upgrade_last_release ;;
+    cluster-upgrade-older) stage cluster-upgrade-older cluster_upgrade f "${OLDER_RELEASES[@]}" ;;
+    cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade f 42f71ec ;;
     availability) stage availability bench-harness/interop/run-availability ;;
     stored-once) stage stored-once stored_once ;;
     nodes) stage nodes bench-harness/interop/run-nodes ;;
@@ -390,31 +346,37 @@ run_stage() {
     differential) stage differential bench-harness/interop/run-differential ;;
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
-    bulk) stage bulk cargo test --test integration --quiet -- --ignored --nocapture a_hundred_thousand_ ;;
-    consume-rate) stage consume-rate cargo test --test integration --quiet -- --ignored --nocapture within_a_tenth_of_its_rate ;;
-    million-timers) stage million-timers cargo test --test integration --quiet -- --ignored --nocapture carrying::a_million ;;
-    large-tables) stage large-tables cargo test --test integration --quiet -- --ignored tables_beyond_a_frame ;;
-    small-files) stage small-files cargo test --test integration --quiet -- --ignored a_master_survives_every_fault_of_every_small_file ;;
+    bulk) stage bulk ignored --nocapture a_hundred_thousand_ ;;
+    consume-rate) stage consume-rate ignored --nocapture within_a_tenth_of_its_rate ;;
+    million-timers) stage million-timers ignored --nocapture carrying::a_million ;;
+    large-tables) stage large-tables ignored tables_beyond_a_frame ;;
+    small-files) stage small-files ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 cluster-30 consume-rate differential grpc-apache fuzz "${FIRST[@]}" "${QUICK[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${CHECKS[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
   esac
 }
 
-# One by one: the compiler takes every core, and the Java example has the default of 3 s for its first send.
-FIRST=(tools format tree clients lint build clippy api readme readme-confined)
-# Each list has its longest stages first.
-QUICK=(unit-quick operations interop-short security-short grpc-short examples-short pairs-short stores-short model epoll:unit-short epoll:java-short epoll:model-short manifests deb-short s3-short campaign-short)
-# RUST and FULL replace QUICK, with the whole of each short stage. Beside the servers of `unit`, Apache's brokers can miss their deadlines.
+# The stages that check or prepare something without counting tests. Any other stage fails if it has counted none.
+UNCOUNTED=(tools clients format tree lint workflow clippy api build release)
+
+# One by one, because each keeps two cores busy.
+DEFAULT=(format tree build unit-quick model-short campaign-short)
+# One by one too: the compiler takes every core, and the Java example has the default of 3 s for its first send.
+CHECKS=(tools clients lint workflow build clippy api readme readme-confined)
+# The other lists run side by side, and have their longest stages first. Beside the Rust tests, a JVM can miss its deadlines.
+SHORT_RUST=(model epoll:unit-short epoll:model-short s3-short)
+SHORT_CLIENTS=(operations interop-short security-short grpc-short examples-short pairs-short stores-short epoll:java-short manifests deb-short)
+# RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade cluster-upgrade-older cluster-power)
+CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade-older cluster-power)
 
 LONG_PARTS=(rust clusters full epoll soaks alone)
 
@@ -430,10 +392,11 @@ long_part() {
     alone)
       # Apache's broker dispatches and commits after it responds, so on a busy machine it gives other answers.
       run_stage differential
-      # The clients of these four keep their timeouts of 3 s.
+      # The clients of these five keep their timeouts of 3 s.
       run_stage availability
       run_stage stored-once
       run_stage nodes
+      run_stage cluster-upgrade
       run_stage tiering
       # These two keep two cores busy.
       run_stage model-30
@@ -444,11 +407,22 @@ long_part() {
   esac
 }
 
+if [ "${1:-}" = --captured ]; then
+  captured "$2" "$3"
+  exit
+fi
+
+if has cc; then choose_backend >"$LOGS/backend.log"; fi
 case ${1:-} in
-  --captured) captured "$2" "$3"; exit ;;
-  '')
-    for name in "${FIRST[@]}"; do run_stage "$name"; done
-    side_by_side 2 "${QUICK[@]}"
+  '') one_by_one "${DEFAULT[@]}" ;;
+  clients-and-tools)
+    if [ $# -gt 1 ]; then
+      echo "clients-and-tools takes no arguments"
+      fail
+    fi
+    one_by_one "${CHECKS[@]}"
+    side_by_side 2 "${SHORT_RUST[@]}"
+    side_by_side 2 "${SHORT_CLIENTS[@]}"
     ;;
   long)
     shift
@@ -460,14 +434,10 @@ case ${1:-} in
         exit 2
       fi
     done
-    for name in "${FIRST[@]}" release; do run_stage "$name"; done
+    one_by_one format tree "${CHECKS[@]}" release
     for part in "$@"; do long_part "$part"; done
     ;;
-  *)
-    choose_backend >"$LOGS/backend.log"
-    for name in "$@"; do run_stage "$name"; done
-    ;;
+  *) one_by_one "$@" ;;
 esac
 if [ -n "$HAS_FAILED" ]; then fail; fi
-echo "all stages done in $SECONDS s"
 summary

@@ -8,16 +8,18 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
 needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
-    tools | build | release | campaign* | deny | unit* | consume-rate | model* | million-timers | large-tables | small-files) ;;
+    tools | build | release | deny | model*) ;;
+    unit* | campaign* | bulk | consume-rate | million-timers | large-tables | small-files | kill* | chaos*) echo python3 ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git ;;
     api) echo python3 rustdoc ;;
     lint) echo python3 venv shellcheck npm ;;
+    workflow) echo actionlint shellcheck ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
-    kill* | chaos*) echo python3 ;;
-    cluster-upgrade*) echo root ip tc git ;;
+    cluster-upgrade) echo "$clients root ip tc git mkfs.ext4" ;;
+    cluster-upgrade-*) echo root ip tc git ;;
     cluster-30 | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
     cluster*) echo root ip tc ;;
     nodes) echo "$clients ip mkfs.ext4" ;;
@@ -82,7 +84,10 @@ has() {
     # run-operations unpacks it from Debian's package into its cache.
     promtool) command -v promtool || [ -x "$CACHE/promtool" ] || apt-cache show prometheus ;;
     # run-tiering installs it from conda-forge into its cache.
-    minio) [ -x "${MINIO:-$CACHE/minio/bin/minio}" ] || command -v micromamba || command -v mamba || command -v conda ;;
+    minio) [ -x "${MINIO:-$CACHE/minio/bin/minio}" ] || has conda ;;
+    # So does the stage `workflow`.
+    actionlint) command -v actionlint || [ -x "$CACHE/actionlint/bin/actionlint" ] || has conda ;;
+    conda) command -v micromamba || command -v mamba || command -v conda ;;
     *) command -v "$1" ;;
   esac >/dev/null 2>&1 </dev/null
 }
@@ -99,6 +104,7 @@ can_run() {
       venv) need="Python's venv" ;;
       rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;
       jdk) need='JDK 17' ;;
+      actionlint) need='actionlint, or micromamba, mamba or conda to install it' ;;
       minio) need='micromamba, mamba or conda to install MinIO, or its path in MINIO' ;;
     esac
     missing+=${missing:+, }$need

@@ -118,6 +118,19 @@ python_env() {
   echo "$venv"
 }
 
+# conda_program NAME PACKAGE: prints the path of a program of conda-forge, which micromamba, mamba or conda installs when it is not there yet.
+conda_program() {
+  local prefix=$CACHE/$1 installer
+  mkdir -p "$CACHE" || return
+  # Two stages may get here at once.
+  (
+    flock 9
+    if [ -x "$prefix/bin/$1" ]; then exit 0; fi
+    installer=$(command -v micromamba || command -v mamba || command -v conda) || exit
+    rm -rf "$prefix" && "$installer" create -y -q -p "$prefix" --override-channels -c conda-forge "$2"
+  ) 9>"$prefix.lock" >&2 && echo "$prefix/bin/$1"
+}
+
 start_ours() {
   local bin
   bin=$(our_binary) || return 1

@@ -1,18 +1,9 @@
 # shellcheck shell=bash
 # Installs and configures the S3 server of the tests. Its credentials are static, and it listens on loopback.
 
-# Prints the path of MinIO. If there is none, installs conda-forge's build with micromamba, mamba or conda.
+# Prints the path of MinIO: $MINIO, or else conda-forge's build.
 minio_program() {
-  local prefix=$CACHE/minio installer
-  if [ -n "${MINIO:-}" ]; then echo "$MINIO"; return; fi
-  mkdir -p "$CACHE" || return
-  # Two stages may get here at once.
-  (
-    flock 9
-    if [ -x "$prefix/bin/minio" ]; then exit 0; fi
-    installer=$(command -v micromamba || command -v mamba || command -v conda) || exit
-    rm -rf "$prefix" && "$installer" create -y -q -p "$prefix" --override-channels -c conda-forge minio-server=2025.01.20
-  ) 9>"$prefix.lock" >&2 && echo "$prefix/bin/minio"
+  if [ -n "${MINIO:-}" ]; then echo "$MINIO"; else conda_program minio minio-server=2025.01.20; fi
 }
 
 # Writes the files `conf` and `command`, as servers.sh does. A directory in MinIO's data directory is a bucket.
