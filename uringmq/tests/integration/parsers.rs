@@ -50,6 +50,7 @@ fn mutate(random: &mut Rng, bytes: &mut Vec<u8>, other: &[u8]) {
 fn holds(seeds: Vec<Vec<u8>>, check: fn(&[u8])) {
     assert!(seeds.len() >= 10);
     let rounds = std::env::var("FUZZ_ROUNDS").map_or(8000, |rounds| rounds.parse().unwrap());
+    assert!(rounds > seeds.len(), "FUZZ_ROUNDS must exceed the {} seed inputs, or none is mutated", seeds.len());
     let mut random = Rng::with_seed(22);
     for round in 0..rounds {
         let mut input = seeds[round % seeds.len()].clone();

@@ -33,8 +33,12 @@ fn areas() -> Vec<String> {
         .map(|file| file.expect("a file").path().file_stem().expect("a name").to_string_lossy().into_owned())
         .collect();
     if let Ok(only) = std::env::var(AREAS_KEY) {
+        for area in only.split(',') {
+            assert!(names.iter().any(|name| name == area), "{AREAS_KEY} names {area:?}, which is none of {names:?}");
+        }
         names.retain(|name| only.split(',').any(|area| area == name));
     }
+    assert!(!names.is_empty(), "no case files");
     names.sort();
     names
 }
