@@ -76,12 +76,12 @@ workflow() {
   actionlint=$(command -v actionlint || with_interop conda_program actionlint actionlint=1.7.12) && "$actionlint" .github/workflows/*.yml
 }
 
-# Most of these tests wait for their servers, so more of them run at once than there are cores.
-# Limited locked memory holds the rings of only a few tests, and only if no server starts a shard on each of many cores.
+# These tests wait for their servers about as long as they compute, so more of them run at once than there are cores.
+# Limited locked memory holds the rings of two tests (common/rings.rs), and only if no server starts a shard on each of many cores.
 unit() {
-  local threads=6 pinned=()
-  if rings_are_limited; then threads=2 pinned=(taskset -c "$(two_cpus)"); fi
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$threads} "${pinned[@]}" "${CARGO_TEST[@]}" --tests -- --skip=campaign:: "$@"
+  local pinned=()
+  if rings_are_limited; then pinned=(taskset -c "$(two_cpus)"); fi
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} "${pinned[@]}" "${CARGO_TEST[@]}" --tests -- --skip=campaign:: "$@"
 }
 
 # ignored [FLAG...] FILTER: the integration tests that `unit` leaves out because of their cost.

@@ -57,10 +57,15 @@ io_uring_is_allowed() {
 }
 
 # Runs all tests on epoll if io_uring is forbidden, or locked memory is too small for several servers at once.
+# Prints a "skip" line if any test runs on epoll for such a reason.
 choose_backend() {
-  if [ -n "${URINGMQ_IO_BACKEND:-}" ] || has io_uring; then return; fi
-  export URINGMQ_IO_BACKEND=epoll
-  echo "skip  back end io_uring: needs io_uring and ulimit -l $LOCKED_KIB; all tests run on epoll [machine]"
+  if [ -n "${URINGMQ_IO_BACKEND:-}" ]; then return; fi
+  if ! has io_uring; then
+    export URINGMQ_IO_BACKEND=epoll
+    echo "skip  back end io_uring: needs io_uring and ulimit -l $LOCKED_KIB; all tests run on epoll [machine]"
+  elif locked_memory_is_limited; then
+    echo "skip  back end io_uring: the locked-memory limit holds the servers of two Rust tests at a time; the others run on epoll [machine]"
+  fi
 }
 
 # The API check reads rustdoc's JSON, whose format changes between Rust releases.

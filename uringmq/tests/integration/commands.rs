@@ -1,6 +1,6 @@
 //! Black-box tests of the command line: flags, missing files, output, startup and shutdown.
 use crate::common::tool::{Ran, Run, command};
-use crate::common::{Running, binary, eventually, uringmq};
+use crate::common::{Running, binary, eventually, uringmq, wrapped};
 use nix::sys::signal::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -253,7 +253,7 @@ fn the_bench_marks_a_round_in_which_it_was_stopped() {
         ("pull --follow --no-check", ", longest "),
     ] {
         let script = format!("exec \"$0\" bench {load} --secs 0.2 --rounds 10000 --broker {at} >&2");
-        let bench = Running::spawn(Command::new("sh").args(["-c", &script, binary()]), dir.file("rounds", "").as_ref());
+        let bench = Running::spawn(&mut wrapped(&["sh", "-c", &script], binary()), dir.file("rounds", "").as_ref());
         assert!(eventually(|| printed().contains("errors")), "{load}: {}", printed());
         // A stop between two rounds marks neither, so it is repeated.
         let is_marked = eventually(|| {

@@ -1,7 +1,7 @@
 //! `uringmq node`. Each test has a random loopback network, because nodes use the usual ports.
 use crate::common::findings::await_finding;
 use crate::common::tool::Run;
-use crate::common::{Running, Server, binary, copy_dir, eventually, needs, stays, test_dir, until, uringmq};
+use crate::common::{Running, Server, binary, copy_dir, eventually, needs, stays, test_dir, until, wrapped};
 use crate::controllers;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid};
@@ -43,11 +43,7 @@ impl Hosts {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = uringmq();
-        if let Some((program, words)) = self.through.split_first() {
-            command = Command::new(program);
-            command.args(words).arg(binary());
-        }
+        let mut command = wrapped(&self.through, binary());
         command.args(self.expand(line).split_whitespace()).current_dir(&self.dir);
         command
     }

@@ -1,4 +1,5 @@
 //! Starts the binary under test. Every test that runs it, as a tool or as a server, goes through here.
+use super::rings;
 use super::wait::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -24,10 +25,21 @@ pub fn uringmq() -> Command {
     command(binary())
 }
 
-/// A command without the environment variables that would change a server's settings.
-pub fn command(program: impl AsRef<OsStr>) -> Command {
+/// A command for `program` under a wrapper, such as `unshare`, which may be empty.
+pub fn wrapped(wrapper: &[impl AsRef<OsStr>], program: impl AsRef<OsStr>) -> Command {
+    let Some((first, words)) = wrapper.split_first() else { return command(program) };
+    let mut command = command(first);
+    command.args(words).arg(program);
+    command
+}
+
+/// A command without the environment variables that would change a server's settings, on this test's back end.
+fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_remove("NAMESRV_ADDR").env_remove("RUST_LOG").env_remove("ROCKETMQ_HOME");
+    if !rings::are_permitted() {
+        command.env("URINGMQ_IO_BACKEND", "epoll");
+    }
     command
 }
 

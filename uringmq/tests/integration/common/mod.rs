@@ -13,6 +13,7 @@ pub mod needs;
 mod pair;
 mod pop;
 mod requests;
+mod rings;
 mod server;
 mod skip;
 pub mod state;
@@ -21,7 +22,7 @@ mod wait;
 
 pub use client::{Client, binary_frame, frame_of_parts, json_frame};
 pub use fields::{assert_remark, number_field, topic_ext, with_fields};
-pub use launch::{Running, binary, uringmq};
+pub use launch::{Running, binary, uringmq, wrapped};
 pub use messages::{Message, Pull, Sent, batch_of, longest_accepted, props, send_ext, texts};
 pub use pair::{Node, Pair};
 pub use pop::{Pop, Popped, now_ms, popped_offsets, stored_topic};

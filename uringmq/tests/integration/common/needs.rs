@@ -1,5 +1,6 @@
 //! Checks for what a test needs beyond the build's requirements. A check that returns false has reported the test as
 //! skipped, and the test must return.
+use super::rings;
 use super::skip::{Lack, skip};
 use nix::unistd::geteuid;
 use std::process::Command;
@@ -15,10 +16,11 @@ pub fn root(purpose: &str) -> bool {
     is_root
 }
 
-/// Whether the servers of this run use io_uring.
+/// Whether the servers that this test starts from now on use io_uring. It may wait for other tests' locked memory.
 #[must_use]
 pub fn io_uring() -> bool {
     let backend = uringmq_proto::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
+    rings::await_permit();
     let is_used = backend.select(1).is_ok_and(|selection| selection.backend == Backend::IoUring);
     if !is_used {
         skip(Lack::Machine, "this run does not use io_uring");

@@ -1,6 +1,6 @@
 //! The process under test.
 use super::client::Client;
-use super::launch::{Running, binary, command, read_log};
+use super::launch::{Running, binary, read_log, wrapped};
 use super::messages::Pull;
 use super::wait::{CLUSTER_TIMEOUT, until, wait_for, within};
 use nix::sys::signal::Signal;
@@ -74,13 +74,11 @@ impl Process {
     fn spawn(&self, conf: &str) -> Running {
         assert!(self.child.is_none(), "the process is already running");
         std::fs::write(self.conf_path(), conf).expect("the configuration file");
-        let own = [self.binary.to_str().expect("a path in UTF-8"), self.server, "-c", "broker.conf"];
-        let mut words = self.through.iter().map(String::as_str).chain(own);
-        let mut command = command(words.next().expect("the binary's own"));
+        let mut command = wrapped(&self.through, &self.binary);
         if self.server == "namesrv" {
             command.env("HOME", &self.dir); // its files are in the home directory by default
         }
-        Running::spawn(command.args(words).current_dir(&self.dir), &self.log_path())
+        Running::spawn(command.args([self.server, "-c", "broker.conf"]).current_dir(&self.dir), &self.log_path())
     }
 
     pub fn runs(&self) -> bool {

@@ -1,10 +1,9 @@
 //! Client requests for queue locks and other state that replicas share, and checks of a broker's log.
-use super::{Client, Process, Pull, Sent};
+use super::{Client, Process, Pull, Sent, rings};
 use serde_json::{Value, json};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::record::{self, Found};
-use uringmq_runtime::locked_memory;
 
 /// Disables periodic metadata copies and saves, which would hide that a change is missing from the replicated state
 /// log.
@@ -15,8 +14,7 @@ const ONE_WAY: i32 = 2;
 /// The settings of a replica with `count` shards. A broker's layout changes at 8 and at 16. All servers of a user share
 /// the locked-memory limit, so a replica of that size runs on epoll unless the limit is ample.
 pub fn shards(count: usize) -> String {
-    const SHARDS_OF_ALL_TESTS: usize = 128;
-    let fits = count < 8 || matches!(locked_memory::check(SHARDS_OF_ALL_TESTS), Ok(None));
+    let fits = count < 8 || rings::are_ample();
     let backend = if fits { "" } else { "ioBackend=epoll\n" };
     format!("shards={count}\n{backend}")
 }

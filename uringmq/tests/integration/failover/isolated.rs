@@ -1,6 +1,6 @@
 //! Runs a test in namespaces of its own, where it may change addresses and mounts.
-use crate::common::needs;
 use crate::common::tool::Run;
+use crate::common::{needs, wrapped};
 use std::process::Command;
 
 /// A second local address inside the test's network namespace.
@@ -19,14 +19,15 @@ pub fn is_isolated(test: &str) -> bool {
         run(&["ip", "address", "add", &format!("{OTHER_ADDRESS}/32"), "dev", "lo"]);
         return true;
     }
-    let Some(unshare) = needs::namespaces("--net --mount").filter(|_| needs::tools(&["ip", "mount"])) else {
+    if !needs::tools(&["ip", "mount"]) {
         return false;
-    };
-    let mut run = Command::new(&unshare[0]);
-    run.args(&unshare[1..]).arg(std::env::current_exe().unwrap());
+    }
+    let Some(unshare) = needs::namespaces("--net --mount") else { return false };
+    let mut run = wrapped(&unshare, std::env::current_exe().unwrap());
     let ran = run.args(["--exact", "--nocapture", test]).env(INSIDE, "1").run();
     let said = ran.said();
     assert!(ran.is_success() && said.contains("1 passed"), "{said}");
+    assert!(!said.contains("\nskip  "), "a skip inside would not be reported; check the test's needs outside: {said}");
     said.lines().filter(|line| !line.starts_with("test result")).for_each(|line| println!("{line}"));
     false
 }

@@ -1,9 +1,8 @@
 //! The key `ioBackend`: falling back to epoll and to buffered writes, and stores that move between the back ends.
 use crate::common::tool::Run;
-use crate::common::{Process, Server, binary, eventually, free_port, needs, test_dir};
+use crate::common::{Process, Server, binary, eventually, free_port, needs, test_dir, wrapped};
 use crate::operating::{Http, PROM};
 use std::fs;
-use std::process::Command;
 
 /// A command prefix that sets `ioBackend`, overriding the back end that this test run selects.
 fn with_backend(choice: &str) -> Vec<String> {
@@ -18,7 +17,7 @@ fn denied(choice: &str) -> Option<Vec<String>> {
 
 /// Runs the binary with `line` split at spaces. Returns its exit code and all its output.
 fn run(through: &[String], line: &str) -> (Option<i32>, String) {
-    let output = Command::new(&through[0]).args(&through[1..]).arg(binary()).args(line.split(' ')).run();
+    let output = wrapped(through, binary()).args(line.split(' ')).run();
     (output.code, output.said())
 }
 

@@ -156,6 +156,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
     if !needs::permitted(&["strace", "-D", "-o", "/dev/null", "true"]) {
         return;
     }
+    let uses_io_uring = needs::io_uring();
     let profile = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/seccomp.json")).unwrap();
     let profile: serde_json::Value = serde_json::from_slice(&profile).unwrap();
     let rules = profile["syscalls"].as_array().unwrap().iter();
@@ -199,7 +200,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_servers_make() {
 
     let call = |line: &'_ str| line.split_whitespace().nth(1)?.split_once('(').map(|(name, _)| name.to_owned());
     let made: BTreeSet<String> = traces.lines().filter_map(call).collect();
-    assert!(made.contains("pwrite64") && (made.contains("io_uring_enter") || !needs::io_uring()), "{made:?}");
+    assert!(made.contains("pwrite64") && (made.contains("io_uring_enter") || !uses_io_uring), "{made:?}");
     assert!(made.iter().any(|name| name.starts_with("symlink")), "{made:?}");
     assert_eq!(made.iter().filter(|name| !allowed.contains(name.as_str())).collect::<Vec<_>>(), Vec::<&String>::new());
 }
