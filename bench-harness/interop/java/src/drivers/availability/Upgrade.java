@@ -47,7 +47,7 @@ final class Upgrade {
         upgrade(master);
         double upgradedAt = Clock.now();
         Server successor = listedMaster();
-        report.check(successor != master, master + " has handed over to " + successor);
+        report.check(successor != master, "the master is " + successor + " after the restart of " + master);
         requireService("after the upgrade", successor);
         state.requireTables("after the upgrade", cluster.admin());
 
