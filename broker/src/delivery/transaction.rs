@@ -358,7 +358,9 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
                 if (at..first).any(|gone| service.halves.borrow().state(gone) != State::Settled) {
                     warn!(from = at, to = first, "half messages were removed with the oldest log files");
                 }
-                (at..first).for_each(|gone| service.halves.borrow_mut().pass(gone));
+                if !(at..first).all(|gone| service.halves.borrow_mut().try_pass(gone)) {
+                    return Ok(());
+                }
                 continue;
             }
             _ => return Ok(()),
@@ -367,7 +369,10 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
             if at >= end || shard.stopping.is_closed() || !visit(shard, at, entry).await? {
                 return Ok(());
             }
-            service.halves.borrow_mut().pass(at);
+            // A commit or rollback may have started during the visit.
+            if !service.halves.borrow_mut().try_pass(at) {
+                return Ok(());
+            }
             at += 1;
         }
     }
@@ -443,8 +448,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, St
         CheckAction::Immune | CheckAction::Check => drop(requeue(shard, &half, 0).await?),
         CheckAction::Discard(why) => discard(shard, &half, why).await?,
     }
-    // A commit or rollback may have started meanwhile. It can still fail, so the pass must not move past the message.
-    Ok(state() != State::Claimed)
+    Ok(true)
 }
 
 /// Appends a copy of a half message to the half queue, with its check count increased by `more`. Returns the copy's

@@ -65,10 +65,9 @@ async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mu
         }
     }
     for at in next..first + entries.len() as u64 {
-        if !wait_until(shard, || state(at) != State::Claimed).await {
+        if !wait_until(shard, || state(at) != State::Claimed).await || !halves.borrow_mut().try_pass(at) {
             return Ok(false);
         }
-        halves.borrow_mut().pass(at);
     }
     Ok(!entries.is_empty())
 }

@@ -206,6 +206,17 @@ impl Halves {
         }
     }
 
+    /// Like [`Self::pass`], but returns false while a commit or rollback of that half message is in progress. That can
+    /// still fail, and the scan must then find the message again.
+    #[must_use]
+    pub(super) fn try_pass(&mut self, offset: u64) -> bool {
+        if self.state(offset) == State::Claimed {
+            return false;
+        }
+        self.pass(offset);
+        true
+    }
+
     /// Advances the check scan past `offset` and drops its state. That half message and all earlier ones must have been
     /// committed, rolled back, requeued or discarded.
     pub fn pass(&mut self, offset: u64) {
@@ -270,6 +281,16 @@ mod tests {
         halves.pass(2);
         assert_eq!((halves.next(), halves.op_progress()), (3, 7));
         assert!(halves.ended.is_empty() && halves.ops.is_empty());
+    }
+
+    #[test]
+    fn the_scan_stops_at_a_half_message_whose_commit_is_in_progress() {
+        let mut halves = Halves::default();
+        halves.claim(0);
+        assert_eq!((halves.try_pass(0), halves.next()), (false, 0));
+        halves.end(0);
+        assert_eq!((halves.try_pass(0), halves.next()), (true, 1));
+        assert_eq!(halves.take_unwritten(100), [0]);
     }
 
     #[test]
