@@ -1,4 +1,4 @@
-//! Finds the commit that `uringmq --version` prints.
+//! Finds the commit that `uringmq --version` prints, and sets how a debug build is linked.
 use std::path::Path;
 use std::process::Command;
 
@@ -9,6 +9,11 @@ const DIGITS: usize = 12;
 
 fn main() {
     println!("cargo::rerun-if-env-changed={VARIABLE}");
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        // The tests start this binary thousands of times. As a position-independent executable, it would have 400,000
+        // addresses to relocate at each start.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     let commit = from_environment().or_else(from_package).or_else(from_checkout);
     println!(
         "cargo::rustc-env={VARIABLE}={}",
