@@ -160,7 +160,11 @@ impl BrokerConfig {
     /// broker.
     pub fn load_offline(file: Option<&Path>, machine: &Machine) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
         let text = file.map(file::read).transpose()?.unwrap_or_default();
-        Self::read(Reader::offline(machine.cpus), file, &text, None, machine).map(Loaded::into_parts)
+        let (config, mut warnings) =
+            Self::read(Reader::offline(machine.cpus), file, &text, None, machine)?.into_parts();
+        // No client connects to a store tool, and it often runs in a container without a network.
+        warnings.retain(|warning| *warning != config.unreachable_warning());
+        Ok((config, warnings))
     }
 
     /// As [`BrokerConfig::load`], but parses `text` instead of reading the file.

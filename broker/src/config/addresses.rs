@@ -63,11 +63,16 @@ impl BrokerConfig {
         let bound = self.bind_address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
         self.store_ip = resolved.or(bound).unwrap_or(own_or_loopback);
         if resolved.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
-            warnings.push(format!(
-                "brokerIP1 is {}: clients on other machines cannot reach this broker; set brokerIP1 to an address that they can reach",
-                self.broker_ip1
-            ));
+            warnings.push(self.unreachable_warning());
         }
         Ok(())
+    }
+
+    /// The warning for a `brokerIP1` that only this machine can reach.
+    pub(super) fn unreachable_warning(&self) -> String {
+        format!(
+            "brokerIP1 is {}: clients on other machines cannot reach this broker; set brokerIP1 to an address that they can reach",
+            self.broker_ip1
+        )
     }
 }

@@ -210,6 +210,7 @@ fn a_malformed_host_is_refused_and_an_unknown_or_loopback_one_gets_a_warning() {
     let (config, warned) = load_on(&loopback_only, "", None).unwrap();
     assert_eq!(config.broker_addr(10911), "127.0.0.1:10911");
     assert!(warned[0].contains("set brokerIP1"), "{warned:?}");
+    assert_eq!(BrokerConfig::load_offline(None, &loopback_only).unwrap().1, [""; 0]);
 }
 
 #[test]
