@@ -175,7 +175,7 @@ fn consumers_and_operators_go_on_while_the_log_has_no_space() {
     let popped = pop_in_order(&mut client, "first").expect("a message");
     client.acked("readers", &popped);
     client.delete_topic("Filler");
-    assert!(server.log().contains("failed to write the state log"), "{}", server.log());
+    server.await_log("failed to write the state log");
     let mut client = server.kill_and_start();
     assert_eq!((queue_count(&mut client, "Filler"), READERS.offset(&mut client)), (None, Some(1)));
 }

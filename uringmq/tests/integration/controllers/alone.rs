@@ -115,7 +115,7 @@ fn a_master_whose_heartbeat_times_out_is_replaced() {
     let alone = start("controller-silent", "scanNotActiveBrokerInterval=100\nnotifyBrokerRoleChanged=false");
     let (mut client, _brokers) = register_group(&alone, UNUSED, 300);
     wait_for("an election", || view(&mut client, GROUP) == (Some(2), 2, vec![2], 3));
-    assert!(alone.log().contains("broker heartbeat timed out"));
+    alone.await_log("broker heartbeat timed out");
 }
 
 #[test]

@@ -271,7 +271,7 @@ fn a_majority_starts_a_new_group_and_logs_the_missing_controller() {
     }
     (0..2).for_each(|n| three.all[n].start());
     apply_id(&mut three.leader().1, GROUP, 1, "127.0.0.1:1");
-    assert!(three.all[0].log().contains("a new group starts without n2 at"), "{}", three.all[0].log());
+    three.all[0].await_log("a new group starts without n2 at");
 }
 
 #[test]

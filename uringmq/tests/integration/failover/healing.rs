@@ -88,7 +88,7 @@ fn a_hundred_damaged_places_are_repaired_by_reads_and_by_the_scrub() {
     group.in_sync(&[1, 2, 3, 4]);
     group.same_logs();
     (0..4).for_each(|index| assert_all_served(&group, index, &messages));
-    assert!(group.brokers[master].log().contains("repaired the commit log from other replicas"));
+    group.brokers[master].await_log("repaired the commit log from other replicas");
     group.no_panic();
 }
 

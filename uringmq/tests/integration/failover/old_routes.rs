@@ -176,7 +176,7 @@ fn a_stopping_master_hands_over_and_a_stopping_slave_leaves_the_set() {
         assert!(group.brokers[index].stop().success());
         group.in_sync(&remaining);
     });
-    assert!(group.brokers[0].log().contains("resigned as master"), "{}", group.brokers[0].log());
+    group.brokers[0].await_log("resigned as master");
 }
 
 #[test]

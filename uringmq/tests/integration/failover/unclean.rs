@@ -52,7 +52,7 @@ fn confirmed_messages_are_truncated_only_when_an_operator_allows_it() {
     for index in [0, 2] {
         group.brokers[index].start();
         group.brokers[index].await_log("lacks confirmed messages");
-        assert!(group.brokers[index].log().contains("The master may have newer messages"));
+        group.brokers[index].await_log("The master may have newer messages");
         assert_eq!([index, 1].map(|of| count_in_log(&group.brokers[of], "lost")), [1, 0]);
     }
     // The broker may restart before it responds.

@@ -202,7 +202,7 @@ fn the_polled_read_time_is_before_a_timer_from_a_clock_that_was_behind() {
     send(&mut client, "timer", "TIMER_DELAY_SEC", HOUR / 2);
     await_pending_timers(&mut client, "T", 1);
     assert!(server.stop().success());
-    assert!(server.log().contains("would shift the timers"));
+    server.await_log("would shift the timers");
     clock.set(0).unwrap();
     let mut client = server.resume();
     let mut read_ms = || i64::from_be_bytes(client.ok(60, &[], b"").body[..8].try_into().unwrap());

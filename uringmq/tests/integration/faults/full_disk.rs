@@ -163,7 +163,7 @@ fn frees_space(name: &str, settings: &str) {
     let (min, max) = client.bounds("Full", 0);
     assert!(max == SENDS_MAX as i64 && min > 0, "{min} to {max}");
     assert_eq!(client.pull(&Pull::at("Full", 0, max - 1)).messages[0].body, body);
-    assert!(server.log().contains("removed the oldest segment"), "{}", server.log());
+    server.await_log("removed the oldest segment");
     server.check_healthy("a disk that was cleaned by force");
     drop(server);
     drop(disk);

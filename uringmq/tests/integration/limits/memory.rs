@@ -236,5 +236,5 @@ fn oversized_json_is_refused_by_name() {
             assert_eq!(client.receive().is_some(), is_read);
         }
     }
-    assert!(server.log().contains("more than 10000 extFields"));
+    server.await_log("more than 10000 extFields");
 }

@@ -108,7 +108,7 @@ fn a_sync_master_that_requires_one_replica_does_not_wait_and_warns() {
     let pair = Pair::start_master("replication-warning", "", "brokerRole=SYNC_MASTER");
     let mut client = pair.master.client_with_topic(TOPIC, 1);
     client.sent(TOPIC, 0, "", b"at once");
-    assert!(pair.master.log().contains("set inSyncReplicas=2"), "{}", pair.master.log());
+    pair.master.await_log("set inSyncReplicas=2");
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn a_master_that_lost_its_log_tail_takes_offsets_only_for_messages_that_both_hav
     pair.master.client().send_many(TOPIC, 0, "", (slave_end - end) as usize);
     pair.master.restart();
     assert_eq!(committed(&pair.master, "beyond"), Some(end), "the new messages were never consumed");
-    assert!(pair.master.log().contains("its offsets name other messages"), "{}", pair.master.log());
+    pair.master.await_log("its offsets name other messages");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_silent_slave_or_name_server_does_not_stop_the_start_and_the_slave_forwards_
         signal(&pair, "STOP");
         pair.master.start();
         signal(&pair, "CONT");
-        assert!(pair.master.log().contains(warning), "{}", pair.master.log());
+        pair.master.await_log(warning);
         await_offset(&pair.master, GROUP, offset);
     }
     // A client keeps committing to the slave until it refreshes its route.

@@ -161,7 +161,7 @@ fn a_truncation_beyond_the_limit_waits_until_the_limit_is_raised() {
     pair.master.start();
     let expected = format!("the two agree up to {kept_to}, and the ");
     pair.slave.await_log(&expected);
-    assert!(pair.slave.log().contains("slaveTruncateBytesMax=5000 does not allow"), "{}", pair.slave.log());
+    pair.slave.await_log("slaveTruncateBytesMax=5000 does not allow");
     assert_eq!(pulled(&pair.slave, 0, 0, 16 + 20).len(), 36, "it keeps what it has");
     // The slave may restart before it responds.
     let mut operator = pair.slave.client();
@@ -228,7 +228,7 @@ fn only_a_slave_performs_a_scheduled_truncation() {
     let path = pair.slave.table("cutOrder.json");
     std::fs::write(&path, order_for(&pair.slave).to_string()).expect("the order");
     pair.slave.start();
-    assert!(pair.slave.log().contains("cancelled the scheduled commit log truncation: this broker is not a slave"));
+    pair.slave.await_log("cancelled the scheduled commit log truncation: this broker is not a slave");
     assert!(!path.exists());
     assert_eq!((pair.slave.client().bounds(TOPIC, 0), pair.slave.client().bounds(TOPIC, 1)), ((0, 10), (0, 10)));
     assert!(pair.slave.stop().success());

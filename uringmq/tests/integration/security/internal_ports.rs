@@ -38,18 +38,18 @@ pub(super) fn slave_showing(stem: &Path, dir: &Path) -> Arc<Transport> {
 fn the_ha_port_gives_the_log_to_nodes_only() {
     let mut server = Server::stopped("security-ha", "");
     let (ours, theirs) = (SecuritySetup::make(&server.dir, "ours"), SecuritySetup::make(&server.dir, "theirs"));
-    let mut restart = |settings: &str| {
+    let restart = |server: &mut Server, settings: &str| {
         server.settings = format!("haSendHeartbeatInterval=100\n{settings}");
         server.kill_and_start();
         let shown = [ours.dir.join("node"), ours.dir.join("client"), theirs.dir.join("node")];
         let by_tls =
             shown.into_iter().filter(|_| settings.contains("haTls")).map(|stem| slave_showing(&stem, &ours.dir));
-        Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| serves_log(&server, &transport)))
+        Vec::from_iter([Arc::default()].into_iter().chain(by_tls).map(|transport| serves_log(server, &transport)))
     };
-    assert_eq!(restart("nodeAddresses=127.0.0.1"), [true]);
-    assert_eq!(restart("nodeAddresses=10.0.0.0/8"), [false]);
-    assert_eq!(restart(&ours.settings), [false, true, false, false]);
-    assert!(server.log().contains("127.0.0.1 is not in nodeAddresses"));
+    assert_eq!(restart(&mut server, "nodeAddresses=127.0.0.1"), [true]);
+    assert_eq!(restart(&mut server, "nodeAddresses=10.0.0.0/8"), [false]);
+    server.await_log("127.0.0.1 is not in nodeAddresses"); // it is logged after the connection is closed
+    assert_eq!(restart(&mut server, &ours.settings), [false, true, false, false]);
 
     server.kill();
     server.settings.clear();

@@ -198,5 +198,5 @@ fn a_replica_with_an_old_file_does_not_bring_a_password_back() {
     pair.slave.set("root-s3cret", "root-first");
     pair.slave.start();
     assert!(accepts(slave, "root", "root-last") && !accepts(slave, "root", "root-first"));
-    assert!(pair.slave.log().contains("a newer value has replaced it"));
+    pair.slave.await_log("a newer value has replaced it");
 }

@@ -340,7 +340,7 @@ fn a_master_does_not_adopt_the_progress_of_a_slave_with_a_diverged_log() {
     let new = fill(&group.leader, "new");
     group.leader.restart();
     exactly(&group.leader, &new.iter().map(String::as_str).collect::<Vec<_>>());
-    assert!(group.leader.log().contains("slave's commit log differs from this one"));
+    group.leader.await_log("slave's commit log differs from this one");
 }
 
 #[test]

@@ -321,7 +321,7 @@ fn held_messages_wait_in_the_last_level_without_the_timer_wheel() {
     time.pass(2);
     assert_eq!(client.pull_all("T", 0, 0, 1)[0].body, b"delay");
     assert!(server.stop().success());
-    assert!(server.log().contains("delivered=1 skipped=0"), "{}", server.log());
+    server.await_log("delivered=1 skipped=0");
 }
 
 #[test]

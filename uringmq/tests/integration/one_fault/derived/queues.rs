@@ -47,7 +47,7 @@ fn an_elected_slave_serves_all_despite_a_zeroed_queue_and_a_rebuild_over_damaged
         assert_eq!(bodies(&mut client, topic), numbers(100), "{topic}");
         assert_eq!(client.sent(topic, 0, "", b"next").queue_offset, 100, "{topic}");
     }
-    assert!(group.brokers[1].log().contains("rebuilt damaged consume queue entries"));
+    group.brokers[1].await_log("rebuilt damaged consume queue entries");
     group.no_panic();
 }
 
