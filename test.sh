@@ -76,7 +76,7 @@ workflow() {
   actionlint=$(command -v actionlint || with_interop conda_program actionlint actionlint=1.7.12) && "$actionlint" .github/workflows/*.yml
 }
 
-# These tests wait for their servers about as long as they compute, so more of them run at once than there are cores.
+# Each of these tests also waits for its servers, so eight keep two cores busy.
 # Limited locked memory holds the rings of two tests (common/rings.rs), and only if no server starts a shard on each of many cores.
 unit() {
   local pinned=()
@@ -257,8 +257,14 @@ SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 # The Rust tests that lean most on sockets, files and task order: for the short run on epoll.
 BACKEND_TESTS=(differential:: log_on_real_disk:: kill::async_flush kill::sync_flush failover::kills_of_masters)
 
-# The Rust tests that take the most CPU time. `unit` has them, and `unit-quick` does not.
+# `unit` has all Rust tests, and `unit-quick` all but these two lists. SLOW_TESTS, which is `unit-slow`, led its list of the slowest.
 SLOW_TESTS=(
+  parsers::files differential::responses_match_apaches_with_four_shards differential::ours_answers_as_apaches
+  carrying::eight_thousand_timers reading::a_consumer_misses_and_repeats_nothing cost::changing_one_of_50_000_topics
+  two_brokers_lose_nothing three_brokers_of_which_one_may_join three_brokers_in_sync_lose_nothing former_members_stay_eligible
+)
+# These take still more CPU time, and run only in the long tier.
+LONG_TESTS=(
   node::a_group_leaves_a_host_out_twice node::a_joined_group_has_the_users node::doctor_names_a_group
   compaction::a_new_consumer_gets_the_newest_of_100_000 healing::a_hundred_damaged_places
   internal_ports::a_secured_group_fails_over lagging::a_drain_reads lagging::a_few_queues limits::the_benchmark_runs_every_case
@@ -282,7 +288,8 @@ run_stage() {
     workflow) stage workflow workflow ;;
     tree) stage tree tree ;;
     unit) stage unit unit ;;
-    unit-quick) stage unit-quick unit "${SLOW_TESTS[@]/#/--skip=}" ;;
+    unit-quick) stage unit-quick unit "${SLOW_TESTS[@]/#/--skip=}" "${LONG_TESTS[@]/#/--skip=}" ;;
+    unit-slow) stage unit-slow unit "${SLOW_TESTS[@]}" ;;
     unit-short) stage unit-short unit "${BACKEND_TESTS[@]}" ;;
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
@@ -353,7 +360,7 @@ run_stage() {
     small-files) stage small-files ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${CHECKS[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes tiering model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -365,11 +372,12 @@ UNCOUNTED=(tools clients format tree lint workflow clippy api build release)
 
 # One by one, because each keeps two cores busy.
 DEFAULT=(format tree build unit-quick model-short campaign-short)
-# One by one too: the compiler takes every core, and the Java example has the default of 3 s for its first send.
-CHECKS=(tools clients lint workflow build clippy api readme readme-confined)
+# One by one too: the others need the first of them, and the README's Java example has the default of 3 s for its first send.
+FIRST=(tools clients lint workflow build readme readme-confined)
 # The other lists run side by side, and have their longest stages first. Beside the Rust tests, a JVM can miss its deadlines.
-SHORT_RUST=(model epoll:unit-short epoll:model-short s3-short)
-SHORT_CLIENTS=(operations interop-short security-short grpc-short examples-short pairs-short stores-short epoll:java-short manifests deb-short)
+SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
+# clippy and api use the time in which the clients wait. api is late in the list, because it needs cargo's lock after clippy.
+SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short api deb-short manifests epoll:java-short)
 # RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
@@ -420,9 +428,9 @@ case ${1:-} in
       echo "clients-and-tools takes no arguments"
       fail
     fi
-    one_by_one "${CHECKS[@]}"
+    one_by_one "${FIRST[@]}"
     side_by_side 2 "${SHORT_RUST[@]}"
-    side_by_side 2 "${SHORT_CLIENTS[@]}"
+    side_by_side 3 "${SHORT_CLIENTS[@]}"
     ;;
   long)
     shift
@@ -434,7 +442,7 @@ case ${1:-} in
         exit 2
       fi
     done
-    one_by_one format tree "${CHECKS[@]}" release
+    one_by_one format tree "${FIRST[@]}" clippy api release
     for part in "$@"; do long_part "$part"; done
     ;;
   *) one_by_one "$@" ;;
