@@ -156,9 +156,9 @@ start_apache() {
     org.apache.rocketmq.broker.BrokerStartup -c "$1/broker.conf"
 }
 
-# stop_target: SIGTERM, patience, then SIGKILL. 1 if a server had to be killed or had already gone.
+# stop_target: SIGTERM, patience, then SIGKILL. 1 if a server had to be killed, had already gone, or failed while it stopped.
 stop_target() {
-  local pid bad=0 i patience=20
+  local pid status bad=0 i patience=20
   if [ "$TARGET" = apache ]; then patience=90; fi
   for ((i = ${#TARGET_PIDS[@]} - 1; i >= 0; i--)); do
     pid=${TARGET_PIDS[i]}
@@ -179,7 +179,13 @@ stop_target() {
       fi
       sleep 0.1
     done
-    wait "$pid" 2>/dev/null
+    status=0
+    wait "$pid" 2>/dev/null || status=$?
+    # A JVM reports SIGTERM as 143.
+    if [ "$status" -ne 0 ] && [ "$status" -ne 143 ]; then
+      echo "server (pid $pid) stopped with status $status" >&2
+      bad=1
+    fi
   done
   TARGET_PIDS=()
   return $bad

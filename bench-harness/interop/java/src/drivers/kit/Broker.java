@@ -16,6 +16,7 @@ public final class Broker {
 
     private static final int READY_SECONDS = Integer.getInteger("stores.readySeconds", 360);
     private static final int STOP_SECONDS = 90;
+    private static final int JVM_AFTER_SIGTERM = 143;
     private static final Set<Process> RUNNING = ConcurrentHashMap.newKeySet();
 
     static {
@@ -140,6 +141,10 @@ public final class Broker {
             throw new AssertionError("did not stop within " + STOP_SECONDS + " s");
         }
         RUNNING.remove(process);
+        int status = process.exitValue();
+        if (status != 0 && status != JVM_AFTER_SIGTERM) {
+            throw new AssertionError("stopped with status " + status + ": " + tail());
+        }
     }
 
     /** SIGSTOP: its connections stay open and nothing comes over them, as behind a partition. */
