@@ -8,8 +8,8 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -n "$@"; fi; }
 needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
-    tools | build | release | deny | model*) ;;
-    unit* | campaign* | bulk | consume-rate | million-timers | large-tables | small-files | kill* | chaos*) echo python3 ;;
+    # The Rust tests are never skipped as a whole: without any Python for their runner, they fail.
+    tools | build | release | campaign* | deny | unit* | bulk | consume-rate | model* | million-timers | large-tables | small-files) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git ;;
@@ -18,6 +18,7 @@ needs_of() {
     workflow) echo actionlint shellcheck ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
+    kill* | chaos*) echo python3 ;;
     cluster-upgrade) echo "$clients root ip tc git mkfs.ext4" ;;
     cluster-upgrade-*) echo root ip tc git ;;
     cluster-30 | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
