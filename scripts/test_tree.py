@@ -49,3 +49,7 @@ class Tree(unittest.TestCase):
 
     def test_a_source_has_at_most_1000_lines(self) -> None:
         self.assertEqual(faulty_places("a/src/moved.rs", "\n" * 1001), ["a/src/moved.rs"])
+
+    def test_a_doc_comment_has_no_example_that_would_need_a_doc_test(self) -> None:
+        for language, places in (("", ["a/src/moved.rs"]), ("rust", ["a/src/moved.rs"]), ("text", [])):
+            self.assertEqual(faulty_places("a/src/moved.rs", f"/// ```{language}\n/// f();\n/// ```\n"), places)

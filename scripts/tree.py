@@ -1,7 +1,7 @@
 """Checks the tracked files for faults that no compiler reports. Run from the repository's root.
 
 It finds Rust files that no `mod` line names, a crate's second integration-test binary, leftovers, overlong sources,
-and commit hashes in Markdown.
+examples in doc comments, and commit hashes in Markdown.
 """
 
 import re
@@ -19,6 +19,7 @@ SOURCE = re.compile(r"[^/]+/src/.+\.rs")
 MODULE = re.compile(r"(?P<root>[^/]+/(?:src|tests/integration))/(?P<module>.+?)(?:/mod)?\.rs")
 TEST_BINARY = re.compile(r"(?P<crate>[^/]+)/tests/[^/]+(?:/main)?\.rs")
 SOURCE_LINES_MAX = 1000
+DOC_FENCE = re.compile(r"^ *//[/!] *```(.*)", re.MULTILINE)
 LEFTOVERS = {
     "a leftover macro": re.compile(r"\b(todo|unimplemented|dbg)!\s*[(\[{]"),
     "a leftover note": re.compile(r"\b(TODO|FIXME|XXX)\b"),
@@ -77,8 +78,16 @@ def overlong_sources(files: Files) -> Iterator[str]:
             yield f"{path}: over {SOURCE_LINES_MAX} lines"
 
 
+def doc_examples(files: Files) -> Iterator[str]:
+    """No stage runs doc tests, which would start rustdoc for every crate."""
+    for path, text in files.items():
+        languages = DOC_FENCE.findall(text)[::2]
+        if SOURCE.fullmatch(path) and any(language != "text" for language in languages):
+            yield f"{path}: no stage runs an example in a doc comment; write a test, or mark the block as text"
+
+
 def faults_of(files: Files) -> list[str]:
-    checks = (undeclared_modules, extra_test_binaries, leftovers, commit_hashes, overlong_sources)
+    checks = (undeclared_modules, extra_test_binaries, leftovers, commit_hashes, overlong_sources, doc_examples)
     return [fault for check in checks for fault in check(files)]
 
 
