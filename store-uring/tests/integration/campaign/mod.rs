@@ -13,7 +13,7 @@ mod seeded_bugs;
 
 use crate::common::{number_in_env, seed_count};
 use run::Totals;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -34,20 +34,25 @@ fn main_seeds() -> (u64, u64, Option<Duration>) {
     (from, from + count, time)
 }
 
+/// The seed of the run with this number, moved into the range of its kind of store.
+fn seed_of(number: u64) -> u64 {
+    let seed = if (16..DIRS_SEEDS).contains(&number) && number % 16 < 4 { DIRS_SEEDS + number } else { number };
+    if seed.is_multiple_of(2) { seed } else { RING_SEEDS + seed }
+}
+
 /// Runs seeds on all cores until they, or the time, are used up.
-fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
-    let next = AtomicU64::new(from);
+fn campaign(seeds: impl Iterator<Item = u64> + Send, time: Option<Duration>) -> Totals {
+    let seeds = Mutex::new(seeds);
     let began = Instant::now();
     let worker = |first: bool| {
         let mut totals = Totals::default();
         let mut reported = Instant::now();
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= to || time.is_some_and(|time| began.elapsed() >= time) {
+            if time.is_some_and(|time| began.elapsed() >= time) {
                 return totals;
             }
-            let seed = if (16..DIRS_SEEDS).contains(&seed) && seed % 16 < 4 { DIRS_SEEDS + seed } else { seed };
-            totals.add(run::run(if seed.is_multiple_of(2) { seed } else { RING_SEEDS + seed }));
+            let Some(seed) = seeds.lock().unwrap().next() else { return totals };
+            totals.add(run::run(seed));
             if first && reported.elapsed() >= REPORT_EVERY {
                 reported = Instant::now();
                 println!("after {} s, one core of several: {totals}", began.elapsed().as_secs());
@@ -68,11 +73,9 @@ fn campaign(from: u64, to: u64, time: Option<Duration>) -> Totals {
 
 #[test]
 fn no_crash_loses_or_invents_anything() {
-    for seed in ONCE_FAILED {
-        run::run(seed);
-    }
+    campaign(ONCE_FAILED.into_iter(), None);
     let (from, to, time) = main_seeds();
-    let totals = campaign(from, to, time);
+    let totals = campaign((from..to).map(seed_of), time);
     assert!(totals.seeds > 0 && totals.crash_points > 100 * totals.seeds, "{totals}");
 }
 
