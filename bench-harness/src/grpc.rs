@@ -1,7 +1,9 @@
 //! `uringmq bench grpc`: sends, and receives with acknowledgement, as the 5.x clients do. With two servers it measures
 //! them in turn.
-mod loads;
-mod session;
+pub(crate) mod loads;
+pub(crate) mod paced;
+pub(crate) mod push;
+pub(crate) mod session;
 
 use crate::support::error::BenchError;
 use crate::support::pauses::{PauseWatch, Pauses, mark_of_rounds};
@@ -13,8 +15,6 @@ use clap::Args;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::typed::Unit;
-
-const ROUTE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct GrpcArgs {
@@ -93,16 +93,21 @@ pub(crate) fn main(args: GrpcArgs) -> Result<(), BenchError> {
             caller.create_group().await
         })?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-    runtime.map_err(BenchError::io("starting the runtime"))?.block_on(async {
+    block_on(async {
         for server in &args.server {
-            session::await_route(server.grpc, &args.topic, Instant::now() + ROUTE_MAX).await?;
+            session::await_route(server.grpc, &args.topic).await?;
         }
         match args.idle {
             Some(consumers) => idle(&args, consumers).await,
             None => rounds(&args).await,
         }
     })
+}
+
+/// Runs gRPC clients on the calling thread.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
+    runtime.map_err(BenchError::io("starting the runtime"))?.block_on(work)
 }
 
 /// Messages per second, and the server's CPU time per message in microseconds.
@@ -124,12 +129,14 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
         let time = Duration::from_secs_f64(if round == 0 { args.warmup } else { args.secs });
         for ((server, backlog), samples) in args.server.iter().zip(&mut backlogs).zip(&mut all) {
             for (index, load) in LOADS.into_iter().enumerate() {
-                let sessions = loads::connect(server.grpc, args, args.conns, index == 1).await?;
+                let sessions = loads::connect(server.grpc, &args.topic, args.conns, index == 1).await?;
                 let pause_watch = PauseWatch::start();
                 let begun = Instant::now();
                 let cpu_us = server.cpu_us();
                 let count = match index {
-                    0 => loads::send(&sessions, args, begun + time).await.inspect(|sent| *backlog += sent)?,
+                    0 => loads::send(&sessions, args.size as usize, args.inflight, begun + time)
+                        .await
+                        .inspect(|sent| *backlog += sent)?,
                     _ => loads::receive(&sessions, args, begun + time, backlog).await?,
                 } as f64;
                 let found = [count / begun.elapsed().as_secs_f64(), (server.cpu_us() - cpu_us) / count];
@@ -186,7 +193,7 @@ async fn idle(args: &GrpcArgs, consumers: u32) -> Result<(), BenchError> {
         let pid = server.pid.ok_or_else(|| BenchError::Process("--idle needs the PID in --server".to_owned()))?;
         loads::drain(server.grpc, args).await?;
         let before_kb = memory_kb(pid, "VmRSS")?;
-        let sessions = loads::connect(server.grpc, args, consumers, true).await?;
+        let sessions = loads::connect(server.grpc, &args.topic, consumers, true).await?;
         let cpu_us = server.cpu_us();
         let begun = Instant::now();
         let after_kb = loads::wait(&sessions, Duration::from_secs_f64(args.secs), || memory_kb(pid, "VmRSS")).await?;

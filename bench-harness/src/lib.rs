@@ -29,6 +29,8 @@ mod chaos;
 
 mod grpc;
 
+mod group;
+
 mod compare;
 
 mod limits;
@@ -66,6 +68,7 @@ Examples:
   uringmq bench pull --conns 8                             drains the topic, checking every record
   uringmq bench e2e --rate 1000                            from the send to the arrival at a long-polling consumer
   uringmq bench grpc --server HOST:8081,HOST:10911         sends, and receives with acknowledgement, by gRPC
+  uringmq bench group --delay 2 --binary OLD --binary NEW  three nodes, 2 ms apart (round trip): all loads, and ratios
   uringmq bench kill --start 'uringmq broker -c b.conf'    kill -9 under load; everything acknowledged must be there
   uringmq bench chaos --start 'uringmq broker -c b.conf' --store DIR --kills 200   also damages the log tail after each kill
   uringmq bench cluster --dir DIR --nemesis kill,partition   three brokers in network namespaces, and a checker
@@ -77,6 +80,7 @@ Examples:
   uringmq bench send --idle 5000 --conns 100 --rate 10000  busy connections among many idle ones
   uringmq bench e2e --rate 10000 --replay OldTopic         mixed: producers, tailing consumers, and one consumer that reads a backlog
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
+  uringmq bench sweep --nodes 3 --delay 2 --set shards=1,2   the same on three nodes
   uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; prints memory and growth
   uringmq bench compare --apache-cache jars                compares both brokers on this machine
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
@@ -106,6 +110,8 @@ enum What {
     Mixed(Load<mixed::MixedArgs>),
     /// Send and receive by gRPC, as the 5.x clients do
     Grpc(Load<grpc::GrpcArgs>),
+    /// Start three nodes, with a chosen delay between them, and measure sends, drains and the time from send to receipt
+    Group(group::GroupArgs),
     /// Kill a broker under load, restart it, and verify every acknowledged message
     Kill(kill::KillArgs),
     /// Like kill, but also damage the log after the last acknowledged record before each restart
@@ -191,6 +197,7 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Pop(load) => load.login.apply().and_then(|()| pop::main(load.args)),
         What::Mixed(load) => load.login.apply().and_then(|()| mixed::main(load.args)),
         What::Grpc(load) => load.login.apply().and_then(|()| grpc::main(load.args)),
+        What::Group(args) => group::main(args),
         What::Kill(args) => kill::main(args),
         What::Chaos(args) => kill::chaos(args),
         What::Cluster(args) => cluster::main(args),

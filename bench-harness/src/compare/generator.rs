@@ -3,9 +3,10 @@
 use super::outcome::Outcome;
 use super::rounds::{Noise, Ticks};
 use super::server::broker;
-use super::{CompareArgs, QUEUES, rmqload, sides};
+use super::{CompareArgs, QUEUES, rmqload};
 use crate::support::error::BenchError;
 use crate::support::peer::query;
+use crate::support::process::{output, this_binary};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -39,7 +40,7 @@ pub(super) fn name(args: &CompareArgs) -> &'static str {
 
 /// Runs `bench WHAT...` of this binary for `--secs`. Used for loads that `rmqload` does not support.
 pub(super) fn bench(args: &CompareArgs, what: &[&str]) -> Result<Outcome, BenchError> {
-    let mut command = pinned(args, &sides::this_binary()?);
+    let mut command = pinned(args, &this_binary()?);
     command.arg("bench").args(what);
     command.args(["--json", "--broker", &broker(args).to_string(), "--secs", &args.secs.to_string()]);
     measured(&mut command)
@@ -48,7 +49,7 @@ pub(super) fn bench(args: &CompareArgs, what: &[&str]) -> Result<Outcome, BenchE
 /// Runs `bench grpc` for `--secs`. Returns messages per second and CPU microseconds per message, first for sends and
 /// then for receives.
 pub(super) fn grpc(args: &CompareArgs, port: u16, pid: u32) -> Result<Vec<[f64; 2]>, BenchError> {
-    let mut command = pinned(args, &sides::this_binary()?);
+    let mut command = pinned(args, &this_binary()?);
     command.args(["bench", "grpc", "--json", "--warmup", "0", "--secs", &args.secs.to_string()]);
     let text = output(command.args(["--server", &format!("127.0.0.1:{port},{},{pid}", broker(args))]))?;
     let parse = |line| serde_json::from_str(line).map(|found: crate::grpc::Medians| [found.msg_per_s, found.cpu_us]);
@@ -75,7 +76,7 @@ impl<'a> Load<'a> {
             command = pinned(self.args, rmqload);
             command.args(target.concat()).arg(subcommand);
         } else {
-            command = pinned(self.args, &sides::this_binary()?);
+            command = pinned(self.args, &this_binary()?);
             command.args(["bench", subcommand, "--json"]).args(target.concat());
         }
         Ok(command)
@@ -186,16 +187,6 @@ fn measured(command: &mut Command) -> Result<Outcome, BenchError> {
     let before = Ticks::now();
     let text = output(command)?;
     Ok(Outcome { steal: before.steal_since(), ..outcome(&text)? })
-}
-
-/// Runs a command that must succeed, and returns what it printed.
-pub(super) fn output(command: &mut Command) -> Result<String, BenchError> {
-    let output = command.output().map_err(BenchError::io(format!("running {command:?}")))?;
-    let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    if !output.status.success() {
-        return Err(BenchError::Process(format!("{command:?}: {}: {text}{errors}", output.status)));
-    }
-    Ok(text.into_owned())
 }
 
 /// Reads the first round of `bench send`, `pull` or `e2e` with `--json`.

@@ -8,7 +8,7 @@ use super::sides::{self, Flush};
 use super::table::{self, Measured};
 use super::{Bench, CompareArgs, Comparison, ConfiguredSide, generator};
 use crate::support::error::BenchError;
-use crate::support::process::Server;
+use crate::support::process::{Server, output, this_binary};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -106,9 +106,9 @@ impl Bench<'_> {
             format!("createUser -b {address} -u {USER} -p {secret} -t Normal"),
             format!("createAcl -b {address} -s User:{USER} -r Topic:{TOPIC} -a All -d Allow"),
         ] {
-            let mut admin = Command::new(sides::this_binary()?);
+            let mut admin = Command::new(this_binary()?);
             admin.args(["admin", "-n", &format!("127.0.0.1:{}", sides::name_server_port(self.args))]);
-            generator::output(admin.arg("--credentials").arg(self.credentials_of(ADMIN)).args(words.split(' ')))?;
+            output(admin.arg("--credentials").arg(self.credentials_of(ADMIN)).args(words.split(' ')))?;
         }
         Ok(server)
     }

@@ -3,7 +3,7 @@ use super::CompareArgs;
 use super::server::{broker, remove};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
-use crate::support::process::shown;
+use crate::support::process::{shown, this_binary};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -221,10 +221,6 @@ pub(super) fn binary(args: &CompareArgs) -> Result<PathBuf, BenchError> {
         Some(binary) => Ok(binary.clone()),
         None => this_binary(),
     }
-}
-
-pub(super) fn this_binary() -> Result<PathBuf, BenchError> {
-    std::env::current_exe().map_err(BenchError::io("finding this binary"))
 }
 
 /// The side for a value of `--sides`.

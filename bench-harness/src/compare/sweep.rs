@@ -1,7 +1,8 @@
 //! `bench sweep`: runs two loads for every combination of the given configuration values: a closed loop for throughput
 //! and an open loop for latency. Each combination gets a new broker with an empty store. Reports the Pareto front: the
-//! combinations that no other beats in both throughput and latency.
+//! combinations that no other beats in both throughput and latency. With `--nodes 3`, each gets a new group instead.
 use super::server::{remove, stop};
+use crate::group::nodes::{self, Nodes, Setup};
 use crate::load::{Kind, Load, Pace, Plan};
 use crate::on_executor;
 use crate::support::error::BenchError;
@@ -9,9 +10,9 @@ use crate::support::pauses::mark_of_rounds;
 use crate::support::peer::Caller;
 use crate::support::plot::{self, COLOURS, Series};
 use crate::support::ports::free_port;
-use crate::support::process::{Server, shown};
-use crate::support::report::{Metrics, escaped, median, print_json};
-use clap::Args;
+use crate::support::process::{Server, catch_interrupts, shown, this_binary};
+use crate::support::report::{Metrics, Tally, escaped, median, print_json};
+use clap::{Args, ValueEnum};
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -39,6 +40,12 @@ pub(crate) struct SweepArgs {
     /// Directory for stores and logs, on the disk to be measured; data from an earlier run is replaced
     #[arg(long, default_value = "uringmq-sweep")]
     dir: PathBuf,
+    /// The servers that each combination runs on
+    #[arg(long, value_enum, default_value_t = NodeCount::One)]
+    nodes: NodeCount,
+    /// With --nodes 3: round-trip time in ms to add between the brokers, as in `bench group` [default: 0]
+    #[arg(long, value_name = "MS", value_parser = nodes::delay)]
+    delay: Option<Duration>,
     /// Connections
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     conns: u32,
@@ -66,6 +73,16 @@ pub(crate) struct SweepArgs {
     /// Print JSON instead of the table, one line per combination
     #[arg(long)]
     json: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum NodeCount {
+    /// A lone broker
+    #[value(name = "1")]
+    One,
+    /// A group of three `uringmq node` processes; the loads go to its master
+    #[value(name = "3")]
+    Three,
 }
 
 /// A configuration key and the values to try for it.
@@ -137,6 +154,18 @@ pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
         let count = combinations.len();
         return Err(BenchError::Process(format!("--set makes {count} combinations; the limit is {COMBINATIONS_MAX}")));
     }
+    match args.nodes {
+        NodeCount::One if args.delay.is_some() => {
+            return Err(BenchError::Process("--delay needs --nodes 3".to_owned()));
+        }
+        NodeCount::One => {}
+        NodeCount::Three => {
+            for line in args.conf.iter().chain(combinations.iter().flatten()) {
+                nodes::setting(line).map_err(|why| BenchError::Process(format!("'{line}' with --nodes 3: {why}")))?;
+            }
+            catch_interrupts();
+        }
+    }
     let mut outcomes: Vec<Outcome> = combinations.iter().map(|_| Outcome::default()).collect();
     for round in 1..=args.rounds {
         for (lines, outcome) in combinations.iter().zip(&mut outcomes) {
@@ -159,12 +188,44 @@ pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Measures one round of a combination: starts a broker on an empty store, runs the closed and the open loop, and stops
-/// the broker.
+/// Measures one round of a combination, on servers that start with an empty store.
 fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<(), BenchError> {
+    let tallies = match args.nodes {
+        NodeCount::One => on_lone_broker(args, lines)?,
+        NodeCount::Three => on_group(args, lines)?,
+    };
+    let metrics: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(Duration::from_secs_f64(args.secs))).collect();
+    outcome.msg_per_s.push(metrics[0].msg_per_s);
+    outcome.p50_ms.push(metrics[1].p50_ms);
+    outcome.p99_ms.push(metrics[1].p99_ms);
+    outcome.p999_ms.push(metrics[1].p999_ms);
+    outcome.refused += tallies.iter().map(|tally| tally.errors()).sum::<u64>();
+    outcome.paused_rounds += usize::from(tallies.iter().any(|tally| tally.pauses.any()));
+    Ok(())
+}
+
+fn on_lone_broker(args: &SweepArgs, lines: &[String]) -> Result<Vec<Tally>, BenchError> {
     let port = free_port().map_err(BenchError::io("looking for a free port"))?;
     let broker = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let server = Server::start(&command(args, lines, broker)?)?;
+    let server = Server::start(&command(args, lines, broker)?)?.await_line("uringmq ready", READY_MAX)?;
+    let tallies = run_loads(args, broker)?;
+    stop(server, Signal::SIGTERM)?;
+    Ok(tallies)
+}
+
+fn on_group(args: &SweepArgs, lines: &[String]) -> Result<Vec<Tally>, BenchError> {
+    let conf = [&args.conf, lines].concat();
+    let delay = args.delay.unwrap_or_default();
+    let nodes = Nodes::start(&Setup { binary: &binary(args)?, dir: &args.dir, conf: &conf, delay })?;
+    nodes.await_quiet_disk()?;
+    let planned = 2 * Duration::from_secs_f64(args.warmup + args.secs);
+    let master = nodes.master();
+    let args = args.clone();
+    nodes.supervise(planned, move || run_loads(&args, master))
+}
+
+/// Runs the closed loop, and then the open one.
+fn run_loads(args: &SweepArgs, broker: SocketAddr) -> Result<Vec<Tally>, BenchError> {
     let load = |pace| Plan {
         topics: vec![TOPIC.to_owned()],
         kind: Kind::Plain,
@@ -181,8 +242,7 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
     let closed = load(Pace::Closed(args.inflight));
     let open = load(Pace::Open(args.rate));
     let conns = args.conns;
-    let (server, tallies) = on_executor(None, move || async move {
-        server.ready("uringmq ready", READY_MAX).await?;
+    on_executor(None, move || async move {
         let caller = Caller::dial(broker).await?;
         caller.create_topic(TOPIC, QUEUES).await?;
         caller.close().await;
@@ -192,17 +252,12 @@ fn measure(args: &SweepArgs, lines: &[String], outcome: &mut Outcome) -> Result<
             load.run(broker, conns, |_, _| ()).await?;
             tallies.push(load.tally());
         }
-        Ok((server, tallies))
-    })?;
-    stop(server, Signal::SIGTERM)?;
-    let metrics: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(Duration::from_secs_f64(args.secs))).collect();
-    outcome.msg_per_s.push(metrics[0].msg_per_s);
-    outcome.p50_ms.push(metrics[1].p50_ms);
-    outcome.p99_ms.push(metrics[1].p99_ms);
-    outcome.p999_ms.push(metrics[1].p999_ms);
-    outcome.refused += tallies.iter().map(|tally| tally.errors()).sum::<u64>();
-    outcome.paused_rounds += usize::from(tallies.iter().any(|tally| tally.pauses.any()));
-    Ok(())
+        Ok(tallies)
+    })
+}
+
+fn binary(args: &SweepArgs) -> Result<PathBuf, BenchError> {
+    args.binary.clone().map_or_else(this_binary, Ok)
 }
 
 /// Removes the old store, writes the configuration, and returns the command that starts the broker.
@@ -222,11 +277,7 @@ fn command(args: &SweepArgs, lines: &[String], broker: SocketAddr) -> Result<Str
     }
     let file = dir.join("broker.conf");
     std::fs::write(&file, conf).map_err(BenchError::io(format!("writing {}", file.display())))?;
-    let binary = match &args.binary {
-        Some(binary) => binary.clone(),
-        None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
-    };
-    Ok(format!("{} broker -c {}", shown(&binary), shown(&file)))
+    Ok(format!("{} broker -c {}", shown(&binary(args)?), shown(&file)))
 }
 
 fn point(lines: &[String], outcome: &Outcome) -> Point {

@@ -1,4 +1,4 @@
-//! The closed loops of `uringmq bench grpc`.
+//! The closed loops of `uringmq bench grpc`. `bench group` uses the sends too.
 use super::GrpcArgs;
 use super::session::Session;
 use crate::support::error::BenchError;
@@ -11,10 +11,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const BATCH: usize = 32;
+pub(super) const BATCH: usize = 32;
 /// The long-polling timeout, as in the official clients.
-const POLL: Duration = Duration::from_secs(20);
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
+pub(super) const POLL: Duration = Duration::from_secs(20);
+pub(super) const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
 
 type Work<'a> = LocalBoxFuture<'a, Result<(), BenchError>>;
 
@@ -29,20 +29,20 @@ async fn all<'a>(works: impl Iterator<Item = Work<'a>>) -> Result<(), BenchError
     Ok(())
 }
 
-pub(super) async fn connect(
+pub(crate) async fn connect(
     address: SocketAddr,
-    args: &GrpcArgs,
+    topic: &str,
     count: u32,
     are_consumers: bool,
 ) -> Result<Vec<Session>, BenchError> {
     let mut sessions = Vec::new();
     for _ in 0..count {
-        sessions.push(Session::open(address, &args.topic, are_consumers).await?);
+        sessions.push(Session::open(address, topic, are_consumers).await?);
     }
     Ok(sessions)
 }
 
-pub(super) async fn end(sessions: Vec<Session>) -> Result<(), BenchError> {
+pub(crate) async fn end(sessions: Vec<Session>) -> Result<(), BenchError> {
     all(sessions.iter().map(|session| boxed(session.end()))).await
 }
 
@@ -56,14 +56,19 @@ async fn take(session: &Session, most: usize, poll: Duration) -> Result<usize, B
 /// Consumes messages left by an earlier run. This also initializes a new group's offsets, so that it does not skip the
 /// first round's messages.
 pub(super) async fn drain(address: SocketAddr, args: &GrpcArgs) -> Result<(), BenchError> {
-    let sessions = connect(address, args, 1, true).await?;
+    let sessions = connect(address, &args.topic, 1, true).await?;
     while take(&sessions[0], BATCH, Duration::ZERO).await? > 0 {}
     end(sessions).await
 }
 
 /// Sends in a closed loop up to the time `until`, and returns how many messages were acknowledged.
-pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) -> Result<usize, BenchError> {
-    let body = bytes::Bytes::from_iter((0..args.size).map(|_| fastrand::u8(..)));
+pub(crate) async fn send(
+    sessions: &[Session],
+    size: usize,
+    inflight: u32,
+    until: Instant,
+) -> Result<usize, BenchError> {
+    let body = bytes::Bytes::from_iter((0..size).map(|_| fastrand::u8(..)));
     let sent = Cell::new(0);
     let lane = async |session: &Session| {
         while Instant::now() < until {
@@ -72,7 +77,7 @@ pub(super) async fn send(sessions: &[Session], args: &GrpcArgs, until: Instant) 
         }
         Ok(())
     };
-    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, args.inflight as usize));
+    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, inflight as usize));
     all(lanes.map(|session| boxed(lane(session)))).await.map(|()| sent.get())
 }
 

@@ -10,9 +10,11 @@ use uringmq_gateway::client::{Client, Stream};
 /// Every call's deadline, in the form of `grpc-timeout`.
 const DEADLINE: &str = "30S";
 const ROUTE_POLL: Duration = Duration::from_millis(500);
+const ROUTE_MAX: Duration = Duration::from_secs(60);
 
-pub(super) struct Session {
+pub(crate) struct Session {
     client: Client,
+    address: SocketAddr,
     topic: String,
     group: Option<Resource>,
     /// Keeps the client registered.
@@ -38,12 +40,16 @@ async fn dial(address: SocketAddr) -> Result<Client, BenchError> {
     Ok(client)
 }
 
-/// Waits until the topic has a route, because a new topic reaches the NameServer with a delay.
-pub(super) async fn await_route(address: SocketAddr, topic: &str, until: Instant) -> Result<(), BenchError> {
+fn endpoints(address: SocketAddr) -> Option<Endpoints> {
     let addresses = vec![Address { host: address.ip().to_string(), port: address.port().into() }];
-    let endpoints = Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses });
+    Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses })
+}
+
+/// Waits until the topic has a route, because a new topic reaches the NameServer with a delay.
+pub(crate) async fn await_route(address: SocketAddr, topic: &str) -> Result<(), BenchError> {
+    let until = Instant::now() + ROUTE_MAX;
     let client = dial(address).await?;
-    let request = QueryRouteRequest { topic: Resource::named(topic), endpoints };
+    let request = QueryRouteRequest { topic: Resource::named(topic), endpoints: endpoints(address) };
     loop {
         tokio::time::sleep(ROUTE_POLL).await;
         let response: StatusResponse = client.call("QueryRoute", &request).await.map_err(failed("QueryRoute"))?;
@@ -55,7 +61,7 @@ pub(super) async fn await_route(address: SocketAddr, topic: &str, until: Instant
 }
 
 impl Session {
-    pub(super) async fn open(address: SocketAddr, topic: &str, is_consumer: bool) -> Result<Self, BenchError> {
+    pub(crate) async fn open(address: SocketAddr, topic: &str, is_consumer: bool) -> Result<Self, BenchError> {
         let client = dial(address).await?;
         let group = Resource::named(GROUP).filter(|_| is_consumer);
         let entry = SubscriptionEntry { topic: Resource::named(topic), expression: everything() };
@@ -84,7 +90,7 @@ impl Session {
             "Telemetry",
             telemetry.next::<StatusResponse>().await.map_err(failed("Telemetry"))?.and_then(|reply| reply.status),
         )?;
-        Ok(Session { client, topic: topic.to_owned(), group, _telemetry: telemetry })
+        Ok(Session { client, address, topic: topic.to_owned(), group, _telemetry: telemetry })
     }
 
     async fn call(&self, method: &'static str, request: &impl prost::Message) -> Result<(), BenchError> {
@@ -109,22 +115,50 @@ impl Session {
         self.call("SendMessage", &SendMessageRequest { messages: vec![message] }).await
     }
 
+    /// Returns the queues from which a push consumer receives.
+    pub(super) async fn assignments(&self) -> Result<Vec<MessageQueue>, BenchError> {
+        const METHOD: &str = "QueryAssignment";
+        let request = QueryAssignmentRequest {
+            topic: Resource::named(&self.topic),
+            group: self.group.clone(),
+            endpoints: endpoints(self.address),
+        };
+        let response: QueryAssignmentResponse = self.client.call(METHOD, &request).await.map_err(failed(METHOD))?;
+        check(METHOD, response.status)?;
+        Ok(response.assignments.into_iter().filter_map(|assignment| assignment.message_queue).collect())
+    }
+
     /// Receives up to `most` messages as a push consumer does, with the server renewing their invisible time.
     pub(super) async fn receive(&self, most: usize, poll: Duration) -> Result<Vec<Message>, BenchError> {
-        const METHOD: &str = "ReceiveMessage";
-        let request = ReceiveMessageRequest {
+        let any = MessageQueue { topic: Resource::named(&self.topic), id: -1, ..MessageQueue::default() };
+        self.call_receive(self.receive_request(any, most, poll)).await
+    }
+
+    /// Like [`Session::receive`], but from an assignment, and with a new attempt id as the Java client sends it.
+    pub(super) async fn receive_from(
+        &self,
+        queue: &MessageQueue,
+        most: usize,
+        poll: Duration,
+    ) -> Result<Vec<Message>, BenchError> {
+        let attempt_id = Some(format!("{:032x}", fastrand::u128(..)));
+        self.call_receive(ReceiveMessageRequest { attempt_id, ..self.receive_request(queue.clone(), most, poll) }).await
+    }
+
+    fn receive_request(&self, queue: MessageQueue, most: usize, poll: Duration) -> ReceiveMessageRequest {
+        ReceiveMessageRequest {
             group: self.group.clone(),
-            message_queue: Some(MessageQueue {
-                topic: Resource::named(&self.topic),
-                id: -1,
-                ..MessageQueue::default()
-            }),
+            message_queue: Some(queue),
             filter_expression: everything(),
             batch_size: most as i32,
             auto_renew: true,
             long_polling_timeout: Some(uringmq_gateway::api::Duration::of_ms(poll.as_millis() as i64)),
             ..ReceiveMessageRequest::default()
-        };
+        }
+    }
+
+    async fn call_receive(&self, request: ReceiveMessageRequest) -> Result<Vec<Message>, BenchError> {
+        const METHOD: &str = "ReceiveMessage";
         let mut stream = self.client.start(METHOD, &request).await.map_err(failed(METHOD))?;
         let mut messages = Vec::new();
         while let Some(ReceiveMessageResponse { content }) = stream.next().await.map_err(failed(METHOD))? {
@@ -153,7 +187,7 @@ impl Session {
         .await
     }
 
-    pub(super) async fn end(&self) -> Result<(), BenchError> {
+    pub(crate) async fn end(&self) -> Result<(), BenchError> {
         self.call("NotifyClientTermination", &NotifyClientTerminationRequest { group: self.group.clone() }).await
     }
 }

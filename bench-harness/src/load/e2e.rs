@@ -53,9 +53,14 @@ async fn run(args: E2eArgs) -> Result<(), BenchError> {
     let mut report = Report::new("e2e", args.timing.json, args.timing.hlog.as_deref())?;
     let mut replays = Report::new("replay", args.timing.json, None)?;
     let mut missing = 0;
+    let mut plan = args.shape.plan(&args.target, &args.timing);
+    if args.timer_ms > 0 {
+        plan.kind = Kind::Timed(args.timer_ms);
+    }
     for _ in 0..args.timing.rounds {
         let replaying = args.replay.clone().map(|topic| spawn_local(replay(broker, topic, args.target.queues)));
-        let tally = round(broker, &caller, &args, &report).await?;
+        let progress = |phase: &str, tally: &Tally, over| report.progress(phase, tally, over);
+        let tally = round(&caller, plan.clone(), args.target.conns, args.groups, progress).await?;
         report.round(&tally, Duration::from_secs_f64(args.timing.secs));
         missing += tally.missing;
         if let Some(replaying) = replaying {
@@ -115,21 +120,30 @@ impl Arrivals {
     }
 }
 
-async fn round(broker: SocketAddr, caller: &Caller, args: &E2eArgs, report: &Report) -> Result<Tally, BenchError> {
-    let plan = args.shape.plan(&args.target, &args.timing);
-    let kind = if args.timer_ms > 0 { Kind::Timed(args.timer_ms) } else { plan.kind };
-    let arrivals = Rc::new(Arrivals::new(Plan { kind, ..plan }));
+/// Sends to the plan's first topic on `caller`'s broker, while `groups` consumers pull each queue. `watch` is called
+/// periodically with the phase's name, the arrivals so far and the phase's elapsed time.
+pub(crate) async fn round(
+    caller: &Caller,
+    plan: Plan,
+    conns: u32,
+    groups: u32,
+    watch: impl Fn(&str, &Tally, Duration),
+) -> Result<Tally, BenchError> {
+    let broker = caller.peer();
+    let topic = plan.topics[0].clone();
+    let queues = plan.queues;
+    let arrivals = Rc::new(Arrivals::new(plan));
     let mut consumers = Vec::new();
-    let each = args.target.conns.min(args.target.queues);
-    for _ in 0..each * args.groups {
+    let each = conns.min(queues);
+    for _ in 0..each * groups {
         consumers.push(Rc::new(Caller::dial(broker).await?));
     }
     let mut tasks = Vec::new();
-    for queue in 0..args.target.queues {
-        let offset = caller.max_offset(&args.target.topic, queue).await?;
+    for queue in 0..queues {
+        let offset = caller.max_offset(&topic, queue).await?;
         for of_group in consumers.chunks(each as usize) {
             let consumer = of_group[queue as usize % of_group.len()].clone();
-            let (arrivals, topic) = (arrivals.clone(), args.target.topic.clone());
+            let (arrivals, topic) = (arrivals.clone(), topic.clone());
             tasks.push(spawn_local(async move {
                 if let Err(error) = consume(&consumer, &topic, queue, offset, &[&arrivals]).await {
                     arrivals.failed.borrow_mut().get_or_insert(error);
@@ -137,11 +151,8 @@ async fn round(broker: SocketAddr, caller: &Caller, args: &E2eArgs, report: &Rep
             }));
         }
     }
-    arrivals
-        .load
-        .run(broker, args.target.conns, |phase, over| report.progress(phase, &arrivals.tally.borrow(), over))
-        .await?;
-    let tally = arrivals.finish(args.groups).await;
+    arrivals.load.run(broker, conns, |phase, over| watch(phase, &arrivals.tally.borrow(), over)).await?;
+    let tally = arrivals.finish(groups).await;
     for task in tasks {
         task.cancel().await; // The task is waiting in a long poll, so cancelling it loses nothing.
     }

@@ -7,6 +7,7 @@ use crate::{Target, on_executor};
 use clap::Args;
 use futures_util::future::try_join_all;
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::pop::{AckMessage, PopMessage};
@@ -31,9 +32,17 @@ pub(crate) struct PopArgs {
     json: bool,
 }
 
+/// What to pop, and how.
+pub(crate) struct Pops {
+    pub(crate) topic: String,
+    pub(crate) conns: u32,
+    pub(crate) max_msgs: i32,
+    pub(crate) time_max: Duration,
+}
+
 /// State shared by all connections. Latency is measured from a pop request to the last acknowledgement of its messages.
 struct Run {
-    args: PopArgs,
+    pops: Pops,
     group: String,
     broker_name: String,
     started: Instant,
@@ -45,30 +54,39 @@ pub(crate) fn main(args: PopArgs) -> Result<(), BenchError> {
 }
 
 async fn run(args: PopArgs) -> Result<(), BenchError> {
+    let broker = args.target.addr()?;
+    let time_max = Duration::from_secs_f64(args.secs);
+    let pops = Pops { topic: args.target.topic, conns: args.target.conns, max_msgs: args.max_msgs, time_max };
+    let (tally, over) = drain(broker, pops).await?;
+    let mut report = Report::new("pop", args.json, None)?;
+    report.round(&tally, over);
+    report.end()
+}
+
+/// Pops until the topic is drained or the time is up. Returns the counts, and the time that the pops took.
+pub(crate) async fn drain(broker: SocketAddr, pops: Pops) -> Result<(Tally, Duration), BenchError> {
     let group = format!("{GROUP}_{}", now_ms());
     let mut callers = Vec::new();
-    for _ in 0..args.target.conns {
-        callers.push(Caller::dial(args.target.addr()?).await?.of_group(&group));
+    for _ in 0..pops.conns {
+        callers.push(Caller::dial(broker).await?.of_group(&group));
     }
     callers[0].create_group().await?;
     let broker_name = callers[0].broker_name().await?;
-    let mut report = Report::new("pop", args.json, None)?;
     let pause_watch = PauseWatch::start();
-    let run = Run { args, group, broker_name, started: Instant::now(), tally: RefCell::default() };
+    let run = Run { pops, group, broker_name, started: Instant::now(), tally: RefCell::default() };
     let consumed = try_join_all(callers.iter().map(|caller| run.consume(caller))).await;
     let over = run.started.elapsed();
     let pauses = pause_watch.end().await;
     consumed.and(callers[0].delete_group().await)?;
-    report.round(&Tally { pauses, ..run.tally.take() }, over);
     for caller in callers {
         caller.close().await;
     }
-    report.end()
+    Ok((Tally { pauses, ..run.tally.take() }, over))
 }
 
 impl Run {
     async fn consume(&self, caller: &Caller) -> Result<(), BenchError> {
-        while self.started.elapsed() < Duration::from_secs_f64(self.args.secs) && self.pop(caller).await? {}
+        while self.started.elapsed() < self.pops.time_max && self.pop(caller).await? {}
         Ok(())
     }
 
@@ -76,9 +94,9 @@ impl Run {
     async fn pop(&self, caller: &Caller) -> Result<bool, BenchError> {
         let header = PopMessage {
             consumer_group: &self.group,
-            topic: &self.args.target.topic,
+            topic: &self.pops.topic,
             queue_id: -1,
-            max_msg_nums: self.args.max_msgs,
+            max_msg_nums: self.pops.max_msgs,
             invisible_ms: INVISIBLE_MS,
             poll_ms: 0,
             born_ms: now_ms(),
@@ -122,7 +140,7 @@ impl Run {
     async fn acknowledge(&self, caller: &Caller, receipt: Receipt<'_>) -> Result<(), BenchError> {
         let header = AckMessage {
             consumer_group: &self.group,
-            topic: &self.args.target.topic,
+            topic: &self.pops.topic,
             queue_id: receipt.queue_id,
             extra_info: &receipt.text(),
             offset: receipt.queue_offset,

@@ -38,6 +38,13 @@ pub(crate) fn sign_as(user: Credentials) -> Result<(), BenchError> {
     Ok(())
 }
 
+/// Like [`sign_as`], but also connects by TLS, and accepts any certificate.
+pub(crate) fn sign_over_tls_as(user: Credentials) -> Result<(), BenchError> {
+    let transport = Transport::for_client(Some(user), true).map_err(|error| BenchError::Process(error.to_string()))?;
+    TRANSPORT.get_or_init(|| transport);
+    Ok(())
+}
+
 pub(crate) fn transport() -> &'static Arc<Transport> {
     TRANSPORT.get_or_init(Arc::default)
 }

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -85,7 +85,12 @@ impl Server {
 
     /// The first line that contains `text`, among those read so far. It and the lines before it are consumed.
     pub(crate) fn printed(&self, text: &str) -> Option<String> {
-        self.lines.try_iter().map(|line| line.text).find(|line| line.contains(text))
+        self.new_lines().find(|line| line.contains(text))
+    }
+
+    /// Consumes the lines that have been read so far.
+    pub(crate) fn new_lines(&self) -> impl Iterator<Item = String> {
+        self.lines.try_iter().map(|line| line.text)
     }
 
     /// Returns the times of an exited server's output lines that contain `text`, in ascending Unix milliseconds. A line
@@ -185,6 +190,20 @@ pub(crate) fn check_interrupt() -> Result<(), BenchError> {
         return Err(BenchError::Process("stopped by a signal".to_owned()));
     }
     Ok(())
+}
+
+pub(crate) fn this_binary() -> Result<PathBuf, BenchError> {
+    std::env::current_exe().map_err(BenchError::io("finding this binary"))
+}
+
+/// Runs a command to its end, and returns its standard output. Fails unless it succeeds.
+pub(crate) fn output(command: &mut Command) -> Result<String, BenchError> {
+    let output = command.output().map_err(BenchError::io(format!("running {command:?}")))?;
+    let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    if !output.status.success() {
+        return Err(BenchError::Process(format!("{command:?}: {}: {text}{errors}", output.status)));
+    }
+    Ok(text.into_owned())
 }
 
 /// Quotes a path for the shell.

@@ -1,5 +1,7 @@
 //! Reads a process's memory, CPU and disk usage from `/proc`.
 use crate::support::error::BenchError;
+use std::io;
+use std::time::Duration;
 
 /// The unit of CPU times in `/proc/PID/stat`, which counts 100 ticks per second (`_SC_CLK_TCK`).
 const US_PER_TICK: f64 = 10_000.0;
@@ -10,6 +12,35 @@ pub(crate) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
     let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
     let of = |line: &str| line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<f64>().ok();
     status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
+}
+
+/// The CPU time of all threads of a process. Unlike [`ResourceUsage`], it is not rounded to ticks, and fails if the
+/// process is gone.
+pub(crate) fn cpu_time(pid: u32) -> Result<Duration, BenchError> {
+    let failed = BenchError::io(format!("reading the CPU time of process {pid}"));
+    let mut clock = 0;
+    // SAFETY: `clock` is valid for the write.
+    let code = unsafe { libc::clock_getcpuclockid(pid as libc::pid_t, &mut clock) };
+    if code != 0 {
+        return Err(failed(io::Error::from_raw_os_error(code)));
+    }
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for the write.
+    if unsafe { libc::clock_gettime(clock, &mut time) } != 0 {
+        return Err(failed(io::Error::last_os_error()));
+    }
+    Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
+/// The pids of a process's children. Not every kernel has `/proc/PID/task/TID/children`, so this reads all parents.
+pub(crate) fn children(parent: u32) -> Vec<u32> {
+    let parent_of = |pid: u32| -> Option<u32> {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
+    };
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    pids.filter(|pid| parent_of(*pid) == Some(parent)).collect()
 }
 
 /// A process's cumulative resource usage. Values that the kernel does not report are 0.

@@ -1,6 +1,7 @@
 //! Tests the operator interfaces: the HTTP port, `uringmq admin` and the log. `bench-harness/interop/operations` adds
 //! tests with a browser, promtool, mqadmin and the Apache broker.
 mod admin;
+mod bench_group;
 pub mod console;
 mod drain;
 mod lag;
