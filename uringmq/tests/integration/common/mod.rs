@@ -12,7 +12,7 @@ mod messages;
 pub mod needs;
 mod pair;
 mod pop;
-mod requests;
+pub mod requests;
 mod rings;
 mod server;
 mod skip;

@@ -3,8 +3,21 @@ use super::{Client, wait_for};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::str::FromStr;
+use uringmq_broker::requests::ROWS;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
+
+/// The codes in the broker's request table. They are collected at compile time, because code that reads the table would
+/// compile all its handlers once more.
+pub const BROKER_CODES: [i32; ROWS.len()] = {
+    let mut codes = [0; ROWS.len()];
+    let mut index = 0;
+    while index < codes.len() {
+        codes[index] = ROWS[index].code;
+        index += 1;
+    }
+    codes
+};
 
 impl Client {
     /// Like `call`, but returns `None` if the connection closes before the response arrives.

@@ -1,5 +1,6 @@
 //! Tests how the broker and the NameServer handle malformed frames, headers and bodies.
 use super::fields::{BROKER, BodyFormat, Kind, NAMESRV, Request};
+use crate::common::requests::BROKER_CODES;
 use crate::common::{Client, Lease, Pull, Server, Shared, binary_frame, frame_of_parts, json_frame, props, send_ext};
 use std::net::SocketAddr;
 use uringmq_proto::command::OwnedCommand;
@@ -176,7 +177,7 @@ fn the_field_tables_list_every_served_request_code() {
         codes.sort_unstable();
         codes
     };
-    let mut served: Vec<i32> = uringmq_broker::requests::ROWS.iter().map(|row| row.code).collect();
+    let mut served = BROKER_CODES.to_vec();
     served.sort_unstable();
     assert_eq!(codes(BROKER), served);
     let mut served: Vec<i32> = uringmq_namesrv::requests::ROWS.iter().map(|row| row.code).collect();

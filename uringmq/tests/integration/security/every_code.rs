@@ -1,9 +1,9 @@
 //! Sends every request code as an authorized client and as three unauthorized ones.
 use super::{ACL, add_user, assert_refused, login, secured, signing};
 use crate::common::halves::send_half;
+use crate::common::requests::BROKER_CODES;
 use crate::common::{Client, Message, Server};
 use crate::faults::fields::{BROKER, NAMESRV, Request};
-use uringmq_broker::requests::ROWS;
 use uringmq_namesrv::requests::{Who, who};
 use uringmq_proto::names::STATE_LOG_TOPIC;
 
@@ -74,7 +74,11 @@ fn every_broker_request_is_served_only_to_authorized_users() {
         "entitled",
         &[&topics[..], &["Group:g All", "Group:h Update", "Group:P* All", "Cluster:DefaultCluster All"]].concat(),
     );
-    let requests = || ROWS.iter().map(|row| BROKER.iter().find(|request| request.code == row.code).expect(row.name));
+    let requests = || {
+        BROKER_CODES.iter().map(|code| {
+            BROKER.iter().find(|request| request.code == *code).unwrap_or_else(|| panic!("no request {code}"))
+        })
+    };
 
     let before = state(&mut root);
     for (mut client, why) in [
@@ -102,7 +106,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
         successes += usize::from(answer.code == 0);
     }
-    assert!(successes * 4 > ROWS.len() * 3, "only {successes} of {} succeed", ROWS.len());
+    assert!(successes * 4 > BROKER_CODES.len() * 3, "only {successes} of {} succeed", BROKER_CODES.len());
     assert!(!server.log().contains(super::SECRET));
 }
 
