@@ -29,6 +29,28 @@ pub struct WriterProperties {
 
 /// The bit of [`Run::token`] that has the writer check the run for resends.
 pub(super) const CHECKED: u32 = 1 << 31;
+/// The bits of [`Run::token`] that hold a [`Link`].
+const FIRST_LINK: u32 = 1 << 30;
+const NEXT_LINK: u32 = 1 << 29;
+/// The bits of [`Run::token`] that identify the run on its shard.
+pub(super) const TOKEN_INDEX: u32 = NEXT_LINK - 1;
+
+/// The place of a run in its shard's chain of appends. Once one of them has failed, the writer refuses the rest, so the
+/// log never has a later one without all before it. A shard begins a chain only when its previous one has all results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Link {
+    First,
+    Next,
+}
+
+impl Link {
+    pub(super) fn token_bit(self) -> u32 {
+        match self {
+            Link::First => FIRST_LINK,
+            Link::Next => NEXT_LINK,
+        }
+    }
+}
 
 /// Records that are stored and acknowledged together: one message, or a client batch.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +72,10 @@ pub struct Run {
 impl Run {
     pub(crate) fn is_checked(&self) -> bool {
         self.token & CHECKED != 0
+    }
+
+    pub(crate) fn link(&self) -> Option<Link> {
+        [Link::First, Link::Next].into_iter().find(|link| self.token & link.token_bit() != 0)
     }
 }
 

@@ -7,10 +7,11 @@ pub use crate::compat::renamed_types::in_shard_appends::*;
 use crate::config::BrokerConfig;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::append_messages::CHECKED;
+pub(crate) use crate::shard::append_messages::Link;
 pub use crate::shard::append_messages::{
     AppendGroup, Appended, Receipt, RecordMeta, Refusal, Run, Stamps, WriterProperties,
 };
+use crate::shard::append_messages::{CHECKED, TOKEN_INDEX};
 use crate::shard::mesh::Msg;
 use crate::shard::stages::Stage;
 use crate::shard::traffic::Count;
@@ -259,10 +260,15 @@ pub struct Gathered(flume::Receiver<Result<Receipt, Refusal>>);
 
 impl Gathered {
     pub async fn stored(self) -> Result<Receipt, StoreError> {
-        match self.0.recv_async().await {
-            Ok(outcome) => outcome.map_err(Refusal::to_error),
-            Err(_) => Err(StoreError::Poisoned { op: "append while stopping", at: PhyOffset(0) }),
+        match self.outcome().await {
+            Some(outcome) => outcome.map_err(Refusal::to_error),
+            None => Err(StoreError::Poisoned { op: "append while stopping", at: PhyOffset(0) }),
         }
+    }
+
+    /// The writer's response, or `None` if the shard has stopped without one.
+    pub(crate) async fn outcome(self) -> Option<Result<Receipt, Refusal>> {
+        self.0.recv_async().await.ok()
     }
 }
 
@@ -546,6 +552,15 @@ impl Shard {
         lights: &[QueueKey],
         is_checked: bool,
     ) -> Result<Gathered, StoreError> {
+        self.gather_run(m, lights, if is_checked { CHECKED } else { 0 })
+    }
+
+    /// Like `gather_in`, for a message that is part of this shard's chain.
+    pub(crate) fn gather_linked(&self, m: &NewMessage<'_>, link: Link) -> Result<Gathered, StoreError> {
+        self.gather_run(m, &[], link.token_bit())
+    }
+
+    fn gather_run(&self, m: &NewMessage<'_>, lights: &[QueueKey], token_bits: u32) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
         // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.
         let has_offsets = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
@@ -569,7 +584,7 @@ impl Shard {
         let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == QueueType::Batch);
         let (tx, rx) = flume::bounded(1);
         let mut run = RunBuilder::new(self, key);
-        run.check_if(is_checked);
+        run.start.token |= token_bits;
         run.record_late(&record, &keys, messages.unwrap_or(0), lights).map_err(|_| StoreError::TooLarge {
             bytes: properties.len() + m.topic.name.len(),
             max: record::PROPERTIES_BYTES_MAX,
@@ -608,7 +623,7 @@ impl Shard {
         let slow = self.slow_limit();
         for (token, outcome) in appended.acks {
             let InFlight { pending, topic, messages, bytes, since, originals } =
-                self.appends.pending.borrow_mut().remove((token & !CHECKED) as usize);
+                self.appends.pending.borrow_mut().remove((token & TOKEN_INDEX) as usize);
             if outcome.is_ok() && messages > 0 {
                 let waited = matches!(pending, Pending::Send(_)).then(|| arrived - since);
                 self.count_stored(topic, Count::of(messages.into(), bytes), waited);

@@ -1,6 +1,7 @@
 //! The writer role: it takes records from its inbox, batches them, writes them and acknowledges them. There is one
 //! writer, and it owns the tail of the commit log. Its loop is in [`pipeline`], and for `asyncFlushAck=MEMORY` in
 //! [`memory`].
+mod chains;
 pub mod checkpoint;
 mod commit;
 pub(crate) mod compaction;
@@ -25,6 +26,7 @@ use crate::shard::appends::{AppendGroup, Receipt, Refusal, Run};
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::components::{Component, Slot};
 use crate::{Keeper, Log};
+use chains::Chains;
 use copy::Copier;
 use dedup::Dedup;
 use held::{Acks, HeldAcks};
@@ -89,6 +91,7 @@ pub struct Writer {
     pub unconfirmed: Unconfirmed,
     /// On a slave, owns the commit log and appends the master's data to it.
     pub copier: Option<Copier>,
+    chains: Chains,
     dedup: Dedup,
     hints: hints::Hints,
     removal: removal::Removal,
@@ -104,6 +107,7 @@ impl Writer {
     pub fn new(keeper: Keeper, ops: Option<OpLog>, copier: Option<Copier>) -> Self {
         Writer {
             copier,
+            chains: Chains::default(),
             dedup: Dedup::default(),
             hints: hints::Hints::default(),
             removal: removal::Removal::default(),
@@ -242,6 +246,7 @@ impl PendingBatch {
         self.groups.push(group);
         let group = self.groups.last_mut().expect("just pushed");
         let from = group.from;
+        let chains = &shard.get::<Writer>().chains;
         for n in 0..group.runs.len() {
             let dedup = (group.runs[n].is_checked() && refused.is_none()).then(|| Dedup::of(shard));
             if dedup.is_some_and(|dedup| dedup.diverts(shard, group, n)) {
@@ -259,7 +264,7 @@ impl PendingBatch {
                 (true, 0) => record_count as u64,
                 (true, messages) => messages as u64,
             };
-            let outcome = match refused.filter(|_| !is_state_log(shard, run.key)) {
+            let outcome = match chains.check(from, run.link()).or(refused.filter(|_| !is_state_log(shard, run.key))) {
                 Some(refusal) => Err(refusal),
                 None => log.place_stamped((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
             };
@@ -279,7 +284,10 @@ impl PendingBatch {
                         dedup.placed(shard, group, n, receipt);
                     }
                 }
-                Err(e) => self.refused.push((from, run.token, e)),
+                Err(refusal) => {
+                    chains.note_failure(from, run.link(), refusal);
+                    self.refused.push((from, run.token, refusal));
+                }
             }
         }
         match self.placed.last() {
@@ -346,7 +354,12 @@ impl PendingBatch {
             shard.on_disk.watch.record_failure();
         }
         Dedup::of(shard).write_failed(shard);
-        self.answer(shard, Some(Refusal::of(e)), which);
+        let refusal = Refusal::of(e);
+        for &(group, run, _) in &self.placed {
+            let group = &self.groups[group as usize];
+            shard.get::<Writer>().chains.note_failure(group.from, group.runs[run as usize].link(), refusal);
+        }
+        self.answer(shard, Some(refusal), which);
     }
 
     /// Collects the written batch's queue entries and record buffers for the shards. The buffers are moved out of the

@@ -5,7 +5,7 @@ use crate::base::placement::ShardId;
 use crate::delivery::pop::order::NextBatch;
 use crate::delivery::pop::rests::RemainingKey;
 use crate::delivery::pop::rotation::{Choice, Turn};
-use crate::delivery::pop::take::{self, Attempt, Mode, Part, PopAttempt, Progress, Taken, Target};
+use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Mode, Part, PopAttempt, Progress, Taken, Target};
 use crate::delivery::pop::{Pop, attempt_id, handover, pause, release};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
@@ -16,6 +16,7 @@ use crate::shard::history::was_read;
 use crate::shard::memory::TASK_BYTES;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::sparse_reads::extents_of;
+use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ pub struct Outcome {
 /// The result of one pass over a pop's queues.
 pub(super) struct Pass {
     attempt: Arc<Attempt>,
-    taken: Taken,
+    claim: Claim,
     /// Nothing was found, but more messages wait behind those that were skipped. Each pass skips a limited number and
     /// has its own pop time, so a long scan neither blocks the shard nor uses up the invisible time.
     pub is_scanning: bool,
@@ -72,7 +73,7 @@ pub(super) struct Pass {
 
 impl Pass {
     pub fn is_empty(&self) -> bool {
-        self.taken.parts.is_empty()
+        self.claim.taken.parts.is_empty()
     }
 }
 
@@ -241,8 +242,8 @@ impl Job {
         TASK_BYTES + 3 * self.filter.expression.len() + self.attempt.as_deref().map_or(0, str::len)
     }
 
-    /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step never waits for
-    /// a slow client. With an empty permit, it only sets a new group's offsets.
+    /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step waits neither
+    /// for the replicas nor for a slow client. With an empty permit, it only sets a new group's offsets.
     pub(super) async fn take(&self, shard: &Rc<Shard>, permit: &mut Permit) -> Result<Pass, BrokerError> {
         let reader =
             || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1), self.mode == Mode::Peek);
@@ -269,19 +270,15 @@ impl Job {
             handover::note_reader(shard, &self.group.name, &self.topic().name);
         }
         let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let (mut taken, progress) = take_all(shard, &attempt, groups, wanted).await;
-        if let Some(withheld) = taken.parts.pop_if(|_| progress.is_unconfirmed) {
-            self.release(shard, &attempt, &[withheld]).await;
-        }
+        let (mut claim, progress) = take_all(shard, &attempt, groups, wanted).await;
+        let taken = &mut claim.taken;
         permit.spend(taken.count());
         if wanted > 0 && progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
             shard.get::<Pop>().rotations.give_back(&reader());
         }
         let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;
-        match taken.failed {
-            Some(e) if taken.parts.is_empty() => Err(e),
-            _ => Ok(Pass { attempt, taken, is_scanning }),
-        }
+        taken.fail_if_empty()?;
+        Ok(Pass { attempt, claim, is_scanning })
     }
 
     /// Moves the queues that hold a batch under this pop's attempt id to the front, and returns whether there are any.
@@ -304,21 +301,30 @@ impl Job {
         !held.is_empty()
     }
 
-    /// Builds the response to a pass. Releases its messages if they cannot be sent.
+    /// Waits until the replicas have confirmed a pass, and builds its response. Releases the messages that cannot be
+    /// sent.
     pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
-        let outcome = self.read(shard, &pass.attempt, &pass.taken).await;
+        let Pass { attempt, claim, .. } = pass;
+        let Confirmed { mut taken, withheld } = claim.confirm(shard, &attempt).await;
+        self.release(shard, &attempt, &withheld).await;
+        taken.fail_if_empty()?;
+        let outcome = self.read(shard, &attempt, &taken).await;
         if outcome.is_err() || shard.conns.get(self.origin.conn).is_none() {
-            self.release(shard, &pass.attempt, &pass.taken.parts).await;
+            self.release(shard, &attempt, &taken.parts).await;
         }
         outcome
     }
 
     async fn release(&self, shard: &Rc<Shard>, attempt: &Attempt, parts: &[Part]) {
-        for target in self.targets(shard, 0, false) {
-            let is_from_target = |part: &&Part| (part.source, part.queue) == (target.source, target.queue);
-            let Some(part) = parts.iter().find(is_from_target) else { continue };
-            Box::pin(release::part(shard, attempt, &target, part)).await;
+        if parts.is_empty() {
+            return;
         }
+        let targets = self.targets(shard, 0, false);
+        let releases = parts.iter().filter_map(|part| {
+            let target = targets.iter().find(|target| (target.source, target.queue) == (part.source, part.queue))?;
+            Some(release::part(shard, attempt, target, part))
+        });
+        join_all(releases).await;
     }
 
     async fn read(&self, shard: &Rc<Shard>, attempt: &PopAttempt, taken: &Taken) -> Result<Outcome, BrokerError> {
@@ -460,15 +466,16 @@ fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec
     true
 }
 
-/// Takes up to `want` messages from the target queues, visiting their owning shards one after another.
+/// Takes up to `want` messages from the target queues, visiting their owning shards one after another. No visit waits
+/// for the disk to store its checkpoints.
 async fn take_all(
     shard: &Rc<Shard>,
     attempt: &Arc<Attempt>,
     groups: Vec<(ShardId, Vec<Target>)>,
     want: usize,
-) -> (Taken, Progress) {
+) -> (Claim, Progress) {
     let mut progress = Progress::wanting(want);
-    let mut all = Taken::default();
+    let mut all = Claim::default();
     let rests = &shard.get::<Pop>().rests;
     rests.expire(shard.steady_ms());
     for (owner, targets) in groups {
@@ -476,24 +483,23 @@ async fn take_all(
         if progress.wanted == 0
             && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
         {
-            all.rest += rest;
+            all.taken.rest += rest;
             continue;
         }
         let attempt = attempt.clone();
-        let taken = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, progress)).await;
-        let Some((taken, further)) = taken else {
-            all.failed = Some(stopping().into());
+        let visited = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, progress)).await;
+        let Some((claim, further)) = visited else {
+            all.taken.failed = Some(stopping().into());
             break;
         };
         progress = further;
-        all.parts.extend(taken.parts);
-        all.rest += taken.rest;
-        if taken.failed.is_some() {
-            all.failed = taken.failed;
+        let rest = claim.taken.rest;
+        all.extend(claim);
+        if all.taken.failed.is_some() {
             break;
         }
         if let Some(visit) = visit {
-            rests.set(visit, taken.rest);
+            rests.set(visit, rest);
         }
     }
     (all, progress)

@@ -1,9 +1,10 @@
 //! Tracks the messages of this shard's queues that an unordered pop has delivered, and that are neither acknowledged
 //! nor revived. A lease lasts for one delivery, and links all its receipt handles to the current checkpoint.
 //!
-//! The table is an index of the revive topic's records. It is updated at the moment a record joins an append group, so
-//! the table and the log see changes in the same order. Leases may be missing, at the table's size limit or after a
-//! start without `popLeases.json`. Their messages are still revived from the checkpoints.
+//! The table is an index of the revive topic's records. It is updated when a record joins an append group, or when an
+//! acknowledgement waits to do so, so the table and the log see the changes of a lease in the same order. Leases may
+//! be missing, at the table's size limit or after a start without `popLeases.json`. Their messages are still revived from
+//! the checkpoints.
 use crate::delivery::pop::log::{DIRECT_MS_MAX, Key, Route, Terms};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;

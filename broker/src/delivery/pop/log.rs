@@ -5,7 +5,7 @@ use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::{append, system_queue};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::appends::{Gathered, NewMessage};
+use crate::shard::appends::{Gathered, Link, NewMessage};
 use serde::Serialize;
 use std::ops::Range;
 use std::rc::Rc;
@@ -257,16 +257,26 @@ pub(super) fn lease_property(lease: &impl Serialize) -> String {
 
 pub(super) fn gather_check_point_with(
     shard: &Shard,
+    place: (i32, Route),
+    c: &CheckPoint,
+    terms: Terms,
+    properties: String,
+) -> Result<Gathered, BrokerError> {
+    Ok(check_point_record(shard, place, c, terms, properties)?.gather(shard)?)
+}
+
+pub(super) fn check_point_record(
+    shard: &Shard,
     (revive_queue, route): (i32, Route),
     c: &CheckPoint,
     terms: Terms,
     mut properties: String,
-) -> Result<Gathered, BrokerError> {
+) -> Result<NewRecord, BrokerError> {
     let id = Key::of_check_point(c).check_point_id();
     let visible_ms = terms.popped_ms.saturating_add(c.invisible_ms);
     let delay_ms = route.delay_ms(shard, visible_ms.saturating_sub(LEAD_MS));
     terms.write(&mut properties);
-    gather_revive(shard, revive_queue, CHECK_POINT_TAG, &id, delay_ms, &fastjson::to_vec(c), properties)
+    new_record(shard, revive_queue, CHECK_POINT_TAG, &id, delay_ms, fastjson::to_vec(c), properties)
 }
 
 /// Adds an acknowledgement of these offsets to the append group, to reach the revive topic at `visible_ms`. The caller
@@ -295,18 +305,36 @@ pub(super) fn gather_ack_after(
 ) -> Result<Gathered, BrokerError> {
     let (body, tag) = key.ack(offsets);
     let id = key.id(body.offset, ACK_TAG);
-    gather_revive(shard, revive_queue, tag, &id, delay_ms, &fastjson::to_vec(&body), String::new())
+    Ok(new_record(shard, revive_queue, tag, &id, delay_ms, fastjson::to_vec(&body), String::new())?.gather(shard)?)
 }
 
-fn gather_revive(
+/// A record for a revive queue, addressed to that queue or to the timer service.
+pub(super) struct NewRecord {
+    topic: Arc<Topic>,
+    queue: u32,
+    properties: String,
+    body: Vec<u8>,
+}
+
+impl NewRecord {
+    fn gather(&self, shard: &Shard) -> Result<Gathered, StoreError> {
+        gather_in(shard, &self.topic, self.queue, &self.properties, &self.body)
+    }
+
+    pub fn gather_linked(&self, shard: &Shard, link: Link) -> Result<Gathered, StoreError> {
+        shard.gather_linked(&durable_message(shard, &self.topic, self.queue, &self.properties, &self.body), link)
+    }
+}
+
+fn new_record(
     shard: &Shard,
     revive_queue: i32,
     tag: &str,
     id: &str,
     delay_ms: i64,
-    body: &[u8],
+    body: Vec<u8>,
     mut text: String,
-) -> Result<Gathered, BrokerError> {
+) -> Result<NewRecord, BrokerError> {
     let config = shard.config();
     let now = put::Now::of(shard);
     let revive = names::revive_topic(&config.cluster_name);
@@ -339,7 +367,7 @@ fn gather_revive(
         }
     };
     let topic = shard.topic(&place.0).ok_or(BrokerError::NoTopic(place.0))?;
-    Ok(gather_in(shard, &topic, place.1, &text, body)?)
+    Ok(NewRecord { topic, queue: place.1, properties: text, body })
 }
 
 fn gather_in(
@@ -349,7 +377,17 @@ fn gather_in(
     properties: &str,
     body: &[u8],
 ) -> Result<Gathered, StoreError> {
-    append::gather(shard, &NewMessage { queue, wait_durable: true, ..NewMessage::own(shard, topic, properties, body) })
+    append::gather(shard, &durable_message(shard, topic, queue, properties, body))
+}
+
+fn durable_message<'a>(
+    shard: &Shard,
+    topic: &'a Arc<Topic>,
+    queue: u32,
+    properties: &'a str,
+    body: &'a [u8],
+) -> NewMessage<'a> {
+    NewMessage { queue, wait_durable: true, ..NewMessage::own(shard, topic, properties, body) }
 }
 
 #[cfg(test)]

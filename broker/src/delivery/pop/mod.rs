@@ -5,11 +5,12 @@
 //!
 //! - [`ask`]: on the connection's shard, chooses the queues and their order, and builds the response; see also
 //!   [`rotation`], [`attempt_id`] and [`rests`].
-//! - [`take`]: on a queue's owner, runs one pop per group at a time, stores the checkpoint and advances the group's
-//!   offset.
+//! - [`take`]: on a queue's owner, finds the messages. [`pending`] stores their checkpoint, and [`cursor`] advances the
+//!   group's offset afterwards.
 //! - [`lease`]: on a queue's owner, tracks the unacknowledged messages of unordered pops; [`lease_file`] persists them.
 //! - [`in_flight`]: on a queue's owner, enforces `popInflightMessageThreshold`.
-//! - [`settle`]: on a queue's owner, applies acknowledgements and changes of the invisible time.
+//! - [`settle`]: on a queue's owner, applies acknowledgements and changes of the invisible time; [`acks`] merges and
+//!   stores the former.
 //! - [`release`]: gives back messages whose response was never written.
 //! - [`order`]: on a queue's owner, tracks ordered pops; [`order_file`] persists them.
 //! - [`park`]: on the connection's shard, holds pops that wait for messages; [`wake`] signals them.
@@ -30,9 +31,11 @@
 //! - An acknowledgement that names a retried message by its original topic applies to the retry topic as well.
 //! - An invalid revive queue, invisible time or message count is rejected.
 //! - A revived message is acknowledged in the revive topic, so a restart does not revive it twice.
+mod acks;
 pub mod ask;
 mod attempt_id;
 pub(crate) mod carry;
+mod cursor;
 mod ended;
 pub(crate) mod handover;
 pub mod in_flight;
@@ -43,6 +46,7 @@ pub mod order;
 mod order_file;
 pub mod park;
 pub(crate) mod pause;
+mod pending;
 pub(crate) mod progress;
 pub mod recover;
 pub(crate) mod release;
@@ -80,9 +84,12 @@ pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 /// The POP state of one shard.
 #[derive(Default)]
 pub struct Pop {
-    /// The `(queue, group)` pairs with a pop in progress. The value is true if a long poll must be woken when that pop
+    /// The `(queue, group)` pairs that a pop is reading. The value is true if a long poll must be woken when that read
     /// ends.
     busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
+    cursors: cursor::Cursors,
+    chain: pending::Chain,
+    acks: acks::Records,
     parked: Parked,
     pause: pause::Pause,
     /// The ordered pop state of this shard's queues.
@@ -125,8 +132,7 @@ impl Pop {
         count(&self.acked, messages);
     }
 
-    /// Whether the group has a pop in progress on the queue. If so, the queue's long polls will be woken when that pop
-    /// ends.
+    /// Whether a pop of the group is reading the queue. If so, the queue's long polls will be woken when that read ends.
     fn wait_if_busy(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.busy.borrow_mut().get_mut(&(key, group.clone())).is_some_and(|awaited| {
             *awaited = true;
@@ -176,6 +182,11 @@ pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i
     pop.orders.acked_ahead(key, group).contains(&offset).then_some(true)
 }
 
+/// Where the group's next pop reads: at its offset, or behind its pops in flight. Call on the queue's owner.
+fn position(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    shard.get::<Pop>().cursors.position(&shard.offsets, key, group)
+}
+
 /// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `popped_ms`. Such a pop
 /// must not affect the group's offset.
 fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool {
@@ -183,7 +194,7 @@ fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool 
     topics.by_id(key.topic).is_none_or(|topic| popped_ms < generations.moved_before_ms(&topic.name, group))
 }
 
-/// A lock guard that allows one pop at a time per queue and group.
+/// A lock guard that lets one pop of a group at a time read a queue.
 pub struct Busy {
     shard: Rc<Shard>,
     held: (QueueKey, Arc<str>),
@@ -200,6 +211,14 @@ impl Busy {
                 Some(Busy { shard: shard.clone(), held })
             }
         }
+    }
+
+    /// Like `take`, for a reader that goes by the group's offset. Also returns `None` while unordered pops are in flight.
+    fn take_alone(shard: &Rc<Shard>, key: QueueKey, group: &Arc<str>) -> Option<Self> {
+        if shard.get::<Pop>().cursors.has_pops_in_flight(&shard.offsets, key, group) {
+            return None;
+        }
+        Busy::take(shard, key, group)
     }
 }
 

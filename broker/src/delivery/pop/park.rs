@@ -12,7 +12,7 @@ pub use crate::compat::renamed_functions::in_delivery_pop_park::*;
 use crate::delivery::pop::ask::{Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
 pub use crate::delivery::pop::wake::notify_queue_changed;
-use crate::delivery::pop::{Pop, pause};
+use crate::delivery::pop::{Pop, pause, position};
 use crate::shard::Shard;
 use crate::shard::consume_rate::Demand;
 use crate::shard::mesh::Msg;
@@ -67,7 +67,7 @@ impl Waiter {
 
 enum Reply {
     Ready(Response),
-    /// Messages were taken from the queues, but their records have not been read yet.
+    /// Messages were taken from the queues, but are neither confirmed nor read yet.
     Taken(Pass),
 }
 
@@ -348,7 +348,7 @@ fn check_queues(
         }
         let min = queue.min() as i64;
         let max = queue.cq.max().0 as i64;
-        let at = shard.offsets.get(key, group).unwrap_or(min);
+        let at = position(shard, key, group).unwrap_or(min);
         let reset = shard.offsets.reset_waits(key, group);
         if !reset && (max <= at || shard.get::<Pop>().wait_if_busy(key, group)) {
             continue;
@@ -438,7 +438,8 @@ fn unpark(shard: &Shard, job: &Job) {
     shard.memory.release(job.origin.conn, job.bytes());
 }
 
-/// Responds to a waiter. Its messages are read in a separate task, so that a slow client does not block the wait list.
+/// Responds to a waiter. A separate task confirms and reads its messages, so that neither the replicas nor a slow client
+/// block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
     let pass = match reply {

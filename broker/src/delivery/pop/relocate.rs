@@ -43,7 +43,7 @@ pub(super) async fn step(
     if count == 0 {
         return Ok(false);
     }
-    let Some(_busy) = Busy::take(owner, key, group) else { return Ok(false) };
+    let Some(_busy) = Busy::take_alone(owner, key, group) else { return Ok(false) };
     // An ordered pop advances the offset only on acknowledgement, which would not apply to a copy.
     if owner.get::<Pop>().orders.blocked_to_ms(key, group, None, owner.steady_ms()).is_some() {
         return Ok(false);

@@ -4,12 +4,12 @@
 use crate::base::error::BrokerError;
 use crate::control::confirm::{check_receipt, confirm};
 use crate::control::generations;
+use crate::delivery::pop::acks::{self, Record};
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::log::Terms;
 use crate::delivery::pop::order::Acked;
-use crate::delivery::pop::{Pop, ended, log, take, wake, was_moved};
+use crate::delivery::pop::{Pop, ended, log, wake, was_moved};
 use crate::shard::Shard;
-use crate::shard::appends::Gathered;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::body::pop::CheckPoint;
@@ -55,43 +55,18 @@ pub(crate) fn is_delivered(owner: &Shard, key: QueueKey, group: &Arc<str>, offse
     pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset)
 }
 
-/// An acknowledgement that is not stored yet, with the leases that it removed. They are restored if the write fails.
-struct Pending {
-    key: QueueKey,
-    grant: Arc<Grant>,
-    offsets: Vec<i64>,
-    leases: Vec<Lease>,
-}
-
 /// Acknowledges the given message offsets of each handle, and waits until the acknowledgements are stored.
 pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) -> Result<(), BrokerError> {
-    let pop = owner.get::<Pop>();
-    let mut pending = Vec::with_capacity(acks.len());
+    let mut records = Vec::with_capacity(acks.len());
     let mut outcome = acks.iter().try_for_each(|(handle, offsets)| {
         if handle.is_ordered() {
-            offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset))
-        } else {
-            gather_acks(owner, handle, offsets, &mut pending)
+            return offsets.iter().try_for_each(|offset| ack_ordered(owner, handle, *offset));
         }
+        ack_unordered(owner, handle, offsets, &mut records);
+        Ok(())
     });
-    owner.push_appends_together().await;
-    for (gathered, Pending { key, grant, offsets, leases }) in pending {
-        match gathered.stored().await {
-            Ok(receipt) => outcome = outcome.and(check_receipt(owner, receipt)),
-            Err(e) => {
-                for lease in leases {
-                    pop.leases.put(key, lease);
-                }
-                outcome = outcome.and(Err(e.into()));
-                continue;
-            }
-        }
-        pop.note_acked(offsets.len());
-        let was_full = take::pop_full_to_ms(owner, key, &grant.group).is_some();
-        pop.in_flight.settle(key, &grant.group, &offsets);
-        if was_full && take::pop_full_to_ms(owner, key, &grant.group).is_none() {
-            wake::notify_queue_changed(owner, key);
-        }
+    for record in records {
+        outcome = outcome.and(record.stored().await);
     }
     if acks.iter().any(|(handle, _)| handle.is_ordered()) {
         outcome = outcome.and(confirm(owner).await);
@@ -99,37 +74,21 @@ pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) 
     outcome
 }
 
-/// Groups the offsets by their current checkpoint, adds one acknowledgement record per checkpoint to the append group,
-/// and removes the leases.
-fn gather_acks(
-    owner: &Shard,
-    handle: &Handle,
-    offsets: &[i64],
-    pending: &mut Vec<(Gathered, Pending)>,
-) -> Result<(), BrokerError> {
-    let key = handle.key;
-    let mut acks = Vec::<Pending>::new();
+/// Groups the offsets by their current checkpoint, and adds the record that acknowledges each group to `records`.
+fn ack_unordered(owner: &Rc<Shard>, handle: &Handle, offsets: &[i64], records: &mut Vec<Rc<Record>>) {
+    let mut groups = Vec::<acks::Acked>::new();
     for offset in offsets {
         let lease = handle.lease(owner, *offset);
         let grant = lease.as_ref().map_or(&handle.grant, |lease| &lease.grant);
-        let at = acks.iter().position(|ack| ack.grant == *grant).unwrap_or(acks.len());
-        if at == acks.len() {
-            acks.push(Pending { key, grant: grant.clone(), offsets: Vec::new(), leases: Vec::new() });
+        let at = groups.iter().position(|acked| acked.grant == *grant).unwrap_or(groups.len());
+        if at == groups.len() {
+            groups.push(acks::Acked { grant: grant.clone(), offsets: Vec::new(), leases: Vec::new() });
         }
-        acks[at].offsets.push(*offset);
-        acks[at].leases.extend(lease);
+        groups[at].offsets.push(*offset);
+        groups[at].leases.extend(lease);
     }
-    for ack in acks.into_iter().filter(|ack| !ended::is_void(owner, key, &ack.grant)) {
-        let gathered = gather_ack(owner, &ack.grant, &ack.offsets)?;
-        ack.leases.iter().for_each(|lease| drop(owner.get::<Pop>().leases.remove(key, lease)));
-        pending.push((gathered, ack));
-    }
-    Ok(())
-}
-
-fn gather_ack(owner: &Shard, grant: &Grant, offsets: &[i64]) -> Result<Gathered, BrokerError> {
-    let delay_ms = grant.route().delay_ms(owner, grant.visible_ms());
-    log::gather_ack_after(owner, grant.revive_queue, &grant.key(), offsets, delay_ms)
+    groups.retain(|acked| !ended::is_void(owner, handle.key, &acked.grant));
+    records.extend(groups.into_iter().map(|acked| acks::add(owner, handle.key, acked)));
 }
 
 /// Acknowledges one message of an ordered pop, and advances the group's offset past the batch's acknowledged prefix.
@@ -243,7 +202,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
         log::lease_property(&new),
     )
     .map_err(system_error)?;
-    let ack = gather_ack(owner, &old.grant, &[offset]);
+    let ack = acks::gather(owner, &old.grant, &[offset]);
     pop.leases.put(key, new);
     owner.push_appends();
     if let Err(e) = renewed.stored().await {

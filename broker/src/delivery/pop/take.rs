@@ -1,14 +1,16 @@
-//! The part of a pop that runs on the shard that owns the queues. Each queue serves one pop per group at a time. The
-//! pop reads from the group's offset, stores a checkpoint for the messages it found, and only then advances the offset.
+//! The part of a pop that runs on the shard that owns the queues. It reads each queue from the group's position, and
+//! starts to record the messages that it found as delivered. It does not wait for those records: [`Claim`] does.
+mod claim;
 mod start;
 
 use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_delivery_pop_take::*;
-use crate::control::{confirm, persist};
-use crate::delivery::pop::lease::{Grant, Lease};
+use crate::control::persist;
+use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::order::NextBatch;
-use crate::delivery::pop::{Busy, Pop, count, log, retry};
+use crate::delivery::pop::pending::{self, Popped};
+use crate::delivery::pop::{Busy, Pop, count, position, retry};
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
@@ -18,6 +20,7 @@ use crate::shard::pulls::{Positions, PullAsk, PullStatus, ScanResult, SysFlags};
 use crate::shard::queue_info::entry_from;
 use crate::shard::sparse_reads::extents_of;
 use crate::shard::traffic::Count;
+pub(crate) use claim::{Claim, Confirmed, confirm_locks};
 use start::pop_offset;
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -113,21 +116,18 @@ pub(crate) struct Progress {
     pub bytes: usize,
     /// A read skipped all that it saw and ended before its queue did, so another attempt should follow at once.
     pub is_scanning: bool,
-    /// The checkpoint of the last part is not replicated, so that part must be released instead of sent.
-    pub is_unconfirmed: bool,
 }
 
 impl Progress {
     pub fn wanting(wanted: usize) -> Self {
-        Progress { wanted, bytes: 0, is_scanning: false, is_unconfirmed: false }
+        Progress { wanted, bytes: 0, is_scanning: false }
     }
 
     /// Counts `part`. If it ends with a suspect, a message that may be what makes its consumers fail, the response is
     /// complete. Two suspects in one response would fail together every time, and both become dead letters.
     fn add(&mut self, part: &Part, has_suspect: bool) {
         self.bytes += bytes_of(&part.positions);
-        self.wanted =
-            if has_suspect || self.is_unconfirmed { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
+        self.wanted = if has_suspect { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
     }
 }
 
@@ -179,6 +179,14 @@ impl Taken {
         self.parts.iter().map(|part| part.messages as usize).sum()
     }
 
+    /// Returns the error that ended the pop, unless there are messages to deliver.
+    pub(crate) fn fail_if_empty(&mut self) -> Result<(), BrokerError> {
+        match self.failed.take() {
+            Some(error) if self.parts.is_empty() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.parts.iter().map(|part| bytes_of(&part.positions)).sum()
     }
@@ -188,27 +196,25 @@ impl Taken {
 pub async fn take(shard: Rc<Shard>, attempt: Arc<PopAttempt>, targets: Vec<Target>, want: usize) -> Taken {
     let popped_ms = attempt.pop_ms.saturating_sub(shard.skew_ms());
     let attempt = Arc::new(Attempt { pop: PopAttempt::clone(&attempt), popped_ms });
-    let (mut taken, progress) = take_more(shard, attempt, targets, Progress::wanting(want)).await;
-    taken.parts.pop_if(|_| progress.is_unconfirmed);
-    taken
+    let (claim, _) = take_more(shard.clone(), attempt.clone(), targets, Progress::wanting(want)).await;
+    claim.confirm(&shard, &attempt).await.taken
 }
 
-/// Like [`take`], for a response that may already hold messages. Skips a queue whose messages would exceed the frame
-/// size.
+/// Like [`take`], for a response that may already hold messages, and without the wait for the replicas. Skips a queue
+/// whose messages would exceed the frame size.
 pub(crate) async fn take_more(
     shard: Rc<Shard>,
     attempt: Arc<Attempt>,
     targets: Vec<Target>,
     mut progress: Progress,
-) -> (Taken, Progress) {
+) -> (Claim, Progress) {
     shard.caught_up().await;
     let is_new = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
         is_plain && shard.offsets.get(target.key(), &attempt.group.name).is_none()
     };
     let sets_start = attempt.mode != Mode::Peek && targets.iter().any(is_new);
-    let mut taken = Taken::default();
-    let mut locked = Vec::new();
+    let mut claim = Claim::default();
     for target in targets {
         shard.assert_owns(target.key());
         // A pop that the rate limit holds back still shows that the queue has a consumer.
@@ -216,33 +222,25 @@ pub(crate) async fn take_more(
             let visit = (attempt.popped_ms, attempt.origin.conn.serial);
             shard.offsets.record_pull(target.key(), &attempt.group.name, None, visit);
         }
-        let parts = taken.parts.len();
         let outcome = match progress.wanted {
             0 => pop_rest(&shard, &attempt, &target).await,
-            _ => take_one(&shard, &attempt, &target, &mut progress, &mut taken.parts).await,
+            _ => take_one(&shard, &attempt, &target, &mut progress, &mut claim).await,
         };
-        locked.extend((attempt.mode == Mode::Ordered && taken.parts.len() > parts).then(|| target.key()));
         match outcome {
-            Ok(rest) => taken.rest += rest,
+            Ok(rest) => claim.taken.rest += rest,
             Err(e) => {
-                taken.failed = Some(e);
+                claim.taken.failed = Some(e);
                 break;
             }
         }
     }
-    // Replicate the order lock before responding. Otherwise a new master could deliver the batch to a second consumer.
-    if !locked.is_empty()
-        && let Err(error) = confirm::confirm(&shard).await
-    {
-        for key in locked {
-            shard.get::<Pop>().orders.suspend(key, &attempt.group.name, attempt.pop_ms, attempt.popped_ms);
-        }
-        (taken.parts, taken.failed) = (Vec::new(), Some(error));
+    if !claim.check_points.is_empty() {
+        shard.push_appends();
     }
     if sets_start {
         persist::save_start(&shard).await;
     }
-    (taken, progress)
+    (claim, progress)
 }
 
 fn pull_of(attempt: &Attempt, key: QueueKey, offset: i64, want: usize) -> PullAsk {
@@ -261,7 +259,7 @@ fn pull_of(attempt: &Attempt, key: QueueKey, offset: i64, want: usize) -> PullAs
     }
 }
 
-/// The number of messages from the group's offset to the end of the queue.
+/// The number of messages from the group's position to the end of the queue.
 async fn pop_rest(shard: &Rc<Shard>, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let offset = pop_offset(shard, attempt, target).await?;
     Ok(remaining(shard, target.key(), offset))
@@ -302,17 +300,18 @@ async fn take_one(
     attempt: &Attempt,
     target: &Target,
     progress: &mut Progress,
-    parts: &mut Vec<Part>,
+    claim: &mut Claim,
 ) -> Result<i64, BrokerError> {
     let key = target.key();
     let group = &attempt.group.name;
-    let _busy = match attempt.mode {
+    let busy = match attempt.mode {
         Mode::Peek => None,
-        Mode::Pop | Mode::Ordered => match Busy::take(shard, key, group) {
-            Some(busy) => Some(busy),
-            None => return pop_rest(shard, attempt, target).await,
-        },
+        Mode::Pop => Busy::take(shard, key, group),
+        Mode::Ordered => Busy::take_alone(shard, key, group),
     };
+    if busy.is_none() && attempt.mode != Mode::Peek {
+        return pop_rest(shard, attempt, target).await;
+    }
     let mut offset = pop_offset(shard, attempt, target).await?;
     if attempt.mode != Mode::Peek {
         if let Some(to) = shard.offsets.take_reset(key, group) {
@@ -337,6 +336,7 @@ async fn take_one(
     };
     let first = offset;
     for _ in 0..READS_MAX {
+        let position_before = position(shard, key, group);
         offset = align_to_record(shard, key, offset).await?;
         let pull = pull_of(attempt, key, offset, want);
         let mut scan = shard.look(&pull).await?;
@@ -344,7 +344,9 @@ async fn take_one(
         let has_last_attempt = screen_retries(shard, attempt, target, offset, &mut scan).await?;
         let only_skipped =
             scan.status == PullStatus::NoMatchedMessage && attempt.filter.all && attempt.by_properties.is_none();
-        if is_outdated(shard, attempt, target) {
+        // The position moves back if an earlier checkpoint fails during the read. Going on would skip its messages.
+        let has_moved = attempt.mode == Mode::Pop && position(shard, key, group) != position_before;
+        if has_moved || is_outdated(shard, attempt, target) {
             break;
         }
         let outside = only_skipped
@@ -358,10 +360,10 @@ async fn take_one(
             if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            let part = record_taken(shard, attempt, target, start, scan, progress).await?;
+            let part = record_taken(shard, attempt, target, start, scan, claim)?;
             let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
             progress.add(&part, has_last_attempt || (has_failed && next_batch == NextBatch::Single));
-            parts.push(part);
+            claim.taken.parts.push(part);
         }
         let moves = outside || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
         progress.is_scanning |= moves && next > start && remaining(shard, key, next) > 0;
@@ -372,7 +374,8 @@ async fn take_one(
                 // An ordered pop passes its messages only on acknowledgement. It must pass the skipped ones before
                 // them, because the new batch no longer records which of those were acknowledged.
                 Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, first_found)),
-                Mode::Pop | Mode::Ordered => drop(shard.offsets.commit(key, group, next)),
+                Mode::Pop if status == PullStatus::Found => {}
+                Mode::Pop | Mode::Ordered => shard.get::<Pop>().cursors.skip_to(&shard.offsets, key, group, next),
             }
         }
         if !outside || next == start {
@@ -431,64 +434,42 @@ async fn screen_retries(
     Ok(has_last_attempt)
 }
 
-/// Records the found messages as delivered, in a checkpoint or in the ordered pop state.
-async fn record_taken(
-    shard: &Shard,
+/// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and notes in `claim` what must
+/// be confirmed.
+fn record_taken(
+    shard: &Rc<Shard>,
     attempt: &Attempt,
     target: &Target,
     start: i64,
     scan: ScanResult,
-    progress: &mut Progress,
+    claim: &mut Claim,
 ) -> Result<Part, BrokerError> {
-    let (source, queue) = (target.source, target.queue);
-    let (positions, messages) = (scan.positions, scan.messages);
-    let mut part = Part { source, queue, start, positions, messages, counts: None };
-    if attempt.mode == Mode::Ordered {
-        let of = (target.key(), &attempt.group.name);
-        let offsets = part.offsets().collect();
-        let counts = shard.get::<Pop>().orders.give_at(
-            of,
-            attempt.attempt.as_deref(),
-            (attempt.pop_ms, attempt.invisible_ms),
-            attempt.popped_ms,
-            offsets,
-        );
-        part.counts = Some(counts);
-        count(&shard.get::<Pop>().popped, part.positions.len());
-    }
-    if attempt.mode == Mode::Pop {
-        let is_direct = shard.get::<Pop>().leases.allows_direct(attempt.invisible_ms);
-        let grant = Arc::new(Grant { is_direct, ..attempt.grant(shard, target, start) });
-        let check_point = grant.check_point(part.offsets());
-        let gathered = log::gather_check_point_with(
-            shard,
-            (attempt.revive_queue, grant.route()),
-            &check_point,
-            grant.terms(),
-            String::new(),
-        )?;
-        shard.push_appends();
-        let leases = &shard.get::<Pop>().leases;
-        part.offsets().for_each(|offset| leases.put(target.key(), Lease::new(&grant, offset)));
-        let receipt = gathered.stored().await.inspect_err(|_| {
-            part.offsets().for_each(|offset| drop(leases.remove(target.key(), &Lease::new(&grant, offset))));
-        })?;
-        let needs_replicas =
-            || shard.config.borrow().all_in_sync() || !shard.holds_lease() || shard.stopping.is_closed();
-        if !receipt.replicated && needs_replicas() {
-            // This broker may be cut off, or about to lose the master role. A new master without the checkpoint would
-            // deliver the messages again at once, and one with it revives them.
-            progress.is_unconfirmed = true;
-            return Ok(part);
+    let (key, group, pop) = (target.key(), &attempt.group.name, shard.get::<Pop>());
+    let ScanResult { positions, messages, next, .. } = scan;
+    let found = Count::of(messages, bytes_of(&positions));
+    let mut part = Part { source: target.source, queue: target.queue, start, positions, messages, counts: None };
+    match attempt.mode {
+        Mode::Peek => shard.count_found(key.topic, None, found),
+        Mode::Ordered => {
+            let counts = pop.orders.give_at(
+                (key, group),
+                attempt.attempt.as_deref(),
+                (attempt.pop_ms, attempt.invisible_ms),
+                attempt.popped_ms,
+                part.offsets().collect(),
+            );
+            part.counts = Some(counts);
+            claim.locked.push(key);
+            count(&pop.popped, part.positions.len());
+            shard.count_found(key.topic, Some(group), found);
         }
-        count(&shard.get::<Pop>().popped, part.positions.len());
-        if shard.config.borrow().pop_limits_in_flight {
-            let of = (target.key(), &attempt.group.name);
-            shard.get::<Pop>().in_flight.note(of.0, of.1, grant.visible_ms(), part.offsets());
+        Mode::Pop => {
+            let is_direct = pop.leases.allows_direct(attempt.invisible_ms);
+            let grant = Arc::new(Grant { is_direct, ..attempt.grant(shard, target, start) });
+            let popped = Popped { key, grant, offsets: part.offsets().collect(), next, count: found };
+            claim.check_points.push(pending::gather(shard, popped)?);
         }
     }
-    let consumer = (attempt.mode != Mode::Peek).then_some(&attempt.group.name);
-    shard.count_found(target.topic.id, consumer, Count::of(messages, bytes_of(&part.positions)));
     Ok(part)
 }
 

@@ -233,6 +233,7 @@ async fn take_due(
         }
         if progress.is_scanning { yield_to_io().await } else { yield_if_needed().await }
     }
+    take::confirm_locks(shard, attempt, all.targets.iter().map(Target::key).collect()).await?;
     if let Some(id) = attempt.attempt.as_ref().filter(|id| !id.is_empty() && !all.targets.is_empty()) {
         let queues = all.targets.iter().map(|target| target.topic.name.clone()).collect();
         with_members(shard, h, |members| members.record_attempt(h.client_id, id, queues));
@@ -240,14 +241,15 @@ async fn take_due(
     Ok(all)
 }
 
-/// Pops messages from one queue and reads their records. Runs on the queue's owner shard.
+/// Pops messages from one queue and reads their records. Runs on the queue's owner shard. The caller confirms the lock.
 async fn take_one(
     owner: &Rc<Shard>,
     attempt: &Arc<Attempt>,
     target: Target,
     progress: Progress,
 ) -> Result<(PoppedMessages, Progress), BrokerError> {
-    let (taken, progress) = take::take_more(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
+    let (claim, progress) = take::take_more(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
+    let taken = claim.taken;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {
         let read = read_part(owner, part, &mut popped.body).await;

@@ -1,7 +1,7 @@
 //! What the writer reports about the items of a send that it did not store, because they repeat other messages.
 use super::{Appends, Receipt, Run};
 use crate::metadata::snapshot::Topic;
-use crate::shard::append_messages::CHECKED;
+use crate::shard::append_messages::TOKEN_INDEX;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Original {
 impl Appends {
     /// Records duplicates of `bytes` in all. `found` has an element for each item that is not yet known as a duplicate.
     pub(crate) fn record_originals(&self, run: Run, found: Vec<Option<Original>>, bytes: usize) {
-        let send = &mut self.pending.borrow_mut()[(run.token & !CHECKED) as usize];
+        let send = &mut self.pending.borrow_mut()[(run.token & TOKEN_INDEX) as usize];
         send.messages = found.iter().filter(|original| original.is_none()).count() as u32;
         send.bytes -= bytes;
         self.in_flight_bytes.set(self.in_flight_bytes.get() - bytes);

@@ -195,6 +195,12 @@ impl Client {
 
     /// Sends a request that names a popped message. `more` holds additional header fields.
     fn call_about(&mut self, code: i32, group: &str, popped: &Popped, more: &[(&str, &str)]) -> OwnedCommand {
+        let opaque = self.ask_about(code, group, popped, more);
+        self.answer_to(opaque)
+    }
+
+    /// Like `call_about`, but returns the opaque number without waiting.
+    pub fn ask_about(&mut self, code: i32, group: &str, popped: &Popped, more: &[(&str, &str)]) -> i32 {
         let (queue, offset) = (popped.queue.to_string(), popped.offset.to_string());
         let ext = [
             ("consumerGroup", group),
@@ -203,7 +209,7 @@ impl Client {
             ("extraInfo", &popped.handle),
             ("offset", &offset),
         ];
-        self.call(code, &[&ext[..], more].concat(), b"")
+        self.ask(code, 0, &[&ext[..], more].concat(), b"")
     }
 
     /// Acknowledges a popped message with `ACK_MESSAGE`.

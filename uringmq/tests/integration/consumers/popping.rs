@@ -1,5 +1,6 @@
 //! POP, FIFO and lite consumers make steady progress, are not disturbed by the clock, and are charged only for
 //! attempts that they could have made.
+mod acks;
 mod attempts;
 mod progress;
 mod time;

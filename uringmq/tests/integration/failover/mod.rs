@@ -8,6 +8,7 @@ pub mod isolated;
 mod joining;
 mod known_faults;
 mod old_routes;
+mod pop_rounds;
 mod replacing;
 mod resigning;
 pub mod state;

@@ -1,23 +1,24 @@
 //! Decides where a group's pops begin in a queue. Runs on the queue's owner.
 use super::{Attempt, Mode, Target};
 use crate::base::error::BrokerError;
+use crate::delivery::pop::position;
 use crate::shard::Shard;
 use uringmq_proto::receipt::Source;
 use uringmq_proto::types::QueueOffset;
 use uringmq_store::StoreError;
 
-/// Returns the group's offset. The group's first pop stores an initial offset for every queue that it covers, even if
+/// Returns where the pop reads. The group's first pop stores an initial offset for every queue that it covers, even if
 /// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
 /// meanwhile.
 pub(super) async fn pop_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let key = target.key();
     let group = &attempt.group.name;
-    if let Some(offset) = shard.offsets.get(key, group) {
+    if let Some(offset) = position(shard, key, group) {
         return Ok(offset);
     }
     let start = start_offset(shard, attempt, target).await?;
     // Another pop or a reset may have stored an offset during the read.
-    let stored = shard.offsets.get(key, group);
+    let stored = position(shard, key, group);
     if stored.is_none() && attempt.mode != Mode::Peek {
         shard.offsets.set(key, group, start);
     }
